@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from harness import settings
-from harness.broker import Broker
-from harness.jvm import Jvm
-from harness.relay import Relay
+from harness.nodes.broker import Broker
+from harness.clients.jvm import Jvm
+from harness.wire.relay import Relay
 
 _brokers: list[Broker] = []
 _names = itertools.count(1)
@@ -75,7 +75,7 @@ def unique(request):
 @pytest.fixture
 def topic(broker, unique):
     """Creates a topic on the shared broker and returns its name: `topic(partitions=3, config={...})`."""
-    from harness.rdkafka import create_topic
+    from harness.clients.rdkafka import create_topic
 
     def make(partitions: int = 1, config: dict[str, str] | None = None, name: str | None = None) -> str:
         return create_topic(broker.bootstrap, name or unique("topic"), partitions, config)
@@ -99,13 +99,32 @@ def java(tmp_path_factory):
         yield jvm
 
 
-# ---- report
+# ---- selection and report
 
 NOT_APPLICABLE = "not applicable: "
 
 
-def pytest_collection_modifyitems(items):
+def pytest_addoption(parser):
+    parser.addoption("--long", action="store_true", help="run only the tests that are marked `long`")
+
+
+def is_wanted(item, config) -> bool:
+    """True if the test belongs to this run. A long test also runs if its file or `-k` names it."""
+    long = item.get_closest_marker("long") is not None
+    if config.option.long:
+        return long
+    files = {(config.invocation_params.dir / argument.partition("::")[0]).resolve() for argument in config.args}
+    return not long or bool(config.option.keyword) or item.path in files
+
+
+def pytest_collection_modifyitems(config, items):
+    config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item, config)])
+    items[:] = [item for item in items if is_wanted(item, config)]
     for item in items:
+        for mark in item.iter_markers("root"):
+            if os.geteuid() != 0:
+                (reason,) = [*mark.args, *mark.kwargs.values()]
+                item.add_marker(pytest.mark.skip(reason=f"{NOT_APPLICABLE}needs root: {reason}"))
         for mark in item.iter_markers("only"):
             target, reason = mark.args[0], mark.kwargs["reason"]
             if target != settings.TARGET:
@@ -122,7 +141,7 @@ def pytest_runtest_makereport(item, call):
 
 
 def pytest_sessionfinish(session, exitstatus):
-    """A skip without `only` is a failure, so that no test is skipped silently."""
+    """A skip without `only` or `root` is a failure, so that no test is skipped silently."""
     reporter = session.config.pluginmanager.get_plugin("terminalreporter")
     if reporter is None:
         return
@@ -139,8 +158,8 @@ def pytest_terminal_summary(terminalreporter):
     terminalreporter.section("compat-tests")
     for report in skipped:
         if report not in other:
-            terminalreporter.line(f"SKIPPED WITHOUT A TARGET'S REASON: {report.nodeid}")
+            terminalreporter.line(f"SKIPPED WITHOUT `only` OR `root`: {report.nodeid}")
     terminalreporter.line(
         f"compat-tests TARGET={settings.TARGET}: {count['passed']} passed, {count['failed'] + count['error']} failed, "
-        f"{len(other)} not applicable to this target, {len(skipped) - len(other)} skipped"
+        f"{len(other)} not applicable, {len(skipped) - len(other)} skipped"
     )

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from harness.containers import IMAGE, Container, docker
+from harness.nodes.containers import IMAGE, Container, docker
 
 _figures: list[str] = []
 

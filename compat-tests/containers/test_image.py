@@ -10,12 +10,12 @@ import pytest
 from confluent_kafka.admin import NewTopic
 
 from harness import settings
-from harness.containers import IMAGE, docker
+from harness.nodes.containers import IMAGE, docker
 from harness.ports import free_port
-from harness.raw import build_batch, produce_v8
-from harness.rdkafka import admin, create_topic, produce, read_all
+from harness.wire.raw import build_batch, produce_v8
+from harness.clients.rdkafka import admin, create_topic, produce, read_all
 from harness.waiting import until
-from harness.wire import Connection, Writer
+from harness.wire.connection import Connection, Writer
 
 COMPOSE = Path(__file__).parent.parent / "tests/image/compose"
 

@@ -10,13 +10,13 @@ import pytest
 from confluent_kafka import TopicPartition
 
 from harness import settings
-from harness.broker import Broker
-from harness.metrics import Monitored, get
+from harness.nodes.broker import Broker
+from harness.checks.metrics import Monitored, get
 from harness.ports import free_port
-from harness.raw import build_batch, fetch_v4, produce_v8
-from harness.rdkafka import commit, create_topic
+from harness.wire.raw import build_batch, fetch_v4, produce_v8
+from harness.clients.rdkafka import commit, create_topic
 from harness.waiting import until
-from harness.wire import Connection
+from harness.wire.connection import Connection
 
 FILES = settings.CHECKOUT / "docs/monitoring"
 NODE = settings.CACHE / "containers/node"

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from harness import settings
-from harness.containers import docker
+from harness.nodes.containers import docker
 from harness.ports import free_port
-from harness.rdkafka import create_topic, produce, read_all
+from harness.clients.rdkafka import create_topic, produce, read_all
 from harness.waiting import until
 
 SERVE = "timeout 5 {ottla} --auto-format {config} | tee /tmp/log; grep -q 'Kafka Server started' /tmp/log"

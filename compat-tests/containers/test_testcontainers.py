@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from harness import settings
-from harness.certificates import Authority
-from harness.containers import IMAGE, docker
+from harness.nodes.certificates import Authority
+from harness.nodes.containers import IMAGE, docker
 
 CACHE = settings.CACHE / "containers"
 HERE = Path(__file__).parent

@@ -4,7 +4,7 @@ import os
 import random
 import socket
 
-from . import settings
+from harness import settings
 
 _taken: set[int] = set()
 _dice = random.Random(os.getpid())

@@ -3,7 +3,7 @@
 import time
 from typing import Callable, TypeVar
 
-from . import settings
+from harness import settings
 
 T = TypeVar("T")
 

@@ -10,11 +10,11 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from .compare import Difference, Pair, changes_in_flight
-from .plan import APIS, conversation
-from .recorded import Recorded, write
-from .steps import Step
-from .target import Target
+from harness.converse.compare import Difference, Pair, changes_in_flight
+from harness.converse.plan import APIS, conversation
+from harness.converse.recorded import Recorded, write
+from harness.converse.steps import Step
+from harness.converse.target import Target
 
 #: Default number of requests in a conversation.
 LENGTH = 14

@@ -8,7 +8,7 @@ import lz4.frame
 import snappy
 import zstandard
 
-from ..raw import _HEADER, build_batch
+from harness.wire.raw import _HEADER, build_batch
 
 #: Timestamps of records are relative to this time (ms since 1970). It is long ago, so it cannot be the broker's time.
 EPOCH = 1_700_000_000_000

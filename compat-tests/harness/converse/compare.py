@@ -5,9 +5,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
-from .steps import Step
-from .talk import CHANGES
-from .target import Target
+from harness.converse.steps import Step
+from harness.converse.talk import CHANGES
+from harness.converse.target import Target
 
 #: Kinds of differences that docs/differences.md explains.
 KNOWN = re.compile(r"^Fetch ErrorCode: -1 / 0$|^Produce .*\.ErrorCode: -1 / |^Metadata Brokers: 0 elements / |"

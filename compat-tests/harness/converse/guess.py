@@ -7,8 +7,8 @@ other fields get the default of their type. A new API needs lines here only for 
 import random
 from dataclasses import dataclass, field
 
-from .batches import EPOCH
-from .schema import NO_ID, Field, default, messages
+from harness.converse.batches import EPOCH
+from harness.wire.schema import NO_ID, Field, default, messages
 
 ODD_NAMES = ["~unknown", "", "~" + "x" * 250, "~with space", "~ümlaut", "..", "~colli.sion", "~colli_sion", "~/slash"]
 #: Malformed UTF-8: a single byte, and a truncated character.

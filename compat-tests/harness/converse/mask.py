@@ -5,9 +5,9 @@ import json
 import re
 import time
 
-from . import batches
-from .schema import NO_ID, Field, messages
-from .steps import Step
+from harness.converse import batches
+from harness.wire.schema import NO_ID, Field, messages
+from harness.converse.steps import Step
 
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?<![\w-])[\w-]{22}(?![\w-])")
 #: Kafka's error message has the range of accepted times.

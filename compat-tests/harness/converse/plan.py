@@ -3,10 +3,10 @@
 import random
 from typing import Callable
 
-from .guess import OTHER_CONFIGS, OTHER_VALUES, World, body
-from .schema import messages
-from .steps import Step
-from .transactions import timeout, transactional
+from harness.converse.guess import OTHER_CONFIGS, OTHER_VALUES, World, body
+from harness.wire.schema import messages
+from harness.converse.steps import Step
+from harness.converse.transactions import timeout, transactional
 
 #: The weight of each API among single requests. A new API needs a line here, and is then used in all its versions.
 APIS = {

@@ -12,7 +12,7 @@ import json
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from .steps import Step
+from harness.converse.steps import Step
 
 
 @dataclass

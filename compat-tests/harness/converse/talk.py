@@ -6,12 +6,12 @@ import time
 from collections import deque
 from typing import Callable
 
-from .. import settings
-from ..wire import Connection, Reader, Writer, request
-from . import batches
-from .mask import Mask
-from .schema import Message, messages
-from .steps import Step
+from harness import settings
+from harness.wire.connection import Connection, Reader, Writer, request
+from harness.converse import batches
+from harness.converse.mask import Mask
+from harness.wire.schema import Message, messages
+from harness.converse.steps import Step
 
 #: Requests that may change the metadata. Kafka responds before its brokers have the change.
 CHANGES = {"CreateTopics", "DeleteTopics", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs",

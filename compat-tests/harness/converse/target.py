@@ -4,11 +4,11 @@ import itertools
 import os
 from pathlib import Path
 
-from ..broker import Broker
-from ..waiting import until
-from .mask import MARK
-from .steps import Step
-from .talk import CHANGES, ENDS, Talk
+from harness.nodes.broker import Broker
+from harness.waiting import until
+from harness.converse.mask import MARK
+from harness.converse.steps import Step
+from harness.converse.talk import CHANGES, ENDS, Talk
 
 #: Records have old timestamps, which must neither expire nor begin new segments. Kafka aborts late transactions soon.
 PROPERTIES = {"log.retention.ms": "-1", "log.roll.ms": str(2**63 - 1),

@@ -17,7 +17,7 @@ import java.util.List;
 import java.util.concurrent.atomic.AtomicReference;
 
 /**
- * Runs main classes one after the other in one JVM. Each has its own standard input, output and error. harness/jvm.py
+ * Runs main classes one after the other in one JVM. Each has its own standard input, output and error. harness/clients/jvm.py
  * describes the protocol. With the argument `tools`, Kafka's tools can exit without ending the JVM.
  */
 public final class ToolHost {

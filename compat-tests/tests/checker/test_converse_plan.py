@@ -5,7 +5,7 @@ from itertools import pairwise
 import pytest
 
 from harness.converse.plan import conversation
-from harness.converse.schema import messages
+from harness.wire.schema import messages
 from harness.converse.steps import Step
 
 pytestmark = pytest.mark.only("ottla", reason="the test needs no broker, so one run is enough")

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from harness.history import Acked, Gap, History, Origin, Stored, anomalies, outages, quantile
-from harness.load import read_gaps
+from harness.checks.history import Acked, Gap, History, Origin, Stored, anomalies, outages, quantile
+from harness.clients.load import read_gaps
 
 pytestmark = pytest.mark.only("ottla", reason="the test needs no broker, so one run is enough")
 

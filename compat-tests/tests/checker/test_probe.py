@@ -2,7 +2,7 @@
 
 import time
 
-from harness.probe import Watch, longest
+from harness.clients.probe import Watch, longest
 
 
 def test_returns_the_longest_time_without_success():

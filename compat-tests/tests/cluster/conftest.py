@@ -6,8 +6,8 @@ import shutil
 import pytest
 
 from harness import settings
-from harness.cluster import Cluster
-from harness.secure_cluster import SecureCluster
+from harness.nodes.cluster import Cluster
+from harness.nodes.secure_cluster import SecureCluster
 
 
 def pytest_collection_modifyitems(items):

@@ -14,11 +14,11 @@ Ottla returns 0, because enough replicas had committed the batch.
 from concurrent.futures import ThreadPoolExecutor
 
 from harness import settings
-from harness.chaos import make_topic
-from harness.raw import build_batch, fetch_v4, produce_v8, stored_batches
-from harness.view import TOPIC_CONFIGS, config_by, configure, partitions_by, until_whole
+from harness.checks.chaos import make_topic
+from harness.wire.raw import build_batch, fetch_v4, produce_v8, stored_batches
+from harness.nodes.view import TOPIC_CONFIGS, config_by, configure, partitions_by, until_whole
 from harness.waiting import until
-from harness.wire import Connection
+from harness.wire.connection import Connection
 from tests.cluster.test_unregistered import unregister
 
 REQUEST_TIMED_OUT, NOT_ENOUGH_REPLICAS = 7, 19

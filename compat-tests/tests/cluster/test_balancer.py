@@ -4,11 +4,11 @@ import os
 import signal
 
 from harness import settings
-from harness.chaos import make_topic
-from harness.raw import build_batch, produce_v8
-from harness.view import partitions, until_whole
+from harness.checks.chaos import make_topic
+from harness.wire.raw import build_batch, produce_v8
+from harness.nodes.view import partitions, until_whole
 from harness.waiting import until
-from harness.wire import Connection
+from harness.wire.connection import Connection
 
 TOPIC = "balanced"
 

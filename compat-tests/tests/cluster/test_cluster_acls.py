@@ -1,7 +1,7 @@
 """A cluster with ACLs. Its controllers are super users. Brokers need only the permission `ClusterAction`."""
 
-from harness import sasl
-from harness.acls import KINDS, PROPERTIES, Client, acl, denials
+from harness.nodes import sasl
+from harness.nodes.acls import KINDS, PROPERTIES, Client, acl, denials
 from harness.waiting import until
 
 #: Addresses of the administrator, the nodes and a client.

@@ -4,9 +4,9 @@ import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import NewTopic
 
-from harness.metrics import get, parse, sample
+from harness.checks.metrics import get, parse, sample
 from harness.ports import free_port
-from harness.rdkafka import admin, commit, produce
+from harness.clients.rdkafka import admin, commit, produce
 from harness.waiting import until
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka has no HTTP server")

@@ -2,9 +2,9 @@
 
 import pytest
 
-from harness.acls import ADMINISTRATOR, Client
-from harness.quotas import change, throttle
-from harness.view import until_whole
+from harness.nodes.acls import ADMINISTRATOR, Client
+from harness.wire.quotas import change, throttle
+from harness.nodes.view import until_whole
 from harness.waiting import until
 
 EVERYBODY = {"user": None}

@@ -12,12 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from harness import settings, view
-from harness.chaos import make_topic
-from harness.rdkafka import produce
-from harness.view import configure
+from harness import settings
+from harness.nodes import view
+from harness.checks.chaos import make_topic
+from harness.clients.rdkafka import produce
+from harness.nodes.view import configure
 from harness.waiting import until
-from harness.wire import Connection, Writer
+from harness.wire.connection import Connection, Writer
 
 TOOLS = "org.apache.kafka.tools."
 TOPICS = TOOLS + "TopicCommand"
@@ -188,7 +189,7 @@ def make_topic_at(cluster, name: str, assignment: dict[int, list[int]], **config
     """Creates a topic with the given replicas and waits until all are in sync. Config names have `_` instead of a dot."""
     from confluent_kafka.admin import NewTopic
 
-    from harness.rdkafka import admin
+    from harness.clients.rdkafka import admin
 
     new = NewTopic(name, num_partitions=len(assignment), replica_assignment=[assignment[p] for p in sorted(assignment)], config={key.replace("_", "."): value for key, value in config.items()})
     client = admin(cluster.bootstrap)

@@ -9,9 +9,10 @@ import re
 
 import pytest
 
-from harness import settings, view
-from harness.cluster import BROKER, Cluster
-from harness.rdkafka import produce, read_all
+from harness import settings
+from harness.nodes import view
+from harness.nodes.cluster import BROKER, Cluster
+from harness.clients.rdkafka import produce, read_all
 from harness.waiting import until
 from tests.cluster.test_cluster_tools import CLUSTER, ELECT, REASSIGN, TOPICS, Transcript, make_topic_at, replicas_are
 

@@ -4,9 +4,10 @@ transaction and of the group. Readers see the committed records, each once and i
 import pytest
 from confluent_kafka import KafkaException, TopicPartition
 
-from harness import settings, view
-from harness.chaos import make_topic
-from harness.rdkafka import consumer, producer, repeated, until_stable, values
+from harness import settings
+from harness.nodes import view
+from harness.checks.chaos import make_topic
+from harness.clients.rdkafka import consumer, producer, repeated, until_stable, values
 
 TOPIC, PARTITIONS, GROUP = "transfers", 3, "transfers"
 

@@ -1,10 +1,11 @@
 """New topics are usable (docs/adr/0007): at once on the broker that created them, and on others as soon as they know
 them."""
 
-from harness import settings, view
-from harness.raw import build_batch, produce_v8
+from harness import settings
+from harness.nodes import view
+from harness.wire.raw import build_batch, produce_v8
 from harness.waiting import until
-from harness.wire import Connection, Writer
+from harness.wire.connection import Connection, Writer
 from tests.cluster.test_order import without_lag
 
 UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER = 3, 6

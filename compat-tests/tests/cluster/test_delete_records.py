@@ -3,9 +3,9 @@
 import pytest
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
 
-from harness.chaos import make_topic
-from harness.rdkafka import admin, consumer, produce, read_all
-from harness.view import askable, partitions, partitions_by
+from harness.checks.chaos import make_topic
+from harness.clients.rdkafka import admin, consumer, produce, read_all
+from harness.nodes.view import askable, partitions, partitions_by
 from harness.waiting import until
 
 TOPIC = "deleted-records"

@@ -1,6 +1,6 @@
 """A few rounds of `compat-tests/exactly-once`."""
 
-from harness.exactly_once import OVERRIDES, ExactlyOnce
+from harness.checks.exactly_once import OVERRIDES, ExactlyOnce
 
 
 def test_copies_each_record_once_during_kills(new_cluster):

@@ -3,8 +3,9 @@
 import json
 from pathlib import Path
 
-from harness import settings, view
-from harness.rdkafka import produce, read_all
+from harness import settings
+from harness.nodes import view
+from harness.clients.rdkafka import produce, read_all
 from harness.waiting import until
 from tests.cluster.test_cluster_tools import LOG_DIRS, TOPICS, make_topic_at
 

@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from harness.rdkafka import produce, read_all
-from harness.view import BROKER_CONFIGS, configure
+from harness.clients.rdkafka import produce, read_all
+from harness.nodes.view import BROKER_CONFIGS, configure
 from harness.waiting import until
 from tests.cluster.test_cluster_tools import LOG_DIRS, REASSIGN, Transcript, make_topic_at
 

@@ -6,11 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from harness import replicas, view
-from harness.chaos import GROUP, TOPIC, reassign
-from harness.history import anomalies
-from harness.load import Load, Plan
-from harness.rdkafka import produce
+from harness.checks import replicas
+from harness.nodes import view
+from harness.checks.chaos import GROUP, TOPIC, reassign
+from harness.checks.history import anomalies
+from harness.clients.load import Load, Plan
+from harness.clients.rdkafka import produce
 from harness.waiting import until
 from tests.cluster.test_cluster_tools import LOG_DIRS, REASSIGN, make_topic_at, metadata_records
 from tests.cluster.test_failed_log_dir import second_dir, start_with_two_dirs

@@ -6,12 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from harness import replicas, settings, view, voters
-from harness.cluster import Cluster, Node
-from harness.rdkafka import admin
-from harness.view import INCREMENTAL_ALTER_CONFIGS, configure
+from harness.checks import replicas
+from harness import settings
+from harness.nodes import view, voters
+from harness.nodes.cluster import Cluster, Node
+from harness.clients.rdkafka import admin
+from harness.nodes.view import INCREMENTAL_ALTER_CONFIGS, configure
 from harness.waiting import until
-from harness.wire import Connection, Writer, request
+from harness.wire.connection import Connection, Writer, request
 from tests.cluster.test_cluster_tools import DUMP
 
 #: Raft's log keeps only the newest 10,000 to 15,000 entries. Each change is one entry.

@@ -5,12 +5,13 @@ import signal
 
 import pytest
 
-from harness import settings, view
-from harness.chaos import GROUP, elect_preferred
-from harness.cluster import Cluster
-from harness.load import Load, Plan
-from harness.mixed import KAFKA_NEW, KAFKA_OLD, NEWEST, OTTLA, RELEASE, TOPIC, judge, named, rearrange, there, version
-from harness.rdkafka import admin
+from harness import settings
+from harness.nodes import view
+from harness.checks.chaos import GROUP, elect_preferred
+from harness.nodes.cluster import Cluster
+from harness.clients.load import Load, Plan
+from harness.nodes.mixed import KAFKA_NEW, KAFKA_OLD, NEWEST, OTTLA, RELEASE, TOPIC, judge, named, rearrange, there, version
+from harness.clients.rdkafka import admin
 from harness.waiting import until
 
 #: (the quorum's kind, the joining broker's kind, the newest release that both support, the protocol of all listeners)

@@ -3,12 +3,13 @@
 import pytest
 from confluent_kafka import KafkaException, TopicPartition
 
-from harness import settings, view
-from harness.chaos import make_topic
-from harness.mixed import PAIRS, RELEASE, TOPIC, named, rearrange, there, version
-from harness.rdkafka import commit, consumer, produce
+from harness import settings
+from harness.nodes import view
+from harness.checks.chaos import make_topic
+from harness.nodes.mixed import PAIRS, RELEASE, TOPIC, named, rearrange, there, version
+from harness.clients.rdkafka import commit, consumer, produce
 from harness.waiting import until
-from harness.wire import Connection, Writer
+from harness.wire.connection import Connection, Writer
 
 OFFSETS, OFFSET_FETCH, DESCRIBE_GROUPS, DELETE_GROUPS = "__consumer_offsets", 9, 15, 42
 

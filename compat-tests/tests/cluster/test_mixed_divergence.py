@@ -4,12 +4,14 @@ returns truncates its extra records (KIP-101, KIP-279, KIP-320) and then has the
 import pytest
 from confluent_kafka import TopicPartition
 
-from harness import replicas, settings, view
-from harness.mixed import KAFKA_NEW, KAFKA_OLD, OTTLA, RELEASE, TOPIC, named, there, version
-from harness.raw import build_batch, produce_v8
-from harness.rdkafka import consumer, read_all
+from harness.checks import replicas
+from harness import settings
+from harness.nodes import view
+from harness.nodes.mixed import KAFKA_NEW, KAFKA_OLD, OTTLA, RELEASE, TOPIC, named, there, version
+from harness.wire.raw import build_batch, produce_v8
+from harness.clients.rdkafka import consumer, read_all
 from harness.waiting import until
-from harness.wire import Connection
+from harness.wire.connection import Connection
 from tests.cluster.test_cluster_tools import make_topic_at
 from tests.cluster.test_cluster_tools_hard import SESSIONS, start_again, until_led
 

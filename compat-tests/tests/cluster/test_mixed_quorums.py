@@ -7,11 +7,12 @@ import time
 import pytest
 from confluent_kafka.admin import NewPartitions, NewTopic
 
-from harness import settings, view
-from harness.chaos import GROUP, elect_preferred, make_topic
-from harness.load import Load, Plan
-from harness.mixed import KAFKA_NEW, KAFKA_OLD, OTTLA, PAIRS, RELEASE, TOPIC, judge, named, there, version
-from harness.rdkafka import admin, produce, read_all
+from harness import settings
+from harness.nodes import view
+from harness.checks.chaos import GROUP, elect_preferred, make_topic
+from harness.clients.load import Load, Plan
+from harness.nodes.mixed import KAFKA_NEW, KAFKA_OLD, OTTLA, PAIRS, RELEASE, TOPIC, judge, named, there, version
+from harness.clients.rdkafka import admin, produce, read_all
 from harness.waiting import until
 
 #: (the controllers' kind, the brokers' kind, the type of quorum)

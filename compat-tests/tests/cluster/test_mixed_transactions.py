@@ -2,8 +2,8 @@
 
 import pytest
 
-from harness.chaos import make_topic
-from harness.mixed import PAIRS, RELEASE, named, rearrange, there, version
+from harness.checks.chaos import make_topic
+from harness.nodes.mixed import PAIRS, RELEASE, named, rearrange, there, version
 from harness.waiting import until
 
 

@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import pytest
 
-from harness import pipelined
-from harness.pipelined import QUESTIONS, creation_seen, deletion_seen, growth_seen, setting_seen
-from harness.view import partitions_by
+from harness.wire import pipelined
+from harness.wire.pipelined import QUESTIONS, creation_seen, deletion_seen, growth_seen, setting_seen
+from harness.nodes.view import partitions_by
 from harness.waiting import until
-from harness.wire import Connection
+from harness.wire.connection import Connection
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka responds before the broker that forwarded the change has it")
 

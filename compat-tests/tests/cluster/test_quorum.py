@@ -2,9 +2,11 @@
 
 import re
 
-from harness import replicas, settings, view
-from harness.chaos import make_topic
-from harness.cluster import Node
+from harness.checks import replicas
+from harness import settings
+from harness.nodes import view
+from harness.checks.chaos import make_topic
+from harness.nodes.cluster import Node
 from harness.waiting import until
 from tests.cluster.test_cluster_tools import QUORUM
 

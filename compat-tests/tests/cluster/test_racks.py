@@ -4,12 +4,12 @@ import json
 
 from confluent_kafka import TopicPartition
 
-from harness.chaos import make_topic
-from harness.raw import batches
-from harness.rdkafka import consumer, produce, read
-from harness.view import partitions
+from harness.checks.chaos import make_topic
+from harness.wire.raw import batches
+from harness.clients.rdkafka import consumer, produce, read
+from harness.nodes.view import partitions
 from harness.waiting import until
-from harness.wire import Connection, Writer
+from harness.wire.connection import Connection, Writer
 
 FETCH, NOBODY = 1, -1
 TOPIC = "near"

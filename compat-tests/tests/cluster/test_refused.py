@@ -4,12 +4,12 @@ import os
 import signal
 
 from harness import settings
-from harness.chaos import elect_preferred, make_topic
-from harness.raw import build_batch
-from harness.raw import produce_v8 as produce
-from harness.view import TOPIC_CONFIGS, configure, partitions
+from harness.checks.chaos import elect_preferred, make_topic
+from harness.wire.raw import build_batch
+from harness.wire.raw import produce_v8 as produce
+from harness.nodes.view import TOPIC_CONFIGS, configure, partitions
 from harness.waiting import until
-from harness.wire import Connection
+from harness.wire.connection import Connection
 
 NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS, OUT_OF_ORDER_SEQUENCE_NUMBER = 6, 19, 45
 TOPIC, PRODUCER_ID, UNKNOWN_ID = "refused", 4711, 4712

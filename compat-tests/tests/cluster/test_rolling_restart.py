@@ -4,9 +4,9 @@ never go back. The times without writes are printed, but not checked."""
 
 import pytest
 
-from harness import view
-from harness.chaos import collect, make_topic, settled
-from harness.steady import GROUPS, Steady
+from harness.nodes import view
+from harness.checks.chaos import collect, make_topic, settled
+from harness.clients.steady import GROUPS, Steady
 from harness.waiting import until
 
 TOPIC, PARTITIONS = "steady", 6

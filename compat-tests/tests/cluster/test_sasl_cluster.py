@@ -4,10 +4,12 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from harness import rdkafka, sasl, settings, view
-from harness.cluster import CONTROLLER
-from harness.identity import CLIENT, PACKAGE, Provider
-from harness.kerberos import Kdc
+from harness.clients import rdkafka
+from harness.nodes import sasl, view
+from harness import settings
+from harness.nodes.cluster import CONTROLLER
+from harness.nodes.identity import CLIENT, PACKAGE, Provider
+from harness.nodes.kerberos import Kdc
 from harness.waiting import until
 
 NODE = ("node", "nodes-secret")

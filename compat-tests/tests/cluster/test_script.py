@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from harness import settings
-from harness.cluster import Cluster
+from harness.nodes.cluster import Cluster
 from harness.ports import free_base
-from harness.rdkafka import produce, read_all
-from harness.chaos import make_topic
+from harness.clients.rdkafka import produce, read_all
+from harness.checks.chaos import make_topic
 from harness.waiting import until
 
 SCRIPT = settings.CHECKOUT / "scripts/cluster"

@@ -4,8 +4,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import settings
-from harness.certificates import Authority, key_store, librdkafka, trust_store
-from harness.rdkafka import QUICK, Deliveries
+from harness.nodes.certificates import Authority, key_store, librdkafka, trust_store
+from harness.clients.rdkafka import QUICK, Deliveries
 from harness.waiting import until
 
 

@@ -4,9 +4,10 @@ import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import NewTopic
 
-from harness import settings, view
-from harness.mixed import there
-from harness.rdkafka import admin, commit, consumer, end_offsets, producer, repeated, values
+from harness import settings
+from harness.nodes import view
+from harness.nodes.mixed import there
+from harness.clients.rdkafka import admin, commit, consumer, end_offsets, producer, repeated, values
 from harness.waiting import until
 
 #: With one replica, the logs of both coordinators are only on node 2.

@@ -3,10 +3,10 @@
 import re
 
 from harness import settings
-from harness.chaos import make_topic
-from harness.view import METADATA, partitions_by
+from harness.checks.chaos import make_topic
+from harness.nodes.view import METADATA, partitions_by
 from harness.waiting import until
-from harness.wire import Connection, Writer
+from harness.wire.connection import Connection, Writer
 
 UNREGISTER_BROKER, BROKER_ID_NOT_REGISTERED = 64, 102
 TOPIC = "left"

@@ -4,8 +4,8 @@ import pytest
 from confluent_kafka.admin import ConfigResource, ResourceType
 
 from harness import settings
-from harness.acknowledged import Acknowledged
-from harness.rdkafka import admin, create_topic, produce, read_all
+from harness.clients.acknowledged import Acknowledged
+from harness.clients.rdkafka import admin, create_topic, produce, read_all
 from harness.waiting import until
 
 ROUNDS = 10

@@ -9,9 +9,9 @@ from contextlib import contextmanager
 import pytest
 
 from harness import settings
-from harness.jvm import launch
+from harness.clients.jvm import launch
 from harness.ports import free_port
-from harness.rdkafka import produce, values
+from harness.clients.rdkafka import produce, values
 from harness.waiting import until
 
 pytestmark = pytest.mark.xdist_group("java")

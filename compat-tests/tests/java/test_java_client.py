@@ -2,8 +2,8 @@
 
 import pytest
 
-from harness.rdkafka import create_topic
-from harness.relay import END_TXN, PRODUCE
+from harness.clients.rdkafka import create_topic
+from harness.wire.relay import END_TXN, PRODUCE
 
 INVALID_PRODUCER_EPOCH, PRODUCER_FENCED = 47, 90
 

@@ -7,8 +7,8 @@ import subprocess
 import pytest
 
 from harness import settings
-from harness.raw import stored_batches
-from harness.rdkafka import produce
+from harness.wire.raw import stored_batches
+from harness.clients.rdkafka import produce
 from harness.waiting import until
 
 CODECS = {"none": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}

@@ -9,7 +9,7 @@ from confluent_kafka.admin import (
 )
 
 from harness import settings
-from harness.rdkafka import admin, has_leaders, produce, read_all
+from harness.clients.rdkafka import admin, has_leaders, produce, read_all
 from harness.waiting import until
 
 

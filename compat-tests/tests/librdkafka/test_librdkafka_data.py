@@ -8,8 +8,8 @@ from confluent_kafka import (
 )
 
 from harness import settings
-from harness.raw import stored_batches
-from harness.rdkafka import Deliveries, consumer, produce, producer, read, read_all
+from harness.wire.raw import stored_batches
+from harness.clients.rdkafka import Deliveries, consumer, produce, producer, read, read_all
 from harness.waiting import until
 
 CODECS = {"none": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}

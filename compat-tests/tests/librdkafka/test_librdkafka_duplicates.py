@@ -1,8 +1,8 @@
 """librdkafka writes some records twice because of its own rules. The history checker therefore accepts such duplicates."""
 
-from harness import rdkafka
-from harness.relay import HIDE, OUT_OF_ORDER_SEQUENCE_NUMBER, PASS, REFUSE
-from harness.replicas import partition_bytes, stored
+from harness.clients import rdkafka
+from harness.wire.relay import HIDE, OUT_OF_ORDER_SEQUENCE_NUMBER, PASS, REFUSE
+from harness.checks.replicas import partition_bytes, stored
 
 
 def test_librdkafka_writes_a_batch_twice_after_a_gap(relayed):

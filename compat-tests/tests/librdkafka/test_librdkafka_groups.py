@@ -5,8 +5,8 @@ from confluent_kafka import ConsumerGroupState, KafkaError, KafkaException, Topi
 from confluent_kafka.admin import NewPartitions
 
 from harness import settings
-from harness.member import Member, until_balanced
-from harness.rdkafka import admin, commit, consumer, create_topic, once_coordinated, produce, read
+from harness.clients.member import Member, until_balanced
+from harness.clients.rdkafka import admin, commit, consumer, create_topic, once_coordinated, produce, read
 from harness.waiting import until
 
 PARTITIONS = 6

@@ -5,8 +5,8 @@ from confluent_kafka import IsolationLevel, KafkaError, KafkaException, Producer
 from confluent_kafka.admin import OffsetSpec
 
 from harness import settings
-from harness.rdkafka import Deliveries, admin, commit, consumer, create_topic, produce, producer, until_stable, values
-from harness.view import transactions
+from harness.clients.rdkafka import Deliveries, admin, commit, consumer, create_topic, produce, producer, until_stable, values
+from harness.nodes.view import transactions
 from harness.waiting import until
 
 PARTITIONS = 3

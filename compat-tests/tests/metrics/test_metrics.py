@@ -8,16 +8,16 @@ import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from harness.acls import ADMINISTRATOR, Client
-from harness.broker import Broker
+from harness.nodes.acls import ADMINISTRATOR, Client
+from harness.nodes.broker import Broker
 from harness.converse.steps import Step
 from harness.converse.talk import Talk
-from harness.metrics import Monitored, sample
-from harness.raw import build_batch, fetch_v4, produce_v8
-from harness.rdkafka import commit, create_topic
+from harness.checks.metrics import Monitored, sample
+from harness.wire.raw import build_batch, fetch_v4, produce_v8
+from harness.clients.rdkafka import commit, create_topic
 from harness.settings import CHECKOUT
 from harness.waiting import until
-from harness.wire import Connection
+from harness.wire.connection import Connection
 
 DASHBOARDS = Path(__file__).parent / "dashboards.txt"
 OWN = CHECKOUT / "docs/monitoring"

@@ -3,9 +3,9 @@
 import pytest
 from confluent_kafka import Producer
 
-from harness.broker import Broker
-from harness.metrics import Monitored, sample
-from harness.rdkafka import create_topic
+from harness.nodes.broker import Broker
+from harness.checks.metrics import Monitored, sample
+from harness.clients.rdkafka import create_topic
 from harness.waiting import until
 
 CLIENT_METRICS = "org.apache.kafka.tools.ClientMetricsCommand"

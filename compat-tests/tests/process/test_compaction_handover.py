@@ -4,8 +4,8 @@ import shutil
 
 import pytest
 
-from harness.compaction import BUSY, COMPACTED, cleaned_to, compacted, facts, last_per_key, produce, record, start
-from harness.rdkafka import create_topic, producer, read_all, until_stable
+from harness.nodes.compaction import BUSY, COMPACTED, cleaned_to, compacted, facts, last_per_key, produce, record, start
+from harness.clients.rdkafka import create_topic, producer, read_all, until_stable
 from harness.settings import PATIENCE
 from harness.waiting import until
 

@@ -9,8 +9,8 @@ import pytest
 from confluent_kafka import KafkaError, TopicPartition
 from confluent_kafka.admin import NewTopic
 
-from harness.rdkafka import Deliveries, admin, create_topic, producer, read_all
-from harness.retention import BUSY, configure, range_of, start
+from harness.clients.rdkafka import Deliveries, admin, create_topic, producer, read_all
+from harness.nodes.retention import BUSY, configure, range_of, start
 from harness.waiting import until
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka takes a log dir with a full disk offline until a restart")

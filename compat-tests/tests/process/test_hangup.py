@@ -4,7 +4,7 @@ import os
 import signal
 
 from harness import settings
-from harness.rdkafka import create_topic
+from harness.clients.rdkafka import create_topic
 
 STOPPED_BY = "Terminating process due to signal "
 

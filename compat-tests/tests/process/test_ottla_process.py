@@ -9,11 +9,11 @@ import subprocess
 import pytest
 
 from harness import settings
-from harness.broker import STARTED, Broker
+from harness.nodes.broker import STARTED, Broker
 from harness.ports import free_port
-from harness.rdkafka import create_topic, produce, read_all
+from harness.clients.rdkafka import create_topic, produce, read_all
 from harness.waiting import until
-from harness.wire import Connection, Writer, request
+from harness.wire.connection import Connection, Writer, request
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka has other scripts, exit codes and messages")
 

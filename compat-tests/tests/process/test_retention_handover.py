@@ -3,8 +3,8 @@
 import pytest
 from confluent_kafka import TopicPartition
 
-from harness.rdkafka import admin, create_topic, read_all
-from harness.retention import BUSY, SMALL, append, configure, range_of, start
+from harness.clients.rdkafka import admin, create_topic, read_all
+from harness.nodes.retention import BUSY, SMALL, append, configure, range_of, start
 from harness.waiting import until
 
 pytestmark = [pytest.mark.timeout(400), pytest.mark.only("ottla", reason="it runs both brokers")]

@@ -3,12 +3,12 @@
 import pytest
 
 from harness import settings
-from harness.acls import CLIENT, PROPERTIES, Client, acl, denials, granted, protect
-from harness.broker import Broker
-from harness.converse.schema import messages
-from harness.permissions import BROKER, CONTROLLER, OPEN, Row
+from harness.nodes.acls import CLIENT, PROPERTIES, Client, acl, denials, granted, protect
+from harness.nodes.broker import Broker
+from harness.wire.schema import messages
+from harness.wire.permissions import BROKER, CONTROLLER, OPEN, Row
 from harness.waiting import until
-from harness.wire import Writer
+from harness.wire.connection import Writer
 
 #: Names that exist, and names that do not.
 ABSENT = {"t": "T", "g": "G", "x": "X"}

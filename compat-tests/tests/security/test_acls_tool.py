@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from harness.acls import PROPERTIES
+from harness.nodes.acls import PROPERTIES
 from harness.waiting import until
 
 pytestmark = pytest.mark.xdist_group("tools")
@@ -15,7 +15,7 @@ ACLS = "org.apache.kafka.tools.AclCommand"
 @pytest.fixture(scope="module")
 def guarded(tmp_path_factory):
     """A broker that enforces ACLs. Its clients are super users."""
-    from harness.broker import Broker
+    from harness.nodes.broker import Broker
 
     properties = PROPERTIES | {"super.users": "User:ANONYMOUS", "allow.everyone.if.no.acl.found": "false"}
     broker = Broker(tmp_path_factory.mktemp("guarded"), properties)

@@ -4,8 +4,9 @@ import re
 
 import pytest
 
-from harness import rdkafka, sasl
-from harness.acls import ADMINISTRATOR, Client, acl
+from harness.clients import rdkafka
+from harness.nodes import sasl
+from harness.nodes.acls import ADMINISTRATOR, Client, acl
 from harness.waiting import until
 
 TOKENS = "org.apache.kafka.tools.DelegationTokenCommand"

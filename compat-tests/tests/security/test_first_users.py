@@ -2,7 +2,9 @@
 
 from confluent_kafka.admin import AdminClient
 
-from harness import rdkafka, sasl, settings
+from harness.clients import rdkafka
+from harness.nodes import sasl
+from harness import settings
 
 
 class Formatted(sasl.SaslBroker):

@@ -8,13 +8,13 @@ import ssl
 import pytest
 from confluent_kafka import Producer
 
-from harness.certificates import Authority, key_store, trust_store
-from harness.hostile import Attack, slow_handshakes, slow_requests
+from harness.nodes.certificates import Authority, key_store, trust_store
+from harness.wire.hostile import Attack, slow_handshakes, slow_requests
 from harness.ports import free_port
-from harness.rdkafka import QUICK, Deliveries, consumer, create_topic
-from harness.sasl import SaslBroker
+from harness.clients.rdkafka import QUICK, Deliveries, consumer, create_topic
+from harness.nodes.sasl import SaslBroker
 from harness.waiting import until
-from harness.wire import Connection, Writer, frame, request
+from harness.wire.connection import Connection, Writer, frame, request
 
 MIB = 1 << 20
 #: Kafka cannot pass these tests.

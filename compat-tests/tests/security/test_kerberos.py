@@ -5,9 +5,10 @@ import subprocess
 
 import pytest
 
-from harness import sasl, settings
-from harness.acls import ADMINISTRATOR, Client, acl
-from harness.kerberos import Kdc
+from harness.nodes import sasl
+from harness import settings
+from harness.nodes.acls import ADMINISTRATOR, Client, acl
+from harness.nodes.kerberos import Kdc
 from harness.waiting import until
 
 TOPICS = "org.apache.kafka.tools.TopicCommand"

@@ -4,12 +4,13 @@ import subprocess
 
 import pytest
 
-from harness import rdkafka, sasl, view
-from harness.acls import ADMINISTRATOR, PROPERTIES, Client, acl, denials
-from harness.certificates import Authority, key_store, librdkafka, trust_store
+from harness.clients import rdkafka
+from harness.nodes import sasl, view
+from harness.nodes.acls import ADMINISTRATOR, PROPERTIES, Client, acl, denials
+from harness.nodes.certificates import Authority, key_store, librdkafka, trust_store
 from harness.ports import free_port
 from harness.waiting import until
-from harness.wire import SASL_HANDSHAKE, Connection, Place, Writer
+from harness.wire.connection import SASL_HANDSHAKE, Connection, Place, Writer
 from tests.wire.test_wire_transactions import INVALID_TXN_STATE
 from tests.wire.test_wire_transactions import Client as Transactional
 

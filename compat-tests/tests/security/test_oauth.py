@@ -6,9 +6,11 @@ import time
 import pytest
 from confluent_kafka.admin import AdminClient
 
-from harness import rdkafka, sasl, settings
-from harness.clients import Librdkafka, Login
-from harness.identity import CLIENT, PACKAGE, Provider
+from harness.clients import rdkafka
+from harness.nodes import sasl
+from harness import settings
+from harness.clients.logins import Librdkafka, Login
+from harness.nodes.identity import CLIENT, PACKAGE, Provider
 
 TOPICS = "org.apache.kafka.tools.TopicCommand"
 BASE = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER", **rdkafka.QUICK}

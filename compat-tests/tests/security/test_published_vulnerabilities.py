@@ -8,11 +8,11 @@ import os
 
 import pytest
 
-from harness.acls import ADMINISTRATOR, PROPERTIES, Client, protect
-from harness.raw import build_batch, produce_v8, resealed, varint
-from harness.rdkafka import admin, create_topic
-from harness.sasl import SaslBroker, add_scram
-from harness.wire import Connection, Writer, frame
+from harness.nodes.acls import ADMINISTRATOR, PROPERTIES, Client, protect
+from harness.wire.raw import build_batch, produce_v8, resealed, varint
+from harness.clients.rdkafka import admin, create_topic
+from harness.nodes.sasl import SaslBroker, add_scram
+from harness.wire.connection import Connection, Writer, frame
 
 MIB = 1 << 20
 AUTHENTICATION_FAILED, TOO_LARGE, INVALID_RECORD = 58, 10, 87

@@ -4,10 +4,10 @@ import select
 
 import pytest
 
-from harness.acls import ADMINISTRATOR, Client
-from harness.broker import Broker
-from harness.quotas import NOTHING, PLENTY, alter, change, fetched, produced, quotas, throttle
-from harness.rdkafka import consumer, create_topic
+from harness.nodes.acls import ADMINISTRATOR, Client
+from harness.nodes.broker import Broker
+from harness.wire.quotas import NOTHING, PLENTY, alter, change, fetched, produced, quotas, throttle
+from harness.clients.rdkafka import consumer, create_topic
 from harness.waiting import until
 
 USER = "ANONYMOUS"

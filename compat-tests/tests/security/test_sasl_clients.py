@@ -11,13 +11,15 @@ from dataclasses import replace
 
 import pytest
 
-from harness import rdkafka, sasl, settings
-from harness.acls import PROPERTIES
-from harness.certificates import Authority, key_store
-from harness.clients import Java, Kafkajs, KafkaPython, Kcat, Librdkafka, Login, RealClient
-from harness.identity import Provider
-from harness.jvm import Jvm
-from harness.kerberos import Kdc
+from harness.clients import rdkafka
+from harness.nodes import sasl
+from harness import settings
+from harness.nodes.acls import PROPERTIES
+from harness.nodes.certificates import Authority, key_store
+from harness.clients.logins import Java, Kafkajs, KafkaPython, Kcat, Librdkafka, Login, RealClient
+from harness.nodes.identity import Provider
+from harness.clients.jvm import Jvm
+from harness.nodes.kerberos import Kdc
 from harness.ports import free_port
 from harness.waiting import until
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from harness import sasl
-from harness.acls import ADMINISTRATOR, Client
+from harness.nodes import sasl
+from harness.nodes.acls import ADMINISTRATOR, Client
 from harness.waiting import until
-from harness.wire import Connection, Reader, Writer, frame, request
+from harness.wire.connection import Connection, Reader, Writer, frame, request
 
 METADATA, HANDSHAKE, VERSIONS, AUTHENTICATE = 3, 17, 18, 36
 UNSUPPORTED_MECHANISM, ILLEGAL_STATE, FAILED = 33, 34, 58

@@ -4,7 +4,8 @@ import pytest
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import ScramCredentialInfo, ScramMechanism, UserScramCredentialDeletion, UserScramCredentialUpsertion
 
-from harness import rdkafka, settings
+from harness.clients import rdkafka
+from harness import settings
 
 CONFIGS = "kafka.admin.ConfigCommand"
 SHA_256, SHA_512 = ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512

@@ -6,8 +6,8 @@ import ssl
 import pytest
 
 from harness import settings
-from harness.broker import Broker
-from harness.certificates import Authority, Certificate, key_store
+from harness.nodes.broker import Broker
+from harness.nodes.certificates import Authority, Certificate, key_store
 from harness.ports import free_port
 from harness.waiting import until
 

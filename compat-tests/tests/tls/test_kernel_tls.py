@@ -7,11 +7,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness import settings, vm
-from harness.certificates import librdkafka, trust_store
-from harness.fetching import Asked, fetch, receive_fetch, send_fetch
-from harness.rdkafka import create_topic, produce, read_all
-from harness.wire import Connection, Place
+from harness import settings
+from harness.nodes import vm
+from harness.nodes.certificates import librdkafka, trust_store
+from harness.wire.fetching import Asked, fetch, receive_fetch, send_fetch
+from harness.clients.rdkafka import create_topic, produce, read_all
+from harness.wire.connection import Connection, Place
 
 #: The cipher suite of each listener. The last one belongs to TLS 1.2.
 SUITES = {

@@ -6,8 +6,8 @@ import subprocess
 
 import pytest
 
-from harness.acls import Client
-from harness.certificates import Authority
+from harness.nodes.acls import Client
+from harness.nodes.certificates import Authority
 from harness.ports import free_port
 from harness.waiting import until
 

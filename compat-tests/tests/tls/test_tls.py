@@ -9,10 +9,10 @@ from confluent_kafka.admin import AdminClient
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
 from harness import settings
-from harness.certificates import Authority, key_store, librdkafka, trust_store
-from harness.clients import Java, Kafkajs, KafkaPython, Librdkafka, Login
+from harness.nodes.certificates import Authority, key_store, librdkafka, trust_store
+from harness.clients.logins import Java, Kafkajs, KafkaPython, Librdkafka, Login
 from harness.ports import free_port
-from harness.rdkafka import QUICK, Deliveries, consumer, create_topic
+from harness.clients.rdkafka import QUICK, Deliveries, consumer, create_topic
 from harness.waiting import until
 
 TOOLS = "org.apache.kafka.tools."
@@ -64,7 +64,7 @@ class Secure:
 
 @pytest.fixture(scope="module")
 def secure(tmp_path_factory):
-    from harness.broker import Broker
+    from harness.nodes.broker import Broker
 
     directory = tmp_path_factory.mktemp("tls")
     made = Secure(directory, lambda: Broker(directory / "broker"))

@@ -7,10 +7,11 @@ import subprocess
 import pytest
 from confluent_kafka import TopicPartition
 
-from harness import rdkafka, settings
-from harness.commands import start
+from harness.clients import rdkafka
+from harness import settings
+from harness.checks.commands import start
 from harness.waiting import until
-from harness.wire import Connection, Writer
+from harness.wire.connection import Connection, Writer
 
 pytestmark = pytest.mark.xdist_group("tools")
 

@@ -11,8 +11,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness.member import Member, until_balanced
-from harness.rdkafka import TopicPartition, commit, produce
+from harness.clients.member import Member, until_balanced
+from harness.clients.rdkafka import TopicPartition, commit, produce
 from tests.cluster.test_cluster_tools import DUMP, Transcript
 
 pytestmark = pytest.mark.xdist_group("tools")

@@ -5,10 +5,10 @@ import re
 
 import pytest
 
-from harness import rdkafka
-from harness.member import Member, until_balanced
+from harness.clients import rdkafka
+from harness.clients.member import Member, until_balanced
 from harness.waiting import until
-from harness.wire import Connection
+from harness.wire.connection import Connection
 
 pytestmark = pytest.mark.xdist_group("tools")
 

@@ -12,12 +12,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness import compaction
-from harness.raw import build_batch, produce_v8
-from harness.rdkafka import create_topic
-from harness.retention import BUSY, SMALL, append, range_of
+from harness.nodes import compaction
+from harness.wire.raw import build_batch, produce_v8
+from harness.clients.rdkafka import create_topic
+from harness.nodes.retention import BUSY, SMALL, append, range_of
 from harness.waiting import until
-from harness.wire import Connection
+from harness.wire.connection import Connection
 from tests.cluster.test_cluster_tools import Transcript
 
 pytestmark = pytest.mark.xdist_group("tools")

@@ -1,6 +1,6 @@
 """Ottla's command line tools print the same as Kafka's, on the same broker and the same files.
 
-Each line of `CASES` is a command. `BROKER` is the broker's address. The files are those of `harness/log_files.py`, and
+Each line of `CASES` is a command. `BROKER` is the broker's address. The files are those of `harness/nodes/log_files.py`, and
 copies of the broker's own logs.
 """
 
@@ -10,9 +10,10 @@ import shutil
 
 import pytest
 
-from harness import log_files, rdkafka
-from harness.commands import Shell, Step
-from harness.rdkafka import TopicPartition, commit, create_topic
+from harness.nodes import log_files
+from harness.clients import rdkafka
+from harness.checks.commands import Shell, Step
+from harness.clients.rdkafka import TopicPartition, commit, create_topic
 
 pytestmark = pytest.mark.xdist_group("tools")
 
@@ -114,7 +115,7 @@ kafka-dump-log --deep-iteration
 @pytest.fixture(scope="module")
 def shells(tmp_path_factory, tools):
     """Runs commands with Kafka's tools and with Ottla's, against a broker with records, groups and transactions."""
-    from harness.broker import Broker
+    from harness.nodes.broker import Broker
 
     directory = tmp_path_factory.mktemp("same")
     broker = Broker(directory / "broker", {

@@ -4,9 +4,11 @@ import subprocess
 
 import pytest
 
-from harness import rdkafka, sasl, settings
-from harness.certificates import Authority, key_store, trust_store
-from harness.commands import start
+from harness.clients import rdkafka
+from harness.nodes import sasl
+from harness import settings
+from harness.nodes.certificates import Authority, key_store, trust_store
+from harness.checks.commands import start
 
 pytestmark = pytest.mark.xdist_group("tools")
 

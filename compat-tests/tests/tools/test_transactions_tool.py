@@ -14,10 +14,10 @@ import pytest
 from confluent_kafka import TopicPartition
 
 from harness import settings
-from harness.raw import build_batch, produce_v8
-from harness.rdkafka import commit, consumer, create_topic, producer, repeated, values
+from harness.wire.raw import build_batch, produce_v8
+from harness.clients.rdkafka import commit, consumer, create_topic, producer, repeated, values
 from harness.waiting import until
-from harness.wire import Connection
+from harness.wire.connection import Connection
 from tests.cluster.test_cluster_tools import DUMP, Transcript
 
 pytestmark = pytest.mark.xdist_group("tools")

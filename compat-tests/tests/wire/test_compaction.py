@@ -5,9 +5,9 @@ import threading
 
 from confluent_kafka import TopicPartition
 
-from harness.compaction import BUSY, COMPACTED, cleaned_to, compacted, facts, last_per_key, produce, record, start
-from harness.rdkafka import consumer, create_topic, once_coordinated, producer, read, read_all, until_stable
-from harness.retention import configure
+from harness.nodes.compaction import BUSY, COMPACTED, cleaned_to, compacted, facts, last_per_key, produce, record, start
+from harness.clients.rdkafka import consumer, create_topic, once_coordinated, producer, read, read_all, until_stable
+from harness.nodes.retention import configure
 from harness.settings import PATIENCE
 from harness.waiting import until
 

@@ -23,10 +23,10 @@ import pytest
 
 from harness import settings
 from harness.ports import free_port
-from harness.raw import build_batch, produce_v8
-from harness.rdkafka import create_topic
+from harness.wire.raw import build_batch, produce_v8
+from harness.clients.rdkafka import create_topic
 from harness.waiting import until
-from harness.wire import Connection, Reader, Writer, request
+from harness.wire.connection import Connection, Reader, Writer, request
 
 SCRIPTS = Path(__file__).parent / "broker-configs"
 #: One key per kind of entity. The test changes it after every request, to see when the broker has applied both changes.

@@ -4,10 +4,10 @@ import pytest
 from confluent_kafka import KafkaError, TopicCollection
 
 from harness import settings
-from harness.fetching import VERSIONS, Asked, fetch, receive_fetch, send_fetch
-from harness.rdkafka import admin, consumer, producer
+from harness.wire.fetching import VERSIONS, Asked, fetch, receive_fetch, send_fetch
+from harness.clients.rdkafka import admin, consumer, producer
 from harness.waiting import until
-from harness.wire import Connection
+from harness.wire.connection import Connection
 
 UNKNOWN_TOPIC_OR_PARTITION = 3
 #: A maximum wait that is longer than any test's timeout.

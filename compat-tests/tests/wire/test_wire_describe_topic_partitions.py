@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.wire import Connection, Reader, Writer
+from harness.wire.connection import Connection, Reader, Writer
 
 DESCRIBE_TOPIC_PARTITIONS = 75
 UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC, INVALID_REQUEST = 3, 17, 42
@@ -21,7 +21,7 @@ def connection(broker):
 @pytest.fixture(scope="module")
 def names(broker):
     """Topics `a`, `b` and `c` with three, two and one partitions. `x` does not exist."""
-    from harness.rdkafka import create_topic
+    from harness.clients.rdkafka import create_topic
 
     full = {name: f"paged-{name}" for name in "abcx"}
     for name, partitions in (("a", 3), ("b", 2), ("c", 1)):

@@ -4,9 +4,9 @@ import struct
 
 import pytest
 
-from harness.raw import batches, build_batch
-from harness.raw import produce_v8 as produce
-from harness.wire import Connection, Reader, Writer, request
+from harness.wire.raw import batches, build_batch
+from harness.wire.raw import produce_v8 as produce
+from harness.wire.connection import Connection, Reader, Writer, request
 
 FETCH = 1
 OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION = 1, 3

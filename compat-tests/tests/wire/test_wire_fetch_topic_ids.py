@@ -7,9 +7,9 @@ from confluent_kafka import TopicCollection
 from confluent_kafka.admin import AdminClient
 
 from harness import settings
-from harness.rdkafka import admin
+from harness.clients.rdkafka import admin
 from harness.waiting import until
-from harness.wire import Connection, Reader, Writer
+from harness.wire.connection import Connection, Reader, Writer
 
 FETCH = 1
 UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, INCONSISTENT_TOPIC_ID = 3, 100, 103

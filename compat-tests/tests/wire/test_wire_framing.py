@@ -7,9 +7,9 @@ import time
 
 import pytest
 
-from harness.raw import build_batch, fetch_v4
+from harness.wire.raw import build_batch, fetch_v4
 from harness.waiting import until
-from harness.wire import Connection, Reader, Writer, frame, request
+from harness.wire.connection import Connection, Reader, Writer, frame, request
 
 API_VERSIONS, METADATA, PRODUCE = 18, 3, 0
 

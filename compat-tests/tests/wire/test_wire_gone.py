@@ -5,9 +5,9 @@ import pytest
 from confluent_kafka import KafkaError
 
 from harness import settings
-from harness.rdkafka import Deliveries, admin, producer, read_all
+from harness.clients.rdkafka import Deliveries, admin, producer, read_all
 from harness.waiting import until
-from harness.wire import Connection, Reader, Writer
+from harness.wire.connection import Connection, Reader, Writer
 
 METADATA = 3
 

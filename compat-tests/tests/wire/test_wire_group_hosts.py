@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from harness.waiting import until
-from harness.wire import Connection, Writer
+from harness.wire.connection import Connection, Writer
 
 FIND_COORDINATOR, JOIN_GROUP, DESCRIBE_GROUPS = 10, 11, 15
 
@@ -13,7 +13,7 @@ FIND_COORDINATOR, JOIN_GROUP, DESCRIBE_GROUPS = 10, 11, 15
 @pytest.fixture(scope="module")
 def dual_stack(tmp_path_factory):
     """A broker that listens on all addresses of the machine, IPv4 and IPv6."""
-    from harness.broker import Broker
+    from harness.nodes.broker import Broker
 
     made = Broker(tmp_path_factory.mktemp("dual-stack"))
     made.properties["listeners"] = made.properties["listeners"].replace("PLAINTEXT://127.0.0.1:", "PLAINTEXT://:", 1)

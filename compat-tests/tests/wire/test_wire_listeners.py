@@ -4,8 +4,8 @@ import pytest
 
 from harness import settings
 from harness.ports import free_port
-from harness.rdkafka import admin
-from harness.wire import Connection
+from harness.clients.rdkafka import admin
+from harness.wire.connection import Connection
 
 
 @pytest.fixture

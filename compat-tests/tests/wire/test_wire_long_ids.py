@@ -3,7 +3,7 @@
 import pytest
 
 from harness.waiting import until
-from harness.wire import Connection, Reader, Writer, request
+from harness.wire.connection import Connection, Reader, Writer, request
 
 FIND_COORDINATOR, JOIN_GROUP, DESCRIBE_GROUPS = 10, 11, 15
 #: A string has at most 32,767 bytes. A member id is the client id, a hyphen and a UUID.

@@ -2,9 +2,9 @@
 
 import gzip
 
-from harness.raw import build_batch, resealed, varint
-from harness.rdkafka import create_topic
-from harness.wire import Connection, Writer
+from harness.wire.raw import build_batch, resealed, varint
+from harness.clients.rdkafka import create_topic
+from harness.wire.connection import Connection, Writer
 
 MIB = 1 << 20
 

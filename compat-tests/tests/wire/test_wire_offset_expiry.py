@@ -4,9 +4,9 @@ import struct
 
 import pytest
 
-from harness.rdkafka import create_topic
+from harness.clients.rdkafka import create_topic
 from harness.waiting import until
-from harness.wire import Connection, Reader, Writer
+from harness.wire.connection import Connection, Reader, Writer
 
 OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR = 8, 9, 10
 JOIN_GROUP, LEAVE_GROUP, SYNC_GROUP, LIST_GROUPS = 11, 13, 14, 16
@@ -16,7 +16,7 @@ READ, UNREAD = "expiry-read", "expiry-unread"
 @pytest.fixture(scope="module")
 def connection(tmp_path_factory):
     """A connection to a broker that looks for expired offsets every 100 ms."""
-    from harness.broker import Broker
+    from harness.nodes.broker import Broker
 
     # With one partition, all groups are ready as soon as one is.
     overrides = {

@@ -9,10 +9,11 @@ The opposite holds, too: a response does not depend on later requests.
 
 import pytest
 
-from harness import pipelined, settings
-from harness.pipelined import QUESTIONS, creation_seen, deletion_seen, growth_seen, offset_commit, setting_seen
+from harness.wire import pipelined
+from harness import settings
+from harness.wire.pipelined import QUESTIONS, creation_seen, deletion_seen, growth_seen, offset_commit, setting_seen
 from harness.waiting import until
-from harness.wire import Connection
+from harness.wire.connection import Connection
 
 REPEATS = 20
 #: The minimum number of responses with the change.
@@ -37,7 +38,7 @@ def connection(broker):
 @pytest.fixture(scope="module")
 def coordinator(broker):
     """Makes the broker create the topic of group offsets, and waits for it."""
-    from harness.rdkafka import create_topic
+    from harness.clients.rdkafka import create_topic
 
     topic = create_topic(broker.bootstrap, "pipelined-offsets", 1)
     with Connection(broker) as connection:

@@ -2,11 +2,11 @@
 
 import pytest
 
-from harness.raw import batches, build_batch, fetch_v4
-from harness.raw import produce_v8 as produce
-from harness.rdkafka import create_topic
+from harness.wire.raw import batches, build_batch, fetch_v4
+from harness.wire.raw import produce_v8 as produce
+from harness.clients.rdkafka import create_topic
 from harness.waiting import until
-from harness.wire import Connection, Writer
+from harness.wire.connection import Connection, Writer
 
 PRODUCE, INIT_PRODUCER_ID = 0, 22
 

@@ -6,9 +6,9 @@ import struct
 import crc32c
 import pytest
 
-from harness.raw import build_batch, produce_v8, stored_batches
+from harness.wire.raw import build_batch, produce_v8, stored_batches
 from harness.waiting import until
-from harness.wire import Connection, Writer
+from harness.wire.connection import Connection, Writer
 
 FIND_COORDINATOR, JOIN_GROUP, SYNC_GROUP = 10, 11, 14
 UNKNOWN_SERVER_ERROR = -1

@@ -3,7 +3,7 @@
 import pytest
 
 from harness.waiting import until
-from harness.wire import Connection, Reader, Writer, frame, request
+from harness.wire.connection import Connection, Reader, Writer, frame, request
 
 METADATA, OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, JOIN_GROUP, DESCRIBE_GROUPS = 3, 8, 9, 10, 11, 15
 API_VERSIONS, CREATE_TOPICS, DESCRIBE_TOPIC_PARTITIONS = 18, 19, 75
@@ -173,7 +173,7 @@ def test_stores_corrected_compact_offset_metadata(connection, topic, unique):
 
 
 def test_offset_metadata_survives_a_restart(new_broker, unique):
-    from harness.rdkafka import create_topic
+    from harness.clients.rdkafka import create_topic
 
     broker, group, name = new_broker().start(), unique("group"), unique("topic")
     create_topic(broker.bootstrap, name, 1, None)

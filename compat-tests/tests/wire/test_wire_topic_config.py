@@ -2,9 +2,9 @@
 
 import pytest
 
-from harness.raw import build_batch, produce_v8, stored_batches
-from harness.rdkafka import create_topic
-from harness.wire import Connection
+from harness.wire.raw import build_batch, produce_v8, stored_batches
+from harness.clients.rdkafka import create_topic
+from harness.wire.connection import Connection
 
 RECORD_LIST_TOO_LARGE = 18
 GZIP, ZSTD = 1, 4

@@ -2,9 +2,9 @@
 
 import pytest
 
-from harness.raw import batches, build_batch, fetch_v4, produce_v8, produce_v8_body, read_produce_v8
+from harness.wire.raw import batches, build_batch, fetch_v4, produce_v8, produce_v8_body, read_produce_v8
 from harness.waiting import until
-from harness.wire import Connection, Reader, Writer, request
+from harness.wire.connection import Connection, Reader, Writer, request
 
 FETCH, FIND_COORDINATOR, INIT_PRODUCER_ID, ADD_PARTITIONS, END_TXN, WRITE_MARKERS = 1, 10, 22, 24, 26, 27
 NOT_ENOUGH_REPLICAS = 19

@@ -5,7 +5,7 @@ import struct
 import pytest
 
 from harness import settings
-from harness.wire import Connection, Reader, Writer, request
+from harness.wire.connection import Connection, Reader, Writer, request
 
 API_VERSIONS, METADATA, PRODUCE, JOIN_GROUP = 18, 3, 0, 11
 

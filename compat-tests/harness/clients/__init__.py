@@ -1,0 +1,1 @@
+"""Real clients: librdkafka, the JVM, and loads in separate processes."""

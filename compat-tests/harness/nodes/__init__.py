@@ -1,0 +1,1 @@
+"""Brokers and clusters, and the things around them: networks, certificates, identity providers."""

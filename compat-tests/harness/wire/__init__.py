@@ -1,0 +1,1 @@
+"""Kafka's protocol over plain sockets: frames, schemas, record batches, and a proxy."""
