@@ -1,6 +1,7 @@
 //! Tests of the guard and the decoders with hostile bodies. They must neither panic nor allocate more than a
 //! small multiple of the received bytes.
 
+#[path = "it/support/mod.rs"]
 mod support;
 
 use std::alloc::{GlobalAlloc, Layout, System};

@@ -1,5 +1,6 @@
 //! Runs out of file descriptors. This file is a process of its own, because the limit applies to the whole process.
 
+#[path = "it/support/mod.rs"]
 mod support;
 
 use std::{fs::File, sync::Arc};

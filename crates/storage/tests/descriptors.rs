@@ -1,6 +1,7 @@
 //! Behaviour without free file descriptors, which says nothing about the disk. These tests need a process of
 //! their own, because the limit applies to the whole process.
 
+#[path = "it/support/mod.rs"]
 mod support;
 
 use std::{

@@ -1,5 +1,6 @@
 //! A log dir on a full disk: a small file system in memory, in a mount namespace of its own.
 
+#[path = "it/support/mod.rs"]
 mod support;
 
 use std::{fs, os::unix::fs::FileExt, path::Path, process::Command, sync::Arc};

@@ -1,5 +1,6 @@
 //! Kills a process that appends with SIGKILL, and checks that everything it reported is there.
 
+#[path = "it/support/mod.rs"]
 mod support;
 
 use std::{

@@ -1,0 +1,36 @@
+//! Golden scripts for the rules of the classic protocol: commands go in, records and answers come out.
+//!
+//! The scripts are in `tests/golden/`. `UPDATE_GOLDENFILES=1` writes the actual output into them. Commands:
+//!
+//! - `config KEY=VALUE...`: must be first.
+//! - `join TOKEN GROUP [member=] [client=] [instance=] [type=] [protocols=NAME[:METADATA],...] [session=]
+//!   [rebalance=] [v=]`
+//! - `sync TOKEN GROUP member= generation= [instance=] [type=] [protocol=] [give=MEMBER:ASSIGNMENT,...]`
+//! - `heartbeat TOKEN GROUP member= generation= [instance=]`
+//! - `leave TOKEN GROUP [members=ID,...] [instances=ID,...]`
+//! - `commit TOKEN GROUP [member=] [generation=] [instance=] [v=] [retention=] [id=]
+//!   TOPIC:PARTITION:OFFSET[:METADATA]...`
+//! - `fetch TOKEN GROUP [stable=true] [id=] [TOPIC:PARTITION...]`
+//! - `describe TOKEN GROUP`, `list TOKEN [states=...] [types=...]`
+//! - `delete TOKEN GROUP`, `delete-offsets TOKEN GROUP TOPIC:PARTITION...`
+//! - `delete-topics TOKEN [id=] TOPIC...`: reports deleted topics.
+//! - `tick MS`: lets time pass. Each timer runs at its own time.
+//! - `restart`: another coordinator loads the log.
+//! - `txn PRODUCER GROUP TOPIC:PARTITION:OFFSET`, `marker PRODUCER commit|abort`: write transactional records
+//!   to the log for the next restart.
+//! - `delete-offset GROUP TOPIC:PARTITION`: writes a tombstone to the log.
+//! - `refuse CODE`: the log refuses the next records.
+//! - `deadline`, `log`: print the next timer, or the log.
+//!
+//! Member ids are printed as `m1`, `m2` and so on, in the order in which they were assigned. Scripts can use
+//! these names.
+
+use std::path::Path;
+
+use crate::runner;
+
+test_each_file::test_each_path! { in "./crates/groups/tests/golden" => golden }
+
+fn golden(path: &Path) {
+    goldenscript::run(&mut runner::Conversation::default(), path).expect("the script runs as it says");
+}

@@ -1,0 +1,133 @@
+//! Long polls and acknowledgements of a partition that is deleted, moved away, or led by another broker.
+
+use std::{
+    pin::pin,
+    sync::Arc,
+    task::{Context, Wake, Waker},
+    time::Duration,
+};
+
+use ottla_protocol::persisted::metadata::PartitionChangeRecord;
+use ottla_replica::{AppendOptions, LongPoll, Origin, Replica, ReplicaManager};
+use ottla_types::{ErrorCode, NodeId, TopicPartition};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::support::{Node, batch};
+
+const ALL: AppendOptions<'static> =
+    AppendOptions { acks: -1, origin: Origin::Client, version: 9, frame: None, leader_epoch: None };
+
+/// State of partition a-0 at the moment that wakes a long poll.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Found {
+    hosted: bool,
+    /// The leader in the image.
+    leader: Option<NodeId>,
+}
+
+struct Witness {
+    manager: Arc<ReplicaManager>,
+    found: Mutex<Option<Found>>,
+}
+
+impl Wake for Witness {
+    fn wake(self: Arc<Self>) {
+        let hosted = self.manager.by_name(&TopicPartition::new("a", 0)).is_some();
+        let leader = self.manager.image().partition("a", 0).map(|partition| partition.leader);
+        self.found.lock().get_or_insert(Found { hosted, leader });
+    }
+}
+
+/// Lets a consumer wait on `replica` during `change`.
+fn found_after(manager: &Arc<ReplicaManager>, replica: &Replica, change: impl FnOnce()) -> Option<Found> {
+    let poll = LongPoll::new(1);
+    assert!(poll.watch(replica, &replica.view(), false), "no news yet");
+    let witness = Arc::new(Witness { manager: Arc::clone(manager), found: Mutex::default() });
+    let waker = Waker::from(Arc::clone(&witness));
+    let mut waiting = pin!(poll.until(Instant::now() + Duration::from_secs(3600)));
+    assert!(waiting.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    change();
+    *witness.found.lock()
+}
+
+/// Returns an empty change of partition 0.
+fn change_of(replica: &Replica) -> PartitionChangeRecord {
+    PartitionChangeRecord::default().with_topic_id(replica.id().topic.0).with_partition_id(0)
+}
+
+fn moved_to(replica: &Replica, broker: NodeId) -> PartitionChangeRecord {
+    change_of(replica).with_replicas(Some(vec![broker])).with_isr(Some(vec![broker])).with_leader(broker)
+}
+
+#[tokio::test]
+async fn finds_no_replica_when_its_topic_is_deleted() {
+    let node = Node::new();
+    let manager = node.start();
+    let replica = node.create(&manager, "a", 1);
+    let found = found_after(&manager, &replica, || node.delete(&manager, "a"));
+    assert_eq!(found, Some(Found { hosted: false, leader: None }));
+}
+
+#[tokio::test]
+async fn finds_no_replica_when_it_is_moved_away() {
+    let node = Node::new();
+    let manager = node.start();
+    let replica = node.create(&manager, "a", 1);
+    let found = found_after(&manager, &replica, || node.apply(&manager, moved_to(&replica, 2)));
+    assert_eq!(found, Some(Found { hosted: false, leader: Some(2) }));
+    assert!(manager.topic("a").is_none() && manager.topic_by_id(replica.id().topic).is_none());
+}
+
+#[tokio::test]
+async fn keeps_the_other_partitions_when_one_is_moved_away() {
+    let node = Node::new();
+    let manager = node.start();
+    let replica = node.create(&manager, "a", 2);
+    node.apply(&manager, moved_to(&replica, 2));
+    let topic = manager.topic("a").expect("partition 1 is here");
+    assert!(topic.partition(0).is_none() && topic.partition(1).is_some_and(|other| other.view().is_leader));
+}
+
+#[tokio::test]
+async fn finds_the_new_leader_when_another_broker_leads() {
+    let node = Node::new();
+    let manager = node.start();
+    let replica = node.create_replicated(&manager, "a", &[1, 2, 3]);
+    // This broker stops leading, then it follows another leader. Consumers can wait at followers, too.
+    for leader in [2, 3] {
+        let lead = change_of(&replica).with_leader(leader);
+        let found = found_after(&manager, &replica, || node.apply(&manager, lead));
+        assert_eq!(found, Some(Found { hosted: true, leader: Some(leader) }));
+    }
+    let found = found_after(&manager, &replica, || node.delete(&manager, "a"));
+    assert_eq!(found, Some(Found { hosted: false, leader: None }));
+}
+
+#[tokio::test]
+async fn refuses_to_wait_when_the_replica_has_gone() {
+    let node = Node::new();
+    let manager = node.start();
+    let replica = node.create_replicated(&manager, "a", &[1, 2]);
+    node.apply(&manager, change_of(&replica).with_leader(-1));
+    let seen = replica.view();
+    node.delete(&manager, "a");
+    assert_eq!(replica.view(), seen, "there was no leader before, and there is none now");
+    assert!(!LongPoll::new(1).watch(&replica, &seen, false));
+}
+
+#[tokio::test]
+async fn says_why_acks_all_failed_when_the_replica_goes() {
+    let node = Node::new();
+    let manager = node.start();
+    let replica = node.create_replicated(&manager, "a", &[1, 2]);
+    let appended = manager.append(&replica, &batch(1), &ALL).expect("appended");
+    assert_eq!(appended.ticket.ready(), None);
+    node.delete(&manager, "a");
+    assert_eq!(appended.ticket.ready(), Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+
+    let replica = node.create_replicated(&manager, "a", &[1, 2]);
+    let appended = manager.append(&replica, &batch(1), &ALL).expect("appended");
+    node.apply(&manager, moved_to(&replica, 2));
+    assert_eq!(appended.ticket.ready(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+}

@@ -1,0 +1,496 @@
+//! Power cuts and the starts after them. Acknowledged batches must stay, however and whenever the next run
+//! ends.
+
+use std::{fs, path::PathBuf, sync::Arc};
+
+use bytes::Bytes;
+use ottla_records::{Codec, Producer, Stamped};
+use ottla_storage::{DirOptions, Family, LoadReport, Log, LogConfig, LogDir};
+use ottla_types::Offset;
+
+use crate::support::{self, Loaded, TestDir, batch, copy, load, partition, read_all, simple, topic_id};
+
+fn options() -> DirOptions {
+    DirOptions { recovery_threads: 1, ..DirOptions::default() }
+}
+
+fn after_a_power_cut() -> DirOptions {
+    DirOptions { assume_power_cut: true, ..options() }
+}
+
+fn create(files: &TestDir) -> (LogDir, Log) {
+    let dir = files.open(options());
+    let log = dir.create_log(&partition(), topic_id(), Arc::default()).expect("creates");
+    (dir, log)
+}
+
+fn reopen(files: &TestDir, options: DirOptions) -> (LogDir, Log, LoadReport) {
+    files.reopen(options, &LogConfig::default())
+}
+
+fn append(log: &mut Log, sizes: impl IntoIterator<Item = usize>) -> Vec<Stamped> {
+    let batches: Vec<Stamped> = (log.log_end()..).zip(sizes).map(|(at, size)| simple(at, size)).collect();
+    log.append(&batches).expect("appends");
+    batches
+}
+
+fn size_of(batches: &[Stamped]) -> usize {
+    batches.iter().map(Stamped::size_in_bytes).sum()
+}
+
+fn bytes_of(batches: &[Stamped]) -> Vec<u8> {
+    batches.iter().flat_map(|batch| batch.to_bytes().to_vec()).collect()
+}
+
+/// Cuts the file of the log's first segment to `size` bytes, as if the device had no more.
+fn cut_to(files: &TestDir, size: usize) {
+    let path = files.path().join("topic-0/00000000000000000000.log");
+    let file = fs::File::options().write(true).open(path).expect("opens");
+    file.set_len(size as u64).expect("cuts");
+}
+
+/// Creates a log that has lost `lost` batches of its last checkpoint. Ten batches were synced.
+fn lost(files: &TestDir, lost: usize) -> Vec<Stamped> {
+    let (dir, mut log) = create(files);
+    let mut batches = append(&mut log, [1000; 10]);
+    log.flush().expect("syncs");
+    batches.extend(append(&mut log, [300; 40]));
+    dir.checkpoint().expect("checkpoints");
+    drop((log, dir));
+    batches.truncate(50 - lost);
+    cut_to(files, size_of(&batches));
+    batches
+}
+
+/// True if verification began at the last index entry within the ten synced batches. It is not their first
+/// entry.
+fn verified_from_synced(batches: &[Stamped], report: LoadReport) -> bool {
+    (size_of(&batches[10..])..size_of(batches))
+        .contains(&usize::try_from(report.checked_bytes).expect("small"))
+}
+
+/// Checks that the next start in the same boot truncates nothing. Before it, `count` batches had been lost.
+fn check_all_batches(files: &TestDir, batches: &[Stamped], count: usize) {
+    let (_dir, log, report) = reopen(files, options());
+    assert_eq!((log.log_end(), report.truncated_bytes), (batches.len() as Offset, 0), "{count} were lost");
+    assert!(read_all(&log.reader(), 0, 1 << 20) == bytes_of(batches), "{count} were lost");
+}
+
+/// The checkpoint from before the power cut knows a longer file than there is. Later the file is that long
+/// again, with new batches in place of the lost ones.
+#[test]
+fn keeps_batches_written_in_place_of_lost_ones() {
+    for (count, synced) in [(20, true), (40, true), (45, true), (20, false)] {
+        let files = TestDir::new();
+        let mut batches = lost(&files, count);
+        let (dir, mut log, _) = reopen(&files, after_a_power_cut());
+        assert_eq!(log.log_end(), batches.len() as Offset);
+        batches.extend(append(&mut log, (0..200).map(|at| 71 + at)));
+        if synced {
+            assert_eq!(log.flush().expect("syncs"), batches.len() as Offset);
+        }
+        drop((log, dir));
+        check_all_batches(&files, &batches, count);
+    }
+}
+
+/// A start that ends before it has opened the logs has not verified them.
+#[test]
+fn verifies_logs_when_the_first_start_after_a_cut_dies() {
+    let files = TestDir::new();
+    let batches = lost(&files, 0);
+    // The whole file is there except one page.
+    let path = files.path().join("topic-0/00000000000000000000.log");
+    let mut bytes = fs::read(&path).expect("reads");
+    let hole = size_of(&batches[..25]);
+    bytes[hole..hole + 400].fill(0);
+    fs::write(&path, &bytes).expect("writes");
+    drop(files.open(after_a_power_cut()));
+    let (dir, log, report) = reopen(&files, options());
+    assert_eq!((log.log_end(), report.recovered), (25, 1));
+    assert_eq!(report.truncated_bytes, size_of(&batches[25..]) as u64);
+    drop((log, dir));
+
+    // The same for a start that shuts down cleanly without having opened any log.
+    let files = TestDir::new();
+    lost(&files, 0);
+    fs::write(files.path().join("topic-0/00000000000000000000.log"), &bytes).expect("writes");
+    files.open(after_a_power_cut()).close(-1).expect("closes");
+    let (dir, log, _) = reopen(&files, options());
+    assert_eq!((dir.was_clean(), log.log_end()), (true, 25));
+}
+
+#[test]
+fn verifies_only_once_per_power_cut() {
+    let files = TestDir::new();
+    let batches = lost(&files, 0);
+    let (dir, log, report) = reopen(&files, after_a_power_cut());
+    assert!(verified_from_synced(&batches, report));
+    dir.checkpoint().expect("checkpoints");
+    drop((log, dir));
+    let (dir, log, report) = reopen(&files, options());
+    assert_eq!((log.log_end(), report.checked_bytes, report.recovered), (50, 0, 0));
+    drop((log, dir));
+    // No batch has been synced since, so another power cut may still lose them.
+    let (_dir, _log, report) = reopen(&files, after_a_power_cut());
+    assert!(verified_from_synced(&batches, report));
+}
+
+#[test]
+fn trusts_a_closed_log_in_every_boot() {
+    let files = TestDir::new();
+    let (dir, mut log) = create(&files);
+    append(&mut log, [100; 30]);
+    log.close().expect("closes");
+    dir.close(-1).expect("closes");
+    let (dir, mut log, report) = reopen(&files, after_a_power_cut());
+    assert_eq!((dir.was_clean(), report), (true, LoadReport { logs: 1, ..LoadReport::default() }));
+    // This boot has written no new checkpoint, so only new batches are verified.
+    let new = append(&mut log, [100; 3]);
+    drop((log, dir));
+    let (dir, log, report) = reopen(&files, options());
+    assert_eq!((log.log_end(), report.checked_bytes), (33, size_of(&new) as u64));
+    log.close().expect("closes");
+    drop(dir);
+    // The log was closed, but the dir was not.
+    let (_dir, log, report) = reopen(&files, after_a_power_cut());
+    assert_eq!((log.log_end(), report.checked_bytes), (33, 0));
+}
+
+/// Old checkpoints do not name a boot, so their boot counts as unknown.
+#[test]
+fn trusts_only_synced_batches_when_boot_is_unknown() {
+    let files = TestDir::new();
+    let batches = lost(&files, 0);
+    let dir = files.open(options());
+    let key = b"c\0\x07topic-0";
+    let value = dir.store().get(Family::Index, key).expect("reads").expect("there is one");
+    let boot = 4 + usize::try_from(u32::from_le_bytes(value[1..5].try_into().expect("four"))).expect("small");
+    assert_eq!(value[0], 2);
+    let old = [&[1], &value[1 + boot + 1..]].concat();
+    let mut changes = dir.store().changes();
+    changes.put(Family::Index, key, &old);
+    changes.commit().expect("writes");
+    drop(dir);
+    let (_dir, log, report) = reopen(&files, options());
+    assert_eq!((log.log_end(), report.recovered, report.truncated_bytes), (50, 1, 0));
+    assert!(verified_from_synced(&batches, report));
+    assert!(read_all(&log.reader(), 0, 1 << 20) == bytes_of(&batches));
+}
+
+/// A disk that was removed and attached again loses the same batches as in a power cut, but within the same
+/// boot. A disk that reports false syncs loses even more.
+#[test]
+fn replaces_a_stale_checkpoint_before_new_appends() {
+    for (count, cut) in [(20, false), (45, false), (45, true), (50, false), (50, true)] {
+        let files = TestDir::new();
+        let mut batches = lost(&files, count);
+        let (dir, mut log, _) = reopen(&files, if cut { after_a_power_cut() } else { options() });
+        assert_eq!(log.log_end(), batches.len() as Offset);
+        batches.extend(append(&mut log, (0..200).map(|at| 71 + at)));
+        log.flush().expect("syncs");
+        drop((log, dir));
+        check_all_batches(&files, &batches, count);
+    }
+}
+
+fn small_segments() -> LogConfig {
+    LogConfig { segment_bytes: 4000, ..LogConfig::default() }
+}
+
+/// Creates a log of ten batches, three per segment. The first `synced` batches were synced, and the last
+/// checkpoint knows the first `known` ones.
+fn segments(files: &TestDir, synced: usize, known: usize) -> Vec<Stamped> {
+    let dir = files.open(options());
+    let mut log = dir.create_log(&partition(), topic_id(), Arc::new(small_segments())).expect("creates");
+    let mut batches = Vec::new();
+    for count in 1..=10 {
+        batches.extend(append(&mut log, [1000]));
+        if count == synced {
+            log.flush().expect("syncs");
+        }
+        if count == known {
+            dir.checkpoint().expect("checkpoints");
+        }
+    }
+    let bases: Vec<Offset> = log.reader().segments().iter().map(|segment| segment.base_offset).collect();
+    assert_eq!(bases, [0, 3, 6, 9]);
+    batches
+}
+
+/// One file is shorter after the power cut. Later files are shorter, too, or only their names are left.
+#[test]
+fn removes_segments_behind_a_shortened_one() {
+    let (synced, known) = ([0, 2, 4, 10], [5, 10]);
+    for (synced, known) in synced.into_iter().flat_map(|synced| known.map(|known| (synced, known))) {
+        for (cut, left, empty) in [(true, 3, false), (true, 4, false), (true, 4, true), (false, 3, false)] {
+            let what = format!("{synced} synced, {known} known, {left} left, {cut} {empty}");
+            let files = TestDir::new();
+            let mut batches = segments(&files, synced, known);
+            batches.truncate(left);
+            let file = |base: usize| files.path().join(format!("topic-0/{base:020}.log"));
+            let to = |base, size| {
+                let file = fs::File::options().write(true).open(file(base)).expect("opens");
+                file.set_len(size as u64).expect("cuts");
+            };
+            to(3, size_of(&batches[3..]));
+            if empty {
+                to(6, 0);
+                to(9, 0);
+            }
+            let options_then = if cut { after_a_power_cut() } else { options() };
+            let (dir, mut log, _) = files.reopen(options_then, &small_segments());
+            assert_eq!(log.log_end(), left as Offset, "{what}");
+            assert!(!file(6).exists() && !file(9).exists(), "{what}");
+            batches.extend(append(&mut log, [800; 7]));
+            log.flush().expect("syncs");
+            drop((log, dir));
+            let (_dir, log, report) = files.reopen(options(), &small_segments());
+            assert_eq!((log.log_end(), report.truncated_bytes), (left as Offset + 7, 0), "{what}");
+            assert!(read_all(&log.reader(), 0, 1 << 20) == bytes_of(&batches), "{what}");
+        }
+    }
+}
+
+/// A power cut could restore removed files, also empty ones, behind batches that were written and synced
+/// later.
+#[test]
+fn syncs_removal_of_files_with_the_next_append() {
+    let files = TestDir::new();
+    let batches = segments(&files, 4, 10);
+    for (base, size) in [(3, size_of(&batches[3..4])), (6, 0), (9, 0)] {
+        let path = files.path().join(format!("topic-0/{base:020}.log"));
+        fs::File::options().write(true).open(path).expect("opens").set_len(size as u64).expect("cuts");
+    }
+    let (_dir, mut log, report) = files.reopen(after_a_power_cut(), &small_segments());
+    assert_eq!((log.log_end(), report.truncated_bytes), (4, 0));
+    append(&mut log, [10]);
+    let path = files.path().join("topic-0");
+    fs::rename(&path, files.path().join("away")).expect("renames");
+    let refused = log.flush().expect_err("the directory is not there");
+    assert!(refused.to_string().contains("sync"), "{refused}");
+}
+
+/// A file can also be shorter because of a truncation that the store has lost. Batches after the truncation
+/// were synced and must stay.
+#[test]
+fn keeps_segments_behind_a_truncated_one() {
+    for (to, sizes) in [(2, [2500, 10, 10, 3900, 10]), (2, [10, 3900, 10, 10, 3900]), (1, [3900; 5])] {
+        let files = TestDir::new();
+        let mut batches = segments(&files, 0, 10);
+        let old = Old::of(&files);
+        let (dir, mut log, _) = files.reopen(options(), &small_segments());
+        log.truncate_to(to as Offset).expect("cuts");
+        batches.truncate(to);
+        batches.extend(append(&mut log, sizes));
+        assert_eq!(log.flush().expect("syncs"), batches.len() as Offset);
+        drop((log, dir));
+        old.comes_back(&files);
+        let (_dir, log, _) = files.reopen(after_a_power_cut(), &small_segments());
+        assert!(read_all(&log.reader(), 0, 1 << 20) == bytes_of(&batches), "{to}");
+    }
+}
+
+/// Verified batches stay verified for later starts, also before the next regular checkpoint.
+#[test]
+fn does_not_verify_again_when_a_start_dies() {
+    let files = TestDir::new();
+    let batches = lost(&files, 20);
+    drop(reopen(&files, after_a_power_cut()));
+    let (_dir, log, report) = reopen(&files, options());
+    assert_eq!((log.log_end(), report.checked_bytes, report.recovered), (batches.len() as Offset, 0, 0));
+}
+
+fn store(files: &TestDir) -> PathBuf {
+    files.path().join(support::STORE)
+}
+
+/// A copy of the store as it was on the device earlier.
+struct Old(tempfile::TempDir);
+
+impl Old {
+    fn of(files: &TestDir) -> Self {
+        let old = tempfile::tempdir().expect("a temporary directory");
+        copy(&store(files), old.path());
+        Self(old)
+    }
+
+    fn comes_back(&self, files: &TestDir) {
+        fs::remove_dir_all(store(files)).expect("removes");
+        copy(self.0.path(), &store(files));
+    }
+}
+
+/// The power cut removes the truncation from the store, but the batches written after it stay in the file.
+#[test]
+fn drops_epochs_of_truncated_batches_after_a_power_cut() {
+    let files = TestDir::new();
+    let (dir, mut log) = create(&files);
+    let append_of = |log: &mut Log, epoch: i32, count: usize| {
+        for _ in 0..count {
+            let at = log.log_end();
+            log.append(&[batch(at, epoch, &[at], b"v", Producer::NONE, Codec::None).stamped()])
+                .expect("appends");
+        }
+    };
+    append_of(&mut log, 0, 10);
+    log.flush().expect("syncs");
+    append_of(&mut log, 0, 10);
+    append_of(&mut log, 3, 10);
+    dir.checkpoint().expect("checkpoints");
+    drop((log, dir));
+    let old = Old::of(&files);
+    let (dir, mut log, _) = reopen(&files, options());
+    log.truncate_to(15).expect("cuts");
+    append_of(&mut log, 2, 3);
+    append_of(&mut log, 4, 30);
+    drop((log, dir));
+    old.comes_back(&files);
+    let (_dir, log, _) = reopen(&files, after_a_power_cut());
+    assert_eq!((log.log_end(), log.epochs()), (48, vec![(0, 0), (2, 15), (4, 18)]));
+}
+
+fn of_producer(base: Offset, sequence: i32) -> Stamped {
+    let producer = Producer { id: 9, epoch: 0, base_sequence: sequence };
+    batch(base, 0, &[1], b"v", producer, Codec::None).stamped()
+}
+
+/// The snapshot of the synced batches replaces one that covers lost batches, also in the store.
+#[test]
+fn replaces_a_snapshot_that_covers_lost_batches() {
+    let files = TestDir::new();
+    let (dir, mut log) = create(&files);
+    log.append(&[of_producer(0, 0), of_producer(1, 1)]).expect("appends");
+    log.set_producer_snapshot(2, Bytes::from_static(b"two"));
+    log.flush().expect("syncs");
+    log.append(&[of_producer(2, 2), of_producer(3, 3)]).expect("appends");
+    log.set_producer_snapshot(4, Bytes::from_static(b"four"));
+    dir.checkpoint().expect("checkpoints");
+    drop((log, dir));
+    cut_to(&files, 2 * of_producer(0, 0).size_in_bytes());
+    let two = Some((2, b"two".to_vec()));
+    let (dir, mut log, loaded) = load(&files, after_a_power_cut());
+    assert_eq!(loaded, Loaded { restored: two.clone(), ..Loaded::default() });
+    log.append(&[of_producer(2, 2)]).expect("appends");
+    dir.checkpoint().expect("checkpoints");
+    drop((log, dir));
+    let (_dir, _log, loaded) = load(&files, options());
+    assert_eq!(loaded, Loaded { restored: two, batches: vec![2], controls: 0 });
+}
+
+/// The last synced checkpoint has a snapshot from before the log start. The batches in between are gone.
+#[test]
+fn restores_producers_of_deleted_batches() {
+    let files = TestDir::new();
+    let (dir, mut log) = create(&files);
+    log.append(&[of_producer(0, 0), of_producer(1, 1)]).expect("appends");
+    log.set_producer_snapshot(2, Bytes::from_static(b"two"));
+    log.flush().expect("syncs");
+    dir.checkpoint().expect("checkpoints");
+    log.append(&[of_producer(2, 2), of_producer(3, 3)]).expect("appends");
+    log.advance_log_start(4, b"four").expect("moves");
+    dir.sync_log_starts().expect("syncs");
+    let synced = Old::of(&files);
+    log.roll().expect("rolls");
+    log.delete_below_start().expect("deletes");
+    drop((log, dir));
+    synced.comes_back(&files);
+    let (_dir, mut log, loaded) = load(&files, after_a_power_cut());
+    let four = (4, Bytes::from_static(b"four"));
+    assert_eq!(loaded, Loaded { restored: Some((4, four.1.to_vec())), ..Loaded::default() });
+    log.append(&[of_producer(4, 4), of_producer(5, 5)]).expect("appends");
+    log.set_producer_snapshot(6, Bytes::from_static(b"six"));
+    log.truncate_to(5).expect("cuts");
+    assert_eq!(log.producer_snapshot(), Some(four));
+}
+
+#[test]
+fn drops_a_snapshot_of_truncated_batches() {
+    let files = TestDir::new();
+    let (dir, mut log) = create(&files);
+    log.append(&[of_producer(0, 0)]).expect("appends");
+    log.set_producer_snapshot(1, Bytes::from_static(b"one"));
+    log.flush().expect("syncs");
+    log.append(&[of_producer(1, 1), of_producer(2, 2), of_producer(3, 3)]).expect("appends");
+    log.set_producer_snapshot(4, Bytes::from_static(b"four"));
+    dir.checkpoint().expect("checkpoints");
+    drop((log, dir));
+    let old = Old::of(&files);
+    let (dir, mut log, _) = load(&files, options());
+    log.truncate_to(2).expect("cuts");
+    let others: Vec<Stamped> = (2..9).map(|at| simple(at, 10)).collect();
+    log.append(&others).expect("appends");
+    drop((log, dir));
+    old.comes_back(&files);
+    let (_dir, log, loaded) = load(&files, after_a_power_cut());
+    assert_eq!(log.log_end(), 9);
+    assert_eq!(
+        loaded,
+        Loaded { restored: Some((1, b"one".to_vec())), batches: (1..9).collect(), controls: 0 }
+    );
+}
+
+/// A snapshot stays valid while no producer writes, at least for synced batches.
+#[test]
+fn keeps_snapshot_after_power_cut_without_producers() {
+    for blob in [Bytes::new(), Bytes::from_static(b"one")] {
+        let files = TestDir::new();
+        let (dir, mut log) = create(&files);
+        if blob.is_empty() {
+            log.append(&[simple(0, 10)]).expect("appends");
+        } else {
+            log.append(&[of_producer(0, 0)]).expect("appends");
+            log.set_producer_snapshot(1, blob.clone());
+        }
+        append(&mut log, [10; 6]);
+        log.flush().expect("syncs");
+        append(&mut log, [10; 3]);
+        dir.checkpoint().expect("checkpoints");
+        drop((log, dir));
+        let (_dir, _log, loaded) = load(&files, after_a_power_cut());
+        assert_eq!(
+            loaded,
+            Loaded { restored: Some((7, blob.to_vec())), batches: vec![7, 8, 9], controls: 0 }
+        );
+    }
+}
+
+/// A log that was killed before its first checkpoint must not inherit the recovery point of an earlier log
+/// with its name.
+#[test]
+fn has_no_recovery_point_without_a_checkpoint() {
+    let files = TestDir::new();
+    let (dir, mut log) = create(&files);
+    append(&mut log, [10; 5]);
+    log.close().expect("closes");
+    dir.close(-1).expect("closes");
+    let (dir, log, _) = reopen(&files, options());
+    dir.remove_log(log).expect("removes");
+    let other = "bbbbbbbbbbbbbbbbbbbbbA".parse().expect("an id");
+    let mut log = dir.create_log(&partition(), other, Arc::default()).expect("creates");
+    append(&mut log, [10; 5]);
+    drop((log, dir));
+    let (dir, mut log, _) = reopen(&files, options());
+    let recovery_points = || {
+        dir.write_kafka_checkpoints().expect("writes");
+        fs::read_to_string(files.path().join("recovery-point-offset-checkpoint")).expect("reads")
+    };
+    assert!(recovery_points().ends_with("topic 0 0\n"));
+    log.flush().expect("syncs");
+    assert!(recovery_points().ends_with("topic 0 5\n"));
+}
+
+/// An interrupted move to another dir leaves the store's entries of the moved log. Later the partition may
+/// come back.
+#[test]
+fn ignores_store_entries_of_an_earlier_log() {
+    let files = TestDir::new();
+    lost(&files, 0);
+    fs::remove_dir_all(files.path().join("topic-0")).expect("removes");
+    let (dir, mut log) = create(&files);
+    let batches = append(&mut log, (0..200).map(|at| 371 + at));
+    drop((log, dir));
+    let (_dir, log, report) = reopen(&files, options());
+    assert_eq!((log.log_end(), report.truncated_bytes), (200, 0));
+    assert!(read_all(&log.reader(), 0, 1 << 20) == bytes_of(&batches));
+}
