@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from harness import settings
-from harness.nodes.broker import Broker
 from harness.clients.jvm import Jvm
+from harness.nodes.broker import Broker
 from harness.wire.relay import Relay
 
 _brokers: list[Broker] = []
@@ -17,6 +17,7 @@ _names = itertools.count(1)
 
 
 # ---- the broker under test
+
 
 @pytest.fixture(scope="session")
 def broker(tmp_path_factory):
@@ -65,6 +66,7 @@ def relayed(new_broker):
 
 # ---- names and topics
 
+
 @pytest.fixture
 def unique(request):
     """Creates names that no other test uses: `unique("group")`."""
@@ -84,6 +86,7 @@ def topic(broker, unique):
 
 
 # ---- Java
+
 
 @pytest.fixture(scope="session")
 def tools(tmp_path_factory):

@@ -10,12 +10,12 @@ import pytest
 from confluent_kafka.admin import NewTopic
 
 from harness import settings
+from harness.clients.rdkafka import admin, create_topic, produce, read_all
 from harness.nodes.containers import IMAGE, docker
 from harness.ports import free_port
-from harness.wire.raw import build_batch, produce_v8
-from harness.clients.rdkafka import admin, create_topic, produce, read_all
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer
+from harness.wire.raw import build_batch, produce_v8
 
 COMPOSE = Path(__file__).parent.parent / "tests/image/compose"
 
@@ -25,7 +25,13 @@ def test_image_is_small_and_has_kafkas_interface(figure):
     figure(f"size of the image: {size / 1e6:.0f} MB")
     assert size < 100e6
     config = docker("image", "inspect", "--format", "{{json .Config}}", IMAGE)
-    for part in ('"User":"appuser"', '"/var/lib/kafka/data":{}', '"9092/tcp":{}', '"/etc/kafka/docker/run"', '"Healthcheck"'):
+    for part in (
+        '"User":"appuser"',
+        '"/var/lib/kafka/data":{}',
+        '"9092/tcp":{}',
+        '"/etc/kafka/docker/run"',
+        '"Healthcheck"',
+    ):
         assert part in config
 
 
@@ -49,7 +55,9 @@ def test_acknowledges_a_record_after_the_start(container, figure):
 
 
 def test_idle_broker_needs_little_memory(container, figure):
-    if docker("image", "inspect", "--format", "{{.Architecture}}", IMAGE) != docker("version", "--format", "{{.Server.Arch}}"):
+    if docker("image", "inspect", "--format", "{{.Architecture}}", IMAGE) != docker(
+        "version", "--format", "{{.Server.Arch}}"
+    ):
         pytest.skip("not applicable: QEMU itself needs more memory than the broker")
     made = container().serving()
 
@@ -59,7 +67,9 @@ def test_idle_broker_needs_little_memory(container, figure):
     # The broker frees the memory that only the start needed.
     until("an idle broker with less than 25 MB", lambda: megabytes() < 25)
     figure(f"memory of the idle broker with its HTTP port: {megabytes():.0f} MB")
-    assert "200 OK" in made.run("bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/9404; printf 'GET /metrics HTTP/1.0\\r\\n\\r\\n' >&3; head -1 <&3")
+    assert "200 OK" in made.run(
+        "bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/9404; printf 'GET /metrics HTTP/1.0\\r\\n\\r\\n' >&3; head -1 <&3"
+    )
 
 
 def test_becomes_healthy_and_stops_cleanly(container):
@@ -79,7 +89,9 @@ def test_keeps_records_in_its_volume(container):
     assert [message.value() for message in read_all(second.bootstrap, "kept")] == [b"a record"]
 
 
-@pytest.mark.parametrize("options", [("--user", "12345:0"), ("--read-only", "--tmpfs", "/tmp")], ids=["any user", "read only"])
+@pytest.mark.parametrize(
+    "options", [("--user", "12345:0"), ("--read-only", "--tmpfs", "/tmp")], ids=["any user", "read only"]
+)
 def test_runs_with_fewer_rights(container, options):
     made = container(*options).serving()
     create_topic(made.bootstrap, "written")
@@ -121,5 +133,9 @@ def test_tools_are_in_the_path(container):
         plain = tool.removesuffix(".sh")
         assert made.run("which", tool, plain).split() == [f"/usr/local/bin/{tool}", f"/usr/local/bin/{plain}"]
     made.run("kafka-topics.sh", "--bootstrap-server", made.bootstrap, "--create", "--topic", "by-tool")
-    listed = subprocess.run(["docker", "exec", made.id, "kafka-topics", "--bootstrap-server", made.bootstrap, "--list"], capture_output=True, text=True)
+    listed = subprocess.run(
+        ["docker", "exec", made.id, "kafka-topics", "--bootstrap-server", made.bootstrap, "--list"],
+        capture_output=True,
+        text=True,
+    )
     assert listed.stdout.split() == ["by-tool"]

@@ -10,13 +10,13 @@ import pytest
 from confluent_kafka import TopicPartition
 
 from harness import settings
-from harness.nodes.broker import Broker
 from harness.checks.metrics import Monitored, get
-from harness.ports import free_port
-from harness.wire.raw import build_batch, fetch_v4, produce_v8
 from harness.clients.rdkafka import commit, create_topic
+from harness.nodes.broker import Broker
+from harness.ports import free_port
 from harness.waiting import until
 from harness.wire.connection import Connection
+from harness.wire.raw import build_batch, fetch_v4, produce_v8
 
 FILES = settings.CHECKOUT / "docs/monitoring"
 NODE = settings.CACHE / "containers/node"
@@ -37,7 +37,9 @@ def prometheus(monitored, tmp_path_factory):
     shutil.copy(FILES / "alerts.yml", directory)
     text = (FILES / "prometheus.yml").read_text()
     assert "ottla:9404" in text and "scrape_interval: 5s" in text
-    text = text.replace("ottla:9404", f"127.0.0.1:{monitored.port}").replace("scrape_interval: 5s", "scrape_interval: 1s")
+    text = text.replace("ottla:9404", f"127.0.0.1:{monitored.port}").replace(
+        "scrape_interval: 5s", "scrape_interval: 1s"
+    )
     (directory / "prometheus.yml").write_text(text)
     options = ["--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address=127.0.0.1:{port}"]
     with (directory / "log").open("w") as log:
@@ -85,10 +87,24 @@ def found(prometheus, load, query: str) -> None:
 
 def test_dashboard_has_the_types_of_grafana():
     """Lets the TypeScript compiler check the dashboard with the types that Grafana publishes."""
-    text = (FILES / "grafana-dashboard.json").read_text().replace('"mode": "absolute"', '"mode": ThresholdsMode.Absolute')
+    text = (
+        (FILES / "grafana-dashboard.json").read_text().replace('"mode": "absolute"', '"mode": ThresholdsMode.Absolute')
+    )
     source = NODE / "dashboard.ts"
-    source.write_text(f'import {{ type Dashboard, ThresholdsMode }} from "@grafana/schema";\nexport const dashboard: Dashboard = {text};\n')
-    options = ["--noEmit", "--strict", "--skipLibCheck", "--module", "esnext", "--moduleResolution", "bundler", "--target", "es2022"]
+    source.write_text(
+        f'import {{ type Dashboard, ThresholdsMode }} from "@grafana/schema";\nexport const dashboard: Dashboard = {text};\n'
+    )
+    options = [
+        "--noEmit",
+        "--strict",
+        "--skipLibCheck",
+        "--module",
+        "esnext",
+        "--moduleResolution",
+        "bundler",
+        "--target",
+        "es2022",
+    ]
     done = subprocess.run(["node_modules/.bin/tsc", *options, source.name], cwd=NODE, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from harness import settings
+from harness.clients.rdkafka import create_topic, produce, read_all
 from harness.nodes.containers import docker
 from harness.ports import free_port
-from harness.clients.rdkafka import create_topic, produce, read_all
 from harness.waiting import until
 
 SERVE = "timeout 5 {ottla} --auto-format {config} | tee /tmp/log; grep -q 'Kafka Server started' /tmp/log"
@@ -35,7 +35,10 @@ def run(package: Path, image: str, commands: str) -> str:
 def test_debian_package_installs_and_serves():
     package = built("deb", "amd64", "*_amd64.deb")
     serve = SERVE.format(ottla="/usr/bin/ottla", config="/etc/ottla/server.properties")
-    log = run(package, "debian:bookworm-slim", f"""
+    log = run(
+        package,
+        "debian:bookworm-slim",
+        f"""
         apt-get -qq update
         apt-get -qq install -y --no-install-recommends /package/{package.name} > /dev/null
         test -x /usr/bin/kafka-topics.sh && test -x /usr/bin/kafka-topics
@@ -46,18 +49,24 @@ def test_debian_package_installs_and_serves():
         test -e /var/lib/ottla/data/meta.properties
         apt-get -qq remove -y ottla > /dev/null
         test ! -e /usr/bin/ottla && test -e /etc/ottla/server.properties
-    """)
+    """,
+    )
     assert "Kafka Server started" in log
 
 
 @pytest.fixture
 def machine():
     """Starts a Debian container with systemd. Returns a function that runs a script in it. The packages are in /package."""
-    image = docker("build", "--quiet", "-", text="""
+    image = docker(
+        "build",
+        "--quiet",
+        "-",
+        text="""
         FROM debian:bookworm-slim
         RUN apt-get -qq update && apt-get -qq install -y --no-install-recommends systemd
         CMD ["/lib/systemd/systemd"]
-    """)
+    """,
+    )
     made: list[str] = []
 
     def run(package: Path, script: str) -> str:
@@ -66,7 +75,13 @@ def machine():
             options += ["--tmpfs", "/run", "--tmpfs", "/run/lock"]
             options += ["-v", "/sys/fs/cgroup:/sys/fs/cgroup", "-v", f"{package.parent}:/package:ro"]
             made.append(docker("run", "--detach", *options, image))
-            until("systemd", lambda: docker("exec", made[0], "sh", "-c", "systemctl is-system-running || true") in ("running", "degraded"))
+            until(
+                "systemd",
+                lambda: (
+                    docker("exec", made[0], "sh", "-c", "systemctl is-system-running || true")
+                    in ("running", "degraded")
+                ),
+            )
         return docker("exec", made[0], "bash", "-ec", script)
 
     yield run
@@ -83,16 +98,22 @@ def test_debian_package_runs_as_a_service(machine):
     state = "systemctl show ottla -P Result; systemctl show ottla -P ActiveState"
     machine(package, f"apt-get -qq update; {install} /package/{package.name}")
     assert machine(package, state).split() == ["success", "inactive"], "the operator configures the broker first"
-    machine(package, f"systemctl enable --now ottla; timeout 60 sh -c 'until {tool} --create --topic kept; do sleep 0.2; done'")
+    machine(
+        package,
+        f"systemctl enable --now ottla; timeout 60 sh -c 'until {tool} --create --topic kept; do sleep 0.2; done'",
+    )
     before = machine(package, "systemctl show ottla -P MainPID")
     # A newer version of the package restarts the broker, which keeps its data.
-    machine(package, f"""
+    machine(
+        package,
+        f"""
         dpkg-deb --raw-extract /package/{package.name} /tmp/newer
         sed -i 's/^Version: .*/&.1/' /tmp/newer/DEBIAN/control
         dpkg-deb --build /tmp/newer /tmp/newer.deb
         {install} /tmp/newer.deb
         timeout 60 sh -c 'until [ "$({tool} --list)" = kept ]; do sleep 0.2; done'
-    """)
+    """,
+    )
     assert machine(package, "systemctl show ottla -P MainPID") not in (before, "0")
     machine(package, "systemctl stop ottla")
     assert machine(package, state).split() == ["success", "inactive"]

@@ -19,8 +19,7 @@ CACHE = Path(
 
 #: The binary under test.
 OTTLA_BIN = Path(
-    os.environ.get("OTTLA_BIN")
-    or Path(os.environ.get("CARGO_TARGET_DIR") or CHECKOUT / "target") / "release" / "ottla"
+    os.environ.get("OTTLA_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CHECKOUT / "target") / "release" / "ottla"
 )
 
 #: Debian's package with the kernel for virtual machines.

@@ -1,20 +1,20 @@
 """Injects faults into a cluster under load, one round after the other, and measures the effect of each."""
 
+import os
 import random
 import signal
 import time
-import os
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from harness.checks import replicas
 from harness import settings
-from harness.nodes import view, voters
-from harness.nodes.cluster import Cluster
+from harness.checks import replicas
 from harness.checks.history import Anomaly, History, anomalies, outages, quantile
 from harness.clients.load import Load, Plan
 from harness.clients.probe import Probe
 from harness.clients.rdkafka import admin
+from harness.nodes import view, voters
+from harness.nodes.cluster import Cluster
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer
 
@@ -26,12 +26,28 @@ ELECT_LEADERS, ALTER_PARTITION_REASSIGNMENTS = 43, 45
 
 #: The number of rounds per fault in the short run, which CI uses, and in the long run.
 SHORT = {
-    "kill leader": 2, "kill coordinator": 1, "kill controller": 1, "kill and start at once": 1, "pause": 2, "isolate leader": 1,
-    "minority": 1, "ring": 1, "one-way": 1, "restart": 3,
+    "kill leader": 2,
+    "kill coordinator": 1,
+    "kill controller": 1,
+    "kill and start at once": 1,
+    "pause": 2,
+    "isolate leader": 1,
+    "minority": 1,
+    "ring": 1,
+    "one-way": 1,
+    "restart": 3,
 }
 LONG = {
-    "kill leader": 20, "kill coordinator": 10, "kill controller": 10, "kill and start at once": 10, "pause": 20, "isolate leader": 10,
-    "minority": 7, "ring": 6, "one-way": 7, "restart": 6,
+    "kill leader": 20,
+    "kill coordinator": 10,
+    "kill controller": 10,
+    "kill and start at once": 10,
+    "pause": 20,
+    "isolate leader": 10,
+    "minority": 7,
+    "ring": 6,
+    "one-way": 7,
+    "restart": 6,
 }
 #: More faults for dynamic quorums, where voters can be removed and added.
 SHORT_VOTERS = {"remove controller": 2, "remove voter": 1, "lose metadata": 2}
@@ -58,7 +74,9 @@ class Round:
     def figures(self) -> str:
         """Returns the measurements that do not come from the load."""
         metadata = "" if self.metadata is None else f", metadata after {self.metadata:.2f} s"
-        writable = f", writable after {' '.join(f'{seconds:.2f}' for seconds in self.writable)} s" if self.writable else ""
+        writable = (
+            f", writable after {' '.join(f'{seconds:.2f}' for seconds in self.writable)} s" if self.writable else ""
+        )
         return metadata + writable
 
 
@@ -128,12 +146,22 @@ class Chaos:
     def __enter__(self) -> "Chaos":
         self.dice = random.Random(self.seed)
         make_topic(self.cluster, TOPIC, self.partitions, self.copies)
-        make_topic(self.cluster, PROBED, self.partitions, self.copies, {"min.insync.replicas": str(max(self.copies - 1, 1))})
+        make_topic(
+            self.cluster, PROBED, self.partitions, self.copies, {"min.insync.replicas": str(max(self.copies - 1, 1))}
+        )
         self.probe = Probe(self.cluster, PROBED)
-        self.load = Load(Plan(
-            self.cluster.bootstrap, TOPIC, self.partitions, str(self.cluster.directory / "load.log"), producers=self.producers,
-            rate=self.rate, group=GROUP, login=self.cluster.login,
-        ))
+        self.load = Load(
+            Plan(
+                self.cluster.bootstrap,
+                TOPIC,
+                self.partitions,
+                str(self.cluster.directory / "load.log"),
+                producers=self.producers,
+                rate=self.rate,
+                group=GROUP,
+                login=self.cluster.login,
+            )
+        )
         kafka = any(node.target == "kafka" for node in self.cluster.nodes.values())
         until("the load", self.load.begun if kafka else lambda: self.load.flowing(0))
         return self
@@ -156,7 +184,9 @@ class Chaos:
             self._recover(one)
             one.ended = time.monotonic()
             self.rounds.append(one)
-            self.say(f"{number}/{len(todo)} {fault}: node {one.victim} {one.note}: {one.ended - one.began:.1f} s{one.figures()}")
+            self.say(
+                f"{number}/{len(todo)} {fault}: node {one.victim} {one.note}: {one.ended - one.began:.1f} s{one.figures()}"
+            )
             if len(self.stuck) > before:
                 self.say(f"    stuck: {self.stuck[-1][1]}")
                 return
@@ -171,19 +201,36 @@ class Chaos:
             seen = view.partitions(self.cluster, TOPIC)
             for p in range(self.partitions):
                 if p not in seen or set(seen[p].isr) != set(seen[p].replicas) or seen[p].leader < 0:
-                    self.stuck.append((p, f"{self.patience:.0f} s after {one.fault} of node {one.victim} was over: {seen.get(p)}"))
+                    self.stuck.append(
+                        (p, f"{self.patience:.0f} s after {one.fault} of node {one.victim} was over: {seen.get(p)}")
+                    )
             if len(seen) == self.partitions and not self.stuck:
-                self.stuck.append((None, f"{self.patience:.0f} s after {one.fault} of node {one.victim} brokers have different metadata: {seen}"))
+                self.stuck.append(
+                    (
+                        None,
+                        f"{self.patience:.0f} s after {one.fault} of node {one.victim} brokers have different metadata: {seen}",
+                    )
+                )
         whole = time.monotonic()
         try:
             until("writes", lambda: self.load.flowing(whole), self.patience)
         except AssertionError:
-            self.stuck.append((None, f"some partitions do not accept writes {self.patience:.0f} s after {one.fault} of node {one.victim}"))
+            self.stuck.append(
+                (
+                    None,
+                    f"some partitions do not accept writes {self.patience:.0f} s after {one.fault} of node {one.victim}",
+                )
+            )
         if self.cluster.quorum == "dynamic":
             try:
                 until("the voters", lambda: voters.whole(self.cluster), self.patience)
             except AssertionError:
-                self.stuck.append((None, f"voters are missing {self.patience:.0f} s after {one.fault} of node {one.victim}: {view.newest_quorum(self.cluster)}"))
+                self.stuck.append(
+                    (
+                        None,
+                        f"voters are missing {self.patience:.0f} s after {one.fault} of node {one.victim}: {view.newest_quorum(self.cluster)}",
+                    )
+                )
             if view.metadata_outage(self.cluster, None, time.monotonic(), f"whole-{len(self.rounds)}") == float("inf"):
                 self.stuck.append((None, f"the metadata cannot be changed after {one.fault} of node {one.victim}"))
 
@@ -197,7 +244,9 @@ class Chaos:
     def _begin(self, fault: str, victim: int) -> Round:
         return Round(fault, victim, self._led_by(victim), time.monotonic())
 
-    def _hit(self, one: Round, strike: callable, *, metadata: bool = True, writes: bool = False, over: bool = True) -> callable:
+    def _hit(
+        self, one: Round, strike: callable, *, metadata: bool = True, writes: bool = False, over: bool = True
+    ) -> callable:
         """Injects a fault and measures its effect at the same time, so that the fault lasts as long as planned. Returns
         a function that waits for the figures and stores them in the round. With `over=False`, the victim still
         serves requests for a while, and the caller reports the end of the fault."""
@@ -372,14 +421,20 @@ class Chaos:
         history = self.load.finish()
         history.stuck += self.stuck
         try:
-            until("equal replicas", lambda: settled(self.cluster, TOPIC, self.partitions), self.patience if not self.stuck else 5)
+            until(
+                "equal replicas",
+                lambda: settled(self.cluster, TOPIC, self.partitions),
+                self.patience if not self.stuck else 5,
+            )
         except AssertionError:
             pass  # the checker reports the difference
         history.replicas = collect(self.cluster, TOPIC, self.partitions)
         return Outcome(self.rounds, history, anomalies(history))
 
 
-def make_topic(cluster: Cluster, name: str, partitions: int, copies: int = 3, config: dict[str, str] | None = None) -> None:
+def make_topic(
+    cluster: Cluster, name: str, partitions: int, copies: int = 3, config: dict[str, str] | None = None
+) -> None:
     """Creates a topic and waits until all its replicas are in sync."""
     from confluent_kafka import KafkaError, KafkaException
     from confluent_kafka.admin import NewTopic

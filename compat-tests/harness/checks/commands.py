@@ -19,8 +19,8 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from harness.clients import rdkafka
 from harness import settings
+from harness.clients import rdkafka
 from harness.clients.jvm import Jvm, Outcome
 from harness.clients.member import Member, until_balanced
 
@@ -114,11 +114,17 @@ class Shell:
         link = self.links / name
         if not link.exists():
             link.symlink_to(settings.OTTLA_BIN)
-        done = subprocess.run([link, *arguments], input=stdin, capture_output=True, text=True, timeout=settings.PATIENCE)
+        done = subprocess.run(
+            [link, *arguments], input=stdin, capture_output=True, text=True, timeout=settings.PATIENCE
+        )
         return Outcome(done.returncode, done.stdout, done.stderr)
 
     def _masked(self, text: str) -> str:
-        for value, word in [(self.broker.bootstrap, "BROKER"), (str(self.directory), "DIR"), (self.broker.cluster_id, "CLUSTER-ID")]:
+        for value, word in [
+            (self.broker.bootstrap, "BROKER"),
+            (str(self.directory), "DIR"),
+            (self.broker.cluster_id, "CLUSTER-ID"),
+        ]:
             text = text.replace(value, word)
         text = re.sub(r"(TopicId: )[\w-]{22}", r"\1TOPIC-ID", text)
         return re.sub(r"-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "-MEMBER-ID", text)
@@ -167,8 +173,10 @@ def errors(text: str) -> list[str]:
         line = re.sub(r"^(\[\d{4}-\d\d-\d\d [\d:,]+\] )?(ERROR|WARN) |^Exception in thread \"main\" ", "", line)
         # In ToolHost, `System.exit` is an exception, which some tools report as `null`.
         # Kafka's consumer recommends a new protocol, and its clients log their attempts.
-        noise = r"The consumer rebalance protocol|\[(Producer|Consumer|AdminClient) clientId|\s*$|\s+at |\s+Suppressed: |\s+\.\.\. \d+ more| \((org\.apache\.)?kafka\.\S+\)$|null$|ToolHost\$Ended" \
+        noise = (
+            r"The consumer rebalance protocol|\[(Producer|Consumer|AdminClient) clientId|\s*$|\s+at |\s+Suppressed: |\s+\.\.\. \d+ more| \((org\.apache\.)?kafka\.\S+\)$|null$|ToolHost\$Ended"
             r"|com\.fasterxml\.|Caused by: (joptsimple|java\.lang\.NumberFormat)"
+        )
         if not re.match(noise, line):
             lines.append(re.sub(r" \((org\.apache\.)?kafka\.\S+\)$", "", line))
     return lines
@@ -181,11 +189,20 @@ def check(shell: Shell, file: Path) -> None:
         assert settings.TARGET == "kafka" and shell.jvm, "transcripts are recorded from Kafka: TARGET=kafka"
         for step in steps:
             step.output = recorded(shell, step)
-        file.write_text("".join(
-            "".join(f"{line}\n" for line in [step.line, *(i for i in step.input if i.startswith("<")), *step.output,
-                                             *(i for i in step.input if not i.startswith("<"))])
-            for step in steps
-        ))
+        file.write_text(
+            "".join(
+                "".join(
+                    f"{line}\n"
+                    for line in [
+                        step.line,
+                        *(i for i in step.input if i.startswith("<")),
+                        *step.output,
+                        *(i for i in step.input if not i.startswith("<")),
+                    ]
+                )
+                for step in steps
+            )
+        )
         return
     expected, printed = [], []
     for step in steps:

@@ -15,11 +15,11 @@ from pathlib import Path
 from confluent_kafka import KafkaException, TopicPartition
 
 from harness import settings
-from harness.nodes import view
 from harness.checks.chaos import make_topic
-from harness.nodes.cluster import Cluster
 from harness.clients.jvm import launch
 from harness.clients.rdkafka import consumer, produce, until_stable, values
+from harness.nodes import view
+from harness.nodes.cluster import Cluster
 from harness.waiting import until
 
 #: The names in java/client/Copier.java.
@@ -28,7 +28,9 @@ COPIERS, PARTITIONS = 3, 6
 #: The number of new records in each round, per partition.
 RECORDS = 200
 OVERRIDES = {
-    "transaction.state.log.num.partitions": "5", "offsets.topic.num.partitions": "5", "group.initial.rebalance.delay.ms": "0",
+    "transaction.state.log.num.partitions": "5",
+    "offsets.topic.num.partitions": "5",
+    "group.initial.rebalance.delay.ms": "0",
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000",
 }
 
@@ -80,13 +82,22 @@ class ExactlyOnce:
                 node.begin()
                 node.wait_started()
             until("all records to be copied", self._copied, 2 * settings.PATIENCE)
-            for topic, partitions in ((INPUT, PARTITIONS), (OUTPUT, PARTITIONS), ("__transaction_state", 5), ("__consumer_offsets", 5)):
+            for topic, partitions in (
+                (INPUT, PARTITIONS),
+                (OUTPUT, PARTITIONS),
+                ("__transaction_state", 5),
+                ("__consumer_offsets", 5),
+            ):
                 view.until_whole(self.cluster, topic, partitions)
             self.say(f"{number}/{rounds} killed {' and '.join(killed)}: {time.monotonic() - began:.1f} s")
 
     def _feed(self) -> None:
         numbers = range(self.count, self.count + RECORDS)
-        produce(self.cluster.bootstrap, INPUT, [{"value": str(n), "partition": p} for n in numbers for p in range(PARTITIONS)])
+        produce(
+            self.cluster.bootstrap,
+            INPUT,
+            [{"value": str(n), "partition": p} for n in numbers for p in range(PARTITIONS)],
+        )
         self.count += RECORDS
 
     def _kill_copier(self, number: int) -> str:
@@ -120,12 +131,16 @@ class ExactlyOnce:
             expected = [f"copy of {number}" for number in range(self.count)]
             if copies != expected:
                 missing, repeated = Counter(expected) - Counter(copies), Counter(copies) - Counter(expected)
-                wrong.append(f"partition {partition}: missing {list(missing)[:5]}, repeated {list(repeated)[:5]}, or in another order")
+                wrong.append(
+                    f"partition {partition}: missing {list(missing)[:5]}, repeated {list(repeated)[:5]}, or in another order"
+                )
         assert not wrong, "\n".join(wrong)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="exactly-once", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="exactly-once", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--rounds", type=int, default=100)
     parser.add_argument("--seed", type=int, default=int(time.time()) % 1_000_000)
     args = parser.parse_args()

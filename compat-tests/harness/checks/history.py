@@ -175,7 +175,11 @@ def _damage(partition: int, where: str, batches: list[Stored]):
         if not batch.sound:
             yield Anomaly("damaged", partition, f"{where}: the checksum of the batch at {batch.base} fails")
         if batch.last < batch.base or (after is not None and batch.base != after):
-            yield Anomaly("damaged", partition, f"{where}: a batch of offsets {batch.base} to {batch.last} where {after} should follow")
+            yield Anomaly(
+                "damaged",
+                partition,
+                f"{where}: a batch of offsets {batch.base} to {batch.last} where {after} should follow",
+            )
         after = batch.last + 1
 
 
@@ -186,7 +190,11 @@ def _sent_again(first: Stored, second: Stored, forgiven: list[Gap]) -> bool:
     one, other = first.origin, second.origin
     if one is None or other is None or one.producer_id < 0:
         return False
-    same = (one.producer_id, one.timestamp, len(first.records)) == (other.producer_id, other.timestamp, len(second.records))
+    same = (one.producer_id, one.timestamp, len(first.records)) == (
+        other.producer_id,
+        other.timestamp,
+        len(second.records),
+    )
     later = one.producer_epoch < other.producer_epoch and one.leader_epoch < other.leader_epoch
     ended = any((gap.producer_id, gap.producer_epoch) == (one.producer_id, one.producer_epoch) for gap in forgiven)
     return same and later and ended
@@ -207,7 +215,11 @@ def _order(partition: int, where: str, batches: list[Stored], forgiven: list[Gap
             first[producer, number] = offset, batch
             if producer in highest and number < highest[producer][0]:
                 late, there = highest[producer]
-                yield Anomaly("reordered", partition, f"{where}: record {number} of producer {producer} at {offset}, after {late} at {there}")
+                yield Anomaly(
+                    "reordered",
+                    partition,
+                    f"{where}: record {number} of producer {producer} at {offset}, after {late} at {there}",
+                )
             else:
                 highest[producer] = (number, offset)
 
@@ -224,7 +236,9 @@ def _losses(partition: int, where: str, batches: list[Stored], acked: list[Acked
         if (one.producer, one.number) not in present:
             yield Anomaly("lost", partition, f"{what}, acknowledged at offset {one.offset}")
         elif one.offset >= 0 and at.get(one.offset) != (one.producer, one.number):
-            yield Anomaly("misplaced", partition, f"{what} is not at {one.offset} as acknowledged: {at.get(one.offset)} is")
+            yield Anomaly(
+                "misplaced", partition, f"{what} is not at {one.offset} as acknowledged: {at.get(one.offset)} is"
+            )
 
 
 def _divergence(partition: int, nodes: dict[int, list[Stored]]):
@@ -232,7 +246,9 @@ def _divergence(partition: int, nodes: dict[int, list[Stored]]):
     for node, batches in others:
         for one, other in zip(expected, batches):
             if (one.base, one.last, one.digest) != (other.base, other.last, other.digest):
-                what = f"nodes {model} and {node} differ at {one.base}" + (f" and {other.base}" if other.base != one.base else "")
+                what = f"nodes {model} and {node} differ at {one.base}" + (
+                    f" and {other.base}" if other.base != one.base else ""
+                )
                 yield Anomaly("diverging", partition, what)
                 break
         else:
@@ -241,7 +257,9 @@ def _divergence(partition: int, nodes: dict[int, list[Stored]]):
                 yield Anomaly("diverging", partition, f"node {model} ends at {ends[0]}, node {node} at {ends[1]}")
 
 
-def _reading(reader: str, records: list[tuple[int, int, int, int]], replicas: dict[int, dict[int, list[Stored]]], locked_up: bool):
+def _reading(
+    reader: str, records: list[tuple[int, int, int, int]], replicas: dict[int, dict[int, list[Stored]]], locked_up: bool
+):
     """Checks that a reader saw every record in the log once and in order, and no others."""
     stored = {}
     for partition, nodes in replicas.items():
@@ -257,14 +275,22 @@ def _reading(reader: str, records: list[tuple[int, int, int, int]], replicas: di
         got, there = seen[partition], set(expected)
         for record in got:
             if record not in there:
-                yield Anomaly("phantom", partition, f"{reader} was given record {record[2]} of producer {record[1]} at {record[0]}: not in the log")
+                yield Anomaly(
+                    "phantom",
+                    partition,
+                    f"{reader} was given record {record[2]} of producer {record[1]} at {record[0]}: not in the log",
+                )
         given, last = set(got), got[-1][0] if got else -1
         behind = bisect_right(expected, (last, 1 << 62, 1 << 62))
         for offset, producer, number in expected[:behind]:
             if (offset, producer, number) not in given:
-                yield Anomaly("skipped", partition, f"{reader} was not given record {number} of producer {producer} at {offset}")
+                yield Anomaly(
+                    "skipped", partition, f"{reader} was not given record {number} of producer {producer} at {offset}"
+                )
         if behind < len(expected) and not locked_up:
-            yield Anomaly("unread", partition, f"{reader} came to offset {last}, the log's last record is at {expected[-1][0]}")
+            yield Anomaly(
+                "unread", partition, f"{reader} came to offset {last}, the log's last record is at {expected[-1][0]}"
+            )
 
 
 def _going_back(history: History):
@@ -283,6 +309,7 @@ def _going_back(history: History):
 
 
 # ---- availability
+
 
 def outages(acked: list[Acked], start: float, end: float) -> dict[int, float]:
     """Returns the longest time in seconds without an acknowledgement for each partition. Only times that overlap

@@ -91,13 +91,19 @@ def named(bean: str, attribute: str, value: str) -> dict[Sample, float]:
     percentile = re.fullmatch(r"(\d+)thPercentile", attribute)
     if kind in ("Produce", "Fetch", "Request") and labels.keys() & {"user", "client-id"}:
         # The rules for quotas in jmx_exporter's examples.
-        labels = {"resource": kind} | {{"client-id": "clientId"}.get(label, label): value for label, value in labels.items()}
+        labels = {"resource": kind} | {
+            {"client-id": "clientId"}.get(label, label): value for label, value in labels.items()
+        }
         kind, name = "quota", attribute
     elif name is None:
         if attribute == "current-state":
             labels["current_state"], value = value, "1"
         # Strimzi's rules write these types without a hyphen.
-        kind = kind.replace("-", "") if kind in ("raft-metrics", "raft-channel-metrics", "broker-metadata-metrics") else kind
+        kind = (
+            kind.replace("-", "")
+            if kind in ("raft-metrics", "raft-channel-metrics", "broker-metadata-metrics")
+            else kind
+        )
         name = "connections_software" if "clientSoftwareName" in labels else attribute
     elif name.endswith("PerSec") and attribute == "Count":
         name = name.removesuffix("PerSec") + "_total"

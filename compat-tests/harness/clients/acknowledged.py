@@ -21,7 +21,10 @@ class Acknowledged:
         log.touch()
         self.process = subprocess.Popen(
             [sys.executable, "-m", "harness.clients.acknowledged", bootstrap, topic, str(partitions), str(log)],
-            stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=settings.ROOT,
+            stdin=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+            cwd=settings.ROOT,
         )
         self.complaints: list[str] = []
         threading.Thread(target=lambda: self.complaints.extend(self.process.stderr), daemon=True).start()
@@ -44,11 +47,21 @@ def _main(bootstrap: str, topic: str, partitions: int, log: str) -> None:
 
     ended = threading.Event()
     threading.Thread(target=lambda: (sys.stdin.read(), ended.set()), daemon=True).start()
-    client = Producer({
-        "bootstrap.servers": bootstrap, "enable.idempotence": True, "acks": "all", "linger.ms": 1,
-        "message.timeout.ms": 600_000, "reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200,
-        "retry.backoff.ms": 20, "retry.backoff.max.ms": 200, "compression.type": "lz4", "batch.num.messages": 100,
-    })
+    client = Producer(
+        {
+            "bootstrap.servers": bootstrap,
+            "enable.idempotence": True,
+            "acks": "all",
+            "linger.ms": 1,
+            "message.timeout.ms": 600_000,
+            "reconnect.backoff.ms": 20,
+            "reconnect.backoff.max.ms": 200,
+            "retry.backoff.ms": 20,
+            "retry.backoff.max.ms": 200,
+            "compression.type": "lz4",
+            "batch.num.messages": 100,
+        }
+    )
     failed = []
     with open(log, "a", buffering=1) as out:
 

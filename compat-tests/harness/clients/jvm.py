@@ -41,12 +41,17 @@ def _decode(field: str) -> str:
 def launch(version: str, main: str, *arguments: str, errors: Path, options: str = "", **streams) -> subprocess.Popen:
     """Starts a main class of Kafka or of java/ in its own process. Its standard error is appended to the file `errors`.
     `options` are system properties."""
-    environment = {k: v for k, v in os.environ.items() if not k.startswith("KAFKA_")} | {"CLASSPATH": str(settings.CACHE / "java-classes")}
+    environment = {k: v for k, v in os.environ.items() if not k.startswith("KAFKA_")} | {
+        "CLASSPATH": str(settings.CACHE / "java-classes")
+    }
     environment["KAFKA_OPTS"] = options
     with errors.open("ab") as file:
         return subprocess.Popen(
             [str(settings.ROOT / "kafka/run-class"), version, main, *arguments],
-            stdin=subprocess.PIPE, stderr=file, env=environment, **streams,
+            stdin=subprocess.PIPE,
+            stderr=file,
+            env=environment,
+            **streams,
         )
 
 
@@ -71,13 +76,17 @@ class Jvm:
         """Runs a main class in a separate JVM. Use it for classes that do work in the JVM's shutdown hooks."""
         done = subprocess.run(
             [str(settings.ROOT / "kafka/run-class"), self.version, main, *arguments],
-            capture_output=True, text=True, timeout=150,
+            capture_output=True,
+            text=True,
+            timeout=150,
         )
         return Outcome(done.returncode, done.stdout, done.stderr)
 
     def _start(self) -> None:
         mode = ["tools"] if self.version == settings.KAFKA_TOOLS_VERSION else []
-        self.process = launch(self.version, "ToolHost", *mode, errors=self.errors, options=self.options, stdout=subprocess.PIPE, bufsize=0)
+        self.process = launch(
+            self.version, "ToolHost", *mode, errors=self.errors, options=self.options, stdout=subprocess.PIPE, bufsize=0
+        )
 
     def _line(self, main: str, patience: float) -> str:
         deadline, line = time.monotonic() + patience, b""

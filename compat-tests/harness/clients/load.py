@@ -52,7 +52,11 @@ class Load:
         self.errors = self.log.with_suffix(".stderr")
         self.process = subprocess.Popen(
             [sys.executable, "-m", "harness.clients.load", json.dumps(asdict(plan))],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.errors.open("w"), text=True, cwd=settings.ROOT,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=self.errors.open("w"),
+            text=True,
+            cwd=settings.ROOT,
         )
 
     def acknowledged(self) -> dict[int, tuple[int, float]]:
@@ -154,14 +158,21 @@ def read_log(log: Path) -> History:
 #: librdkafka's log line (debug=eos) when it ends a producer epoch because of a gap.
 _GAP = re.compile(
     r"^%7\|(?P<at>[\d.]+)\|ERRSEQ\|.*?/(?P<node>\d+): ProduceRequest for .*\(PID\{Id:(?P<id>\d+),Epoch:(?P<epoch>\d+)\}, "
-    r"base seq (?P<sequence>\d+) > .*previous failed request \((?P<before>\w+), .*base seq \d+\.\.(?P<last>\d+),", re.MULTILINE,
+    r"base seq (?P<sequence>\d+) > .*previous failed request \((?P<before>\w+), .*base seq \d+\.\.(?P<last>\d+),",
+    re.MULTILINE,
 )
 
 
 def read_gaps(words: str) -> list[Gap]:
     """Returns the gaps from librdkafka's log."""
     return [
-        Gap(*(int(one[name]) for name in ("id", "epoch", "sequence")), one["before"], int(one["last"]), int(one["node"]), float(one["at"]))
+        Gap(
+            *(int(one[name]) for name in ("id", "epoch", "sequence")),
+            one["before"],
+            int(one["last"]),
+            int(one["node"]),
+            float(one["at"]),
+        )
         for one in _GAP.finditer(words)
     ]
 
@@ -208,7 +219,12 @@ class _Worker:
             # there is room.
             if len(client) < 4000:
                 for partition in range(plan.partitions):
-                    client.produce(plan.topic, f"{me} {number}", partition=partition, on_delivery=reporting(partition, number, time.monotonic()))
+                    client.produce(
+                        plan.topic,
+                        f"{me} {number}",
+                        partition=partition,
+                        on_delivery=reporting(partition, number, time.monotonic()),
+                    )
                 number += 1
             due = max(due + 1 / plan.rate, time.monotonic() - 1)
             while (left := due - time.monotonic()) > 0:
@@ -222,9 +238,9 @@ class _Worker:
         from confluent_kafka import Consumer, TopicPartition
 
         plan = self.plan
-        client = Consumer({
-            **self.common, "group.id": "unused", "enable.auto.commit": False, "auto.offset.reset": "error",
-        })
+        client = Consumer(
+            {**self.common, "group.id": "unused", "enable.auto.commit": False, "auto.offset.reset": "error"}
+        )
         client.assign([TopicPartition(plan.topic, p, 0) for p in range(plan.partitions)])
         mine = self.positions[me] = {p: 0 for p in range(plan.partitions)}
         while not self.ending.is_set():
@@ -241,9 +257,9 @@ class _Worker:
         from confluent_kafka import Consumer, KafkaException
 
         plan = self.plan
-        client = Consumer({
-            **self.common, "group.id": plan.group, "enable.auto.commit": False, "auto.offset.reset": "earliest",
-        })
+        client = Consumer(
+            {**self.common, "group.id": plan.group, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+        )
 
         def assigned(_, partitions) -> None:
             while not self.ending.is_set():
@@ -294,7 +310,9 @@ class _Worker:
         while time.monotonic() < until:
             try:
                 for partition in range(self.plan.partitions):
-                    ends[partition] = client.get_watermark_offsets(TopicPartition(self.plan.topic, partition), timeout=5)[1]
+                    ends[partition] = client.get_watermark_offsets(
+                        TopicPartition(self.plan.topic, partition), timeout=5
+                    )[1]
                 if all(at[p] >= end for at in self.positions.values() for p, end in ends.items()):
                     break
             except KafkaException as error:
@@ -305,7 +323,9 @@ class _Worker:
     def run(self) -> None:
         plan = self.plan
         producers = [threading.Thread(target=self.produce, args=(p,)) for p in range(plan.producers)]
-        others = [threading.Thread(target=self.read, args=(f"reader{r}",), name=f"reader{r}") for r in range(plan.readers)]
+        others = [
+            threading.Thread(target=self.read, args=(f"reader{r}",), name=f"reader{r}") for r in range(plan.readers)
+        ]
         others += [threading.Thread(target=self.member) for _ in range(plan.members if plan.group else 0)]
         others.append(threading.Thread(target=self.watch))
         for thread in others:

@@ -16,12 +16,12 @@ from kafka import KafkaConsumer, KafkaProducer
 from kafka.errors import KafkaTimeoutError
 from kafka.net.sasl.oauth import AbstractTokenProvider
 
-from harness.nodes import certificates, sasl
-from harness.clients import rdkafka
 from harness import settings
+from harness.clients import rdkafka
+from harness.clients.jvm import Jvm, Outcome
+from harness.nodes import certificates, sasl
 from harness.nodes.certificates import Authority, Certificate
 from harness.nodes.identity import PACKAGE
-from harness.clients.jvm import Jvm, Outcome
 from harness.nodes.kerberos import REALM, Kdc
 from harness.waiting import until
 
@@ -78,8 +78,10 @@ class Librdkafka(RealClient):
             own = {"sasl.mechanism": login.mechanism, "oauth_cb": lambda _: (login.secret, time.time() + 3600)}
         if login.kdc:
             own = {
-                "sasl.mechanism": login.mechanism, "sasl.kerberos.service.name": login.service,
-                "sasl.kerberos.keytab": login.kdc.keytab(login.user), "sasl.kerberos.principal": f"{login.user}@{REALM}",
+                "sasl.mechanism": login.mechanism,
+                "sasl.kerberos.service.name": login.service,
+                "sasl.kerberos.keytab": login.kdc.keytab(login.user),
+                "sasl.kerberos.principal": f"{login.user}@{REALM}",
             }
         return {"bootstrap.servers": self.bootstrap, **rdkafka.QUICK, **tls, **own, "security.protocol": login.protocol}
 
@@ -87,7 +89,9 @@ class Librdkafka(RealClient):
         producer, reports = Producer(self.config()), rdkafka.Deliveries()
         producer.produce(topic, b"value", partition=0, on_delivery=reports)
         reports.wait(producer)
-        consumer = Consumer(self.config() | {"group.id": topic, "auto.offset.reset": "earliest", "fetch.wait.max.ms": 10})
+        consumer = Consumer(
+            self.config() | {"group.id": topic, "auto.offset.reset": "earliest", "fetch.wait.max.ms": 10}
+        )
         consumer.subscribe([topic])
         assert consumer.poll(settings.PATIENCE).value() == b"value"
         consumer.close()
@@ -153,11 +157,28 @@ class Java(RealClient):
         with tempfile.NamedTemporaryFile("w") as file:
             file.write("".join(f"{key}={value}\n" for key, value in self.config().items()))
             file.flush()
-            return self.jvm.run(TOOLS + tool, "--bootstrap-server", self.bootstrap, "--command-config", file.name, *arguments, stdin=stdin)
+            return self.jvm.run(
+                TOOLS + tool,
+                "--bootstrap-server",
+                self.bootstrap,
+                "--command-config",
+                file.name,
+                *arguments,
+                stdin=stdin,
+            )
 
     def exchange(self, topic: str) -> None:
         self.run("ConsoleProducer", "--topic", topic, stdin="value\n").ok()
-        first = ["--partition", "0", "--offset", "0", "--max-messages", "1", "--command-property", "fetch.max.wait.ms=10"]
+        first = [
+            "--partition",
+            "0",
+            "--offset",
+            "0",
+            "--max-messages",
+            "1",
+            "--command-property",
+            "fetch.max.wait.ms=10",
+        ]
         assert self.run("consumer.ConsoleConsumer", "--topic", topic, *first).ok().out == "value\n"
 
     def refusal(self) -> str:
@@ -181,8 +202,11 @@ class KafkaPython(RealClient):
             config |= {"ssl_certfile": str(login.certificate.certificate), "ssl_keyfile": str(login.certificate.key)}
         if login.mechanism:
             config |= {
-                "sasl_mechanism": login.mechanism, "sasl_plain_username": login.user, "sasl_plain_password": login.secret,
-                "sasl_oauth_token_provider": Token(), "sasl_kerberos_service_name": login.service,
+                "sasl_mechanism": login.mechanism,
+                "sasl_plain_username": login.user,
+                "sasl_plain_password": login.secret,
+                "sasl_oauth_token_provider": Token(),
+                "sasl_kerberos_service_name": login.service,
                 "sasl_kerberos_domain_name": "localhost",
             }
         return config
@@ -207,7 +231,11 @@ class KafkaPython(RealClient):
                 KafkaProducer(**self.config(), bootstrap_timeout_ms=timeout).close()
             except KafkaTimeoutError:
                 lines = [record.getMessage() for record in log.buffer]
-                return "\n".join(line for line in lines if line.startswith("Bootstrap connection") and not re.search("(?i)timed? ?out", line))
+                return "\n".join(
+                    line
+                    for line in lines
+                    if line.startswith("Bootstrap connection") and not re.search("(?i)timed? ?out", line)
+                )
             raise AssertionError("the broker accepted the client")
 
         logger.addHandler(log)
@@ -224,16 +252,24 @@ class Kafkajs(RealClient):
         """Runs a scenario. The arguments are its topic and its group."""
         login = self.login
         environment = {
-            "NODE_PATH": str(settings.CACHE / "node" / "node_modules"), "KAFKAJS_NO_PARTITIONER_WARNING": "1", "NODE_NO_WARNINGS": "1",
+            "NODE_PATH": str(settings.CACHE / "node" / "node_modules"),
+            "KAFKAJS_NO_PARTITIONER_WARNING": "1",
+            "NODE_NO_WARNINGS": "1",
         }
         if login.authority:
             own = {"cert": login.certificate.certificate, "key": login.certificate.key} if login.certificate else {}
             files = {"ca": login.authority.certificate, **own}
             environment["KAFKAJS_SSL"] = json.dumps({key: path.read_text() for key, path in files.items()})
         if login.mechanism:
-            own = {"token": login.secret} if login.mechanism == "OAUTHBEARER" else {"username": login.user, "password": login.secret}
+            own = (
+                {"token": login.secret}
+                if login.mechanism == "OAUTHBEARER"
+                else {"username": login.user, "password": login.secret}
+            )
             environment["KAFKAJS_SASL"] = json.dumps({"mechanism": login.mechanism.lower(), **own})
-        return _run(["node", str(settings.ROOT / "node" / "kafkajs.js"), scenario, self.bootstrap, *arguments], environment)
+        return _run(
+            ["node", str(settings.ROOT / "node" / "kafkajs.js"), scenario, self.bootstrap, *arguments], environment
+        )
 
     def exchange(self, topic: str) -> None:
         self.run("data", topic, topic).ok()
@@ -243,7 +279,9 @@ class Kafkajs(RealClient):
 
 
 def _run(command: list[str], environment: dict[str, str], stdin: str = "") -> Outcome:
-    done = subprocess.run(command, input=stdin, capture_output=True, text=True, env=os.environ | environment, timeout=150)
+    done = subprocess.run(
+        command, input=stdin, capture_output=True, text=True, env=os.environ | environment, timeout=150
+    )
     return Outcome(done.returncode, done.stdout, done.stderr)
 
 

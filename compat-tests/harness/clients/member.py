@@ -23,13 +23,20 @@ class Member:
         self.values: list[str] = []
         self.errors: list[str] = []
         full = {
-            "bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest",
-            "session.timeout.ms": 6000, "heartbeat.interval.ms": 300, "enable.auto.commit": False,
+            "bootstrap.servers": bootstrap,
+            "group.id": group,
+            "auto.offset.reset": "earliest",
+            "session.timeout.ms": 6000,
+            "heartbeat.interval.ms": 300,
+            "enable.auto.commit": False,
         }
         full |= {key.replace("_", "."): value for key, value in config.items()}
         self.process = subprocess.Popen(
             [sys.executable, "-m", "harness.clients.member", topic, json.dumps(full)],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=settings.ROOT,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            cwd=settings.ROOT,
         )
         self._lock = threading.Lock()
         threading.Thread(target=self._listen, daemon=True).start()

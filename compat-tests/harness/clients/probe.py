@@ -13,10 +13,10 @@ import threading
 import time
 from typing import Callable
 
-from harness.wire import raw
 from harness import settings
 from harness.nodes import view
 from harness.nodes.cluster import Cluster
+from harness.wire import raw
 from harness.wire.connection import Connection, Place
 
 #: The time in seconds between two tries. After a long outage, it grows to this share of the outage.
@@ -33,7 +33,10 @@ class Probe:
         self.cluster = cluster
         self.process = subprocess.Popen(
             [sys.executable, "-m", "harness.clients.probe", topic],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=settings.ROOT,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            cwd=settings.ROOT,
         )
         assert self.process.stdout.readline() == "ready\n", "the probe failed"
 
@@ -43,9 +46,16 @@ class Probe:
         ends the measurement."""
         others = [[n.host, n.port, n.login] for n in view.askable(self.cluster, but=(victim,))]
         brokers = {n.number: [n.host, n.port, n.login] for n in self.cluster.brokers}
-        self._say({
-            "began": began, "others": others, "brokers": brokers, "partitions": partitions, "metadata": metadata, "over": over,
-        })
+        self._say(
+            {
+                "began": began,
+                "others": others,
+                "brokers": brokers,
+                "partitions": partitions,
+                "metadata": metadata,
+                "over": over,
+            }
+        )
 
     def over(self) -> None:
         """Reports that the victim no longer serves requests."""
@@ -71,7 +81,9 @@ class Watch:
     """Makes tries in the background, with one thread for each of `tries`, which return True for success. The first
     successful try that began when the fault was `over` ends the measurement."""
 
-    def __init__(self, tries: list[Callable[[], bool]], began: float, over: Callable[[], bool], patience: float = PATIENCE):
+    def __init__(
+        self, tries: list[Callable[[], bool]], began: float, over: Callable[[], bool], patience: float = PATIENCE
+    ):
         self.began, self.over, self.limit = began, over, began + patience
         self.worked: list[float] = []
         self.last: list[float] = []
@@ -116,7 +128,12 @@ def _writing(topic: str, partition: int, others: list[Place], brokers: dict[int,
             return False
         try:
             with Connection(brokers[seen.leader], 2) as connection:
-                return raw.produce_v8(connection, topic, raw.build_batch([b"probe"]), partition=partition, timeout_ms=2000)[0] == 0
+                return (
+                    raw.produce_v8(
+                        connection, topic, raw.build_batch([b"probe"]), partition=partition, timeout_ms=2000
+                    )[0]
+                    == 0
+                )
         except (OSError, AssertionError):
             return False
 
@@ -153,7 +170,9 @@ def _serve(topic: str) -> None:
         # Each broker has two threads, half a timeout apart. If one waits, the other still tries.
         changes = [_changing(topic, broker, values, wait) for broker in others for wait in (0, LIMIT / 2)]
         metadata = Watch(changes, asked["began"], over.is_set) if asked["metadata"] else None
-        writes = [Watch([_writing(topic, p, others, brokers)], asked["began"], over.is_set) for p in asked["partitions"]]
+        writes = [
+            Watch([_writing(topic, p, others, brokers)], asked["began"], over.is_set) for p in asked["partitions"]
+        ]
         if not asked["over"]:
             sys.stdin.readline()
             over.set()

@@ -39,7 +39,9 @@ def serves(client: AdminClient, name: str, partitions: int) -> bool:
 def has_leaders(client: AdminClient, name: str, partitions: int) -> bool:
     """True if the topic has that many partitions, each with a leader."""
     seen = client.list_topics(timeout=settings.PATIENCE).topics.get(name)
-    return seen is not None and len(seen.partitions) == partitions and all(p.leader >= 0 for p in seen.partitions.values())
+    return (
+        seen is not None and len(seen.partitions) == partitions and all(p.leader >= 0 for p in seen.partitions.values())
+    )
 
 
 def producer(bootstrap: str, **config) -> Producer:
@@ -51,8 +53,12 @@ def producer(bootstrap: str, **config) -> Producer:
 def consumer(bootstrap: str, group: str = "unused", **config) -> Consumer:
     """Returns a consumer that starts at the beginning and has no automatic commits."""
     base = {
-        "bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest",
-        "enable.auto.commit": False, "fetch.wait.max.ms": 100, **QUICK,
+        "bootstrap.servers": bootstrap,
+        "group.id": group,
+        "auto.offset.reset": "earliest",
+        "enable.auto.commit": False,
+        "fetch.wait.max.ms": 100,
+        **QUICK,
     }
     return Consumer(base | _dotted(config))
 
@@ -162,9 +168,14 @@ def until_stable(bootstrap: str, topic: str, partitions: int) -> None:
     client, asked = admin(bootstrap), {TopicPartition(topic, p): OffsetSpec.latest() for p in range(partitions)}
 
     def ends(isolation: IsolationLevel) -> list[int]:
-        return [f.result(settings.PATIENCE).offset for f in client.list_offsets(asked, isolation_level=isolation).values()]
+        return [
+            f.result(settings.PATIENCE).offset for f in client.list_offsets(asked, isolation_level=isolation).values()
+        ]
 
-    until("the end of all transactions", lambda: ends(IsolationLevel.READ_UNCOMMITTED) == ends(IsolationLevel.READ_COMMITTED))
+    until(
+        "the end of all transactions",
+        lambda: ends(IsolationLevel.READ_UNCOMMITTED) == ends(IsolationLevel.READ_COMMITTED),
+    )
 
 
 def values(bootstrap: str, topic: str, partitions: int, isolation: str = "read_committed") -> dict[int, list[str]]:

@@ -18,7 +18,14 @@ class Steady:
         self.errors = directory / "steady.stderr"
         self.longest: dict[str, list[int]] = {}
         self.process = launch(
-            settings.KAFKA_BROKER_VERSION, "Steady", bootstrap, topic, str(partitions), errors=self.errors, stdout=subprocess.PIPE, text=True
+            settings.KAFKA_BROKER_VERSION,
+            "Steady",
+            bootstrap,
+            topic,
+            str(partitions),
+            errors=self.errors,
+            stdout=subprocess.PIPE,
+            text=True,
         )
 
     def __enter__(self) -> "Steady":
@@ -38,7 +45,9 @@ class Steady:
     def _answer(self) -> dict[str, list[int]]:
         line = self.process.stdout.readline()
         assert line, f"the load ended:\n{self.errors.read_text()[-3000:]}"
-        figures = {name: [int(n) for n in numbers.split(",")] for name, numbers in (field.split("=") for field in line.split())}
+        figures = {
+            name: [int(n) for n in numbers.split(",")] for name, numbers in (field.split("=") for field in line.split())
+        }
         for name in ("gaps", *(f"{group}.pauses" for group in GROUPS)):
             self.longest[name] = [max(pair) for pair in zip(figures[name], self.longest.get(name, figures[name]))]
         return figures
@@ -46,7 +55,11 @@ class Steady:
     def until_flowing(self, auto: bool = False) -> None:
         """Waits until records of every partition were written, read and committed after this call. With `auto`, both
         groups must have committed. The automatic one commits every five seconds."""
-        names = ["acknowledged", *(f"{group}.read" for group in GROUPS), *(f"{group}.committed" for group in GROUPS if auto or group != "auto")]
+        names = [
+            "acknowledged",
+            *(f"{group}.read" for group in GROUPS),
+            *(f"{group}.committed" for group in GROUPS if auto or group != "auto"),
+        ]
         before = self.look()
 
         def flows() -> bool:

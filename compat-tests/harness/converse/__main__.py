@@ -25,15 +25,36 @@ LONGEST = 7_000
 def arguments() -> argparse.Namespace:
     """Parses the command line."""
     parser = argparse.ArgumentParser(prog="converse", description=__doc__)
-    parser.add_argument("--seeds", default="0..100", metavar="A..B", help="seeds of the conversations; `A..` ends with Ctrl-C or SIGTERM (default: %(default)s)")
+    parser.add_argument(
+        "--seeds",
+        default="0..100",
+        metavar="A..B",
+        help="seeds of the conversations; `A..` ends with Ctrl-C or SIGTERM (default: %(default)s)",
+    )
     parser.add_argument("--seed", type=int, help="runs only this conversation")
     parser.add_argument("--api", metavar="NAME,...", help=f"uses only these APIs, out of {', '.join(APIS)}")
     parser.add_argument("--length", type=int, default=LENGTH, help="requests in a conversation (default: %(default)s)")
-    parser.add_argument("--keep-going", action="store_true", help="continues after a difference, and counts the kinds of differences at the end")
-    parser.add_argument("--ignore", metavar="REGEX", help="ignores these kinds of differences, which are listed at the end of a run")
-    parser.add_argument("--no-shrink", action="store_true", help="prints the whole conversation, not the shortest one with the difference")
-    parser.add_argument("--record", type=Path, metavar="FILE", help="writes short conversations without a difference to this file")
-    parser.add_argument("--targets", default="kafka,ottla", help="the two brokers; kafka,kafka shows unstable responses (default: %(default)s)")
+    parser.add_argument(
+        "--keep-going",
+        action="store_true",
+        help="continues after a difference, and counts the kinds of differences at the end",
+    )
+    parser.add_argument(
+        "--ignore", metavar="REGEX", help="ignores these kinds of differences, which are listed at the end of a run"
+    )
+    parser.add_argument(
+        "--no-shrink",
+        action="store_true",
+        help="prints the whole conversation, not the shortest one with the difference",
+    )
+    parser.add_argument(
+        "--record", type=Path, metavar="FILE", help="writes short conversations without a difference to this file"
+    )
+    parser.add_argument(
+        "--targets",
+        default="kafka,ottla",
+        help="the two brokers; kafka,kafka shows unstable responses (default: %(default)s)",
+    )
     parser.add_argument("--verbose", action="store_true", help="prints every conversation")
     return parser.parse_args()
 

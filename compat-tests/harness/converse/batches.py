@@ -14,7 +14,10 @@ from harness.wire.raw import _HEADER, build_batch
 EPOCH = 1_700_000_000_000
 _PACK = [bytes, gzip.compress, snappy.compress, lz4.frame.compress, zstandard.compress]
 _UNPACK = [
-    bytes, gzip.decompress, snappy.decompress, lz4.frame.decompress,
+    bytes,
+    gzip.decompress,
+    snappy.decompress,
+    lz4.frame.decompress,
     lambda data: zstandard.ZstdDecompressor().decompressobj().decompress(data),
 ]
 _COVERED = 21  # first byte that the checksum covers
@@ -29,9 +32,14 @@ def build(batch: dict) -> bytes:
     """
     codec = batch.get("codec", 0)
     data = build_batch(
-        [value.encode() for value in batch["values"]], producer_id=batch.get("producer", -1), epoch=batch.get("epoch", -1),
-        sequence=batch.get("sequence", -1), timestamp=EPOCH + batch.get("at", 0), count=batch.get("count"),
-        attributes=batch.get("attributes", 0) | codec, magic=batch.get("magic", 2),
+        [value.encode() for value in batch["values"]],
+        producer_id=batch.get("producer", -1),
+        epoch=batch.get("epoch", -1),
+        sequence=batch.get("sequence", -1),
+        timestamp=EPOCH + batch.get("at", 0),
+        count=batch.get("count"),
+        attributes=batch.get("attributes", 0) | codec,
+        magic=batch.get("magic", 2),
         key=batch["key"].encode() if "key" in batch else None,
     )
     if 0 < codec < len(_PACK):
@@ -56,8 +64,21 @@ def describe(data: bytes) -> list:
     """
     found, at = [], 0
     while len(data) - at >= _HEADER.size:
-        offset, length, leader_epoch, magic, checksum, attributes, delta, first, last, producer, epoch, sequence, count = \
-            _HEADER.unpack_from(data, at)
+        (
+            offset,
+            length,
+            leader_epoch,
+            magic,
+            checksum,
+            attributes,
+            delta,
+            first,
+            last,
+            producer,
+            epoch,
+            sequence,
+            count,
+        ) = _HEADER.unpack_from(data, at)
         end = at + 12 + length
         if magic != 2 or end > len(data):
             break
@@ -66,11 +87,21 @@ def describe(data: bytes) -> list:
             records = _UNPACK[attributes & 7](records)
         except Exception as error:  # each codec has its own errors
             records = f"{type(error).__name__}: {records[:80]}".encode()
-        found.append({
-            "Offset": offset, "LeaderEpoch": leader_epoch, "Attributes": attributes, "LastOffsetDelta": delta,
-            "FirstTimestamp": first, "MaxTimestamp": last, "ProducerId": producer, "ProducerEpoch": epoch,
-            "Sequence": sequence, "Count": count, "Sound": checksum == crc32c.crc32c(data[at + _COVERED : end]),
-            "Records": records if len(records) <= 200 else f"{len(records)} bytes, {crc32c.crc32c(records):x}",
-        })
+        found.append(
+            {
+                "Offset": offset,
+                "LeaderEpoch": leader_epoch,
+                "Attributes": attributes,
+                "LastOffsetDelta": delta,
+                "FirstTimestamp": first,
+                "MaxTimestamp": last,
+                "ProducerId": producer,
+                "ProducerEpoch": epoch,
+                "Sequence": sequence,
+                "Count": count,
+                "Sound": checksum == crc32c.crc32c(data[at + _COVERED : end]),
+                "Records": records if len(records) <= 200 else f"{len(records)} bytes, {crc32c.crc32c(records):x}",
+            }
+        )
         at = end
     return found

@@ -10,8 +10,10 @@ from harness.converse.talk import CHANGES
 from harness.converse.target import Target
 
 #: Kinds of differences that docs/differences.md explains.
-KNOWN = re.compile(r"^Fetch ErrorCode: -1 / 0$|^Produce .*\.ErrorCode: -1 / |^Metadata Brokers: 0 elements / |"
-                   r"^IncrementalAlterConfigs .*\.ErrorMessage: Can't |^Fetch .*\.AbortedTransactions: None / 0 elements$")
+KNOWN = re.compile(
+    r"^Fetch ErrorCode: -1 / 0$|^Produce .*\.ErrorCode: -1 / |^Metadata Brokers: 0 elements / |"
+    r"^IncrementalAlterConfigs .*\.ErrorMessage: Can't |^Fetch .*\.AbortedTransactions: None / 0 elements$"
+)
 #: Maximum time to look for a shorter conversation, in seconds.
 SHRINKING = 15
 #: Maximum number of times that Kafka gets a conversation again.

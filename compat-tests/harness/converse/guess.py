@@ -14,32 +14,86 @@ ODD_NAMES = ["~unknown", "", "~" + "x" * 250, "~with space", "~ümlaut", "..", "
 #: Malformed UTF-8: a single byte, and a truncated character.
 MALFORMED = "\udcff-\udce4\udcb8"
 ODD_BATCHES = [
-    {"count": 9}, {"magic": 3}, {"flip": 30}, {"cut": 4}, {"attributes": 32}, {"attributes": 16}, {"values": []},
+    {"count": 9},
+    {"magic": 3},
+    {"flip": 30},
+    {"cut": 4},
+    {"attributes": 32},
+    {"attributes": 16},
+    {"values": []},
     {"at": 10**15},
 ]
 #: Usual and odd values of topic configs.
 TOPIC_CONFIGS = {
     "retention.ms": (["100000000", "-1"], ["-2", "", "many"]),
     "cleanup.policy": (["compact", "delete", "compact,delete"], ["none", "delete,delete"]),
-    "min.insync.replicas": (["1", "2"], ["0"]), "max.message.bytes": (["2000", "1048588"], ["-1"]),
-    "segment.bytes": (["1048576"], ["1"]), "message.timestamp.type": (["CreateTime", "LogAppendTime"], ["logappendtime"]),
+    "min.insync.replicas": (["1", "2"], ["0"]),
+    "max.message.bytes": (["2000", "1048588"], ["-1"]),
+    "segment.bytes": (["1048576"], ["1"]),
+    "message.timestamp.type": (["CreateTime", "LogAppendTime"], ["logappendtime"]),
     "compression.type": (["producer", "gzip", "lz4", "uncompressed"], ["zip"]),
-    "flush.messages": (["1", "9223372036854775807"], ["0"]), "unclean.leader.election.enable": (["true"], [""]),
-    "index.interval.bytes": (["4096"], ["x"]), "preallocate": (["false", "True"], ["maybe"]), "unknown.config": (["1"], []),
-    "leader.replication.throttled.replicas": (["*", "0:1"], ["x"]), "retention.bytes": (["-1", "100000"], ["1.5"]),
+    "flush.messages": (["1", "9223372036854775807"], ["0"]),
+    "unclean.leader.election.enable": (["true"], [""]),
+    "index.interval.bytes": (["4096"], ["x"]),
+    "preallocate": (["false", "True"], ["maybe"]),
+    "unknown.config": (["1"], []),
+    "leader.replication.throttled.replicas": (["*", "0:1"], ["x"]),
+    "retention.bytes": (["-1", "100000"], ["1.5"]),
 }
 #: Keys of brokers, client metrics and groups, by resource type.
 OTHER_CONFIGS = {
-    4: ["background.threads", "compression.type", "log.cleaner.threads",
-        "log.cleanup.policy", "log.retention.ms", "log.segment.bytes", "max.connections", "message.max.bytes", "node.id",
-        "num.io.threads", "num.partitions", "unclean.leader.election.enable", "unknown.config"],
+    4: [
+        "background.threads",
+        "compression.type",
+        "log.cleaner.threads",
+        "log.cleanup.policy",
+        "log.retention.ms",
+        "log.segment.bytes",
+        "max.connections",
+        "message.max.bytes",
+        "node.id",
+        "num.io.threads",
+        "num.partitions",
+        "unclean.leader.election.enable",
+        "unknown.config",
+    ],
     16: ["interval.ms", "match", "metrics", "unknown.config"],
-    32: ["consumer.assignment.interval.ms", "consumer.heartbeat.interval.ms", "consumer.session.timeout.ms",
-         "share.auto.offset.reset", "share.delivery.count.limit", "share.partition.max.record.locks",
-         "share.session.timeout.ms", "streams.assignor.name", "streams.num.standby.replicas", "unknown.config"],
+    32: [
+        "consumer.assignment.interval.ms",
+        "consumer.heartbeat.interval.ms",
+        "consumer.session.timeout.ms",
+        "share.auto.offset.reset",
+        "share.delivery.count.limit",
+        "share.partition.max.record.locks",
+        "share.session.timeout.ms",
+        "streams.assignor.name",
+        "streams.num.standby.replicas",
+        "unknown.config",
+    ],
 }
-OTHER_VALUES = ["1", "2", "10", "500", "6000", "50000", "-1", "-2", "99999999999", " 7 ", "1.5", "", ",", "x", "true", "latest",
-                "delete", "compact,delete", "client_id=a", "client_id=a,b", "*"]
+OTHER_VALUES = [
+    "1",
+    "2",
+    "10",
+    "500",
+    "6000",
+    "50000",
+    "-1",
+    "-2",
+    "99999999999",
+    " 7 ",
+    "1.5",
+    "",
+    ",",
+    "x",
+    "true",
+    "latest",
+    "delete",
+    "compact,delete",
+    "client_id=a",
+    "client_id=a,b",
+    "*",
+]
 
 
 @dataclass
@@ -67,7 +121,9 @@ class World:
 
     def topic_id(self) -> str:
         """Returns a reference to a topic's id."""
-        return self.one(*(f"$topic {name}" for name in self.topics or ["~unknown"]), odd=[NO_ID, "AAAAAAAAQACAAAAAAAAAAQ"])
+        return self.one(
+            *(f"$topic {name}" for name in self.topics or ["~unknown"]), odd=[NO_ID, "AAAAAAAAQACAAAAAAAAAAQ"]
+        )
 
     def batch(self, **more) -> dict:
         """Returns the description of a record batch."""
@@ -136,23 +192,29 @@ VALUES = {
     "PartitionMaxBytes": lambda w: w.one(1 << 20, 1 << 20, odd=[0, 1, 90]),
     "IsolationLevel": lambda w: w.one(0, 0, 1, odd=[2, -1]),
     "ReplicaId": lambda w: w.one(-1, odd=[-2]),
-    "Fetch.ReplicaState": {}, "ReplicaDirectoryId": NO_ID, "HighWatermark": 2**63 - 1,
-    "SessionId": 0, "SessionEpoch": lambda w: w.one(-1, -1, 0, odd=[5]),
+    "Fetch.ReplicaState": {},
+    "ReplicaDirectoryId": NO_ID,
+    "HighWatermark": 2**63 - 1,
+    "SessionId": 0,
+    "SessionEpoch": lambda w: w.one(-1, -1, 0, odd=[5]),
     # Produce
     "Acks": lambda w: w.one(-1, -1, 1, odd=[0, 2, -2]),
     "Records": _records,
-    "TimeoutMs": 10_000, "timeoutMs": 10_000,
+    "TimeoutMs": 10_000,
+    "timeoutMs": 10_000,
     "Produce.TransactionalId": lambda w: w.one(None, odd=w.transactional_ids),
     "ProducerId": lambda w: w.reference(w.producers, "ProducerId", -1),
     "ProducerEpoch": lambda w: w.reference(w.producers, "ProducerEpoch", -1),
     "TransactionTimeoutMs": lambda w: w.one(60_000, odd=[0, -1, 2**31 - 1]),
     # transactions
     "InitProducerId.TransactionalId": lambda w: w.one(None, None, "~solo", odd=["", *w.transactional_ids]),
-    "AddPartitionsToTxn.Topics": _added_topic, "AddPartitionsToTxn.V3AndBelowTopics": _added_topic,
+    "AddPartitionsToTxn.Topics": _added_topic,
+    "AddPartitionsToTxn.V3AndBelowTopics": _added_topic,
     "TxnOffsetCommit.GroupId": lambda w: w.one("~transactional", odd=["", "~nothing"]),
     "WriteTxnMarkers.ProducerId": lambda w: w.reference(w.producers, "ProducerId", 10**12),
     "WriteTxnMarkers.ProducerEpoch": lambda w: w.one(0, odd=[1, 32767]),
-    "CoordinatorEpoch": lambda w: w.one(0, odd=[-1, 1]), "TransactionVersion": lambda w: w.one(0, 2, odd=[3]),
+    "CoordinatorEpoch": lambda w: w.one(0, odd=[-1, 1]),
+    "TransactionVersion": lambda w: w.one(0, 2, odd=[3]),
     "TransactionalIds": lambda w: w.one(*w.transactional_ids, odd=[""]),
     "ProducerIdFilters": lambda w: w.one(10**9, -1),
     "StateFilters": lambda w: w.one("Ongoing", "CompleteAbort", "CompleteCommit", odd=["Odd", ""]),
@@ -167,7 +229,10 @@ VALUES = {
     "RebalanceTimeoutMs": 1000,
     "ProtocolType": lambda w: w.one("consumer", odd=["", "other"]),
     "ProtocolName": lambda w: w.one("range", odd=["", "other"]),
-    "JoinGroup.Protocols": lambda w: {"Name": w.one("range", "sticky", odd=[""]), "Metadata": w.one("about ~", odd=[""])},
+    "JoinGroup.Protocols": lambda w: {
+        "Name": w.one("range", "sticky", odd=[""]),
+        "Metadata": w.one("about ~", odd=[""]),
+    },
     "Assignment": lambda w: w.one("all of ~", odd=[""]),
     # A group with the name "" would exist in all later conversations.
     "OffsetCommit.GroupId": lambda w: w.one(*w.groups, odd=["~nothing"]),
@@ -190,14 +255,19 @@ VALUES = {
     "AlterConfigs.ResourceType": lambda w: w.one(2, odd=[0, 1, 3, 99]),
     "IncrementalAlterConfigs.ResourceType": lambda w: w.one(2, odd=[0, 1, 3, 99]),
     "ResourceTypes": lambda w: w.one(2, 4, 16, odd=[0, 99]),
-    "ResourceName": _resource, "ConfigurationKeys": lambda w: w.dice.choice(list(TOPIC_CONFIGS)),
-    "CreateTopics.Configs": _config, "AlterConfigs.Configs": _config,
+    "ResourceName": _resource,
+    "ConfigurationKeys": lambda w: w.dice.choice(list(TOPIC_CONFIGS)),
+    "CreateTopics.Configs": _config,
+    "AlterConfigs.Configs": _config,
     "IncrementalAlterConfigs.Configs": lambda w: _config(w) | {"ConfigOperation": w.one(0, 0, 1, 2, 3)},
     # quotas
     "EntityType": lambda w: w.one("user", "client-id", "ip", odd=["", "group"]),
     "EntityName": lambda w: w.one("~someone", None, "127.0.0.1", odd=[""]),
-    "MatchType": lambda w: w.one(0, 1, 2, odd=[3, -1]), "Match": lambda w: w.one("~someone", None, odd=[""]),
-    "AlterClientQuotas.Key": lambda w: w.one("producer_byte_rate", "request_percentage", "connection_creation_rate", odd=["x"]),
+    "MatchType": lambda w: w.one(0, 1, 2, odd=[3, -1]),
+    "Match": lambda w: w.one("~someone", None, odd=[""]),
+    "AlterClientQuotas.Key": lambda w: w.one(
+        "producer_byte_rate", "request_percentage", "connection_creation_rate", odd=["x"]
+    ),
     "AlterClientQuotas.Value": lambda w: w.one(1.0, 1e6, odd=[0.0, -1.0, 1.5, 1e10, 1e20]),
     "AlterClientQuotas.Remove": lambda w: w.one(False, False, True),
     # client metrics
@@ -219,13 +289,22 @@ VALUES = {
     "NodeId": lambda w: w.one(-1, 1, odd=[7]),
 }
 ENTITIES = {
-    "topicName": World.topic, "groupId": lambda w: w.one(*w.groups, odd=["", "~nothing"]),
-    "brokerId": lambda w: w.one(1, odd=[7, -1]), "transactionalId": lambda w: w.one(*w.transactional_ids, odd=[""]),
+    "topicName": World.topic,
+    "groupId": lambda w: w.one(*w.groups, odd=["", "~nothing"]),
+    "brokerId": lambda w: w.one(1, odd=[7, -1]),
+    "transactionalId": lambda w: w.one(*w.transactional_ids, odd=[""]),
     "producerId": lambda w: w.reference(w.producers, "ProducerId", -1),
 }
 #: Arrays that are usually empty.
-RARE = {"CreateTopics.Assignments", "CreatePartitions.Assignments", "Fetch.ForgottenTopicsData", "ListGroups.StatesFilter",
-        "ListGroups.TypesFilter", "CreateTopics.Configs", "ListTransactions.ProducerIdFilters"}
+RARE = {
+    "CreateTopics.Assignments",
+    "CreatePartitions.Assignments",
+    "Fetch.ForgottenTopicsData",
+    "ListGroups.StatesFilter",
+    "ListGroups.TypesFilter",
+    "CreateTopics.Configs",
+    "ListTransactions.ProducerIdFilters",
+}
 #: Arrays with at most one element. Kafka does not respond if AlterConfigs names a resource twice. With several wrong
 #: features, Kafka's error names a random one. Kafka merges the results of markers with the same producer.
 SINGLE = {"AlterConfigs.Resources", "UpdateFeatures.FeatureUpdates", "WriteTxnMarkers.Markers"}
@@ -268,7 +347,11 @@ def _value(w: World, api: str, version: int, each: Field):
         count = min(count, 1) if name in SINGLE else count
         items = [_item(w, api, version, each) for _ in range(count)]
         repeats = api not in DISTINCT and w.dice.random() < 0.02
-        return items if repeats else _distinct(items, next((one.name for one in each.fields if version in one.versions), ""))
+        return (
+            items
+            if repeats
+            else _distinct(items, next((one.name for one in each.fields if version in one.versions), ""))
+        )
     return _item(w, api, version, each)
 
 

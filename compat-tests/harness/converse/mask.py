@@ -6,19 +6,25 @@ import re
 import time
 
 from harness.converse import batches
-from harness.wire.schema import NO_ID, Field, messages
 from harness.converse.steps import Step
+from harness.wire.schema import NO_ID, Field, messages
 
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?<![\w-])[\w-]{22}(?![\w-])")
 #: Kafka's error message has the range of accepted times.
 _BOUNDS = re.compile(r"within \[-?\d+, -?\d+\]")
 #: Numbers that each broker chooses itself, with the smallest such number. Equal numbers become equal words.
-_NUMBERS = {"ProducerId": 0, "SessionId": 1, "SubscriptionId": -2**31}
+_NUMBERS = {"ProducerId": 0, "SessionId": 1, "SubscriptionId": -(2**31)}
 #: Fields that depend on the machine or on the layout of the metadata log, and documentation. `API.Field` is for one API.
 _VOLATILE = {
-    "TotalBytes", "UsableBytes", "Documentation", "FinalizedFeaturesEpoch",
-    "DescribeQuorum.HighWatermark", "DescribeQuorum.LogEndOffset",
-    "DescribeQuorum.LeaderEpoch", "DescribeQuorum.LastFetchTimestamp", "DescribeQuorum.LastCaughtUpTimestamp",
+    "TotalBytes",
+    "UsableBytes",
+    "Documentation",
+    "FinalizedFeaturesEpoch",
+    "DescribeQuorum.HighWatermark",
+    "DescribeQuorum.LogEndOffset",
+    "DescribeQuorum.LeaderEpoch",
+    "DescribeQuorum.LastFetchTimestamp",
+    "DescribeQuorum.LastCaughtUpTimestamp",
 }
 #: Elements with these fields are only compared if the conversation has their name. The broker has other topics and groups.
 _NAMED = ("topicName", "groupId", "transactionalId", "ListConfigResources.ResourceName")

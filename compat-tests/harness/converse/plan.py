@@ -4,40 +4,107 @@ import random
 from typing import Callable
 
 from harness.converse.guess import OTHER_CONFIGS, OTHER_VALUES, World, body
-from harness.wire.schema import messages
 from harness.converse.steps import Step
 from harness.converse.transactions import timeout, transactional
+from harness.wire.schema import messages
 
 #: The weight of each API among single requests. A new API needs a line here, and is then used in all its versions.
 APIS = {
-    "Produce": 6, "Fetch": 6, "ListOffsets": 4, "Metadata": 3, "OffsetCommit": 3, "OffsetFetch": 4, "FindCoordinator": 1,
-    "JoinGroup": 2, "Heartbeat": 1, "LeaveGroup": 2, "SyncGroup": 1, "DescribeGroups": 2, "ListGroups": 1, "ApiVersions": 1,
-    "CreateTopics": 3, "DeleteTopics": 1, "InitProducerId": 1, "OffsetForLeaderEpoch": 2, "DescribeConfigs": 2,
-    "AlterConfigs": 1, "IncrementalAlterConfigs": 2, "AlterReplicaLogDirs": 1, "DescribeLogDirs": 1, "CreatePartitions": 2,
-    "ElectLeaders": 1, "AlterPartitionReassignments": 1, "ListPartitionReassignments": 1, "DescribeQuorum": 1,
-    "UpdateFeatures": 1, "DescribeCluster": 1, "UnregisterBroker": 0.5, "ListConfigResources": 1,
-    "DescribeTopicPartitions": 2, "AddRaftVoter": 0.5, "RemoveRaftVoter": 0.5, "UnregisterController": 0.5,
-    "DeleteGroups": 1, "OffsetDelete": 1, "DeleteRecords": 1, "DescribeProducers": 1,
-    "SaslHandshake": 0.5, "SaslAuthenticate": 0.5,
-    "AddPartitionsToTxn": 1, "AddOffsetsToTxn": 0.5, "TxnOffsetCommit": 1, "EndTxn": 1, "WriteTxnMarkers": 0.5,
-    "DescribeTransactions": 0.5, "ListTransactions": 0.5, "GetTelemetrySubscriptions": 0.5, "PushTelemetry": 0.5,
-    "DescribeAcls": 0.5, "CreateAcls": 0.5, "DeleteAcls": 0.5, "DescribeClientQuotas": 0.5, "AlterClientQuotas": 0.5,
-    "CreateDelegationToken": 0.2, "RenewDelegationToken": 0.2, "ExpireDelegationToken": 0.2, "DescribeDelegationToken": 0.2,
+    "Produce": 6,
+    "Fetch": 6,
+    "ListOffsets": 4,
+    "Metadata": 3,
+    "OffsetCommit": 3,
+    "OffsetFetch": 4,
+    "FindCoordinator": 1,
+    "JoinGroup": 2,
+    "Heartbeat": 1,
+    "LeaveGroup": 2,
+    "SyncGroup": 1,
+    "DescribeGroups": 2,
+    "ListGroups": 1,
+    "ApiVersions": 1,
+    "CreateTopics": 3,
+    "DeleteTopics": 1,
+    "InitProducerId": 1,
+    "OffsetForLeaderEpoch": 2,
+    "DescribeConfigs": 2,
+    "AlterConfigs": 1,
+    "IncrementalAlterConfigs": 2,
+    "AlterReplicaLogDirs": 1,
+    "DescribeLogDirs": 1,
+    "CreatePartitions": 2,
+    "ElectLeaders": 1,
+    "AlterPartitionReassignments": 1,
+    "ListPartitionReassignments": 1,
+    "DescribeQuorum": 1,
+    "UpdateFeatures": 1,
+    "DescribeCluster": 1,
+    "UnregisterBroker": 0.5,
+    "ListConfigResources": 1,
+    "DescribeTopicPartitions": 2,
+    "AddRaftVoter": 0.5,
+    "RemoveRaftVoter": 0.5,
+    "UnregisterController": 0.5,
+    "DeleteGroups": 1,
+    "OffsetDelete": 1,
+    "DeleteRecords": 1,
+    "DescribeProducers": 1,
+    "SaslHandshake": 0.5,
+    "SaslAuthenticate": 0.5,
+    "AddPartitionsToTxn": 1,
+    "AddOffsetsToTxn": 0.5,
+    "TxnOffsetCommit": 1,
+    "EndTxn": 1,
+    "WriteTxnMarkers": 0.5,
+    "DescribeTransactions": 0.5,
+    "ListTransactions": 0.5,
+    "GetTelemetrySubscriptions": 0.5,
+    "PushTelemetry": 0.5,
+    "DescribeAcls": 0.5,
+    "CreateAcls": 0.5,
+    "DeleteAcls": 0.5,
+    "DescribeClientQuotas": 0.5,
+    "AlterClientQuotas": 0.5,
+    "CreateDelegationToken": 0.2,
+    "RenewDelegationToken": 0.2,
+    "ExpireDelegationToken": 0.2,
+    "DescribeDelegationToken": 0.2,
 }
 #: Fixed fields that keep random requests from damaging the broker.
 HARMLESS = {
-    "UpdateFeatures": {"ValidateOnly": True}, "AlterClientQuotas": {"ValidateOnly": True},
-    "UnregisterBroker": {"BrokerId": 7}, "UnregisterController": {"ControllerId": 7},
-    "AddRaftVoter": {"VoterId": 7}, "RemoveRaftVoter": {"VoterId": 7},
+    "UpdateFeatures": {"ValidateOnly": True},
+    "AlterClientQuotas": {"ValidateOnly": True},
+    "UnregisterBroker": {"BrokerId": 7},
+    "UnregisterController": {"ControllerId": 7},
+    "AddRaftVoter": {"VoterId": 7},
+    "RemoveRaftVoter": {"VoterId": 7},
 }
 #: APIs about topics and about groups, with their versions, for requests that do not wait for responses. Other versions create
 #: topics, or have ids of topics or all configs in their responses.
 IN_FLIGHT = [
-    {"CreateTopics": (2, 4), "CreatePartitions": (0, 99), "DeleteTopics": (1, 5), "IncrementalAlterConfigs": (0, 99),
-     "Produce": (0, 99), "DeleteRecords": (0, 99), "ListOffsets": (0, 99), "Metadata": (4, 99), "DescribeConfigs": (0, 99),
-     "DescribeTopicPartitions": (0, 99), "OffsetCommit": (0, 99)},
-    {"OffsetCommit": (0, 99), "OffsetFetch": (0, 99), "OffsetDelete": (0, 99), "DeleteGroups": (0, 99), "ListGroups": (0, 99),
-     "DescribeGroups": (0, 99), "ApiVersions": (0, 99)},
+    {
+        "CreateTopics": (2, 4),
+        "CreatePartitions": (0, 99),
+        "DeleteTopics": (1, 5),
+        "IncrementalAlterConfigs": (0, 99),
+        "Produce": (0, 99),
+        "DeleteRecords": (0, 99),
+        "ListOffsets": (0, 99),
+        "Metadata": (4, 99),
+        "DescribeConfigs": (0, 99),
+        "DescribeTopicPartitions": (0, 99),
+        "OffsetCommit": (0, 99),
+    },
+    {
+        "OffsetCommit": (0, 99),
+        "OffsetFetch": (0, 99),
+        "OffsetDelete": (0, 99),
+        "DeleteGroups": (0, 99),
+        "ListGroups": (0, 99),
+        "DescribeGroups": (0, 99),
+        "ApiVersions": (0, 99),
+    },
 ]
 #: The first version to use, if older ones lack a field of HARMLESS.
 FIRST = {"UpdateFeatures": 1}
@@ -73,13 +140,29 @@ class Plan:
     def create(self, topics: dict[str, int]) -> None:
         """Creates topics with these numbers of partitions."""
         made = [_created(name, count) for name, count in topics.items()]
-        self.ask("CreateTopics", (2, 4), Topics=made, timeoutMs=10_000, validateOnly=False)  # later versions return all configs
-        self.ask("Metadata", (12, 12), Topics=[{"Name": name} for name in topics], AllowAutoTopicCreation=False)  # for their ids
+        self.ask(
+            "CreateTopics", (2, 4), Topics=made, timeoutMs=10_000, validateOnly=False
+        )  # later versions return all configs
+        self.ask(
+            "Metadata", (12, 12), Topics=[{"Name": name} for name in topics], AllowAutoTopicCreation=False
+        )  # for their ids
 
-    def produce(self, topic: str, partition: int, records: list, acks: int, versions: tuple[int, int] = (0, 99),
-                sent: dict | None = None, **given) -> int:
+    def produce(
+        self,
+        topic: str,
+        partition: int,
+        records: list,
+        acks: int,
+        versions: tuple[int, int] = (0, 99),
+        sent: dict | None = None,
+        **given,
+    ) -> int:
         """Adds a Produce request for one partition."""
-        data = {"Name": topic, "TopicId": f"$topic {topic}", "PartitionData": [{"Index": partition, "Records": records}]}
+        data = {
+            "Name": topic,
+            "TopicId": f"$topic {topic}",
+            "PartitionData": [{"Index": partition, "Records": records}],
+        }
         return self.ask("Produce", versions, sent, Acks=acks, TimeoutMs=10_000, TopicData=[data], **given)
 
     def alone(self) -> None:
@@ -138,17 +221,33 @@ class Member:
     def join(self, versions: tuple[int, int] = (0, 9), **sent) -> None:
         """Adds a JoinGroup. From version 4 on, the first one only returns a member id."""
         self.joined = self.plan.ask(
-            "JoinGroup", versions, self.sent | sent, GroupId=self.group, SessionTimeoutMs=6000, RebalanceTimeoutMs=3000,
-            ProtocolType=self.kind, Protocols=[{"Name": name, "Metadata": f"{name} of ~"} for name in self.protocols],
-            GroupInstanceId=None, MemberId=f"${self.joined}.MemberId" if self.joined else "",
+            "JoinGroup",
+            versions,
+            self.sent | sent,
+            GroupId=self.group,
+            SessionTimeoutMs=6000,
+            RebalanceTimeoutMs=3000,
+            ProtocolType=self.kind,
+            Protocols=[{"Name": name, "Metadata": f"{name} of ~"} for name in self.protocols],
+            GroupInstanceId=None,
+            MemberId=f"${self.joined}.MemberId" if self.joined else "",
         )
 
     def ask(self, api: str, versions: tuple[int, int] = (0, 99), sent: dict | None = None, **given) -> int:
         """Adds a request of the member."""
-        return self.plan.ask(api, versions, self.sent | (sent or {}), **{
-            "GroupId": self.group, "MemberId": f"${self.joined}.MemberId", "GroupInstanceId": None,
-            "GenerationId": f"${self.joined}.GenerationId", "GenerationIdOrMemberEpoch": f"${self.joined}.GenerationId",
-        } | given)
+        return self.plan.ask(
+            api,
+            versions,
+            self.sent | (sent or {}),
+            **{
+                "GroupId": self.group,
+                "MemberId": f"${self.joined}.MemberId",
+                "GroupInstanceId": None,
+                "GenerationId": f"${self.joined}.GenerationId",
+                "GenerationIdOrMemberEpoch": f"${self.joined}.GenerationId",
+            }
+            | given,
+        )
 
     def sync(self, *members: "Member", **sent) -> None:
         """Adds a SyncGroup. The leader's has the assignment of each member."""
@@ -219,8 +318,13 @@ def session(plan: Plan) -> None:
             plan.produce(plan.dice.choice(["~t1", "~t2"]), plan.world.one(0, 1), [plan.world.batch()], -1)
         changed = plan.world.one([], [], [_wanted("~t2", 2)], [_wanted("~t1", 0)])
         forgotten = plan.world.one([], [], [{"Topic": "~t1", "TopicId": "$topic ~t1", "Partitions": [0]}])
-        plan.ask("Fetch", (version, version), SessionEpoch=plan.world.one(epoch, odd=[epoch + 1, -1]), Topics=changed,
-                 **mine | {"ForgottenTopicsData": forgotten})
+        plan.ask(
+            "Fetch",
+            (version, version),
+            SessionEpoch=plan.world.one(epoch, odd=[epoch + 1, -1]),
+            Topics=changed,
+            **mine | {"ForgottenTopicsData": forgotten},
+        )
 
 
 def burst(plan: Plan) -> None:
@@ -237,8 +341,15 @@ def burst(plan: Plan) -> None:
             plan.produce(name, 0, [world.batch()], world.one(-1, 1), sent=sent)
         else:
             given = {"Topics": [_created(name)]} if api == "CreateTopics" else {}
-            plan.ask(api, versions.get(api, (0, 99)), sent, ValidateOnly=False, validateOnly=False, AllowAutoTopicCreation=False,
-                     **given)
+            plan.ask(
+                api,
+                versions.get(api, (0, 99)),
+                sent,
+                ValidateOnly=False,
+                validateOnly=False,
+                AllowAutoTopicCreation=False,
+                **given,
+            )
     plan.ask("ApiVersions", sent={"connection": 2})
     world.topics, world.groups = others
 
@@ -247,8 +358,17 @@ def waiting(plan: Plan) -> None:
     """A Fetch that waits until a record arrives or its topic is deleted."""
     name = f"~w{len(plan.steps)}"
     plan.create({name: 1})
-    plan.ask("Fetch", sent={"connection": 5, "pipelined": True}, MaxWaitMs=3_600_000, MinBytes=1, MaxBytes=1 << 30, SessionId=0,
-             SessionEpoch=plan.world.one(-1, 0), IsolationLevel=plan.world.one(0, 1), Topics=[_wanted(name, 0)])
+    plan.ask(
+        "Fetch",
+        sent={"connection": 5, "pipelined": True},
+        MaxWaitMs=3_600_000,
+        MinBytes=1,
+        MaxBytes=1 << 30,
+        SessionId=0,
+        SessionEpoch=plan.world.one(-1, 0),
+        IsolationLevel=plan.world.one(0, 1),
+        Topics=[_wanted(name, 0)],
+    )
     plan.ask("ListOffsets")  # The Fetch arrives before the response to this request.
     if plan.dice.random() < 0.5:
         plan.ask("DeleteTopics", (1, 5), TopicNames=[name])
@@ -258,8 +378,15 @@ def waiting(plan: Plan) -> None:
 
 #: The scenes, each with its main API.
 SCENES: dict[Callable[[Plan], None], str] = {
-    idempotent: "InitProducerId", transactional: "EndTxn", timeout: "EndTxn", member: "JoinGroup", rebalance: "SyncGroup",
-    settings: "IncrementalAlterConfigs", session: "Fetch", waiting: "Fetch", burst: "Produce",
+    idempotent: "InitProducerId",
+    transactional: "EndTxn",
+    timeout: "EndTxn",
+    member: "JoinGroup",
+    rebalance: "SyncGroup",
+    settings: "IncrementalAlterConfigs",
+    session: "Fetch",
+    waiting: "Fetch",
+    burst: "Produce",
 }
 
 

@@ -7,15 +7,24 @@ from collections import deque
 from typing import Callable
 
 from harness import settings
-from harness.wire.connection import Connection, Reader, Writer, request
 from harness.converse import batches
 from harness.converse.mask import Mask
-from harness.wire.schema import Message, messages
 from harness.converse.steps import Step
+from harness.wire.connection import Connection, Reader, Writer, request
+from harness.wire.schema import Message, messages
 
 #: Requests that may change the metadata. Kafka responds before its brokers have the change.
-CHANGES = {"CreateTopics", "DeleteTopics", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs",
-           "AlterPartitionReassignments", "ElectLeaders", "Metadata", "FindCoordinator"}
+CHANGES = {
+    "CreateTopics",
+    "DeleteTopics",
+    "CreatePartitions",
+    "AlterConfigs",
+    "IncrementalAlterConfigs",
+    "AlterPartitionReassignments",
+    "ElectLeaders",
+    "Metadata",
+    "FindCoordinator",
+}
 #: Requests that may end a transaction. Both brokers respond before its partitions have their markers.
 ENDS = {"EndTxn", "InitProducerId"}
 #: Maximum time until a response, in seconds. A missing response also counts as a difference.
@@ -72,8 +81,16 @@ class Talk:
         if line is None:
             line = self.lines[step.connection] = Connection(self.broker, PATIENCE)
         line.correlation += 1
-        line.send(request(asked.key, step.version, line.correlation, data, header=2 if step.version in asked.flexible else 1,
-                          client=f"client{step.connection}"))
+        line.send(
+            request(
+                asked.key,
+                step.version,
+                line.correlation,
+                data,
+                header=2 if step.version in asked.flexible else 1,
+                client=f"client{step.connection}",
+            )
+        )
         if step.api == "Produce" and body.get("Acks", 0) == 0:
             self.answers[step.number] = "no response expected"
         else:
@@ -104,7 +121,9 @@ class Talk:
             back, _, name = text.removeprefix("topic ").rpartition(" ")
             return self.mask.topic_id(name.replace("~", self.prefix), int(back or 0))
         number, *path = text.split(".")
-        waited = next((c for c, queue in self.waiting.items() if any(step.number == int(number) for step, _ in queue)), None)
+        waited = next(
+            (c for c, queue in self.waiting.items() if any(step.number == int(number) for step, _ in queue)), None
+        )
         if waited is not None:
             self._await(waited, int(number))
         found = self.answers.get(int(number))

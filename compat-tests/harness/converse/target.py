@@ -4,15 +4,18 @@ import itertools
 import os
 from pathlib import Path
 
-from harness.nodes.broker import Broker
-from harness.waiting import until
 from harness.converse.mask import MARK
 from harness.converse.steps import Step
 from harness.converse.talk import CHANGES, ENDS, Talk
+from harness.nodes.broker import Broker
+from harness.waiting import until
 
 #: Records have old timestamps, which must neither expire nor begin new segments. Kafka aborts late transactions soon.
-PROPERTIES = {"log.retention.ms": "-1", "log.roll.ms": str(2**63 - 1),
-              "transaction.abort.timed.out.transaction.cleanup.interval.ms": "50"}
+PROPERTIES = {
+    "log.retention.ms": "-1",
+    "log.roll.ms": str(2**63 - 1),
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "50",
+}
 
 
 class _Broker(Broker):
@@ -57,10 +60,17 @@ class Target:
             value, resource = str(next(self.marks)), {"ResourceType": 4, "ResourceName": "1"}
             change = {"Name": MARK, "ConfigOperation": 0, "Value": value}
             self.ask("IncrementalAlterConfigs", 1, {"Resources": [resource | {"Configs": [change]}]})
-            self.ask("DescribeConfigs", 4, {"Resources": [resource | {"ConfigurationKeys": [MARK]}]}, f"Value='{value}'")
+            self.ask(
+                "DescribeConfigs", 4, {"Resources": [resource | {"ConfigurationKeys": [MARK]}]}, f"Value='{value}'"
+            )
         if apis & ENDS:
             states = ["PrepareCommit", "PrepareAbort", "PrepareEpochFence"]
-            self.ask("ListTransactions", 2, {"StateFilters": states, "TransactionalIdPattern": f"{prefix}.*"}, "TransactionStates=[]")
+            self.ask(
+                "ListTransactions",
+                2,
+                {"StateFilters": states, "TransactionalIdPattern": f"{prefix}.*"},
+                "TransactionStates=[]",
+            )
 
     def hold(self, steps: list[Step]) -> list:
         """Runs a conversation and returns the masked response of each step. Then deletes its topics."""

@@ -22,9 +22,20 @@ class Producer:
     def begin(self) -> None:
         """Adds an InitProducerId, which aborts an open transaction and fences older epochs."""
         own = self.world.one({}, self.identity()) if self.ids else {}
-        self.restart(self.plan.ask("InitProducerId", (0, 5), {"until": "ErrorCode!=51"}, **{
-            "TransactionalId": self.name, "TransactionTimeoutMs": self.timeout_ms, "ProducerId": -1, "ProducerEpoch": -1,
-        } | own))
+        self.restart(
+            self.plan.ask(
+                "InitProducerId",
+                (0, 5),
+                {"until": "ErrorCode!=51"},
+                **{
+                    "TransactionalId": self.name,
+                    "TransactionTimeoutMs": self.timeout_ms,
+                    "ProducerId": -1,
+                    "ProducerEpoch": -1,
+                }
+                | own,
+            )
+        )
 
     def restart(self, number: int) -> None:
         """Uses the id and epoch in the response to a step. Sequence numbers begin again."""
@@ -44,10 +55,18 @@ class Producer:
 
     def add(self, partition: int) -> None:
         """Adds an AddPartitionsToTxn. Clients use the versions up to 3."""
-        topics, identity = [{"Name": "~t2", "Partitions": [partition]}], {"TransactionalId": self.name} | self.identity()
+        topics, identity = (
+            [{"Name": "~t2", "Partitions": [partition]}],
+            {"TransactionalId": self.name} | self.identity(),
+        )
         one = identity | {"VerifyOnly": self.world.one(False, odd=[True]), "Topics": topics}
-        self.plan.ask("AddPartitionsToTxn", (0, 3 if self.world.dice.random() < 0.8 else 5), Transactions=[one],
-                      V3AndBelowTopics=topics, **{f"V3AndBelow{key}": value for key, value in identity.items()})
+        self.plan.ask(
+            "AddPartitionsToTxn",
+            (0, 3 if self.world.dice.random() < 0.8 else 5),
+            Transactions=[one],
+            V3AndBelowTopics=topics,
+            **{f"V3AndBelow{key}": value for key, value in identity.items()},
+        )
 
     def produce(self) -> None:
         """Adds a Produce. Old clients add the partition before, unless it is partition 2. Only new clients send unusual batches,
@@ -59,7 +78,9 @@ class Producer:
         batch = self.world.batch() if self.is_new else {"values": ["one", "two"], "codec": self.world.one(0, 1, 2, 3)}
         batch = {"attributes": 16} | batch | {"producer": identity["ProducerId"], "epoch": identity["ProducerEpoch"]}
         batch["sequence"] = self.world.one(sequence, odd=[0, sequence + 1])
-        self.plan.produce("~t2", partition, [batch], -1, (12, 99) if self.is_new else (3, 11), TransactionalId=self.name)
+        self.plan.produce(
+            "~t2", partition, [batch], -1, (12, 99) if self.is_new else (3, 11), TransactionalId=self.name
+        )
         self.sequences[partition] = sequence + len(batch["values"])
         self.open = True
 
@@ -70,7 +91,11 @@ class Producer:
         if not self.group:
             self.group = f"{self.name}-group"
             self.world.groups.append(self.group)
-            offset = {"Name": "~t1", "TopicId": "$topic ~t1", "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 1}]}
+            offset = {
+                "Name": "~t1",
+                "TopicId": "$topic ~t1",
+                "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 1}],
+            }
             self.plan.ask("OffsetCommit", GroupId=self.group, Topics=[offset], **outside)
         if not self.is_new:
             self.ask("AddOffsetsToTxn", GroupId=self.group)
@@ -89,13 +114,21 @@ class Producer:
 
     def look(self) -> None:
         """Adds a request that shows the state of the transaction."""
-        topic = {"Topic": "~t2", "TopicId": "$topic ~t2", "Partitions": [{"Partition": 0, "PartitionMaxBytes": 1 << 20}]}
-        api, given = self.plan.dice.choice([
-            ("Fetch", {"IsolationLevel": 1, "MaxBytes": 1 << 30, "SessionEpoch": -1, "Topics": [topic]}),
-            ("ListOffsets", {"IsolationLevel": 1}), ("DescribeProducers", {}), ("ListTransactions", {}),
-            ("DescribeTransactions", {"TransactionalIds": [self.name]}),
-            ("FindCoordinator", {"KeyType": 1, "Key": self.name, "CoordinatorKeys": [self.name]}),
-        ])
+        topic = {
+            "Topic": "~t2",
+            "TopicId": "$topic ~t2",
+            "Partitions": [{"Partition": 0, "PartitionMaxBytes": 1 << 20}],
+        }
+        api, given = self.plan.dice.choice(
+            [
+                ("Fetch", {"IsolationLevel": 1, "MaxBytes": 1 << 30, "SessionEpoch": -1, "Topics": [topic]}),
+                ("ListOffsets", {"IsolationLevel": 1}),
+                ("DescribeProducers", {}),
+                ("ListTransactions", {}),
+                ("DescribeTransactions", {"TransactionalIds": [self.name]}),
+                ("FindCoordinator", {"KeyType": 1, "Key": self.name, "CoordinatorKeys": [self.name]}),
+            ]
+        )
         self.plan.ask(api, **given)
 
 

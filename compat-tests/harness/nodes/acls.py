@@ -6,13 +6,13 @@ everything. A client at 127.0.0.9 may do what a test allows.
 
 from contextlib import contextmanager
 
-from harness.nodes.broker import Broker
 from harness.converse import batches
-from harness.wire.schema import messages
 from harness.converse.steps import Step
 from harness.converse.talk import decode
+from harness.nodes.broker import Broker
 from harness.waiting import until
 from harness.wire.connection import Connection, request
+from harness.wire.schema import messages
 
 #: Properties of a broker that enforces ACLs. Until there are any, everybody may do everything.
 PROPERTIES = {
@@ -21,8 +21,21 @@ PROPERTIES = {
 }
 ADMINISTRATOR, CLIENT = "127.0.0.1", "127.0.0.9"
 KINDS = {"topic": 2, "group": 3, "cluster": 4, "transactional-id": 5, "delegation-token": 6, "user": 7}
-OPERATIONS = ["all", "read", "write", "create", "delete", "alter", "describe", "cluster-action", "describe-configs",
-              "alter-configs", "idempotent-write", "create-tokens", "describe-tokens"]
+OPERATIONS = [
+    "all",
+    "read",
+    "write",
+    "create",
+    "delete",
+    "alter",
+    "describe",
+    "cluster-action",
+    "describe-configs",
+    "alter-configs",
+    "idempotent-write",
+    "create-tokens",
+    "describe-tokens",
+]
 #: Codes of errors about missing permissions.
 DENIALS = {29, 30, 31, 53, 65}
 _LITERAL, _ALLOW = 3, 3
@@ -57,8 +70,15 @@ def _with_batches(value):
 
 def acl(operation: str, kind: str, name: str, address: str = CLIENT) -> dict:
     """Returns an ACL that allows an operation from an address."""
-    return {"ResourceType": KINDS[kind], "ResourceName": name, "ResourcePatternType": _LITERAL, "Principal": "User:ANONYMOUS",
-            "Host": address, "Operation": OPERATIONS.index(operation) + 2, "PermissionType": _ALLOW}
+    return {
+        "ResourceType": KINDS[kind],
+        "ResourceName": name,
+        "ResourcePatternType": _LITERAL,
+        "Principal": "User:ANONYMOUS",
+        "Host": address,
+        "Operation": OPERATIONS.index(operation) + 2,
+        "PermissionType": _ALLOW,
+    }
 
 
 def protect(broker: Broker) -> Client:
@@ -81,8 +101,14 @@ def granted(administrator: Client, acls: list[dict]):
         assert not administrator.ask("CreateAcls", 3, {"Creations": [next(pending)]})["Results"][0]["ErrorCode"]
 
     yield grant
-    anything = {"ResourceTypeFilter": 1, "ResourceNameFilter": None, "PatternTypeFilter": 1, "PrincipalFilter": None,
-                "Operation": 1, "PermissionType": 1}
+    anything = {
+        "ResourceTypeFilter": 1,
+        "ResourceNameFilter": None,
+        "PatternTypeFilter": 1,
+        "PrincipalFilter": None,
+        "Operation": 1,
+        "PermissionType": 1,
+    }
     filters = [anything | {"HostFilter": host} for host in sorted({CLIENT, *(one["Host"] for one in acls)})]
     deleted = administrator.ask("DeleteAcls", 3, {"Filters": filters})["FilterResults"]
     assert not any(result["ErrorCode"] for result in deleted), deleted

@@ -36,7 +36,10 @@ class Broker:
     options = ""
 
     def __init__(
-        self, directory: Path, overrides: dict[str, str] | None = None, target: str = settings.TARGET,
+        self,
+        directory: Path,
+        overrides: dict[str, str] | None = None,
+        target: str = settings.TARGET,
         version: str = settings.KAFKA_BROKER_VERSION,
     ):
         self.target, self.version = target, version
@@ -133,7 +136,9 @@ class Broker:
 
     def format(self) -> None:
         """Formats the data directory, if it is not formatted yet."""
-        done = self.storage("format", "--cluster-id", self.cluster_id, "--config", str(self.config), *self.format_options())
+        done = self.storage(
+            "format", "--cluster-id", self.cluster_id, "--config", str(self.config), *self.format_options()
+        )
         assert done.returncode == 0, f"format failed: {done.stdout}{done.stderr}"
 
     def format_options(self) -> list[str]:
@@ -153,7 +158,11 @@ class Broker:
         self.kinds.append((time.time(), self.target))
         with self.log_file.open("ab") as out:
             self.process = subprocess.Popen(
-                self.command(), stdout=out, stderr=subprocess.STDOUT, cwd=self.directory, env=environment,
+                self.command(),
+                stdout=out,
+                stderr=subprocess.STDOUT,
+                cwd=self.directory,
+                env=environment,
                 process_group=self.process_group,
             )
         return self.process
@@ -201,7 +210,9 @@ class Broker:
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()
-            raise AssertionError(f"the broker did not end {settings.PATIENCE:.0f} s after signal {number}:\n{self.tail()}")
+            raise AssertionError(
+                f"the broker did not end {settings.PATIENCE:.0f} s after signal {number}:\n{self.tail()}"
+            )
 
     def tail(self, lines: int = 40) -> str:
         """Returns the last lines of the output."""

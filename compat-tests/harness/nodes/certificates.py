@@ -10,20 +10,32 @@ class Authority:
     `keys` is the curve of all keys, or their number of bits for RSA. `signing` has openssl's options for signatures.
     """
 
-    def __init__(self, directory: Path, name: str = "Test CA", keys: str | int = "P-256", signing: tuple[str, ...] = ()):
+    def __init__(
+        self, directory: Path, name: str = "Test CA", keys: str | int = "P-256", signing: tuple[str, ...] = ()
+    ):
         self.directory, self.keys, self.signing = Path(directory), keys, signing
         self.directory.mkdir(parents=True, exist_ok=True)
         self.certificate, self.key = self.directory / "ca.pem", self.directory / "ca.key"
         self._key(self.key)
-        self._openssl("req", "-new", "-x509", "-key", self.key, "-days", "3650", "-subj", f"/CN={name}", "-out", self.certificate)
+        self._openssl(
+            "req", "-new", "-x509", "-key", self.key, "-days", "3650", "-subj", f"/CN={name}", "-out", self.certificate
+        )
 
-    def issue(self, name: str, names: str = "IP:127.0.0.1,DNS:localhost", expired: bool = False, more: str = "",
-              issuer: "Certificate | None" = None) -> "Certificate":
+    def issue(
+        self,
+        name: str,
+        names: str = "IP:127.0.0.1,DNS:localhost",
+        expired: bool = False,
+        more: str = "",
+        issuer: "Certificate | None" = None,
+    ) -> "Certificate":
         """Creates a certificate for `CN=name,O=Ottla` with these alternative names.
 
         `more` has further extensions, one in each line. `issuer` is an intermediate authority that signs instead of this one.
         """
-        made = Certificate(self.directory / f"{name}.crt", self.directory / f"{name}.key", self.directory / f"{name}.pem")
+        made = Certificate(
+            self.directory / f"{name}.crt", self.directory / f"{name}.key", self.directory / f"{name}.pem"
+        )
         request, extensions = self.directory / f"{name}.csr", self.directory / f"{name}.ext"
         extensions.write_text(f"subjectAltName={names}\n{more}\n")
         self._key(made.key)
@@ -33,8 +45,22 @@ class Authority:
         else:
             signer = issuer or self
             self._openssl(
-                "x509", "-req", "-in", request, "-CA", signer.certificate, "-CAkey", signer.key, "-CAcreateserial", "-days", "3650",
-                "-extfile", extensions, "-out", made.certificate, *self.signing,
+                "x509",
+                "-req",
+                "-in",
+                request,
+                "-CA",
+                signer.certificate,
+                "-CAkey",
+                signer.key,
+                "-CAcreateserial",
+                "-days",
+                "3650",
+                "-extfile",
+                extensions,
+                "-out",
+                made.certificate,
+                *self.signing,
             )
         if issuer:
             made.certificate.write_text(made.certificate.read_text() + issuer.certificate.read_text())
@@ -59,7 +85,19 @@ class Authority:
         """Writes a key store in the format PKCS12, with an RSA key and an elliptic curve key. Returns its path."""
         store = self.directory / "two-keys.p12"
         for name, options in {"rsa": ["-keysize", "2048"], "ec": ["-groupname", "secp256r1"]}.items():
-            command = ["keytool", "-genkeypair", "-alias", name, "-keyalg", name, *options, "-dname", f"CN={name}", "-storetype", "PKCS12"]
+            command = [
+                "keytool",
+                "-genkeypair",
+                "-alias",
+                name,
+                "-keyalg",
+                name,
+                *options,
+                "-dname",
+                f"CN={name}",
+                "-storetype",
+                "PKCS12",
+            ]
             subprocess.run([*command, "-storepass", password, "-keystore", str(store)], check=True, capture_output=True)
         return store
 
@@ -73,8 +111,22 @@ class Authority:
         )
         dates = ["-startdate", "200101000000Z", "-enddate", "210101000000Z"]
         self._openssl(
-            "ca", "-batch", "-notext", "-config", settings, "-cert", self.certificate, "-keyfile", self.key, "-in", request,
-            "-extfile", extensions, *dates, "-out", out,
+            "ca",
+            "-batch",
+            "-notext",
+            "-config",
+            settings,
+            "-cert",
+            self.certificate,
+            "-keyfile",
+            self.key,
+            "-in",
+            request,
+            "-extfile",
+            extensions,
+            *dates,
+            "-out",
+            out,
         )
 
     def _key(self, path: Path) -> None:
@@ -106,5 +158,9 @@ def trust_store(authority: Authority) -> dict[str, str]:
 
 def librdkafka(authority: Authority, certificate: Certificate | None = None) -> dict[str, str]:
     """Returns the properties of librdkafka."""
-    own = {"ssl.certificate.location": str(certificate.certificate), "ssl.key.location": str(certificate.key)} if certificate else {}
+    own = (
+        {"ssl.certificate.location": str(certificate.certificate), "ssl.key.location": str(certificate.key)}
+        if certificate
+        else {}
+    )
     return {"security.protocol": "SSL", "ssl.ca.location": str(authority.certificate), **own}

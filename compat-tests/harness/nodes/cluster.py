@@ -24,7 +24,9 @@ def parse_layout(text: str) -> tuple[int, int, int]:
     """Parses `3` or `3+2`. Returns (combined nodes, controllers, brokers), or raises a ValueError with the reason."""
     parts = text.split("+")
     if not 1 <= len(parts) <= 2 or not all(part.isdigit() and int(part) > 0 for part in parts):
-        raise ValueError(f"{text!r} is not a layout: use 3 for three combined nodes, or 3+2 for three controllers and two brokers")
+        raise ValueError(
+            f"{text!r} is not a layout: use 3 for three combined nodes, or 3+2 for three controllers and two brokers"
+        )
     return (int(text), 0, 0) if len(parts) == 1 else (0, int(parts[0]), int(parts[1]))
 
 
@@ -143,7 +145,9 @@ class Node(Broker):
         return self
 
     def __repr__(self) -> str:
-        return f"node {self.number} ({self.target if self.target == 'ottla' else 'kafka ' + self.version}, {self.roles})"
+        return (
+            f"node {self.number} ({self.target if self.target == 'ottla' else 'kafka ' + self.version}, {self.roles})"
+        )
 
 
 class Cluster:
@@ -154,9 +158,17 @@ class Cluster:
     login: dict[str, str] | None = None
 
     def __init__(
-        self, directory: Path, layout: str = "3", kind: str = settings.TARGET, version: str = settings.KAFKA_BROKER_VERSION,
-        overrides: dict[str, str] | None = None, namespaces: bool = False, quorum: str = "static", base_port: int | None = None,
-        kinds: dict[int, tuple[str, str]] | None = None, release: str | None = None,
+        self,
+        directory: Path,
+        layout: str = "3",
+        kind: str = settings.TARGET,
+        version: str = settings.KAFKA_BROKER_VERSION,
+        overrides: dict[str, str] | None = None,
+        namespaces: bool = False,
+        quorum: str = "static",
+        base_port: int | None = None,
+        kinds: dict[int, tuple[str, str]] | None = None,
+        release: str | None = None,
     ):
         self.directory = Path(directory)
         self.directory.mkdir(parents=True, exist_ok=True)
@@ -181,7 +193,9 @@ class Cluster:
             kept.write_text(cluster_id())
         return kept.read_text().strip()
 
-    def add(self, number: int, roles: str, kind: str, version: str = settings.KAFKA_BROKER_VERSION, configure: bool = True) -> Node:
+    def add(
+        self, number: int, roles: str, kind: str, version: str = settings.KAFKA_BROKER_VERSION, configure: bool = True
+    ) -> Node:
         """Adds a node without starting it."""
         node = self.nodes[number] = Node(self, number, roles, kind, version)
         if self.network:

@@ -35,7 +35,9 @@ class Provider:
                 self.rfile.read(int(self.headers["Content-Length"]))
                 known = "Basic " + base64.b64encode(":".join(CLIENT).encode()).decode()
                 if self.headers["Authorization"] == known:
-                    self.answer(200, {"access_token": provider.token(sub=CLIENT[0]), "expires_in": 3600, "token_type": "Bearer"})
+                    self.answer(
+                        200, {"access_token": provider.token(sub=CLIENT[0]), "expires_in": 3600, "token_type": "Bearer"}
+                    )
                 else:
                     self.answer(401, {"error": "invalid_client"})
 

@@ -28,11 +28,15 @@ class Kdc:
         )
         self.options = f"-Djava.security.krb5.conf={config}"
         self.environment = {"KRB5_CONFIG": str(config), "KRB5CCNAME": f"FILE:{directory}/tickets"}
-        self._environment = os.environ | self.environment | {
-            "KRB5_KDC_PROFILE": str(profile), "PATH": os.environ["PATH"] + ":/usr/sbin:/sbin",
-        }
+        self._environment = (
+            os.environ
+            | self.environment
+            | {"KRB5_KDC_PROFILE": str(profile), "PATH": os.environ["PATH"] + ":/usr/sbin:/sbin"}
+        )
         self._run("kdb5_util", "create", "-s", "-r", REALM, "-P", "secret")
-        self._process = subprocess.Popen(["krb5kdc", "-n"], env=self._environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self._process = subprocess.Popen(
+            ["krb5kdc", "-n"], env=self._environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        )
         log = self.directory / "kdc.log"
         until("the Kerberos server", lambda: log.exists() and "commencing operation" in log.read_text())
 

@@ -30,8 +30,10 @@ def indexes(log: bytes, wrong: int = 0) -> tuple[bytes, bytes]:
     at, rows = 0, batches(log)
     for batch in rows:
         last = batch is rows[-1]
-        end, time = (struct.unpack(">q", batch.data[:8])[0] + struct.unpack(">i", batch.data[23:27])[0],
-                     struct.unpack(">q", batch.data[35:43])[0])
+        end, time = (
+            struct.unpack(">q", batch.data[:8])[0] + struct.unpack(">i", batch.data[23:27])[0],
+            struct.unpack(">q", batch.data[35:43])[0],
+        )
         if at:
             offsets += struct.pack(">ii", end + wrong * last, at)
             times += struct.pack(">qi", time + wrong * last, end)
@@ -48,14 +50,20 @@ def producers(*entries: tuple, damaged: bool = False) -> bytes:
 
 def write(directory: Path) -> None:
     """Writes all kinds of files below `directory`."""
+
     def put(name: str, data: bytes) -> None:
         (directory / name).parent.mkdir(parents=True, exist_ok=True)
         (directory / name).write_bytes(data)
 
     log, base = b"", "00000000000000000000"
     for number in range(4):
-        batch = build_batch([b"value %d" % number, b"other"], producer_id=7, epoch=1, sequence=2 * number,
-                            timestamp=1_700_000_000_000 + number)
+        batch = build_batch(
+            [b"value %d" % number, b"other"],
+            producer_id=7,
+            epoch=1,
+            sequence=2 * number,
+            timestamp=1_700_000_000_000 + number,
+        )
         log += struct.pack(">q", 2 * number) + batch[8:]
     for name, wrong in [("sound", 0), ("wrong", 5)]:
         offsets, times = indexes(log, wrong)

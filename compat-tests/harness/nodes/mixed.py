@@ -1,16 +1,20 @@
 """Shared code for tests of mixed clusters: the kinds and versions, their common release, and the check of a load."""
 
 from harness import settings
-from harness.nodes import view
 from harness.checks.chaos import collect, elect_preferred, reassign, settled
-from harness.nodes.cluster import Cluster
 from harness.checks.history import anomalies
 from harness.clients.load import Load
 from harness.clients.rdkafka import admin
+from harness.nodes import view
+from harness.nodes.cluster import Cluster
 from harness.waiting import until
 
 #: (kind, version)
-OTTLA, KAFKA_OLD, KAFKA_NEW = ("ottla", ""), ("kafka", settings.KAFKA_TOOLS_VERSION), ("kafka", settings.KAFKA_BROKER_VERSION)
+OTTLA, KAFKA_OLD, KAFKA_NEW = (
+    ("ottla", ""),
+    ("kafka", settings.KAFKA_TOOLS_VERSION),
+    ("kafka", settings.KAFKA_BROKER_VERSION),
+)
 #: The newest release whose features all kinds and versions support.
 RELEASE = "4.3-IV0"
 #: The newest release that both Ottla and the newer Kafka support.
@@ -40,7 +44,9 @@ def judge(cluster: Cluster, load: Load, partitions: int) -> None:
     """Checks the history of a load. Segments must be equal byte for byte. If a Kafka broker reported a gap to a client,
     that client may have written batches twice (see harness/checks/history.py)."""
     history = load.finish()
-    history.forgiven = [gap for gap in history.gaps if gap.explained and cluster.nodes[gap.node].kind_at(gap.at) == "kafka"]
+    history.forgiven = [
+        gap for gap in history.gaps if gap.explained and cluster.nodes[gap.node].kind_at(gap.at) == "kafka"
+    ]
     until("equal replicas", lambda: settled(cluster, TOPIC, partitions))
     history.replicas = collect(cluster, TOPIC, partitions)
     assert all(len(nodes) >= 2 for nodes in history.replicas.values()) and len(history.replicas) == partitions
@@ -55,8 +61,12 @@ def rearrange(cluster: Cluster, topic: str, assignment: dict[int, list[int]]) ->
 
     def arranged() -> bool:
         seen = view.partitions(cluster, topic)
-        return all(p in seen and list(seen[p].replicas) == r and set(seen[p].isr) == set(r) for p, r in assignment.items())
+        return all(
+            p in seen and list(seen[p].replicas) == r and set(seen[p].isr) == set(r) for p, r in assignment.items()
+        )
 
     until("the new replicas", arranged, 2 * settings.PATIENCE)
     elect_preferred(cluster)
-    until("the new leaders", lambda: all(view.partitions(cluster, topic)[p].leader == r[0] for p, r in assignment.items()))
+    until(
+        "the new leaders", lambda: all(view.partitions(cluster, topic)[p].leader == r[0] for p, r in assignment.items())
+    )

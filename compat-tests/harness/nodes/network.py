@@ -31,7 +31,10 @@ def _need_tools() -> None:
         if not shutil.which("apt-get"):
             raise NoNetwork(f"{' and '.join(missing)} must be installed to cut nodes off from each other")
         environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
-        for command in (["apt-get", "update", "-qq"], ["apt-get", "install", "-y", "-qq", "--no-install-recommends", *missing]):
+        for command in (
+            ["apt-get", "update", "-qq"],
+            ["apt-get", "install", "-y", "-qq", "--no-install-recommends", *missing],
+        ):
             done = subprocess.run(command, capture_output=True, text=True, env=environment)
             if done.returncode != 0:
                 raise NoNetwork(f"installing {' '.join(missing)} failed: {done.stderr.strip()[-500:]}")

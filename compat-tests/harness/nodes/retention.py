@@ -9,7 +9,9 @@ from harness.waiting import until
 
 #: The broker checks retention all the time, and removes deleted files at once.
 BUSY = {
-    "log.initial.task.delay.ms": "100", "log.retention.check.interval.ms": "100", "log.segment.delete.delay.ms": "0",
+    "log.initial.task.delay.ms": "100",
+    "log.retention.check.interval.ms": "100",
+    "log.segment.delete.delay.ms": "0",
     "log.cleaner.backoff.ms": "100",
 }
 #: Each append begins a new segment.
@@ -42,8 +44,10 @@ def range_of(broker, topic: str, partition: int = 0) -> tuple[int, int]:
 
 def configure(broker, topic: str, **values: str) -> None:
     """Changes settings of a topic. Names have underscores instead of dots."""
-    entries = [ConfigEntry(key.replace("_", "."), value, incremental_operation=AlterConfigOpType.SET)
-               for key, value in values.items()]
+    entries = [
+        ConfigEntry(key.replace("_", "."), value, incremental_operation=AlterConfigOpType.SET)
+        for key, value in values.items()
+    ]
     resource = ConfigResource(ConfigResource.Type.TOPIC, topic, incremental_configs=entries)
     client = rdkafka.admin(broker.bootstrap)
     client.incremental_alter_configs([resource])[resource].result(60)

@@ -19,14 +19,26 @@ def module(mechanism: str, username: str = "", password: str = "", users: dict[s
     options = ({"username": username, "password": password} if username else {}) | {
         f"user_{user}": secret for user, secret in (users or {}).items()
     }
-    return " ".join([f"org.apache.kafka.common.security.{name}LoginModule required", *(f'{k}="{v}"' for k, v in options.items())]) + ";"
+    return (
+        " ".join(
+            [
+                f"org.apache.kafka.common.security.{name}LoginModule required",
+                *(f'{k}="{v}"' for k, v in options.items()),
+            ]
+        )
+        + ";"
+    )
 
 
-def listener(name: str, login: tuple[str, str], users: dict[str, str], mechanisms: tuple[str, ...] = MECHANISMS) -> dict[str, str]:
+def listener(
+    name: str, login: tuple[str, str], users: dict[str, str], mechanisms: tuple[str, ...] = MECHANISMS
+) -> dict[str, str]:
     """Returns the properties of a listener with SASL. `login` is the user as which nodes connect to it."""
     prefix = f"listener.name.{name.lower()}"
     return {f"{prefix}.sasl.enabled.mechanisms": ",".join(mechanisms)} | {
-        f"{prefix}.{mechanism.lower()}.sasl.jaas.config": module(mechanism, *login, users if mechanism == "PLAIN" else None)
+        f"{prefix}.{mechanism.lower()}.sasl.jaas.config": module(
+            mechanism, *login, users if mechanism == "PLAIN" else None
+        )
         for mechanism in mechanisms
     }
 
@@ -64,7 +76,10 @@ def add_scram(client: AdminClient, user: str, password: str, mechanisms: tuple[s
 def librdkafka(mechanism: str, username: str, password: str) -> dict[str, str]:
     """Returns the settings of a librdkafka client."""
     return {
-        "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": mechanism, "sasl.username": username, "sasl.password": password,
+        "security.protocol": "SASL_PLAINTEXT",
+        "sasl.mechanism": mechanism,
+        "sasl.username": username,
+        "sasl.password": password,
     }
 
 

@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from harness.nodes import sasl
 from harness import settings
+from harness.nodes import sasl
 from harness.nodes.acls import ADMINISTRATOR, PROPERTIES, Client, acl, denials
 from harness.nodes.certificates import Authority, key_store, librdkafka, trust_store
 from harness.nodes.cluster import Cluster, Node
@@ -25,20 +25,30 @@ class SecureCluster(Cluster):
     def __init__(self, directory: Path, layout: str = "3", overrides: dict[str, str] | None = None, **options):
         self.authority = Authority(Path(directory) / "ca")
         self.login = self.login_of("app")
-        super().__init__(directory, layout, **options, overrides={
-            "listener.security.protocol.map": "CONTROLLER:SASL_SSL,PLAINTEXT:SASL_SSL",
-            **key_store(self.authority.issue("node")), **trust_store(self.authority),
-            "sasl.mechanism.inter.broker.protocol": SCRAM,
-            "sasl.mechanism.controller.protocol": "PLAIN",
-            **sasl.listener("PLAINTEXT", NODE, USERS, ("PLAIN", SCRAM)),
-            **sasl.listener("CONTROLLER", NODE, dict([NODE]), ("PLAIN",)),
-            **PROPERTIES, "allow.everyone.if.no.acl.found": "false", "super.users": "User:node",
-            **(overrides or {}),
-        })
+        super().__init__(
+            directory,
+            layout,
+            **options,
+            overrides={
+                "listener.security.protocol.map": "CONTROLLER:SASL_SSL,PLAINTEXT:SASL_SSL",
+                **key_store(self.authority.issue("node")),
+                **trust_store(self.authority),
+                "sasl.mechanism.inter.broker.protocol": SCRAM,
+                "sasl.mechanism.controller.protocol": "PLAIN",
+                **sasl.listener("PLAINTEXT", NODE, USERS, ("PLAIN", SCRAM)),
+                **sasl.listener("CONTROLLER", NODE, dict([NODE]), ("PLAIN",)),
+                **PROPERTIES,
+                "allow.everyone.if.no.acl.found": "false",
+                "super.users": "User:node",
+                **(overrides or {}),
+            },
+        )
 
     def login_of(self, user: str) -> dict[str, str]:
         """Returns librdkafka's settings for a user."""
-        return sasl.librdkafka("PLAIN", user, USERS[user]) | librdkafka(self.authority) | {"security.protocol": "SASL_SSL"}
+        return (
+            sasl.librdkafka("PLAIN", user, USERS[user]) | librdkafka(self.authority) | {"security.protocol": "SASL_SSL"}
+        )
 
     def format_options(self, node: Node) -> list[str]:
         user = ["--add-scram", f"{SCRAM}=[name={NODE[0]},password={NODE[1]}]"]
@@ -50,7 +60,11 @@ class SecureCluster(Cluster):
         rules = [acl(*one, "*") | {"Principal": "User:app"} for one in ALLOWED]
         created = self._ask(self.brokers[0], "node", "CreateAcls", 3, {"Creations": rules})
         assert not any(result["ErrorCode"] for result in created["Results"]), created
-        new = {"Topics": [{"Name": "new", "NumPartitions": 1, "ReplicationFactor": 1}], "timeoutMs": 10_000, "validateOnly": True}
+        new = {
+            "Topics": [{"Name": "new", "NumPartitions": 1, "ReplicationFactor": 1}],
+            "timeoutMs": 10_000,
+            "validateOnly": True,
+        }
         for node in self.brokers:
             until(f"the ACLs on {node}", lambda: not denials(self._ask(node, "app", "DescribeLogDirs", 4, {})))
             assert denials(self._ask(node, "eve", "DescribeLogDirs", 4, {})), node

@@ -8,7 +8,14 @@ from harness.nodes.cluster import Cluster, Node
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer
 
-METADATA, FIND_COORDINATOR, CREATE_TOPICS, DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS, DESCRIBE_QUORUM = 3, 10, 19, 32, 44, 55
+METADATA, FIND_COORDINATOR, CREATE_TOPICS, DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS, DESCRIBE_QUORUM = (
+    3,
+    10,
+    19,
+    32,
+    44,
+    55,
+)
 #: Resource types of configs.
 TOPIC_CONFIGS, BROKER_CONFIGS = 2, 4
 TOPIC_ALREADY_EXISTS = 36
@@ -81,12 +88,15 @@ def whole(cluster: Cluster, topic: str, count: int) -> bool:
     """True if all running brokers agree that each partition has a leader and all its replicas are in sync."""
     views = [partitions_by(node, topic) for node in askable(cluster)]
     return all(
-        len(view) == count and all(p.leader >= 0 and set(p.isr) == set(p.replicas) for p in view.values()) for view in views
+        len(view) == count and all(p.leader >= 0 and set(p.isr) == set(p.replicas) for p in view.values())
+        for view in views
     ) and all(view == views[0] or _same(view, views[0]) for view in views)
 
 
 def _same(one: dict[int, Partition], other: dict[int, Partition]) -> bool:
-    return {(p.index, p.leader, p.epoch) for p in one.values()} == {(p.index, p.leader, p.epoch) for p in other.values()}
+    return {(p.index, p.leader, p.epoch) for p in one.values()} == {
+        (p.index, p.leader, p.epoch) for p in other.values()
+    }
 
 
 def until_whole(cluster: Cluster, topic: str, count: int, patience: float = 2 * settings.PATIENCE) -> None:
@@ -127,7 +137,14 @@ def quorum(node: Node, timeout: float = 2) -> Quorum | None:
     if error != 0 or answer.compact_count() != 1:
         return None
     answer.compact_string(), answer.compact_count()
-    _, error, _, leader, epoch, high = answer.i32(), answer.i16(), answer.compact_string(), answer.i32(), answer.i32(), answer.i64()
+    _, error, _, leader, epoch, high = (
+        answer.i32(),
+        answer.i16(),
+        answer.compact_string(),
+        answer.i32(),
+        answer.i32(),
+        answer.i64(),
+    )
     if error != 0:
         return None
 
@@ -136,7 +153,13 @@ def quorum(node: Node, timeout: float = 2) -> Quorum | None:
     def replicas() -> tuple[dict[int, int], dict[int, bytes]]:
         ends, directories = {}, {}
         for _ in range(answer.compact_count()):
-            number, directory, end, at, _caught_up = answer.i32(), answer.take(16), answer.i64(), answer.i64(), answer.i64()
+            number, directory, end, at, _caught_up = (
+                answer.i32(),
+                answer.take(16),
+                answer.i64(),
+                answer.i64(),
+                answer.i64(),
+            )
             ends[number], directories[number], fetched[number] = end, directory, at
             answer.tags()
         return ends, directories
@@ -175,7 +198,9 @@ def coordinator(cluster: Cluster, group: str) -> int | None:
 def transactions(node) -> dict[str, str]:
     """Returns the state of each transactional id. Empty while the coordinator loads its log."""
     with Connection(node) as connection:
-        answer = connection.call(LIST_TRANSACTIONS, 0, Writer().uvarint(1).uvarint(1).tags().data, header=2, response_header=1)
+        answer = connection.call(
+            LIST_TRANSACTIONS, 0, Writer().uvarint(1).uvarint(1).tags().data, header=2, response_header=1
+        )
     answer.i32()
     found = {}
     if answer.i16() == COORDINATOR_LOAD_IN_PROGRESS:

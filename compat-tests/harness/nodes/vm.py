@@ -13,7 +13,16 @@ from harness.nodes.certificates import Authority, key_store, trust_store
 from harness.ports import free_port
 
 #: Modules for the network card, for TLS and for its ciphers. The kernel loads the ciphers when it needs them.
-_MODULES = ["crypto/*", "arch/x86/crypto/*", "lib/**/*", "net/tls/*", "net/core/*", "drivers/virtio/*", "drivers/net/*virtio*", "drivers/net/*failover*"]
+_MODULES = [
+    "crypto/*",
+    "arch/x86/crypto/*",
+    "lib/**/*",
+    "net/tls/*",
+    "net/core/*",
+    "drivers/virtio/*",
+    "drivers/net/*virtio*",
+    "drivers/net/*failover*",
+]
 
 _INIT = """#!/bin/busybox sh
 /bin/busybox --install -s
@@ -38,10 +47,29 @@ class VirtualBroker(Broker):
         kernel, files = self._boot_files()
         # Without KVM, QEMU emulates the processor. `restrict` keeps the machine away from other networks.
         return [
-            "qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-m", "1536", "-nodefaults", "-display", "none", "-no-reboot",
-            "-chardev", "file,id=log,path=/dev/stdout,append=on", "-serial", "chardev:log",
-            "-nic", f"user,model=virtio-net-pci,restrict=on{forwards}", "-kernel", str(kernel),
-            "-initrd", str(files), "-append", "console=ttyS0 quiet panic=-1 no_timer_check cryptomgr.notests mitigations=off",
+            "qemu-system-x86_64",
+            "-accel",
+            "tcg",
+            "-cpu",
+            "max",
+            "-m",
+            "1536",
+            "-nodefaults",
+            "-display",
+            "none",
+            "-no-reboot",
+            "-chardev",
+            "file,id=log,path=/dev/stdout,append=on",
+            "-serial",
+            "chardev:log",
+            "-nic",
+            f"user,model=virtio-net-pci,restrict=on{forwards}",
+            "-kernel",
+            str(kernel),
+            "-initrd",
+            str(files),
+            "-append",
+            "console=ttyS0 quiet panic=-1 no_timer_check cryptomgr.notests mitigations=off",
         ]
 
     def _boot_files(self) -> tuple[Path, Path]:
@@ -54,7 +82,12 @@ class VirtualBroker(Broker):
         (modules,) = package.glob("**/lib/modules/*/kernel")
         self.release = tuple(int(number) for number in re.findall(r"\d+", modules.parent.name)[:2])
         inside = Path("lib/modules", modules.parent.name, "kernel")
-        files = {inside / file.relative_to(modules): file for pattern in _MODULES for file in modules.glob(pattern) if file.is_file()}
+        files = {
+            inside / file.relative_to(modules): file
+            for pattern in _MODULES
+            for file in modules.glob(pattern)
+            if file.is_file()
+        }
         for name, program in {"ottla": settings.OTTLA_BIN, "bin/busybox": shutil.which("busybox")}.items():
             libraries = subprocess.run(["ldd", program], capture_output=True, text=True).stdout
             files |= {name: program} | {library[1:]: library for library in re.findall(r"/\S+", libraries)}

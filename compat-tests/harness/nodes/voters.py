@@ -21,7 +21,11 @@ def whole(cluster: Cluster) -> bool:
     """True if the voters are the cluster's controllers with their present directories, and none lags."""
     seen = view.newest_quorum(cluster)
     expected = {node.number: directory(node.directory_id) for node in cluster.controllers}
-    return seen is not None and seen.directories == expected and all(end >= seen.high_watermark for end in seen.voters.values())
+    return (
+        seen is not None
+        and seen.directories == expected
+        and all(end >= seen.high_watermark for end in seen.voters.values())
+    )
 
 
 def add(cluster: Cluster, node: Node) -> None:
@@ -37,7 +41,9 @@ def remove(cluster: Cluster, number: int, directory_id: str) -> None:
     _change(cluster, f"removing voter {number}", REMOVE_RAFT_VOTER, 0, body, VOTER_NOT_FOUND)
 
 
-def _change(cluster: Cluster, what: str, key: int, version: int, body: Writer, done: int, patience: float = settings.PATIENCE) -> None:
+def _change(
+    cluster: Cluster, what: str, key: int, version: int, body: Writer, done: int, patience: float = settings.PATIENCE
+) -> None:
     """Sends the request to the brokers in turn, until one confirms the change or reports that it was already made.
     Retries are harmless: the leader may have stopped, another change may be in progress, or a new voter may lag."""
     deadline, last = time.monotonic() + patience, "none"

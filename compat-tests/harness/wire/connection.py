@@ -68,7 +68,9 @@ class Reader:
         self.data, self.at = data, 0
 
     def take(self, count: int) -> bytes:
-        assert self.at + count <= len(self.data), f"needs {count} bytes at {self.at}, has {len(self.data)}: {self.data[:200].hex()}"
+        assert self.at + count <= len(self.data), (
+            f"needs {count} bytes at {self.at}, has {len(self.data)}: {self.data[:200].hex()}"
+        )
         self.at += count
         return self.data[self.at - count : self.at]
 
@@ -121,7 +123,9 @@ class Reader:
         return self.at == len(self.data)
 
 
-def request(key: int, version: int, correlation: int, body: bytes = b"", *, header: int = 1, client: str | None = "wire") -> bytes:
+def request(
+    key: int, version: int, correlation: int, body: bytes = b"", *, header: int = 1, client: str | None = "wire"
+) -> bytes:
     """Returns a request with its length. Header version 2 has an empty tag section."""
     head = Writer().i16(key).i16(version).i32(correlation).string(client)
     if header == 2:

@@ -41,7 +41,10 @@ class Opening:
 def slow_requests(port: int, tls: ssl.SSLContext | None = None) -> list[Opening]:
     """Returns the starts of small and of huge requests."""
     small = struct.pack(">i", 40) + b"\0\x12\0\0"
-    return [Opening(port, data, tls) for data in (_HUGE, _HUGE + bytes(20_000), struct.pack(">i", 100_000) + bytes(1000), small)]
+    return [
+        Opening(port, data, tls)
+        for data in (_HUGE, _HUGE + bytes(20_000), struct.pack(">i", 100_000) + bytes(1000), small)
+    ]
 
 
 def slow_handshakes(port: int) -> list[Opening]:

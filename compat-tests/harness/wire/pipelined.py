@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from harness.wire.raw import build_batch
 from harness.waiting import until
 from harness.wire.connection import Connection, Reader, Writer, request
+from harness.wire.raw import build_batch
 
 UNKNOWN_TOPIC_OR_PARTITION = 3
 #: The group for committed offsets.
@@ -44,16 +44,27 @@ def ask(connection: Connection, *calls: Call) -> list:
 
 # ---- changes, which return an error code
 
+
 def create(topic: str, node: int) -> Call:
     """Creates a topic with one partition on this node."""
     body = Writer().i32(1).string(topic).i32(-1).i16(-1).i32(1).i32(0).i32(1).i32(node).i32(0)
-    return Call(19, 4, body.i32(30_000).i8(0).data, lambda answer: (answer.i32(), answer.i32(), answer.string(), answer.i16())[3])
+    return Call(
+        19,
+        4,
+        body.i32(30_000).i8(0).data,
+        lambda answer: (answer.i32(), answer.i32(), answer.string(), answer.i16())[3],
+    )
 
 
 def grow(topic: str, node: int) -> Call:
     """Adds a second partition on this node."""
     body = Writer().i32(1).string(topic).i32(2).i32(1).i32(1).i32(node)
-    return Call(37, 1, body.i32(30_000).i8(0).data, lambda answer: (answer.i32(), answer.i32(), answer.string(), answer.i16())[3])
+    return Call(
+        37,
+        1,
+        body.i32(30_000).i8(0).data,
+        lambda answer: (answer.i32(), answer.i32(), answer.string(), answer.i16())[3],
+    )
 
 
 def set_retention(topic: str, value: str) -> Call:
@@ -67,6 +78,7 @@ def delete(topic: str) -> Call:
 
 
 # ---- queries, which return the error code of one partition
+
 
 def metadata(topic: str, partition: int) -> Call:
     def read(answer: Reader) -> int:
@@ -106,18 +118,24 @@ def describe_topic_partitions(topic: str, partition: int) -> Call:
 def produce(topic: str, partition: int, timestamp: int | None = None) -> Call:
     batch = build_batch([b"x"], timestamp=timestamp)
     body = Writer().string(None).i16(1).i32(30_000).i32(1).string(topic).i32(1).i32(partition).bytes(batch)
-    return Call(0, 8, body.data, lambda answer: (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i16())[4])
+    return Call(
+        0, 8, body.data, lambda answer: (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i16())[4]
+    )
 
 
 def list_offsets(topic: str, partition: int) -> Call:
     body = Writer().i32(-1).i32(1).string(topic).i32(1).i32(partition).i64(-1)
-    return Call(2, 1, body.data, lambda answer: (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i16())[4])
+    return Call(
+        2, 1, body.data, lambda answer: (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i16())[4]
+    )
 
 
 def offset_commit(topic: str, partition: int, offset: int = 0) -> Call:
     body = Writer().string(GROUP).i32(-1).string("").i64(-1)
     body.i32(1).string(topic).i32(1).i32(partition).i64(offset).string("")
-    return Call(8, 2, body.data, lambda answer: (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i16())[4])
+    return Call(
+        8, 2, body.data, lambda answer: (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i16())[4]
+    )
 
 
 def newest_record(topic: str) -> Call:
@@ -142,7 +160,9 @@ def retention(topic: str) -> Call:
     """Returns the value of `retention.ms`."""
 
     def read(answer: Reader) -> str | None:
-        error = (answer.i32(), answer.i32(), answer.i16(), answer.string(), answer.i8(), answer.string(), answer.i32())[2]
+        error = (answer.i32(), answer.i32(), answer.i16(), answer.string(), answer.i8(), answer.string(), answer.i32())[
+            2
+        ]
         assert error == 0
         return (answer.string(), answer.string())[1]
 
@@ -151,10 +171,13 @@ def retention(topic: str) -> Call:
 
 # ---- groups
 
+
 def offset_fetch(topic: str) -> Call:
     """Returns the committed offset of partition 0."""
     body = Writer().string(GROUP).i32(1).string(topic).i32(1).i32(0)
-    return Call(9, 1, body.data, lambda answer: (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i64())[4])
+    return Call(
+        9, 1, body.data, lambda answer: (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i64())[4]
+    )
 
 
 def list_groups() -> Call:
@@ -181,10 +204,19 @@ def join_group(group: str) -> Call:
     """Returns an error code and the id of the new member."""
 
     def read(answer: Reader) -> tuple[int, str | None]:
-        _, error, _, _, _, member = answer.i32(), answer.i16(), answer.i32(), answer.string(), answer.string(), answer.string()
+        _, error, _, _, _, member = (
+            answer.i32(),
+            answer.i16(),
+            answer.i32(),
+            answer.string(),
+            answer.string(),
+            answer.string(),
+        )
         return error, member
 
-    body = Writer().string(group).i32(30_000).i32(30_000).string("").string("consumer").i32(1).string("range").bytes(b"")
+    body = (
+        Writer().string(group).i32(30_000).i32(30_000).string("").string("consumer").i32(1).string("range").bytes(b"")
+    )
     return Call(11, 2, body.data, read)
 
 

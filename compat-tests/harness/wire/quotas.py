@@ -13,7 +13,9 @@ def change(broker: Broker, entity: dict[str, str | None], port: int | None = Non
     assert result == (0, None), result
 
 
-def alter(broker: Broker, entity: dict[str, str | None], changes: list[tuple], port: int | None = None, **more) -> tuple:
+def alter(
+    broker: Broker, entity: dict[str, str | None], changes: list[tuple], port: int | None = None, **more
+) -> tuple:
     """Sends an AlterClientQuotas for one entity, and returns the error code and the message."""
     ops = [{"Key": key, "Value": value or 0.0, "Remove": value is None} for key, value in changes]
     parts = [{"EntityType": kind, "EntityName": name} for kind, name in entity.items()]
@@ -27,14 +29,18 @@ def alter(broker: Broker, entity: dict[str, str | None], changes: list[tuple], p
 def quotas(broker: Broker, strict: bool = False, **filters: str | None) -> list[tuple[dict, dict]]:
     """Returns the entities with their quotas. A filter is a name, or None for any."""
     wanted = [
-        {"EntityType": kind.replace("_", "-"), "MatchType": 2 if name is None else 0, "Match": name} for kind, name in filters.items()
+        {"EntityType": kind.replace("_", "-"), "MatchType": 2 if name is None else 0, "Match": name}
+        for kind, name in filters.items()
     ]
     client = Client(broker, ADMINISTRATOR)
     answer = client.ask("DescribeClientQuotas", 1, {"Components": wanted, "Strict": strict})
     client.line.close()
     assert answer["ErrorCode"] == 0, answer
     return [
-        ({part["EntityType"]: part["EntityName"] for part in entry["Entity"]}, {one["Key"]: one["Value"] for one in entry["Values"]})
+        (
+            {part["EntityType"]: part["EntityName"] for part in entry["Entity"]},
+            {one["Key"]: one["Value"] for one in entry["Values"]},
+        )
         for entry in answer["Entries"]
     ]
 
@@ -48,7 +54,12 @@ def produced(topic: str, size: int = 1000, acks: int = -1) -> dict:
 def fetched(topic: str, size: int) -> dict:
     """Returns a Fetch request, version 12, for up to `size` bytes."""
     partition = {"Partition": 0, "PartitionMaxBytes": size}
-    return {"ReplicaId": -1, "MaxBytes": size, "SessionEpoch": -1, "Topics": [{"Topic": topic, "Partitions": [partition]}]}
+    return {
+        "ReplicaId": -1,
+        "MaxBytes": size,
+        "SessionEpoch": -1,
+        "Topics": [{"Topic": topic, "Partitions": [partition]}],
+    }
 
 
 def throttle(broker: Broker, client_id: str, api: str, version: int, body: dict, port: int | None = None) -> int:

@@ -62,13 +62,22 @@ def stored_batches(broker, topic: str, partition: int = 0) -> list[Batch]:
                 return found
 
 
-def fetch_v4(connection: Connection, topic: str, partition: int, offset: int, max_wait_ms: int = 0) -> tuple[int, bytes]:
+def fetch_v4(
+    connection: Connection, topic: str, partition: int, offset: int, max_wait_ms: int = 0
+) -> tuple[int, bytes]:
     """Sends a Fetch version 4. Returns the high watermark and the records."""
     body = Writer().i32(-1).i32(max_wait_ms).i32(1).i32(50 << 20).i8(0)
     body.i32(1).string(topic).i32(1).i32(partition).i64(offset).i32(50 << 20)
     answer = connection.call(1, 4, body.data)
     throttle, topics, name, partitions, index, error, end, stable = (
-        answer.i32(), answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i16(), answer.i64(), answer.i64()
+        answer.i32(),
+        answer.i32(),
+        answer.string(),
+        answer.i32(),
+        answer.i32(),
+        answer.i16(),
+        answer.i64(),
+        answer.i64(),
     )
     assert (throttle, topics, name, partitions, index, error) == (0, 1, topic, 1, partition, 0)
     assert stable == end
@@ -78,8 +87,14 @@ def fetch_v4(connection: Connection, topic: str, partition: int, offset: int, ma
 
 
 def produce_v8(
-    connection: Connection, topic: str, records: bytes, append_times: list[int] | None = None, partition: int = 0,
-    acks: int = -1, timeout_ms: int = 30_000, transactional_id: str | None = None,
+    connection: Connection,
+    topic: str,
+    records: bytes,
+    append_times: list[int] | None = None,
+    partition: int = 0,
+    acks: int = -1,
+    timeout_ms: int = 30_000,
+    transactional_id: str | None = None,
 ) -> tuple[int, int]:
     """Sends a Produce version 8 for one partition. Returns the error code and the base offset, and adds the append time
     to the list."""
@@ -88,7 +103,11 @@ def produce_v8(
 
 
 def produce_v8_body(
-    topic: str, records: bytes, partition: int = 0, acks: int = -1, timeout_ms: int = 30_000,
+    topic: str,
+    records: bytes,
+    partition: int = 0,
+    acks: int = -1,
+    timeout_ms: int = 30_000,
     transactional_id: str | None = None,
 ) -> bytes:
     """Returns the body of a Produce version 8 for one partition."""
@@ -121,8 +140,16 @@ def varint(value: int) -> bytes:
 
 
 def build_batch(
-    values: list[bytes], *, producer_id: int = -1, epoch: int = -1, sequence: int = -1, timestamp: int | None = None,
-    attributes: int = 0, count: int | None = None, magic: int = 2, key: bytes | None = None,
+    values: list[bytes],
+    *,
+    producer_id: int = -1,
+    epoch: int = -1,
+    sequence: int = -1,
+    timestamp: int | None = None,
+    attributes: int = 0,
+    count: int | None = None,
+    magic: int = 2,
+    key: bytes | None = None,
 ) -> bytes:
     """Returns an uncompressed batch. `count` and `magic` may have wrong values on purpose."""
     now = timestamp if timestamp is not None else int(time.time() * 1000)
@@ -132,9 +159,9 @@ def build_batch(
         body = b"\0" + varint(0) + varint(delta) + packed_key + varint(len(value)) + value + varint(0)
         records += varint(len(body)) + body
     number = len(values) if count is None else count
-    covered = struct.pack(
-        ">hiqqqhii", attributes, len(values) - 1, now, now, producer_id, epoch, sequence, number
-    ) + records
+    covered = (
+        struct.pack(">hiqqqhii", attributes, len(values) - 1, now, now, producer_id, epoch, sequence, number) + records
+    )
     head = struct.pack(">iBI", -1, magic, crc32c.crc32c(covered)) + covered
     return struct.pack(">qi", 0, len(head)) + head
 

@@ -62,7 +62,9 @@ class Relay:
     def until_held(self, count: int) -> None:
         """Waits until this many requests have been held."""
         with self._changed:
-            assert self._changed.wait_for(lambda: self._held >= count, settings.PATIENCE), f"{self._held} of {count} requests came"
+            assert self._changed.wait_for(lambda: self._held >= count, settings.PATIENCE), (
+                f"{self._held} of {count} requests came"
+            )
 
     def delay(self, key: int) -> None:
         """Holds the next Produce or EndTxn request back, so that the client sends it again. The broker gets the old request after

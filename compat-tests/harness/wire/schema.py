@@ -99,15 +99,26 @@ def _load(text: str) -> Message:
     valid = Versions.parse(raw["validVersions"])
     if raw.get("latestVersionUnstable"):
         valid = Versions(valid.first, valid.last - 1)
-    return Message(raw["name"], raw.get("apiKey", -1), valid, Versions.parse(raw.get("flexibleVersions")),
-                   _fields(raw["fields"], shared))
+    return Message(
+        raw["name"],
+        raw.get("apiKey", -1),
+        valid,
+        Versions.parse(raw.get("flexibleVersions")),
+        _fields(raw["fields"], shared),
+    )
 
 
 def _fields(raw: list[dict], shared: dict[str, list]) -> tuple[Field, ...]:
     return tuple(
         Field(
-            one["name"], one["type"], Versions.parse(one["versions"]), Versions.parse(one.get("nullableVersions")),
-            Versions.parse(one.get("taggedVersions")), one.get("tag", -1), one.get("default"), one.get("entityType"),
+            one["name"],
+            one["type"],
+            Versions.parse(one["versions"]),
+            Versions.parse(one.get("nullableVersions")),
+            Versions.parse(one.get("taggedVersions")),
+            one.get("tag", -1),
+            one.get("default"),
+            one.get("entityType"),
             _fields(one.get("fields") or shared.get(one["type"].removeprefix("[]"), []), shared),
         )
         for one in raw
@@ -115,6 +126,7 @@ def _fields(raw: list[dict], shared: dict[str, list]) -> tuple[Field, ...]:
 
 
 # ---- encoding
+
 
 def _write_struct(out: Writer, fields: tuple[Field, ...], version: int, flexible: bool, body: dict) -> None:
     tagged = {}
@@ -190,6 +202,7 @@ def _write_length(out: Writer, each: Field, flexible: bool, value, form: str) ->
 
 
 # ---- decoding
+
 
 def _read_struct(reader: Reader, fields: tuple[Field, ...], version: int, flexible: bool) -> dict:
     here = [each for each in fields if version in each.versions]

@@ -5,8 +5,8 @@ from itertools import pairwise
 import pytest
 
 from harness.converse.plan import conversation
-from harness.wire.schema import messages
 from harness.converse.steps import Step
+from harness.wire.schema import messages
 
 pytestmark = pytest.mark.only("ottla", reason="the test needs no broker, so one run is enough")
 
@@ -16,14 +16,21 @@ def conversations() -> list[list[Step]]:
     return [conversation(seed) for seed in range(300)]
 
 
-@pytest.mark.parametrize("change, question", [
-    ("CreateTopics", "Metadata"), ("DeleteTopics", "Produce"), ("IncrementalAlterConfigs", "DescribeConfigs"),
-    ("OffsetCommit", "OffsetFetch"), ("ListGroups", "DeleteGroups"),
-])
+@pytest.mark.parametrize(
+    "change, question",
+    [
+        ("CreateTopics", "Metadata"),
+        ("DeleteTopics", "Produce"),
+        ("IncrementalAlterConfigs", "DescribeConfigs"),
+        ("OffsetCommit", "OffsetFetch"),
+        ("ListGroups", "DeleteGroups"),
+    ],
+)
 def test_sends_requests_directly_after_a_change(change, question):
     pairs = [pair for seed in range(100) for pair in pairwise(conversation(seed, [change, question, "Produce"]))]
     assert any(
-        (one.api, two.api) == (change, question) and one.pipelined and one.connection == two.connection for one, two in pairs
+        (one.api, two.api) == (change, question) and one.pipelined and one.connection == two.connection
+        for one, two in pairs
     )
 
 
@@ -37,7 +44,9 @@ def test_sends_malformed_text_that_can_be_recorded(conversations):
 
 
 def test_lets_metadata_create_topics():
-    creating = [step for seed in range(100) for step in conversation(seed, ["Metadata"]) if step.until == "ErrorCode!=3"]
+    creating = [
+        step for seed in range(100) for step in conversation(seed, ["Metadata"]) if step.until == "ErrorCode!=3"
+    ]
     assert any("~unknown" in step.text() for step in creating)
 
 

@@ -30,7 +30,12 @@ def sound() -> History:
                 history.acked.append(Acked(producer, partition, number, offset))
                 for reader in ("first", "second"):
                     history.read.setdefault(reader, []).append((partition, offset, producer, number))
-    history.commits = [("g", 0, 2, "committed"), ("g", 0, 2, "resumed"), ("g", 0, 5, "committed"), ("h", 0, 1, "committed")]
+    history.commits = [
+        ("g", 0, 2, "committed"),
+        ("g", 0, 2, "resumed"),
+        ("g", 0, 5, "committed"),
+        ("h", 0, 1, "committed"),
+    ]
     history.ends = [(0, 0), (0, 3), (1, 3), (0, 3), (0, 5)]
     return history
 
@@ -118,18 +123,21 @@ def test_accepts_a_duplicate_that_an_explained_gap_caused():
     assert anomalies(history) == []
 
 
-@pytest.mark.parametrize("first, again, gap, more", [
-    (FIRST, AGAIN, replace(GAP, producer_id=1001), ()),
-    (FIRST, AGAIN, replace(GAP, producer_epoch=1), ()),
-    (FIRST, replace(AGAIN, producer_id=1001), GAP, ()),
-    # Here the broker did not recognize its own batch.
-    (FIRST, replace(AGAIN, producer_epoch=0), GAP, ()),
-    (FIRST, replace(AGAIN, leader_epoch=3), GAP, ()),
-    (FIRST, replace(AGAIN, timestamp=501), GAP, ()),
-    (FIRST, AGAIN, GAP, ((2, 3),)),
-    (None, AGAIN, GAP, ()),
-    (replace(FIRST, producer_id=-1), replace(AGAIN, producer_id=-1), replace(GAP, producer_id=-1), ()),
-])
+@pytest.mark.parametrize(
+    "first, again, gap, more",
+    [
+        (FIRST, AGAIN, replace(GAP, producer_id=1001), ()),
+        (FIRST, AGAIN, replace(GAP, producer_epoch=1), ()),
+        (FIRST, replace(AGAIN, producer_id=1001), GAP, ()),
+        # Here the broker did not recognize its own batch.
+        (FIRST, replace(AGAIN, producer_epoch=0), GAP, ()),
+        (FIRST, replace(AGAIN, leader_epoch=3), GAP, ()),
+        (FIRST, replace(AGAIN, timestamp=501), GAP, ()),
+        (FIRST, AGAIN, GAP, ((2, 3),)),
+        (None, AGAIN, GAP, ()),
+        (replace(FIRST, producer_id=-1), replace(AGAIN, producer_id=-1), replace(GAP, producer_id=-1), ()),
+    ],
+)
 def test_finds_all_other_duplicates(first, again, gap, more):
     history = written_twice(first, again, *more)
     history.forgiven = [gap]
@@ -144,10 +152,16 @@ def test_parses_gaps_from_librdkafkas_log():
         "recovering and retrying\n"
     )
     cases = [
-        (10032, "NOT_LEADER_FOR_PARTITION", True), (10031, "NOT_LEADER_FOR_PARTITION", False), (10029, "_RETRY", True),
-        (10032, "_RETRY", False), (10032, "OUT_OF_ORDER_SEQUENCE_NUMBER", False), (10032, "_TRANSPORT", False),
+        (10032, "NOT_LEADER_FOR_PARTITION", True),
+        (10031, "NOT_LEADER_FOR_PARTITION", False),
+        (10029, "_RETRY", True),
+        (10032, "_RETRY", False),
+        (10032, "OUT_OF_ORDER_SEQUENCE_NUMBER", False),
+        (10032, "_TRANSPORT", False),
     ]
-    gaps = read_gaps("%7|1|DRAIN|rdkafka#producer-1| numbers [1]\n".join(line.format(at, before) for at, before, _ in cases))
+    gaps = read_gaps(
+        "%7|1|DRAIN|rdkafka#producer-1| numbers [1]\n".join(line.format(at, before) for at, before, _ in cases)
+    )
     assert gaps[0] == Gap(1000, 0, 10032, "NOT_LEADER_FOR_PARTITION", 10031, 3, 1795918469.805)
     assert [gap.explained for gap in gaps] == [explained for _, _, explained in cases]
 
@@ -192,7 +206,9 @@ def test_finds_a_reader_that_goes_back():
 def test_finds_a_reader_that_skips_records():
     history = sound()
     history.read["second"].remove((0, 2, 2, 0))
-    assert [str(a) for a in anomalies(history)] == ["skipped in partition 0: second was not given record 0 of producer 2 at 2"]
+    assert [str(a) for a in anomalies(history)] == [
+        "skipped in partition 0: second was not given record 0 of producer 2 at 2"
+    ]
 
 
 def test_finds_a_reader_that_stops_early():

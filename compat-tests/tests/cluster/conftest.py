@@ -49,7 +49,9 @@ def new_cluster(tmp_path):
 @pytest.fixture(scope="session")
 def three(tmp_path_factory):
     """Three combined nodes with a dynamic quorum. Only tests that break nothing share them."""
-    shared = Cluster(tmp_path_factory.mktemp("three"), "3", quorum="dynamic", overrides={"auto.leader.rebalance.enable": "false"})
+    shared = Cluster(
+        tmp_path_factory.mktemp("three"), "3", quorum="dynamic", overrides={"auto.leader.rebalance.enable": "false"}
+    )
     try:
         shared.start()
         yield shared

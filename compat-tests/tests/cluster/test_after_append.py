@@ -13,13 +13,14 @@ Ottla returns 0, because enough replicas had committed the batch.
 
 from concurrent.futures import ThreadPoolExecutor
 
+from tests.cluster.test_unregistered import unregister
+
 from harness import settings
 from harness.checks.chaos import make_topic
-from harness.wire.raw import build_batch, fetch_v4, produce_v8, stored_batches
 from harness.nodes.view import TOPIC_CONFIGS, config_by, configure, partitions_by, until_whole
 from harness.waiting import until
 from harness.wire.connection import Connection
-from tests.cluster.test_unregistered import unregister
+from harness.wire.raw import build_batch, fetch_v4, produce_v8, stored_batches
 
 REQUEST_TIMED_OUT, NOT_ENOUGH_REPLICAS = 7, 19
 TOPIC, PRODUCER_ID = "waited", 4711
@@ -72,7 +73,9 @@ class Pair:
         """Waits until only the leader is in sync and the broker acts accordingly. Its metadata may have the change a
         moment earlier. The request sends an existing batch, so nothing is appended."""
         until("only the leader to be in sync", lambda: self.isr() == (self.leader.number,))
-        until("the leader to refuse batches", lambda: self.send(b"impatient", 0, timeout_ms=100)[0] == NOT_ENOUGH_REPLICAS)
+        until(
+            "the leader to refuse batches", lambda: self.send(b"impatient", 0, timeout_ms=100)[0] == NOT_ENOUGH_REPLICAS
+        )
 
     def check_too_few_in_sync(self) -> None:
         """Checks the responses while only the leader is in sync."""
@@ -112,7 +115,10 @@ def test_min_insync_replicas_is_raised_after_the_append(new_cluster):
     pair = Pair(new_cluster("1+2", overrides=lag), least=1)
     pair.pause_the_follower()
     configure(pair.leader, TOPIC_CONFIGS, TOPIC, {"min.insync.replicas": "2"})
-    until("the leader to have the new setting", lambda: config_by(pair.leader, TOPIC_CONFIGS, TOPIC, "min.insync.replicas") == "2")
+    until(
+        "the leader to have the new setting",
+        lambda: config_by(pair.leader, TOPIC_CONFIGS, TOPIC, "min.insync.replicas") == "2",
+    )
     assert len(pair.isr()) == 2
     assert unregister(pair.leader, pair.follower.number) == 0
     pair.check_too_few_in_sync()

@@ -5,10 +5,10 @@ import signal
 
 from harness import settings
 from harness.checks.chaos import make_topic
-from harness.wire.raw import build_batch, produce_v8
 from harness.nodes.view import partitions, until_whole
 from harness.waiting import until
 from harness.wire.connection import Connection
+from harness.wire.raw import build_batch, produce_v8
 
 TOPIC = "balanced"
 
@@ -16,7 +16,10 @@ TOPIC = "balanced"
 def test_controller_restores_preferred_leaders(new_cluster):
     """With `leader.imbalance.check.interval.seconds`, the restarted broker leads again without a request for an
     election."""
-    cluster = new_cluster("1+2", overrides={"leader.imbalance.check.interval.seconds": "1", "leader.imbalance.per.broker.percentage": "10"}).start()
+    cluster = new_cluster(
+        "1+2",
+        overrides={"leader.imbalance.check.interval.seconds": "1", "leader.imbalance.per.broker.percentage": "10"},
+    ).start()
     make_topic(cluster, TOPIC, 4, 2)
     until_whole(cluster, TOPIC, 4)
 
@@ -34,4 +37,7 @@ def test_controller_restores_preferred_leaders(new_cluster):
     until("the preferred leaders", lambda: leaders() == preferred)
     with Connection(first) as connection:
         mine = next(number for number, leader in preferred.items() if leader == first.number)
-        until("the broker to accept writes as leader", lambda: produce_v8(connection, TOPIC, build_batch([b"v"]), partition=mine)[0] == 0)
+        until(
+            "the broker to accept writes as leader",
+            lambda: produce_v8(connection, TOPIC, build_batch([b"v"]), partition=mine)[0] == 0,
+        )

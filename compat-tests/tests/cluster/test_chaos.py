@@ -2,8 +2,8 @@
 
 import pytest
 
-from harness.nodes import view
 from harness.checks.chaos import Chaos
+from harness.nodes import view
 from harness.waiting import until
 
 ROUNDS = {
@@ -45,8 +45,8 @@ def test_loses_nothing_when_leader_and_controller_die(new_cluster, layout, secur
 @pytest.mark.timeout(400)
 def test_group_keeps_offsets_when_its_coordinator_dies(new_cluster):
     """Kills the coordinator of a group. The next one has the group's offsets, and a new member continues from them."""
-    from harness.clients import rdkafka
     from harness.checks.chaos import make_topic
+    from harness.clients import rdkafka
 
     cluster = new_cluster("3").start()
     make_topic(cluster, "kept", 1)

@@ -13,13 +13,16 @@ CONTROLLER = ("node", "nodes-secret")
 
 
 def test_brokers_need_only_cluster_action(new_cluster):
-    cluster = new_cluster("3", overrides={
-        **PROPERTIES,
-        "super.users": "User:node",
-        "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
-        "sasl.mechanism.controller.protocol": "PLAIN",
-        **sasl.listener("CONTROLLER", CONTROLLER, dict([CONTROLLER]), ("PLAIN",)),
-    }).start()
+    cluster = new_cluster(
+        "3",
+        overrides={
+            **PROPERTIES,
+            "super.users": "User:node",
+            "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
+            "sasl.mechanism.controller.protocol": "PLAIN",
+            **sasl.listener("CONTROLLER", CONTROLLER, dict([CONTROLLER]), ("PLAIN",)),
+        },
+    ).start()
     nodes = list(cluster.nodes.values())
     administrator = Client(nodes[0], ADMINISTRATOR)
     everything = [acl("all", kind, "kafka-cluster" if kind == "cluster" else "*", ADMINISTRATOR) for kind in KINDS]
@@ -31,7 +34,9 @@ def test_brokers_need_only_cluster_action(new_cluster):
 
     topic = {"Name": "t", "NumPartitions": 1, "ReplicationFactor": 3}
     assert administrator.ask("CreateTopics", 5, {"Topics": [topic], "timeoutMs": 10_000})["Topics"][0]["ErrorCode"] == 0
-    described = lambda node: Client(node, ADMINISTRATOR).ask("Metadata", 9, {"Topics": [{"Name": "t"}], "AllowAutoTopicCreation": False})
+    described = lambda node: Client(node, ADMINISTRATOR).ask(
+        "Metadata", 9, {"Topics": [{"Name": "t"}], "AllowAutoTopicCreation": False}
+    )
     for node in nodes:
         until(f"the topic on {node}", lambda: described(node)["Topics"][0]["Partitions"])
     in_sync = lambda: administrator.ask("Metadata", 9, {"Topics": [{"Name": "t"}]})["Topics"][0]["Partitions"][0]

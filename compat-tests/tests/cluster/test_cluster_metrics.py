@@ -5,8 +5,8 @@ from confluent_kafka import TopicPartition
 from confluent_kafka.admin import NewTopic
 
 from harness.checks.metrics import get, parse, sample
-from harness.ports import free_port
 from harness.clients.rdkafka import admin, commit, produce
+from harness.ports import free_port
 from harness.waiting import until
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka has no HTTP server")
@@ -25,7 +25,9 @@ def test_one_node_shows_each_value(new_cluster):
     topic = NewTopic("spread", len(BROKERS), replica_assignment=[[broker] for broker in BROKERS])
     client = admin(cluster.bootstrap)
     client.create_topics([topic])["spread"].result()
-    produce(cluster.bootstrap, "spread", [{"value": b"x", "partition": partition} for partition in (0, 1) for _ in range(5)])
+    produce(
+        cluster.bootstrap, "spread", [{"value": b"x", "partition": partition} for partition in (0, 1) for _ in range(5)]
+    )
     commit(cluster.bootstrap, "watched", *(TopicPartition("spread", partition, 2) for partition in (0, 1)))
 
     def shown(name: str, **labels: object) -> list[float]:
@@ -36,7 +38,9 @@ def test_one_node_shows_each_value(new_cluster):
     for partition in (0, 1):
         of_partition = {"topic": "spread", "partition": partition}
         # A page has no lag if a coordinator or a leader needs more than a second.
-        assert until("the lag", lambda: shown("kafka_consumergroup_lag", consumergroup="watched", **of_partition)) == [3]
+        assert until("the lag", lambda: shown("kafka_consumergroup_lag", consumergroup="watched", **of_partition)) == [
+            3
+        ]
         assert shown("kafka_topic_partition_current_offset", **of_partition) == [5]
     assert shown("kafka_topic_partitions", topic="spread") == [2]
     assert shown("kafka_controller_kafkacontroller_activecontrollercount") == [1]

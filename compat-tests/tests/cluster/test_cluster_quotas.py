@@ -3,9 +3,9 @@
 import pytest
 
 from harness.nodes.acls import ADMINISTRATOR, Client
-from harness.wire.quotas import change, throttle
 from harness.nodes.view import until_whole
 from harness.waiting import until
+from harness.wire.quotas import change, throttle
 
 EVERYBODY = {"user": None}
 UNKNOWN_TOPIC_OR_PARTITION, COORDINATOR_NOT_AVAILABLE, THROTTLING_QUOTA_EXCEEDED = 3, 15, 89

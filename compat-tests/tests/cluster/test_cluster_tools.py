@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from harness import settings
-from harness.nodes import view
 from harness.checks.chaos import make_topic
 from harness.clients.rdkafka import produce
+from harness.nodes import view
 from harness.nodes.view import configure
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer
@@ -57,7 +57,11 @@ class Transcript:
 
     def step(self, main: str, *arguments: str, controllers: bool = False, hide=lambda text: text) -> str:
         """Runs a tool to its end and returns its unchanged output. `hide` replaces more values that may differ."""
-        how = ["--bootstrap-controller", self.cluster.bootstrap_controllers] if controllers else ["--bootstrap-server", self.cluster.bootstrap]
+        how = (
+            ["--bootstrap-controller", self.cluster.bootstrap_controllers]
+            if controllers
+            else ["--bootstrap-server", self.cluster.bootstrap]
+        )
         # ClusterTool always ends its JVM.
         run = self.tools.alone if main == CLUSTER else self.tools.run
         # ClusterTool expects its command before the cluster's address.
@@ -85,7 +89,11 @@ class Transcript:
                 answer.tags()
             answer.tags()
             assert answer.done
-        self.lines += [f"UpdateFeatures v{version} type {how}{' dry-run' if dry_run else ''} {levels}", *map(self._named, result), ""]
+        self.lines += [
+            f"UpdateFeatures v{version} type {how}{' dry-run' if dry_run else ''} {levels}",
+            *map(self._named, result),
+            "",
+        ]
 
     @staticmethod
     def _worth(line: str) -> bool:
@@ -103,7 +111,9 @@ class Transcript:
         text = re.sub(r"/\S*/t-?\S*\.json", "FILE.json", text)
 
         def topic_id(found: re.Match) -> str:
-            return found[1] + self.names.setdefault(found[2], f"TOPIC-ID-{len([n for n in self.names.values() if n.startswith('TOPIC-ID')]) + 1}")
+            return found[1] + self.names.setdefault(
+                found[2], f"TOPIC-ID-{len([n for n in self.names.values() if n.startswith('TOPIC-ID')]) + 1}"
+            )
 
         return re.sub(r"(TopicId: )([\w-]{22})", topic_id, text)
 
@@ -133,6 +143,7 @@ def lines_sorted(text: str) -> str:
 
 def replicas_are(cluster, topic: str, partition: int, replicas: list[int]):
     """True if every broker reports these replicas, all in sync."""
+
     def seen() -> bool:
         views = [view.partitions_by(node, topic).get(partition) for node in cluster.brokers]
         return all(p and list(p.replicas) == replicas and set(p.isr) == set(replicas) for p in views)
@@ -142,7 +153,16 @@ def replicas_are(cluster, topic: str, partition: int, replicas: list[int]):
 
 def test_topics(transcript, three):
     t = transcript
-    t.step(TOPICS, "--create", "--topic", "spread", "--replica-assignment", "1:2:3,2:3:1,3:1:2", "--config", "retention.ms=9000")
+    t.step(
+        TOPICS,
+        "--create",
+        "--topic",
+        "spread",
+        "--replica-assignment",
+        "1:2:3,2:3:1,3:1:2",
+        "--config",
+        "retention.ms=9000",
+    )
     view.until_whole(three, "spread", 3)
     t.step(TOPICS, "--describe", "--topic", "spread", hide=configs_hidden)
     t.step(TOPICS, "--create", "--topic", "wide", "--partitions", "1", "--replication-factor", "4")
@@ -150,7 +170,16 @@ def test_topics(transcript, three):
     t.step(TOPICS, "--create", "--topic", "uneven", "--replica-assignment", "1:2,3")
     t.step(TOPICS, "--create", "--topic", "twice", "--replica-assignment", "1:1")
     t.step(TOPICS, "--create", "--topic", "elsewhere", "--replica-assignment", "1:9")
-    t.step(TOPICS, "--alter", "--topic", "spread", "--partitions", "5", "--replica-assignment", "1:2:3,2:3:1,3:1:2,3:2:1,2:1:3")
+    t.step(
+        TOPICS,
+        "--alter",
+        "--topic",
+        "spread",
+        "--partitions",
+        "5",
+        "--replica-assignment",
+        "1:2:3,2:3:1,3:1:2,3:2:1,2:1:3",
+    )
     view.until_whole(three, "spread", 5)
     t.step(TOPICS, "--describe", "--topic", "spread", hide=configs_hidden)
     t.step(TOPICS, "--alter", "--topic", "spread", "--partitions", "5")
@@ -163,7 +192,11 @@ def test_topics(transcript, three):
 
 def configs_hidden(text: str) -> str:
     """Hides configs that depend on the broker's defaults. The topic's own stays."""
-    return re.sub(r"Configs: (\S*)", lambda m: "Configs: " + ",".join(c for c in m[1].split(",") if c.startswith("retention.ms")), text)
+    return re.sub(
+        r"Configs: (\S*)",
+        lambda m: "Configs: " + ",".join(c for c in m[1].split(",") if c.startswith("retention.ms")),
+        text,
+    )
 
 
 def test_reassignment(transcript, three, plan_file, unique):
@@ -177,7 +210,13 @@ def test_reassignment(transcript, three, plan_file, unique):
     until("the reassignment", replicas_are(three, "moved", 1, [1, 2, 3]))
     t.step(REASSIGN, "--reassignment-json-file", plan, "--verify")
     t.step(REASSIGN, "--list")
-    t.step(TOPICS, "--describe", "--topic", "moved", hide=lambda text: re.sub(r"Configs: \S*", "Configs: ", re.sub(r"Leader: \d", "Leader: N", text)))
+    t.step(
+        TOPICS,
+        "--describe",
+        "--topic",
+        "moved",
+        hide=lambda text: re.sub(r"Configs: \S*", "Configs: ", re.sub(r"Leader: \d", "Leader: N", text)),
+    )
     t.step(REASSIGN, "--reassignment-json-file", plan, "--cancel")
     t.step(REASSIGN, "--reassignment-json-file", plan_file({("moved", 0): [7, 8]}), "--execute")
     t.step(REASSIGN, "--reassignment-json-file", plan_file({("moved", 9): [1, 2]}), "--execute")
@@ -191,7 +230,12 @@ def make_topic_at(cluster, name: str, assignment: dict[int, list[int]], **config
 
     from harness.clients.rdkafka import admin
 
-    new = NewTopic(name, num_partitions=len(assignment), replica_assignment=[assignment[p] for p in sorted(assignment)], config={key.replace("_", "."): value for key, value in config.items()})
+    new = NewTopic(
+        name,
+        num_partitions=len(assignment),
+        replica_assignment=[assignment[p] for p in sorted(assignment)],
+        config={key.replace("_", "."): value for key, value in config.items()},
+    )
     client = admin(cluster.bootstrap)
     client.create_topics([new])[name].result(settings.PATIENCE)
     view.until_whole(cluster, name, len(assignment))
@@ -238,7 +282,9 @@ def test_log_dirs(transcript, three):
 
 def quorum_hidden(text: str) -> str:
     """Replaces the leader, offsets and times by names."""
-    text = re.sub(r"(LeaderId|LeaderEpoch|HighWatermark|MaxFollowerLag|MaxFollowerLagTimeMs):(\s+)-?\d+", r"\1:\2N", text)
+    text = re.sub(
+        r"(LeaderId|LeaderEpoch|HighWatermark|MaxFollowerLag|MaxFollowerLagTimeMs):(\s+)-?\d+", r"\1:\2N", text
+    )
     return text
 
 
@@ -248,7 +294,16 @@ def replication_hidden(text: str) -> str:
     shown = []
     for row in rows:
         fields = row.split("\t")
-        shown.append(" ".join([fields[0].strip(), fields[1].strip(), "END LAG FETCHED CAUGHT", "Observer" if "Observer" in row else "Leader or Follower"]))
+        shown.append(
+            " ".join(
+                [
+                    fields[0].strip(),
+                    fields[1].strip(),
+                    "END LAG FETCHED CAUGHT",
+                    "Observer" if "Observer" in row else "Leader or Follower",
+                ]
+            )
+        )
     return re.sub(r"\s+", " ", head) + "\n" + "\n".join(sorted(shown))
 
 
@@ -260,7 +315,9 @@ def test_metadata_quorum(transcript, three):
     leader = re.search(r"LeaderId:\s+(\d+)", status)[1]
     [row] = [r for r in replication.splitlines() if re.search(r"Leader\s*$", r)]
     assert row.split()[0] == leader, "both commands name the same leader"
-    transcript.step(QUORUM, "remove-controller", "--controller-id", "9", "--controller-directory-id", "AAAAAAAAAAAAAAAAAAAACQ")
+    transcript.step(
+        QUORUM, "remove-controller", "--controller-id", "9", "--controller-directory-id", "AAAAAAAAAAAAAAAAAAAACQ"
+    )
     transcript.check("metadata-quorum")
 
 
@@ -274,7 +331,13 @@ def test_cluster(transcript):
     transcript.check("cluster")
 
 
-SERVED = ("metadata.version", "kraft.version", "transaction.version", "group.version", "eligible.leader.replicas.version")
+SERVED = (
+    "metadata.version",
+    "kraft.version",
+    "transaction.version",
+    "group.version",
+    "eligible.leader.replicas.version",
+)
 
 
 def test_features(transcript):
@@ -293,9 +356,16 @@ def test_features(transcript):
 
 def test_upgrades_and_downgrades_features(transcript):
     for command, feature in [
-        ("upgrade", "group.version=0"), ("downgrade", "group.version=0"), ("downgrade", "group.version=1"), ("upgrade", "group.version=1"),
-        ("downgrade", "transaction.version=1"), ("upgrade", "transaction.version=2"), ("downgrade", "metadata.version=24"),
-        ("upgrade", "kraft.version=1"), ("downgrade", "kraft.version=0"), ("upgrade", "kraft.version=2"),
+        ("upgrade", "group.version=0"),
+        ("downgrade", "group.version=0"),
+        ("downgrade", "group.version=1"),
+        ("upgrade", "group.version=1"),
+        ("downgrade", "transaction.version=1"),
+        ("upgrade", "transaction.version=2"),
+        ("downgrade", "metadata.version=24"),
+        ("upgrade", "kraft.version=1"),
+        ("downgrade", "kraft.version=0"),
+        ("upgrade", "kraft.version=2"),
     ]:
         transcript.step(FEATURES, command, "--feature", feature)
     transcript.check("features-changed")
@@ -351,15 +421,31 @@ def test_metadata_version_can_be_lowered_without_losses(new_cluster, tools):
     cluster = new_cluster("1", release="4.2").start()
     t = Transcript(cluster, tools)
     for arguments in [
-        ("downgrade", "--feature", "metadata.version=28", "--dry-run"), ("downgrade", "--feature", "metadata.version=28"),
-        ("upgrade", "--feature", "metadata.version=27"), ("downgrade", "--feature", "metadata.version=29"),
-        ("downgrade", "--unsafe", "--feature", "metadata.version=24"), ("downgrade", "--feature", "metadata.version=22", "--dry-run"),
-        ("downgrade", "--feature", "metadata.version=22"), ("downgrade", "--unsafe", "--feature", "metadata.version=22", "--dry-run"),
-        ("downgrade", "--unsafe", "--feature", "metadata.version=22"), ("downgrade", "--metadata", "3.9"),
-        ("downgrade", "--release-version", "3.8"), ("upgrade", "--release-version", "4.1", "--dry-run"),
-        ("upgrade", "--feature", "metadata.version=24", "--feature", "metadata.version=25"), ("upgrade", "--metadata", "4.0"),
-        ("downgrade", "--feature", "metadata.version=24", "--feature", "group.version=0", "--feature", "transaction.version=9"),
-        ("downgrade", "--feature", "metadata.version=24", "--feature", "group.version=0"), ("describe",),
+        ("downgrade", "--feature", "metadata.version=28", "--dry-run"),
+        ("downgrade", "--feature", "metadata.version=28"),
+        ("upgrade", "--feature", "metadata.version=27"),
+        ("downgrade", "--feature", "metadata.version=29"),
+        ("downgrade", "--unsafe", "--feature", "metadata.version=24"),
+        ("downgrade", "--feature", "metadata.version=22", "--dry-run"),
+        ("downgrade", "--feature", "metadata.version=22"),
+        ("downgrade", "--unsafe", "--feature", "metadata.version=22", "--dry-run"),
+        ("downgrade", "--unsafe", "--feature", "metadata.version=22"),
+        ("downgrade", "--metadata", "3.9"),
+        ("downgrade", "--release-version", "3.8"),
+        ("upgrade", "--release-version", "4.1", "--dry-run"),
+        ("upgrade", "--feature", "metadata.version=24", "--feature", "metadata.version=25"),
+        ("upgrade", "--metadata", "4.0"),
+        (
+            "downgrade",
+            "--feature",
+            "metadata.version=24",
+            "--feature",
+            "group.version=0",
+            "--feature",
+            "transaction.version=9",
+        ),
+        ("downgrade", "--feature", "metadata.version=24", "--feature", "group.version=0"),
+        ("describe",),
     ]:
         t.step(FEATURES, *arguments, hide=served if arguments == ("describe",) else lambda text: text)
     t.check("metadata-version")
@@ -378,21 +464,47 @@ def test_metadata_log_has_the_same_records(transcript, three, plan_file, tools):
     """The changes of a topic are in the log in the same records as with Kafka, field by field."""
     t, name = transcript, "changed"
     make_topic_at(three, name, {0: [1, 2, 3], 1: [2, 3, 1]}, retention_ms="9000", segment_bytes="1048576")
-    topic_id = re.search(r"TopicId: (\S+)", tools.run(TOPICS, "--bootstrap-server", three.bootstrap, "--describe", "--topic", name).ok().out)[1]
+    topic_id = re.search(
+        r"TopicId: (\S+)",
+        tools.run(TOPICS, "--bootstrap-server", three.bootstrap, "--describe", "--topic", name).ok().out,
+    )[1]
     configure(three.brokers[0], view.TOPIC_CONFIGS, name, {"retention.ms": None})
     configure(three.brokers[0], view.TOPIC_CONFIGS, name, {"min.insync.replicas": "2"})
-    tools.run(TOPICS, "--bootstrap-server", three.bootstrap, "--alter", "--topic", name, "--partitions", "3", "--replica-assignment", "1:2:3,2:3:1,3:1:2").ok()
+    tools.run(
+        TOPICS,
+        "--bootstrap-server",
+        three.bootstrap,
+        "--alter",
+        "--topic",
+        name,
+        "--partitions",
+        "3",
+        "--replica-assignment",
+        "1:2:3,2:3:1,3:1:2",
+    ).ok()
     view.until_whole(three, name, 3)
     plan = plan_file({(name, 0): [2, 3, 1]})
     tools.run(REASSIGN, "--bootstrap-server", three.bootstrap, "--reassignment-json-file", plan, "--execute").ok()
     until("the new order", replicas_are(three, name, 0, [2, 3, 1]))
-    tools.run(ELECT, "--bootstrap-server", three.bootstrap, "--election-type", "preferred", "--topic", name, "--partition", "0").ok()
+    tools.run(
+        ELECT,
+        "--bootstrap-server",
+        three.bootstrap,
+        "--election-type",
+        "preferred",
+        "--topic",
+        name,
+        "--partition",
+        "0",
+    ).ok()
     until("the leader", lambda: view.partitions(three, name)[0].leader == 2)
     tools.run(TOPICS, "--bootstrap-server", three.bootstrap, "--delete", "--topic", name).ok()
 
     def records() -> list[str]:
         of_it = f'"name":"{name}"', f'"resourceName":"{name}"', f'"topicName":"{name}"', topic_id
-        return [text for _, text in metadata_records(tools, three.controllers[0]) if any(mark in text for mark in of_it)]
+        return [
+            text for _, text in metadata_records(tools, three.controllers[0]) if any(mark in text for mark in of_it)
+        ]
 
     until("the deletion in the log", lambda: any("REMOVE_TOPIC" in text for text in records()))
     t.lines += [t._named(text.replace(topic_id, "TOPIC-ID")) for text in records()]
@@ -415,7 +527,14 @@ def test_kafkas_tool_reads_the_metadata_log(three, tools):
     until("the topic in every controller's log", same_everywhere)
     everything = [text for _, text in metadata_records(tools, three.controllers[0])]
     kinds = {re.search(r'"type":"(\w+)"', text)[1] for text in everything}
-    assert {"FEATURE_LEVEL_RECORD", "REGISTER_CONTROLLER_RECORD", "REGISTER_BROKER_RECORD", "BROKER_REGISTRATION_CHANGE_RECORD", "TOPIC_RECORD", "PARTITION_RECORD"} <= kinds
+    assert {
+        "FEATURE_LEVEL_RECORD",
+        "REGISTER_CONTROLLER_RECORD",
+        "REGISTER_BROKER_RECORD",
+        "BROKER_REGISTRATION_CHANGE_RECORD",
+        "TOPIC_RECORD",
+        "PARTITION_RECORD",
+    } <= kinds
     [topic] = topic_of(three.controllers[0])
     topic_id = re.search(r'"topicId":"([\w-]+)"', topic)[1]
     mine = [text for text in everything if '"PARTITION_RECORD"' in text and topic_id in text]
@@ -436,7 +555,13 @@ def test_adds_and_removes_controllers(new_cluster, tools):
         return view.quorum(first) or view.quorum(cluster.nodes[2])
 
     until("the fourth controller to follow", lambda: (q := quorum()) and 4 in q.observers)
-    added = tools.run(QUORUM, "--bootstrap-server", cluster.bootstrap, "--command-config", str(fourth.config), "add-controller").ok().out
+    added = (
+        tools.run(
+            QUORUM, "--bootstrap-server", cluster.bootstrap, "--command-config", str(fourth.config), "add-controller"
+        )
+        .ok()
+        .out
+    )
     directory = directory_id(fourth)
     assert f"Added controller 4 with directory id {directory}" in added, added
     until("four voters", lambda: (q := quorum()) and set(q.voters) == {1, 2, 3, 4})
@@ -444,7 +569,13 @@ def test_adds_and_removes_controllers(new_cluster, tools):
     identity = ["--controller-id", str(leaving.number), "--controller-directory-id", leaving.directory_id]
     removed = tools.run(QUORUM, "--bootstrap-server", cluster.bootstrap, "remove-controller", *identity).ok().out
     assert f"Removed  KRaft controller {leaving.number} with directory id {leaving.directory_id}" in removed, removed
-    until("three voters", lambda: (q := view.quorum(next(n for n in cluster.brokers if n is not leaving))) and set(q.voters) == {1, 2, 3, 4} - {leaving.number})
+    until(
+        "three voters",
+        lambda: (
+            (q := view.quorum(next(n for n in cluster.brokers if n is not leaving)))
+            and set(q.voters) == {1, 2, 3, 4} - {leaving.number}
+        ),
+    )
     make_topic(cluster, "after", 1, 3)
 
 
@@ -471,7 +602,10 @@ def test_controller_rejoins_with_a_new_disk(new_cluster, tools):
         gone.begin()
         until("the refusal", lambda: "has another directory id (VOTER_NOT_FOUND)" in gone.log)
         others = [n for n in cluster.controllers if n is not gone]
-        assert any(f"Controller {gone.number} at 127.0.0.1 was refused: the voter with this node.id has directory id" in n.log for n in others)
+        assert any(
+            f"Controller {gone.number} at 127.0.0.1 was refused: the voter with this node.id has directory id" in n.log
+            for n in others
+        )
         gone.kill()
         shutil.rmtree(gone.data)
     cluster.quorum, cluster.initial = "dynamic", [n for n in cluster.initial if n is not gone]
@@ -479,5 +613,8 @@ def test_controller_rejoins_with_a_new_disk(new_cluster, tools):
     gone.configure()
     gone.begin()
     gone.wait_started()
-    until("the new directory to be a voter", lambda: voters(cluster, tools) == {n.number: directory_id(n) for n in cluster.controllers})
+    until(
+        "the new directory to be a voter",
+        lambda: voters(cluster, tools) == {n.number: directory_id(n) for n in cluster.controllers},
+    )
     make_topic(cluster, "after", 1, 3)

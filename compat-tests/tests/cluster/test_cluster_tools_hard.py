@@ -8,13 +8,13 @@ import json
 import re
 
 import pytest
+from tests.cluster.test_cluster_tools import CLUSTER, ELECT, REASSIGN, TOPICS, Transcript, make_topic_at, replicas_are
 
 from harness import settings
+from harness.clients.rdkafka import produce, read_all
 from harness.nodes import view
 from harness.nodes.cluster import BROKER, Cluster
-from harness.clients.rdkafka import produce, read_all
 from harness.waiting import until
-from tests.cluster.test_cluster_tools import CLUSTER, ELECT, REASSIGN, TOPICS, Transcript, make_topic_at, replicas_are
 
 CONFIGS = "kafka.admin.ConfigCommand"
 #: Kafka's controllers fence a killed broker at the end of its session. A broker that only stalls must keep its session.
@@ -51,7 +51,13 @@ def start_again(node) -> None:
 def own_configs(text: str) -> str:
     """Keeps only the configs that the tests set."""
     kept = ("min.insync.replicas", "unclean.leader.election.enable")
-    return by_topic(re.sub(r"Configs: (\S*)", lambda m: "Configs: " + ",".join(sorted(c for c in m[1].split(",") if c.startswith(kept))), text))
+    return by_topic(
+        re.sub(
+            r"Configs: (\S*)",
+            lambda m: "Configs: " + ",".join(sorted(c for c in m[1].split(",") if c.startswith(kept))),
+            text,
+        )
+    )
 
 
 def by_topic(text: str) -> str:
@@ -84,7 +90,16 @@ def test_tools_with_one_dead_broker(frail, tools):
     t.step(TOPICS, "--describe", hide=own_configs)
     t.step(CLUSTER, "list-endpoints", hide=squeezed)
     t.step(CLUSTER, "list-endpoints", "--include-fenced-brokers", hide=squeezed)
-    t.step(TOPICS, "--create", "--topic", "late", "--replica-assignment", "3:1:2,1:3:2", "--config", "min.insync.replicas=3")
+    t.step(
+        TOPICS,
+        "--create",
+        "--topic",
+        "late",
+        "--replica-assignment",
+        "3:1:2,1:3:2",
+        "--config",
+        "min.insync.replicas=3",
+    )
     until_led(frail, "late", 0, 1, {1, 2})
     t.step(TOPICS, "--describe", "--topic", "late", hide=own_configs)
     t.step(TOPICS, "--create", "--topic", "dead", "--replica-assignment", "3")
@@ -92,7 +107,13 @@ def test_tools_with_one_dead_broker(frail, tools):
     t.step(CLUSTER, "unregister", "--id", "9")
     t.step(CLUSTER, "unregister", "--id", "3")
     endpoints = ["--bootstrap-server", frail.bootstrap, "--include-fenced-brokers"]
-    until("the broker to be unregistered", lambda: "fenced" in (seen := tools.alone(CLUSTER, "list-endpoints", *endpoints).ok().out) and not re.search("^3 ", seen, re.MULTILINE))
+    until(
+        "the broker to be unregistered",
+        lambda: (
+            "fenced" in (seen := tools.alone(CLUSTER, "list-endpoints", *endpoints).ok().out)
+            and not re.search("^3 ", seen, re.MULTILINE)
+        ),
+    )
     t.step(CLUSTER, "unregister", "--id", "3")
     t.step(CLUSTER, "list-endpoints", "--include-fenced-brokers", hide=squeezed)
     t.step(TOPICS, "--describe", hide=own_configs)
@@ -188,7 +209,13 @@ def test_unclean_elections(frail, tools):
     t = Transcript(frail, tools)
     topics = ("allowed", "refused", "waited")
     for name in topics:
-        make_topic_at(frail, name, {0: [3, 2]}, min_insync_replicas="1", unclean_leader_election_enable=str(name == "allowed").lower())
+        make_topic_at(
+            frail,
+            name,
+            {0: [3, 2]},
+            min_insync_replicas="1",
+            unclean_leader_election_enable=str(name == "allowed").lower(),
+        )
     make_topic_at(frail, "gone", {0: [3]}, min_insync_replicas="1", unclean_leader_election_enable="true")
     for name in topics:
         produce(frail.bootstrap, name, [{"value": f"both {n}"} for n in range(5)])
@@ -225,7 +252,9 @@ def test_unclean_elections(frail, tools):
     t.step(ELECT, "--election-type", "preferred", "--all-topic-partitions")
     t.step(ELECT, "--election-type", "unclean", "--all-topic-partitions")
     read = {name: [message.value() for message in read_all(frail.bootstrap, name)] for name in topics}
-    assert read == {"allowed": both, "refused": both, "waited": both + one}, "the first leader has truncated the records that only it had"
+    assert read == {"allowed": both, "refused": both, "waited": both + one}, (
+        "the first leader has truncated the records that only it had"
+    )
     t.check("unclean-elections")
 
 
@@ -240,12 +269,21 @@ def test_reassignment_in_progress(three, tools, tmp_path, plan_file):
     make_topic_at(three, "slow", {0: [1, 2], 1: [2, 1]})
     # While the quota is not used up, a fetch of any size is allowed. The data therefore needs many fetches.
     value = "x" * 500_000
-    produce(three.bootstrap, "slow", [{"value": value, "partition": p} for p in (0, 1) for _ in range(32)], batch_size=1_000_000)
+    produce(
+        three.bootstrap,
+        "slow",
+        [{"value": value, "partition": p} for p in (0, 1) for _ in range(32)],
+        batch_size=1_000_000,
+    )
     topics = tmp_path / "t-move.json"
     topics.write_text(json.dumps({"version": 1, "topics": [{"topic": "slow"}]}))
-    t.step(REASSIGN, "--topics-to-move-json-file", str(topics), "--broker-list", "2,3", "--generate", hide=proposal_shaped)
+    t.step(
+        REASSIGN, "--topics-to-move-json-file", str(topics), "--broker-list", "2,3", "--generate", hide=proposal_shaped
+    )
     t.step(REASSIGN, "--topics-to-move-json-file", str(topics), "--broker-list", "3", "--generate")
-    t.step(REASSIGN, "--topics-to-move-json-file", str(topics), "--broker-list", "2,9", "--generate", hide=proposal_shaped)
+    t.step(
+        REASSIGN, "--topics-to-move-json-file", str(topics), "--broker-list", "2,9", "--generate", hide=proposal_shaped
+    )
     first = ["--reassignment-json-file", plan_file({("slow", 0): [1, 3]})]
     t.step(REASSIGN, *first, "--execute", "--throttle", "1000")
     until_in_progress(three, "slow", 0, [1, 3, 2])
@@ -286,7 +324,10 @@ def until_in_progress(cluster: Cluster, topic: str, partition: int, replicas: li
 
     def begun() -> bool:
         views = [view.partitions_by(node, topic).get(partition) for node in cluster.brokers]
-        return all(p and list(p.replicas) == replicas for p in views) and (cluster.nodes[3].data / f"{topic}-{partition}").exists()
+        return (
+            all(p and list(p.replicas) == replicas for p in views)
+            and (cluster.nodes[3].data / f"{topic}-{partition}").exists()
+        )
 
     until(f"{topic}-{partition} to move", begun)
 
@@ -297,7 +338,9 @@ def no_configs(text: str) -> str:
 
 def throttles(text: str) -> str:
     """Keeps only the lines about throttles."""
-    return "\n".join(line.split(" sensitive=")[0] for line in text.splitlines() if "throttle" in line or "onfigs" in line)
+    return "\n".join(
+        line.split(" sensitive=")[0] for line in text.splitlines() if "throttle" in line or "onfigs" in line
+    )
 
 
 def proposal_shaped(text: str) -> str:

@@ -5,9 +5,9 @@ import pytest
 from confluent_kafka import KafkaException, TopicPartition
 
 from harness import settings
-from harness.nodes import view
 from harness.checks.chaos import make_topic
 from harness.clients.rdkafka import consumer, producer, repeated, until_stable, values
+from harness.nodes import view
 
 TOPIC, PARTITIONS, GROUP = "transfers", 3, "transfers"
 
@@ -36,7 +36,11 @@ class Transfers:
         for partition in range(PARTITIONS):
             client.produce(TOPIC, value, partition=partition)
         places = [TopicPartition(TOPIC, 0, self.number)]
-        repeated(lambda: client.send_offsets_to_transaction(places, self.members.consumer_group_metadata(), settings.PATIENCE))
+        repeated(
+            lambda: client.send_offsets_to_transaction(
+                places, self.members.consumer_group_metadata(), settings.PATIENCE
+            )
+        )
         if self.number % 3 == 0:
             repeated(lambda: client.abort_transaction(settings.PATIENCE))
         else:

@@ -1,12 +1,13 @@
 """New topics are usable (docs/adr/0007): at once on the broker that created them, and on others as soon as they know
 them."""
 
+from tests.cluster.test_order import without_lag
+
 from harness import settings
 from harness.nodes import view
-from harness.wire.raw import build_batch, produce_v8
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer
-from tests.cluster.test_order import without_lag
+from harness.wire.raw import build_batch, produce_v8
 
 UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER = 3, 6
 ROUNDS = 10
@@ -34,7 +35,9 @@ def test_new_topic_accepts_records(new_cluster):
     retriable = {0, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER}
 
     with Connection(asked) as to_asked, Connection(other) as to_other:
-        write = lambda topic, partition: produce_v8((to_other, to_asked)[partition], topic, build_batch([b"v"]), partition=partition)
+        write = lambda topic, partition: produce_v8(
+            (to_other, to_asked)[partition], topic, build_batch([b"v"]), partition=partition
+        )
         answers: dict[str, list[tuple[int, int]]] = {}
 
         def serves_new_topic() -> bool:

@@ -3,11 +3,12 @@
 import json
 from pathlib import Path
 
-from harness import settings
-from harness.nodes import view
-from harness.clients.rdkafka import produce, read_all
-from harness.waiting import until
 from tests.cluster.test_cluster_tools import LOG_DIRS, TOPICS, make_topic_at
+
+from harness import settings
+from harness.clients.rdkafka import produce, read_all
+from harness.nodes import view
+from harness.waiting import until
 
 TOPIC, PARTITIONS, ROUND = "spread", 8, 40
 
@@ -18,7 +19,10 @@ def second_dir(node) -> Path:
 
 def start_with_two_dirs(cluster) -> None:
     for node in cluster.nodes.values():
-        node.overrides |= {"log.dirs": f"{node.data},{second_dir(node)}", "replica.high.watermark.checkpoint.interval.ms": "500"}
+        node.overrides |= {
+            "log.dirs": f"{node.data},{second_dir(node)}",
+            "replica.high.watermark.checkpoint.interval.ms": "500",
+        }
         node.configure()
     cluster.start()
 
@@ -26,7 +30,15 @@ def start_with_two_dirs(cluster) -> None:
 def described(cluster, tools, broker: int) -> dict[str, tuple[bool, set[int]]]:
     """Returns, for each dir of a broker, whether it has failed and its partitions of the topic, as kafka-log-dirs
     prints them."""
-    arguments = ["--bootstrap-server", cluster.bootstrap, "--describe", "--broker-list", str(broker), "--topic-list", TOPIC]
+    arguments = [
+        "--bootstrap-server",
+        cluster.bootstrap,
+        "--describe",
+        "--broker-list",
+        str(broker),
+        "--topic-list",
+        TOPIC,
+    ]
     [seen] = json.loads(tools.run(LOG_DIRS, *arguments).ok().out.strip().splitlines()[-1])["brokers"]
     parts = {d["logDir"]: {int(p["partition"].rsplit("-", 1)[1]) for p in d["partitions"]} for d in seen["logDirs"]}
     return {d["logDir"]: ("KafkaStorageException" in (d["error"] or ""), parts[d["logDir"]]) for d in seen["logDirs"]}
@@ -34,7 +46,12 @@ def described(cluster, tools, broker: int) -> dict[str, tuple[bool, set[int]]]:
 
 def write(cluster, begin: int) -> None:
     """Writes a round of records with acks=all, which must all be acknowledged."""
-    produce(cluster.bootstrap, TOPIC, [{"value": f"{n}", "partition": n % PARTITIONS} for n in range(begin, begin + ROUND)], acks="all")
+    produce(
+        cluster.bootstrap,
+        TOPIC,
+        [{"value": f"{n}", "partition": n % PARTITIONS} for n in range(begin, begin + ROUND)],
+        acks="all",
+    )
 
 
 def read(cluster) -> list[int]:
@@ -70,11 +87,28 @@ def test_failed_log_dir_takes_only_its_replicas_offline(new_cluster, tools):
     until("new leaders for the partitions of the failed dir", others_lead)
     assert all(one[p].leader == 2 and set(one[p].isr) == {1, 2, 3} for one in views() for p in stays), views()
     assert {one[p].leader for one in views() for p in goes if p % 2} <= {1}, "the next replica in line leads"
-    until("kafka-log-dirs to report the failed dir", lambda: described(cluster, tools, 2) == {first: (False, stays), second: (True, set())})
+    until(
+        "kafka-log-dirs to report the failed dir",
+        lambda: described(cluster, tools, 2) == {first: (False, stays), second: (True, set())},
+    )
     for other in (1, 3):
         assert not any(failed for failed, _ in described(cluster, tools, other).values())
-    lines = tools.run(TOPICS, "--bootstrap-server", cluster.bootstrap, "--describe", "--topic", TOPIC, "--under-replicated-partitions").ok().out
-    assert {int(line.split("Partition: ")[1].split()[0]) for line in lines.splitlines() if "Partition: " in line} == goes, lines
+    lines = (
+        tools.run(
+            TOPICS,
+            "--bootstrap-server",
+            cluster.bootstrap,
+            "--describe",
+            "--topic",
+            TOPIC,
+            "--under-replicated-partitions",
+        )
+        .ok()
+        .out
+    )
+    assert {
+        int(line.split("Partition: ")[1].split()[0]) for line in lines.splitlines() if "Partition: " in line
+    } == goes, lines
     write(cluster, 2 * ROUND)
     assert read(cluster) == list(range(3 * ROUND))
     assert node.alive()
@@ -83,8 +117,14 @@ def test_failed_log_dir_takes_only_its_replicas_offline(new_cluster, tools):
     assert node.terminate() in (0, 143)
     node.begin()
     node.wait_started(2 * settings.PATIENCE)
-    until("the replicas in the good dir to be in sync", lambda: (seen := views()) and all(set(one[p].isr) == {1, 2, 3} for one in seen for p in stays))
-    until("kafka-log-dirs to report the failed dir", lambda: described(cluster, tools, 2) == {first: (False, stays), second: (True, set())})
+    until(
+        "the replicas in the good dir to be in sync",
+        lambda: (seen := views()) and all(set(one[p].isr) == {1, 2, 3} for one in seen for p in stays),
+    )
+    until(
+        "kafka-log-dirs to report the failed dir",
+        lambda: described(cluster, tools, 2) == {first: (False, stays), second: (True, set())},
+    )
     assert all(set(one[p].isr) == {1, 3} for one in views() for p in goes), views()
     write(cluster, 3 * ROUND)
     node.terminate()
@@ -93,5 +133,8 @@ def test_failed_log_dir_takes_only_its_replicas_offline(new_cluster, tools):
     node.begin()
     node.wait_started(2 * settings.PATIENCE)
     view.until_whole(cluster, TOPIC, PARTITIONS)
-    until("kafka-log-dirs to report the repaired dir", lambda: described(cluster, tools, 2) == {first: (False, stays), second: (False, goes)})
+    until(
+        "kafka-log-dirs to report the repaired dir",
+        lambda: described(cluster, tools, 2) == {first: (False, stays), second: (False, goes)},
+    )
     assert read(cluster) == list(range(4 * ROUND))

@@ -4,11 +4,11 @@ import json
 import re
 
 import pytest
+from tests.cluster.test_cluster_tools import LOG_DIRS, REASSIGN, Transcript, make_topic_at
 
 from harness.clients.rdkafka import produce, read_all
 from harness.nodes.view import BROKER_CONFIGS, configure
 from harness.waiting import until
-from tests.cluster.test_cluster_tools import LOG_DIRS, REASSIGN, Transcript, make_topic_at
 
 RECORDS = 200
 
@@ -35,7 +35,14 @@ class TwoDirs:
 
     def where(self) -> list[tuple[str, bool]]:
         """Returns the log dirs that have the partition, and whether each is an unfinished copy."""
-        seen = json.loads(self.tools.run(LOG_DIRS, "--bootstrap-server", self.cluster.bootstrap, "--describe", "--topic-list", "placed").ok().out.strip().splitlines()[-1])
+        seen = json.loads(
+            self.tools.run(
+                LOG_DIRS, "--bootstrap-server", self.cluster.bootstrap, "--describe", "--topic-list", "placed"
+            )
+            .ok()
+            .out.strip()
+            .splitlines()[-1]
+        )
         dirs = seen["brokers"][0]["logDirs"]
         return sorted((d["logDir"], p["isFuture"]) for d in dirs for p in d["partitions"])
 
@@ -46,7 +53,9 @@ class TwoDirs:
         return str(file)
 
     def execute(self, log_dir: str, *more: str) -> None:
-        self.transcript.step(REASSIGN, "--reassignment-json-file", self.plan(log_dir), "--execute", *more, hide=self.hidden)
+        self.transcript.step(
+            REASSIGN, "--reassignment-json-file", self.plan(log_dir), "--execute", *more, hide=self.hidden
+        )
 
     def verify(self, log_dir: str) -> None:
         self.transcript.step(REASSIGN, "--reassignment-json-file", self.plan(log_dir), "--verify", hide=self.hidden)

@@ -5,16 +5,16 @@ import re
 from pathlib import Path
 
 import pytest
+from tests.cluster.test_cluster_tools import LOG_DIRS, REASSIGN, make_topic_at, metadata_records
+from tests.cluster.test_failed_log_dir import second_dir, start_with_two_dirs
 
 from harness.checks import replicas
-from harness.nodes import view
 from harness.checks.chaos import GROUP, TOPIC, reassign
 from harness.checks.history import anomalies
 from harness.clients.load import Load, Plan
 from harness.clients.rdkafka import produce
+from harness.nodes import view
 from harness.waiting import until
-from tests.cluster.test_cluster_tools import LOG_DIRS, REASSIGN, make_topic_at, metadata_records
-from tests.cluster.test_failed_log_dir import second_dir, start_with_two_dirs
 
 #: The topic has several segments before the load begins, so that a move copies more than the active one.
 BEFORE, SIZE = 4000, 1000
@@ -51,15 +51,21 @@ class Placed:
         plan = {"topic": TOPIC, "partition": partition, "replicas": list(places), "log_dirs": dirs}
         file = self.tmp_path / "move.json"
         file.write_text(json.dumps({"version": 1, "partitions": [plan]}))
-        self.tools.run(REASSIGN, "--bootstrap-server", self.cluster.bootstrap, "--reassignment-json-file", str(file), "--execute").ok()
+        self.tools.run(
+            REASSIGN, "--bootstrap-server", self.cluster.bootstrap, "--reassignment-json-file", str(file), "--execute"
+        ).ok()
 
         def moved() -> bool:
             seen = {broker: held for (index, broker), held in self.where().items() if index == partition}
-            wanted = {broker: [(place, False)] if place else before[partition, broker] for broker, place in places.items()}
+            wanted = {
+                broker: [(place, False)] if place else before[partition, broker] for broker, place in places.items()
+            }
             return seen == wanted
 
         until(f"the replicas of partition {partition} in {dirs}", moved)
-        until("no reassignment left", lambda: set(view.partitions(self.cluster, TOPIC)[partition].replicas) == set(places))
+        until(
+            "no reassignment left", lambda: set(view.partitions(self.cluster, TOPIC)[partition].replicas) == set(places)
+        )
         until("the new directories in the metadata", lambda: self.recorded() == self.expected())
 
     def recorded(self) -> dict[tuple[int, int], str]:
@@ -75,13 +81,18 @@ class Placed:
                 holders[index] = data.get("replicas") or holders[index]
                 if data.get("directories"):
                     found = {key: value for key, value in found.items() if key[0] != index}
-                    found |= {(index, broker): one for broker, one in zip(holders[index], data["directories"], strict=True)}
+                    found |= {
+                        (index, broker): one for broker, one in zip(holders[index], data["directories"], strict=True)
+                    }
         return found
 
     def expected(self) -> dict[tuple[int, int], str]:
         """Returns the same ids from the actual places of the replicas."""
         held = {key: places[0][0] for key, places in self.where().items()}
-        return {key: re.search(r"^directory\.id=(\S+)", (place / "meta.properties").read_text(), re.MULTILINE)[1] for key, place in held.items()}
+        return {
+            key: re.search(r"^directory\.id=(\S+)", (place / "meta.properties").read_text(), re.MULTILINE)[1]
+            for key, place in held.items()
+        }
 
     def lengths(self) -> dict[int, set[int]]:
         """Returns the lengths of the replicas by partition."""
@@ -120,7 +131,12 @@ def test_replicas_move_between_log_dirs_under_load(placed, tmp_path):
     reassign(t.cluster, TOPIC, {1: [2, 1]})
     until("two replicas", lambda: {key for key in t.where() if key[0] == 1} == {(1, 1), (1, 2)})
     # The records have the format of the load's producers.
-    produce(t.cluster.bootstrap, TOPIC, [{"value": f"9 {n:0{SIZE}}", "partition": p} for n in range(BEFORE) for p in (0, 1)], acks="all")
+    produce(
+        t.cluster.bootstrap,
+        TOPIC,
+        [{"value": f"9 {n:0{SIZE}}", "partition": p} for n in range(BEFORE) for p in (0, 1)],
+        acks="all",
+    )
     load = Load(Plan(t.cluster.bootstrap, TOPIC, 2, str(tmp_path / "load.log"), group=GROUP))
     try:
         until("the load", load.begun)

@@ -5,16 +5,16 @@ import threading
 from pathlib import Path
 
 import pytest
+from tests.cluster.test_cluster_tools import DUMP
 
-from harness.checks import replicas
 from harness import settings
+from harness.checks import replicas
+from harness.clients.rdkafka import admin
 from harness.nodes import view, voters
 from harness.nodes.cluster import Cluster, Node
-from harness.clients.rdkafka import admin
 from harness.nodes.view import INCREMENTAL_ALTER_CONFIGS, configure
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer, request
-from tests.cluster.test_cluster_tools import DUMP
 
 #: Raft's log keeps only the newest 10,000 to 15,000 entries. Each change is one entry.
 CONNECTIONS, EACH = 40, 400
@@ -62,7 +62,9 @@ def change_much(node: Node, topic: str) -> None:
     refused: list[str] = []
 
     def alter(n: int, value: int) -> bytes:
-        body = Writer().i32(1).i8(view.TOPIC_CONFIGS).string(topic).i32(1).string("retention.ms").i8(0).string(str(value))
+        body = (
+            Writer().i32(1).i8(view.TOPIC_CONFIGS).string(topic).i32(1).string("retention.ms").i8(0).string(str(value))
+        )
         return request(INCREMENTAL_ALTER_CONFIGS, 0, n, body.i8(0).data)
 
     def one(which: int) -> None:
@@ -159,6 +161,9 @@ def test_voter_leads_after_it_got_a_snapshot(new_cluster, tools, how):
     for node in cluster.brokers:
         known = lambda: set(admin(f"{node.host}:{node.port}").list_topics(timeout=settings.PATIENCE).topics)  # noqa: E731
         until(f"all topics at {node}", lambda: known() == TOPICS | {"changed", "tail", "led"})
-        until(f"the last change at {node}", lambda: view.config_by(node, view.TOPIC_CONFIGS, "changed", "retention.ms") == "7654321")
+        until(
+            f"the last change at {node}",
+            lambda: view.config_by(node, view.TOPIC_CONFIGS, "changed", "retention.ms") == "7654321",
+        )
     for name in TOPICS | {"changed", "tail"}:
         view.until_whole(cluster, name, 1)

@@ -6,25 +6,45 @@ import signal
 import pytest
 
 from harness import settings
-from harness.nodes import view
 from harness.checks.chaos import GROUP, elect_preferred
-from harness.nodes.cluster import Cluster
 from harness.clients.load import Load, Plan
-from harness.nodes.mixed import KAFKA_NEW, KAFKA_OLD, NEWEST, OTTLA, RELEASE, TOPIC, judge, named, rearrange, there, version
 from harness.clients.rdkafka import admin
+from harness.nodes import view
+from harness.nodes.cluster import Cluster
+from harness.nodes.mixed import (
+    KAFKA_NEW,
+    KAFKA_OLD,
+    NEWEST,
+    OTTLA,
+    RELEASE,
+    TOPIC,
+    judge,
+    named,
+    rearrange,
+    there,
+    version,
+)
 from harness.waiting import until
 
 #: (the quorum's kind, the joining broker's kind, the newest release that both support, the protocol of all listeners)
-PAIRS = [
-    (OTTLA, KAFKA_OLD, RELEASE, "PLAINTEXT"), (OTTLA, KAFKA_NEW, NEWEST, "SASL_SSL"),
-    (KAFKA_OLD, OTTLA, RELEASE, "PLAINTEXT"), (KAFKA_NEW, OTTLA, NEWEST, "SASL_SSL"),
-] if settings.TARGET == "ottla" else [(KAFKA_NEW, KAFKA_OLD, RELEASE, protocol) for protocol in ("PLAINTEXT", "SASL_SSL")]
+PAIRS = (
+    [
+        (OTTLA, KAFKA_OLD, RELEASE, "PLAINTEXT"),
+        (OTTLA, KAFKA_NEW, NEWEST, "SASL_SSL"),
+        (KAFKA_OLD, OTTLA, RELEASE, "PLAINTEXT"),
+        (KAFKA_NEW, OTTLA, NEWEST, "SASL_SSL"),
+    ]
+    if settings.TARGET == "ottla"
+    else [(KAFKA_NEW, KAFKA_OLD, RELEASE, protocol) for protocol in ("PLAINTEXT", "SASL_SSL")]
+)
 
 
 def create_at(cluster: Cluster, assignment: dict[int, list[int]]) -> None:
     from confluent_kafka.admin import NewTopic
 
-    new = NewTopic(TOPIC, num_partitions=len(assignment), replica_assignment=[assignment[p] for p in sorted(assignment)])
+    new = NewTopic(
+        TOPIC, num_partitions=len(assignment), replica_assignment=[assignment[p] for p in sorted(assignment)]
+    )
     client = admin(cluster.bootstrap, cluster.login)
     client.create_topics([new])[TOPIC].result(settings.PATIENCE)
     view.until_whole(cluster, TOPIC, len(assignment))
@@ -84,13 +104,17 @@ def test_brokers_are_replaced_one_by_one_and_back(new_cluster, tmp_path):
                 node.wait_started()
                 view.until_whole(cluster, TOPIC, 3)
                 elect_preferred(cluster)
-                until("its leadership", lambda: any(p.leader == node.number for p in view.partitions(cluster, TOPIC).values()))
+                until(
+                    "its leadership",
+                    lambda: any(p.leader == node.number for p in view.partitions(cluster, TOPIC).values()),
+                )
         judge(cluster, load, 3)
     finally:
         load.process.kill()
 
 
 # ---- brokers that do not belong to the cluster
+
 
 def test_a_broker_of_another_cluster_is_refused(new_cluster):
     """The broker ends with an error about the cluster id, and the cluster does not change."""

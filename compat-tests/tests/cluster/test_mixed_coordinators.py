@@ -4,10 +4,10 @@ import pytest
 from confluent_kafka import KafkaException, TopicPartition
 
 from harness import settings
-from harness.nodes import view
 from harness.checks.chaos import make_topic
-from harness.nodes.mixed import PAIRS, RELEASE, TOPIC, named, rearrange, there, version
 from harness.clients.rdkafka import commit, consumer, produce
+from harness.nodes import view
+from harness.nodes.mixed import PAIRS, RELEASE, TOPIC, named, rearrange, there, version
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer
 
@@ -84,7 +84,9 @@ def test_group_coordinator_moves_between_the_kinds(new_cluster, quorum, joiner):
             until("the member's commit", lambda: try_commit(member, places))
             commit(cluster.bootstrap, "outsiders", TopicPartition(TOPIC, 1, 10 + turn))
             move(cluster, 3 - leader, leader)
-            until("the member's offset", lambda: (committed(cluster, "members") or {}).get(2) == (offset, f"turn {turn}"))
+            until(
+                "the member's offset", lambda: (committed(cluster, "members") or {}).get(2) == (offset, f"turn {turn}")
+            )
             outside = {0: (3, "three"), 1: (10 + turn, "")}
             until("the outsider's offsets", lambda: committed(cluster, "outsiders") == outside)
             member.poll(1.5)

@@ -3,17 +3,17 @@ returns truncates its extra records (KIP-101, KIP-279, KIP-320) and then has the
 
 import pytest
 from confluent_kafka import TopicPartition
-
-from harness.checks import replicas
-from harness import settings
-from harness.nodes import view
-from harness.nodes.mixed import KAFKA_NEW, KAFKA_OLD, OTTLA, RELEASE, TOPIC, named, there, version
-from harness.wire.raw import build_batch, produce_v8
-from harness.clients.rdkafka import consumer, read_all
-from harness.waiting import until
-from harness.wire.connection import Connection
 from tests.cluster.test_cluster_tools import make_topic_at
 from tests.cluster.test_cluster_tools_hard import SESSIONS, start_again, until_led
+
+from harness import settings
+from harness.checks import replicas
+from harness.clients.rdkafka import consumer, read_all
+from harness.nodes import view
+from harness.nodes.mixed import KAFKA_NEW, KAFKA_OLD, OTTLA, RELEASE, TOPIC, named, there, version
+from harness.waiting import until
+from harness.wire.connection import Connection
+from harness.wire.raw import build_batch, produce_v8
 
 NOT_LEADER = 6
 OTHER = OTTLA if settings.TARGET == "ottla" else KAFKA_NEW
@@ -40,7 +40,9 @@ class Pair:
         with Connection(self.cluster.nodes[leader]) as connection:
             for at in range(0, count, 7):
                 batch = build_batch(values[at : at + 7])
-                until("the batch to be accepted", lambda: self._taken(produce_v8(connection, TOPIC, batch, acks=acks)[0]))
+                until(
+                    "the batch to be accepted", lambda: self._taken(produce_v8(connection, TOPIC, batch, acks=acks)[0])
+                )
         return values
 
     @staticmethod

@@ -8,15 +8,20 @@ import pytest
 from confluent_kafka.admin import NewPartitions, NewTopic
 
 from harness import settings
-from harness.nodes import view
 from harness.checks.chaos import GROUP, elect_preferred, make_topic
 from harness.clients.load import Load, Plan
-from harness.nodes.mixed import KAFKA_NEW, KAFKA_OLD, OTTLA, PAIRS, RELEASE, TOPIC, judge, named, there, version
 from harness.clients.rdkafka import admin, produce, read_all
+from harness.nodes import view
+from harness.nodes.mixed import KAFKA_NEW, KAFKA_OLD, OTTLA, PAIRS, RELEASE, TOPIC, judge, named, there, version
 from harness.waiting import until
 
 #: (the controllers' kind, the brokers' kind, the type of quorum)
-QUORUMS = [(OTTLA, KAFKA_OLD, "dynamic"), (KAFKA_NEW, OTTLA, "dynamic")] if settings.TARGET == "ottla" else [(KAFKA_NEW, KAFKA_OLD, "dynamic")]
+QUORUMS = (
+    [(OTTLA, KAFKA_OLD, "dynamic"), (KAFKA_NEW, OTTLA, "dynamic")]
+    if settings.TARGET == "ottla"
+    else [(KAFKA_NEW, KAFKA_OLD, "dynamic")]
+)
+
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("quorum, joiner, known", QUORUMS, ids=named)
@@ -59,7 +64,8 @@ def test_controllers_fail_over_with_brokers_of_the_other_kind(new_cluster, tmp_p
 
 #: These settings write a snapshot after every few records and keep only the newest.
 OFTEN = {
-    "metadata.log.max.record.bytes.between.snapshots": "2000", "metadata.max.retention.bytes": "1000",
+    "metadata.log.max.record.bytes.between.snapshots": "2000",
+    "metadata.max.retention.bytes": "1000",
     "metadata.max.retention.ms": "1000",
 }
 
@@ -76,7 +82,7 @@ def test_late_broker_starts_with_a_snapshot(new_cluster, quorum, joiner):
     def make(prefix: str, count: int) -> set[str]:
         names = [f"{prefix}-{n}" for n in range(count)]
         for part in range(0, count, 5):
-            made = client.create_topics([NewTopic(n, 2, replication_factor=1) for n in names[part:part + 5]])
+            made = client.create_topics([NewTopic(n, 2, replication_factor=1) for n in names[part : part + 5]])
             [future.result(settings.PATIENCE) for future in made.values()]
         return set(names)
 

@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import pytest
 
-from harness.wire import pipelined
-from harness.wire.pipelined import QUESTIONS, creation_seen, deletion_seen, growth_seen, setting_seen
 from harness.nodes.view import partitions_by
 from harness.waiting import until
+from harness.wire import pipelined
 from harness.wire.connection import Connection
+from harness.wire.pipelined import QUESTIONS, creation_seen, deletion_seen, growth_seen, setting_seen
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka responds before the broker that forwarded the change has it")
 
@@ -36,7 +36,10 @@ def check(cluster, unique) -> None:
                 for question in QUESTIONS:
                     if (change, question) == (growth_seen, pipelined.describe_configs):
                         continue
-                    seen = [without_lag(lambda: change(connection, unique("order"), node.number, question)) for _ in range(REPEATS)]
+                    seen = [
+                        without_lag(lambda: change(connection, unique("order"), node.number, question))
+                        for _ in range(REPEATS)
+                    ]
                     assert all(seen), f"{change.__name__} by {question.__name__} on {node}: {seen}"
             topic = unique("order")
             assert pipelined.ask(connection, pipelined.create(topic, node.number)) == [0]

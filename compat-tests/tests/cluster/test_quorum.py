@@ -2,13 +2,14 @@
 
 import re
 
-from harness.checks import replicas
+from tests.cluster.test_cluster_tools import QUORUM
+
 from harness import settings
-from harness.nodes import view
+from harness.checks import replicas
 from harness.checks.chaos import make_topic
+from harness.nodes import view
 from harness.nodes.cluster import Node
 from harness.waiting import until
-from tests.cluster.test_cluster_tools import QUORUM
 
 CONTROLLERS, BROKERS = {1, 2, 3}, {4, 5}
 #: The leader stays if a voter stalls for some seconds. Ottla's voters also give a leader up after half the election timeout.
@@ -30,7 +31,9 @@ def test_paused_voter_lags_and_catches_up(new_cluster):
     def level(seen: view.Quorum) -> bool:
         return {*seen.voters.values(), *seen.observers.values()} == {seen.voters[seen.leader]}
 
-    seen = once("all nodes to have all entries", lambda q: q.leader in CONTROLLERS and len(q.observers) == 2 and level(q))
+    seen = once(
+        "all nodes to have all entries", lambda q: q.leader in CONTROLLERS and len(q.observers) == 2 and level(q)
+    )
     assert (set(seen.voters), set(seen.observers)) == (CONTROLLERS, BROKERS)
     paused, going = (cluster.nodes[number] for number in sorted(CONTROLLERS - {seen.leader}))
     paused.pause()
@@ -41,13 +44,18 @@ def test_paused_voter_lags_and_catches_up(new_cluster):
         before = described().voters[seen.leader]
         make_topic(cluster, name, 1, 2)
         end = once(f"{name} to be in the log", lambda q: q.voters[seen.leader] > before).voters[seen.leader]
-        return end, once(f"the other nodes to have {name}", lambda q: all(at >= end for at in (q.voters[going.number], *q.observers.values())))
+        return end, once(
+            f"the other nodes to have {name}",
+            lambda q: all(at >= end for at in (q.voters[going.number], *q.observers.values())),
+        )
 
     # When the topic has reached the other nodes, all earlier requests of the paused node were handled.
     _, standing = with_topic("first")
     end, after = with_topic("second")
     assert after.high_watermark >= end, "two of three voters are enough"
-    assert after.voters[paused.number] == standing.voters[paused.number] < end, "the log of the paused voter does not grow"
+    assert after.voters[paused.number] == standing.voters[paused.number] < end, (
+        "the log of the paused voter does not grow"
+    )
     assert after.fetched[paused.number] == standing.fetched[paused.number], "the paused voter does not fetch"
     assert after.fetched[going.number] > standing.fetched[going.number]
     assert (set(after.voters), set(after.observers)) == (CONTROLLERS, BROKERS), "the paused voter is still a voter"
@@ -70,7 +78,9 @@ def test_kafka_metadata_quorum_matches_the_logs(new_cluster, tools):
         return tools.run(QUORUM, "--bootstrap-server", cluster.bootstrap, "describe", what).ok().out
 
     def status() -> dict[str, int]:
-        return {name: int(value) for name, value in re.findall(r"^(\w+):\s+(-?\d+)$", described("--status"), re.MULTILINE)}
+        return {
+            name: int(value) for name, value in re.findall(r"^(\w+):\s+(-?\d+)$", described("--status"), re.MULTILINE)
+        }
 
     def rows() -> dict[int, tuple[int, int, str]]:
         """Returns the log end offset, the lag and the role of each node."""
@@ -89,13 +99,17 @@ def test_kafka_metadata_quorum_matches_the_logs(new_cluster, tools):
         printed, seen = status(), rows()
         leader = printed["LeaderId"]
         assert {number: role for number, (_, _, role) in seen.items()} == {
-            **{n: "Leader" if n == leader else "Follower" for n in CONTROLLERS}, **dict.fromkeys(BROKERS, "Observer"),
+            **{n: "Leader" if n == leader else "Follower" for n in CONTROLLERS},
+            **dict.fromkeys(BROKERS, "Observer"),
         }
         assert 0 < printed["HighWatermark"] <= seen[leader][0]
         assert all(lag == seen[leader][0] - end for end, lag, _ in seen.values())
         return leader
 
-    until("all nodes to be running without lag", lambda: (seen := rows()).keys() == CONTROLLERS | BROKERS and not behind(seen))
+    until(
+        "all nodes to be running without lag",
+        lambda: (seen := rows()).keys() == CONTROLLERS | BROKERS and not behind(seen),
+    )
     leader = consistent()
     assert all(last_epoch(node) == status()["LeaderEpoch"] for node in cluster.nodes.values())
 
@@ -119,7 +133,10 @@ def test_kafka_metadata_quorum_matches_the_logs(new_cluster, tools):
     make_topic(cluster, "fourth", 1, 2)
     cluster.nodes[leader].begin()
     cluster.nodes[leader].wait_started()
-    until("all nodes to be running without lag again", lambda: (seen := rows()).keys() == CONTROLLERS | BROKERS and not behind(seen))
+    until(
+        "all nodes to be running without lag again",
+        lambda: (seen := rows()).keys() == CONTROLLERS | BROKERS and not behind(seen),
+    )
     consistent()
     epoch = status()["LeaderEpoch"]
     assert epoch > before

@@ -5,11 +5,11 @@ import json
 from confluent_kafka import TopicPartition
 
 from harness.checks.chaos import make_topic
-from harness.wire.raw import batches
 from harness.clients.rdkafka import consumer, produce, read
 from harness.nodes.view import partitions
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer
+from harness.wire.raw import batches
 
 FETCH, NOBODY = 1, -1
 TOPIC = "near"
@@ -50,7 +50,9 @@ def test_consumer_reads_from_the_follower_in_its_rack(new_cluster):
         preferred, given = fetch(leader, rack)
         assert preferred == NOBODY and given, rack
     # A follower learns the high watermark, up to which it may serve consumers, with its next fetch.
-    preferred, given = until("the follower to return batches", lambda: (answer := fetch(follower, f"rack{follower.number}"))[1] and answer)
+    preferred, given = until(
+        "the follower to return batches", lambda: (answer := fetch(follower, f"rack{follower.number}"))[1] and answer
+    )
     assert preferred == NOBODY and all(batch.crc_holds for batch in given)
 
     # librdkafka's statistics count the requests to each broker.

@@ -5,11 +5,11 @@ import signal
 
 from harness import settings
 from harness.checks.chaos import elect_preferred, make_topic
-from harness.wire.raw import build_batch
-from harness.wire.raw import produce_v8 as produce
 from harness.nodes.view import TOPIC_CONFIGS, configure, partitions
 from harness.waiting import until
 from harness.wire.connection import Connection
+from harness.wire.raw import build_batch
+from harness.wire.raw import produce_v8 as produce
 
 NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS, OUT_OF_ORDER_SEQUENCE_NUMBER = 6, 19, 45
 TOPIC, PRODUCER_ID, UNKNOWN_ID = "refused", 4711, 4712
@@ -69,7 +69,9 @@ def test_batch_before_one_that_the_old_leader_refused(new_cluster):
         return seen is not None and seen.leader == node.number and len(seen.isr) == 2
 
     with Connection(first) as one:
-        assert [send(one, 0), send(one, 2)] == [0, OUT_OF_ORDER_SEQUENCE_NUMBER], "the leader knows the order of batches that it accepted itself"
+        assert [send(one, 0), send(one, 2)] == [0, OUT_OF_ORDER_SEQUENCE_NUMBER], (
+            "the leader knows the order of batches that it accepted itself"
+        )
     os.kill(first.pid, signal.SIGTERM)
     first.process.wait(timeout=2 * settings.PATIENCE)
     until("the other leader", lambda: partitions(cluster, TOPIC)[0].leader == second.number)
@@ -77,12 +79,21 @@ def test_batch_before_one_that_the_old_leader_refused(new_cluster):
     with Connection(second) as one:
         until("the new leader", lambda: send(one, 0) == 0)
         assert [send(one, 2), send(one, 3)] == [once] * 2
-        assert [send(one, 2), send(one, 3)] == [OUT_OF_ORDER_SEQUENCE_NUMBER] * 2, "the gap is reported when the batch comes again"
+        assert [send(one, 2), send(one, 3)] == [OUT_OF_ORDER_SEQUENCE_NUMBER] * 2, (
+            "the gap is reported when the batch comes again"
+        )
         assert [send(one, sequence) for sequence in (1, 2, 3, 5)] == [0, 0, 0, OUT_OF_ORDER_SEQUENCE_NUMBER]
         if settings.TARGET == "ottla":
             assert [send(one, sequence, UNKNOWN_ID) for sequence in (3, 4)] == [NOT_LEADER_OR_FOLLOWER] * 2
-            assert [send(one, sequence, UNKNOWN_ID) for sequence in (0, 2, 1, 2)] == [0, OUT_OF_ORDER_SEQUENCE_NUMBER, 0, 0]
-            assert [send(one, 3, UNKNOWN_ID + 1) for _ in "ab"] == [NOT_LEADER_OR_FOLLOWER, 0], "the batch is accepted when it comes again"
+            assert [send(one, sequence, UNKNOWN_ID) for sequence in (0, 2, 1, 2)] == [
+                0,
+                OUT_OF_ORDER_SEQUENCE_NUMBER,
+                0,
+                0,
+            ]
+            assert [send(one, 3, UNKNOWN_ID + 1) for _ in "ab"] == [NOT_LEADER_OR_FOLLOWER, 0], (
+                "the batch is accepted when it comes again"
+            )
         else:
             assert [send(one, sequence, UNKNOWN_ID) for sequence in (3, 4, 0)] == [0, 0, OUT_OF_ORDER_SEQUENCE_NUMBER]
     first.begin()

@@ -4,9 +4,9 @@ never go back. The times without writes are printed, but not checked."""
 
 import pytest
 
-from harness.nodes import view
 from harness.checks.chaos import collect, make_topic, settled
 from harness.clients.steady import GROUPS, Steady
+from harness.nodes import view
 from harness.waiting import until
 
 TOPIC, PARTITIONS = "steady", 6
@@ -44,10 +44,14 @@ def judge(cluster, load, tools):
     figures = load.finish()
     total = sum(figures["acknowledged"])
     again, looks = ({group: figures[f"{group}.{name}"][0] for group in GROUPS} for name in ("again", "looks"))
-    print(f"{total} records acknowledged, {figures['failed'][0]} sends failed, {figures['late'][0]} acknowledged after a later one, "
-          f"read again {again}, committed offsets asked for {looks}")
+    print(
+        f"{total} records acknowledged, {figures['failed'][0]} sends failed, {figures['late'][0]} acknowledged after a later one, "
+        f"read again {again}, committed offsets asked for {looks}"
+    )
     assert figures["failed"] == figures["nowhere"] == [0]
-    assert all(figures[f"{group}.{what}"] == figures["acknowledged"] for group in GROUPS for what in ("read", "committed"))
+    assert all(
+        figures[f"{group}.{what}"] == figures["acknowledged"] for group in GROUPS for what in ("read", "committed")
+    )
 
     until("equal replicas", lambda: settled(cluster, TOPIC, PARTITIONS))
     replicas = collect(cluster, TOPIC, PARTITIONS)
@@ -61,8 +65,14 @@ def judge(cluster, load, tools):
     at = ("--bootstrap-server", cluster.bootstrap, "--describe")
     assert tools.run(TOPIC_TOOL, *at, "--under-replicated-partitions").ok().out.strip() == ""
     for group in GROUPS:
-        lines = [line.split() for line in tools.run(GROUP_TOOL, *at, "--group", group).ok().out.splitlines() if f" {TOPIC} " in line]
-        seen = {int(partition): (int(committed), int(end), int(lag)) for _, _, partition, committed, end, lag, *_ in lines}
+        lines = [
+            line.split()
+            for line in tools.run(GROUP_TOOL, *at, "--group", group).ok().out.splitlines()
+            if f" {TOPIC} " in line
+        ]
+        seen = {
+            int(partition): (int(committed), int(end), int(lag)) for _, _, partition, committed, end, lag, *_ in lines
+        }
         assert seen == {p: (count, count, 0) for p, count in enumerate(figures["acknowledged"])}
 
 
@@ -95,7 +105,9 @@ def test_rolling_restart(cluster, load, tools):
 def test_kills(cluster, load, tools):
     """Kills (kill -9) a leader of partitions, the coordinator of a group, and the active controller."""
     choices = {
-        "leader": lambda: next(p.leader for p in view.partitions(cluster, TOPIC).values() if p.leader != view.active_controller(cluster)),
+        "leader": lambda: next(
+            p.leader for p in view.partitions(cluster, TOPIC).values() if p.leader != view.active_controller(cluster)
+        ),
         "coordinator": lambda: view.coordinator(cluster, "auto"),
         "active controller": lambda: view.active_controller(cluster),
     }

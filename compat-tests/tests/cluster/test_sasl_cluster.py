@@ -4,9 +4,9 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from harness import settings
 from harness.clients import rdkafka
 from harness.nodes import sasl, view
-from harness import settings
 from harness.nodes.cluster import CONTROLLER
 from harness.nodes.identity import CLIENT, PACKAGE, Provider
 from harness.nodes.kerberos import Kdc
@@ -18,14 +18,17 @@ LIFETIME = 3000
 
 
 def test_survives_the_loss_of_a_node(new_cluster, unique):
-    cluster = new_cluster("3", overrides={
-        "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT",
-        "sasl.mechanism.inter.broker.protocol": "PLAIN",
-        "sasl.mechanism.controller.protocol": "PLAIN",
-        "connections.max.reauth.ms": str(LIFETIME),
-        **sasl.listener("PLAINTEXT", NODE, dict([NODE]), ("PLAIN",)),
-        **sasl.listener("CONTROLLER", NODE, dict([NODE]), ("PLAIN",)),
-    })
+    cluster = new_cluster(
+        "3",
+        overrides={
+            "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT",
+            "sasl.mechanism.inter.broker.protocol": "PLAIN",
+            "sasl.mechanism.controller.protocol": "PLAIN",
+            "connections.max.reauth.ms": str(LIFETIME),
+            **sasl.listener("PLAINTEXT", NODE, dict([NODE]), ("PLAIN",)),
+            **sasl.listener("CONTROLLER", NODE, dict([NODE]), ("PLAIN",)),
+        },
+    )
     cluster.start()
     common = {"bootstrap.servers": cluster.bootstrap, **rdkafka.QUICK, **sasl.librdkafka("PLAIN", *NODE)}
     admin, name = AdminClient(common), unique("topic")
@@ -60,11 +63,14 @@ def test_survives_the_loss_of_a_node(new_cluster, unique):
 def test_controllers_use_scram_after_a_restart(new_cluster, unique):
     """Controllers read the users from their own logs, before any of them leads."""
     mechanisms = ("PLAIN", "SCRAM-SHA-512")
-    cluster = new_cluster("3", overrides={
-        "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
-        "sasl.mechanism.controller.protocol": "PLAIN",
-        **sasl.listener("CONTROLLER", NODE, dict([NODE]), mechanisms),
-    })
+    cluster = new_cluster(
+        "3",
+        overrides={
+            "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
+            "sasl.mechanism.controller.protocol": "PLAIN",
+            **sasl.listener("CONTROLLER", NODE, dict([NODE]), mechanisms),
+        },
+    )
     cluster.start()
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **rdkafka.QUICK})
     sasl.add_scram(admin, *NODE, ("SCRAM-SHA-512",))
@@ -81,12 +87,16 @@ def test_controllers_use_scram_after_a_restart(new_cluster, unique):
 def test_new_controllers_use_scram(new_cluster):
     """Controllers without metadata accept each other. So they can elect a first leader, and a new one can join them."""
     mechanism = "SCRAM-SHA-512"
-    cluster = new_cluster("3", quorum="dynamic", overrides={
-        "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
-        "sasl.mechanism.controller.protocol": mechanism,
-        "controller.quorum.auto.join.enable": "true",
-        **sasl.listener("CONTROLLER", NODE, {}, (mechanism,)),
-    })
+    cluster = new_cluster(
+        "3",
+        quorum="dynamic",
+        overrides={
+            "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
+            "sasl.mechanism.controller.protocol": mechanism,
+            "controller.quorum.auto.join.enable": "true",
+            **sasl.listener("CONTROLLER", NODE, {}, (mechanism,)),
+        },
+    )
     options = cluster.format_options
     user = ["--add-scram", f"{mechanism}=[name={NODE[0]},password={NODE[1]}]"]
     cluster.format_options = lambda node: options(node) + (user if node in cluster.initial else [])
@@ -111,15 +121,23 @@ def test_nodes_use_tokens_and_tickets(new_cluster, unique, tmp_path, mechanism):
     else:
         server = Provider(tmp_path)
         prefix, module = "listener.name.controller.oauthbearer", f"{PACKAGE}.OAuthBearerLoginModule"
-        own, options = server.listener("CONTROLLER") | {
-            f"{prefix}.sasl.jaas.config": f'{module} required clientId="{CLIENT[0]}" clientSecret="{CLIENT[1]}";',
-            f"{prefix}.sasl.login.callback.handler.class": f"{PACKAGE}.OAuthBearerLoginCallbackHandler",
-            "sasl.oauthbearer.token.endpoint.url": server.token_url,
-        }, server.allow()
-    cluster = new_cluster("3", overrides={
-        "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
-        "sasl.mechanism.controller.protocol": mechanism, **own,
-    })
+        own, options = (
+            server.listener("CONTROLLER")
+            | {
+                f"{prefix}.sasl.jaas.config": f'{module} required clientId="{CLIENT[0]}" clientSecret="{CLIENT[1]}";',
+                f"{prefix}.sasl.login.callback.handler.class": f"{PACKAGE}.OAuthBearerLoginCallbackHandler",
+                "sasl.oauthbearer.token.endpoint.url": server.token_url,
+            },
+            server.allow(),
+        )
+    cluster = new_cluster(
+        "3",
+        overrides={
+            "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
+            "sasl.mechanism.controller.protocol": mechanism,
+            **own,
+        },
+    )
     for node in cluster.nodes.values():
         node.options = options
     try:

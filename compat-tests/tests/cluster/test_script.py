@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from harness import settings
+from harness.checks.chaos import make_topic
+from harness.clients.rdkafka import produce, read_all
 from harness.nodes.cluster import Cluster
 from harness.ports import free_base
-from harness.clients.rdkafka import produce, read_all
-from harness.checks.chaos import make_topic
 from harness.waiting import until
 
 SCRIPT = settings.CHECKOUT / "scripts/cluster"
@@ -30,7 +30,9 @@ def script(tmp_path):
         kafka = ["--kafka"] if settings.TARGET == "kafka" else []
         environment = {**os.environ, "OTTLA_BIN": str(settings.OTTLA_BIN)}
         command = [str(SCRIPT), *arguments, *kafka, "--dir", str(tmp_path / "nodes"), "--base-port", str(base)]
-        running.append(subprocess.Popen(command, stdout=out, stderr=subprocess.STDOUT, env=environment, process_group=0))
+        running.append(
+            subprocess.Popen(command, stdout=out, stderr=subprocess.STDOUT, env=environment, process_group=0)
+        )
 
         def started():
             printed = (tmp_path / "out").read_text(errors="replace")
@@ -47,7 +49,9 @@ def script(tmp_path):
 
 
 def run_command(directory: Path, *words: str) -> str:
-    done = subprocess.run([str(SCRIPT), *words, "--dir", str(directory)], capture_output=True, text=True, timeout=2 * settings.PATIENCE)
+    done = subprocess.run(
+        [str(SCRIPT), *words, "--dir", str(directory)], capture_output=True, text=True, timeout=2 * settings.PATIENCE
+    )
     return done.stdout + done.stderr
 
 
@@ -73,8 +77,12 @@ def test_starts_serves_and_ends(script, layout, brokers, nodes):
 @pytest.mark.parametrize(
     "arguments, message",
     [
-        (["three"], "is not a layout"), (["3+0"], "is not a layout"), (["3", "--override", "a"], "expected KEY=VALUE"),
-        (["kill", "1"], "no cluster runs in"), (["kill"], "usage: scripts/cluster kill N"), (["3", "--base-port", "1"], "expected 1024"),
+        (["three"], "is not a layout"),
+        (["3+0"], "is not a layout"),
+        (["3", "--override", "a"], "expected KEY=VALUE"),
+        (["kill", "1"], "no cluster runs in"),
+        (["kill"], "usage: scripts/cluster kill N"),
+        (["3", "--base-port", "1"], "expected 1024"),
     ],
 )
 def test_mistakes_are_explained(tmp_path, arguments, message):

@@ -1,12 +1,12 @@
 """Replication throttles (KIP-73) delay replicas that are being copied, but not in-sync ones."""
 
 import pytest
+from tests.cluster.test_cluster_tools import make_topic_at
 
 from harness.checks.chaos import collect, reassign, settled
 from harness.clients.rdkafka import produce
 from harness.nodes.view import BROKER_CONFIGS, TOPIC_CONFIGS, config_by, configure, partitions_by, until_whole
 from harness.waiting import until
-from tests.cluster.test_cluster_tools import make_topic_at
 
 RECORDS, SIZE = 500, 8_000
 #: While the quota is not used up, a fetch of any size is allowed. The data is therefore much larger than one fetch. The
@@ -53,7 +53,9 @@ class Copied:
     def is_behind(self, topic: str) -> bool:
         """True if the copy is in progress and less than half is done."""
         seen = [partitions_by(node, topic)[0] for node in self.cluster.brokers]
-        on_its_way = all(p.isr == (self.source.number,) and p.replicas == (self.source.number, self.target.number) for p in seen)
+        on_its_way = all(
+            p.isr == (self.source.number,) and p.replicas == (self.source.number, self.target.number) for p in seen
+        )
         return on_its_way and self.bytes_on(self.target, topic) < self.bytes_on(self.source, topic) / 2
 
     def arrives(self, topic: str) -> None:

@@ -5,15 +5,20 @@ from confluent_kafka import TopicPartition
 from confluent_kafka.admin import NewTopic
 
 from harness import settings
+from harness.clients.rdkafka import admin, commit, consumer, end_offsets, producer, repeated, values
 from harness.nodes import view
 from harness.nodes.mixed import there
-from harness.clients.rdkafka import admin, commit, consumer, end_offsets, producer, repeated, values
 from harness.waiting import until
 
 #: With one replica, the logs of both coordinators are only on node 2.
 OVERRIDES = {
-    **{f"{log}.{key}": "1" for log in ("offsets.topic", "transaction.state.log") for key in ("replication.factor", "num.partitions")},
-    "transaction.state.log.min.isr": "1", "transaction.abort.timed.out.transaction.cleanup.interval.ms": "500",
+    **{
+        f"{log}.{key}": "1"
+        for log in ("offsets.topic", "transaction.state.log")
+        for key in ("replication.factor", "num.partitions")
+    },
+    "transaction.state.log.min.isr": "1",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "500",
 }
 #: `near` is on node 2, `far` on node 3.
 TOPICS = ("near", "far")
@@ -30,7 +35,9 @@ class Transactions:
         for name in LEFT:
             # The first time-out ends after Kafka has started. Kafka 4.4.0 would otherwise forget the marker (KAFKA-20734).
             timeout = 30_000 if name == "abandoned" else 600_000
-            client = self.clients[name] = producer(cluster.bootstrap, transactional_id=name, transaction_timeout_ms=timeout)
+            client = self.clients[name] = producer(
+                cluster.bootstrap, transactional_id=name, transaction_timeout_ms=timeout
+            )
             repeated(lambda: client.init_transactions(settings.PATIENCE))
             client.begin_transaction()
             for topic in TOPICS:
@@ -40,7 +47,11 @@ class Transactions:
     def leave(self) -> None:
         """Kills all nodes. One transaction is prepared, but one of its partitions has no marker."""
         offsets = [TopicPartition("near", 0, self.turn)]
-        repeated(lambda: self.clients["open"].send_offsets_to_transaction(offsets, self.members.consumer_group_metadata(), settings.PATIENCE))
+        repeated(
+            lambda: self.clients["open"].send_offsets_to_transaction(
+                offsets, self.members.consumer_group_metadata(), settings.PATIENCE
+            )
+        )
         self.cluster.nodes[3].kill()
         reader = consumer(self.cluster.bootstrap, isolation_level="read_uncommitted")
         [end] = end_offsets(reader, "near").values()

@@ -34,14 +34,21 @@ def test_stale_broker_epoch_is_logged_on_both_sides(new_cluster):
     assert unregister(staying, leaving.number) == 0
     if settings.TARGET == "ottla":
         in_controller = r"WARN A heartbeat of broker 3 with epoch \d+ from 127\.0\.0\.1 was refused: STALE_BROKER_EPOCH"
-        in_broker = "WARN [BrokerLifecycleManager id=3] The controller no longer knows this process as broker 3: another one was " \
-              "started with this node.id, or the broker was unregistered (STALE_BROKER_EPOCH)"
+        in_broker = (
+            "WARN [BrokerLifecycleManager id=3] The controller no longer knows this process as broker 3: another one was "
+            "started with this node.id, or the broker was unregistered (STALE_BROKER_EPOCH)"
+        )
     else:
-        in_controller = r"StaleBrokerEpochException .* Exception message: Receive a heartbeat from broker 3 before registration"
+        in_controller = (
+            r"StaleBrokerEpochException .* Exception message: Receive a heartbeat from broker 3 before registration"
+        )
         in_broker = "WARN [BrokerLifecycleManager id=3] Broker 3 sent a heartbeat request but received error STALE_BROKER_EPOCH."
     until("the broker's log line", lambda: in_broker in leaving.log)
     until("the controller's log line", lambda: re.search(in_controller, controller.log))
-    until("the other node to lead all partitions", lambda: {(p.leader, p.isr) for p in partitions_by(staying, TOPIC).values()} == {(2, (2,))})
+    until(
+        "the other node to lead all partitions",
+        lambda: {(p.leader, p.isr) for p in partitions_by(staying, TOPIC).values()} == {(2, (2,))},
+    )
     until("the broker to be unregistered", lambda: listed_by(staying) == {2})
     assert unregister(staying, leaving.number) == BROKER_ID_NOT_REGISTERED
     assert leaving.alive(), "the operator decides if the broker stops"

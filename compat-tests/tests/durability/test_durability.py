@@ -78,7 +78,9 @@ def test_topics_and_configs_survive_a_kill(new_broker):
     broker.kill()
     broker.start()
     seen = until("the topics", lambda: _with_leaders(client))
-    assert {n: len(t.partitions) for n, t in seen.items() if n.startswith("kept")} == {f"kept{i}": i + 1 for i in range(1, 5)}
+    assert {n: len(t.partitions) for n, t in seen.items() if n.startswith("kept")} == {
+        f"kept{i}": i + 1 for i in range(1, 5)
+    }
     for i, name in enumerate(names[1:], 1):
         [future] = client.describe_configs([ConfigResource(ResourceType.TOPIC, name)]).values()
         assert future.result(settings.PATIENCE)["retention.ms"].value == f"100000000{i}"

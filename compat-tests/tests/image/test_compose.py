@@ -78,7 +78,10 @@ class Image:
     def config(self, environment: dict[str, str]) -> dict[str, str]:
         """Returns the effective configuration of a container with these variables."""
         done = subprocess.run(
-            [str(self.root / "etc/kafka/docker/run")], capture_output=True, text=True, timeout=settings.PATIENCE,
+            [str(self.root / "etc/kafka/docker/run")],
+            capture_output=True,
+            text=True,
+            timeout=settings.PATIENCE,
             env=environment | {"PATH": f"{self.root}/bin:{os.environ['PATH']}"},
         )
         assert done.returncode == 0, done.stdout + done.stderr
@@ -97,7 +100,9 @@ def test_configuration_is_that_of_kafkas_image(file, java, tmp_path):
         if name.endswith(("_FILENAME", "_CREDENTIALS")):
             (image.secrets / value).write_text("secret\n")
     (image.secrets / "broker_jaas.conf").write_text(LOGIN)
-    found = image.config({name: image.moved(value) if name == "KAFKA_OPTS" else value for name, value in environment.items()})
+    found = image.config(
+        {name: image.moved(value) if name == "KAFKA_OPTS" else value for name, value in environment.items()}
+    )
     if "," not in environment.get("KAFKA_CONTROLLER_QUORUM_VOTERS", ","):
         expected |= KEPT
     keys = {key for key in expected | found if not key.startswith("ottla.")}

@@ -11,7 +11,6 @@ from kafka.structs import OffsetAndMetadata
 from harness import settings
 from harness.waiting import until
 
-
 #: A rebalance must begin and end within one poll, because kafka-python 3.0.12 has a bug. It affects a leader that
 #: rejoins after a metadata update, which happens because the first assignment is made without metadata. If a poll ends
 #: between JoinGroup and SyncGroup, that leader loses its new assignment. `_perform_assignment`

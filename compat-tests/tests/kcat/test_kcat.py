@@ -7,9 +7,9 @@ import subprocess
 import pytest
 
 from harness import settings
-from harness.wire.raw import stored_batches
 from harness.clients.rdkafka import produce
 from harness.waiting import until
+from harness.wire.raw import stored_batches
 
 CODECS = {"none": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
 
@@ -17,7 +17,11 @@ CODECS = {"none": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
 def kcat(broker, *arguments: str, stdin: str = "") -> str:
     """Runs kcat to its end and returns its output."""
     done = subprocess.run(
-        ["kcat", "-b", broker.bootstrap, *arguments], input=stdin, capture_output=True, text=True, timeout=settings.PATIENCE
+        ["kcat", "-b", broker.bootstrap, *arguments],
+        input=stdin,
+        capture_output=True,
+        text=True,
+        timeout=settings.PATIENCE,
     )
     assert done.returncode == 0, f"kcat {arguments}: status {done.returncode}\n{done.stdout}\n{done.stderr}"
     return done.stdout
@@ -30,7 +34,9 @@ def lines(texts) -> str:
 def read_group(broker, group: str, name: str, *arguments: str) -> subprocess.Popen:
     return subprocess.Popen(
         ["kcat", "-b", broker.bootstrap, "-X", "auto.offset.reset=earliest", "-u", *arguments, "-G", group, name],
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
     )
 
 
@@ -102,7 +108,9 @@ def test_consume_from_the_end_sees_only_new_records(broker, topic):
     kcat(broker, "-P", "-t", name, stdin=lines(["before"]))
     tail = subprocess.Popen(
         ["kcat", "-b", broker.bootstrap, "-C", "-t", name, "-p", "0", "-o", "end", "-c", "1", "-d", "fetch"],
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
     )
     # The debug output shows when kcat knows the end of the log and fetches from there.
     for line in tail.stderr:
@@ -116,7 +124,9 @@ def test_consume_from_the_end_sees_only_new_records(broker, topic):
 def test_consume_between_timestamps(broker, topic):
     name = topic()
     start = 1_700_000_000_000
-    produce(broker.bootstrap, name, [{"value": str(i), "timestamp": start + 1000 * i} for i in range(10)], linger_ms=200)
+    produce(
+        broker.bootstrap, name, [{"value": str(i), "timestamp": start + 1000 * i} for i in range(10)], linger_ms=200
+    )
     assert kcat(broker, "-C", "-t", name, "-o", f"s@{start + 7000}", "-e", "-q") == lines(range(7, 10))
     assert kcat(broker, "-C", "-t", name, "-o", f"s@{start + 6001}", "-e", "-q") == lines(range(7, 10))
     middle = ["-o", f"s@{start + 2000}", "-o", f"e@{start + 5000}"]
@@ -125,7 +135,9 @@ def test_consume_between_timestamps(broker, topic):
 
 def test_query_offsets_by_time(broker, topic):
     name = topic()
-    produce(broker.bootstrap, name, [{"value": "x", "timestamp": 1_700_000_000_000 + i} for i in range(5)], linger_ms=200)
+    produce(
+        broker.bootstrap, name, [{"value": "x", "timestamp": 1_700_000_000_000 + i} for i in range(5)], linger_ms=200
+    )
     assert kcat(broker, "-Q", "-t", f"{name}:0:-2").split() == [name, "[0]", "offset", "0"]
     assert kcat(broker, "-Q", "-t", f"{name}:0:-1").split() == [name, "[0]", "offset", "5"]
     assert kcat(broker, "-Q", "-t", f"{name}:0:1700000000003").split() == [name, "[0]", "offset", "3"]

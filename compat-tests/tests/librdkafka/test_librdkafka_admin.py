@@ -5,7 +5,14 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaError, KafkaException, TopicCollection, TopicPartition
 from confluent_kafka.admin import (
-    AlterConfigOpType, ConfigEntry, ConfigResource, ConfigSource, NewPartitions, NewTopic, OffsetSpec, ResourceType,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    ConfigSource,
+    NewPartitions,
+    NewTopic,
+    OffsetSpec,
+    ResourceType,
 )
 
 from harness import settings
@@ -37,7 +44,9 @@ def configs(client, name: str):
 
 
 def alter(client, name: str, *entries: ConfigEntry):
-    return client.incremental_alter_configs([ConfigResource(ResourceType.TOPIC, name, incremental_configs=list(entries))])
+    return client.incremental_alter_configs(
+        [ConfigResource(ResourceType.TOPIC, name, incremental_configs=list(entries))]
+    )
 
 
 def test_create_describe_delete(client, unique):
@@ -127,7 +136,9 @@ def test_grow(broker, client, topic):
 
 @pytest.mark.parametrize("count", [1, 3])
 def test_refuses_to_reduce_or_keep_the_partitions(client, topic, count):
-    assert refusal(client.create_partitions([NewPartitions(topic(partitions=3), count)])) == KafkaError.INVALID_PARTITIONS
+    assert (
+        refusal(client.create_partitions([NewPartitions(topic(partitions=3), count)])) == KafkaError.INVALID_PARTITIONS
+    )
 
 
 def test_refuses_to_change_an_unknown_topic(client, unique):
@@ -155,7 +166,8 @@ def test_describes_every_topic_config_as_kafka_does(client, topic):
     expected = {row.split("\t")[0]: tuple(row.split("\t")[1:]) for row in table}
     seen = {
         name: (
-            entry.value, ConfigSource(entry.source).name,
+            entry.value,
+            ConfigSource(entry.source).name,
             ",".join(f"{s.name}:{ConfigSource(s.source).name}" for s in entry.synonyms.values()),
         )
         for name, entry in configs(client, topic()).items()
@@ -167,7 +179,8 @@ def test_alter_configs(client, topic):
     name = topic(config={"cleanup.policy": "delete", "retention.ms": "1000"})
     done(
         alter(
-            client, name,
+            client,
+            name,
             ConfigEntry("segment.bytes", "2097152", incremental_operation=AlterConfigOpType.SET),
             ConfigEntry("retention.ms", None, incremental_operation=AlterConfigOpType.DELETE),
             ConfigEntry("cleanup.policy", "compact", incremental_operation=AlterConfigOpType.APPEND),
@@ -204,11 +217,13 @@ def test_broker_configs(client):
 def test_broker_config_takes_effect(broker, client, topic):
     name = topic()
     smaller = ConfigResource(
-        ResourceType.BROKER, "1",
+        ResourceType.BROKER,
+        "1",
         incremental_configs=[ConfigEntry("message.max.bytes", "1000", incremental_operation=AlterConfigOpType.SET)],
     )
     as_before = ConfigResource(
-        ResourceType.BROKER, "1",
+        ResourceType.BROKER,
+        "1",
         incremental_configs=[ConfigEntry("message.max.bytes", None, incremental_operation=AlterConfigOpType.DELETE)],
     )
 

@@ -4,13 +4,18 @@ import time
 
 import pytest
 from confluent_kafka import (
-    TIMESTAMP_CREATE_TIME, TIMESTAMP_LOG_APPEND_TIME, Consumer, KafkaError, KafkaException, TopicPartition,
+    TIMESTAMP_CREATE_TIME,
+    TIMESTAMP_LOG_APPEND_TIME,
+    Consumer,
+    KafkaError,
+    KafkaException,
+    TopicPartition,
 )
 
 from harness import settings
-from harness.wire.raw import stored_batches
 from harness.clients.rdkafka import Deliveries, consumer, produce, producer, read, read_all
 from harness.waiting import until
+from harness.wire.raw import stored_batches
 
 CODECS = {"none": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
 
@@ -48,7 +53,15 @@ def test_each_acks(broker, topic, acks):
 
 def test_headers_keep_order_duplicates_and_nulls(broker, topic):
     name = topic()
-    headers = [("a", b"1"), ("b", b""), ("a", b"2"), ("a", b"1"), ("null", None), ("", b"empty key"), ("ü", b"\x00\xff")]
+    headers = [
+        ("a", b"1"),
+        ("b", b""),
+        ("a", b"2"),
+        ("a", b"1"),
+        ("null", None),
+        ("", b"empty key"),
+        ("ü", b"\x00\xff"),
+    ]
     produce(broker.bootstrap, name, [{"value": "v", "headers": headers}, {"value": "w"}], linger_ms=200)
     first, second = read_all(broker.bootstrap, name)
     assert first.headers() == headers
@@ -76,7 +89,12 @@ def test_reads_megabyte_records_with_small_fetch_limits(broker, topic):
     name = topic()
     values = [bytes([i]) * 900_000 for i in range(3)]
     produce(broker.bootstrap, name, [{"value": v} for v in values])
-    small = {"fetch.message.max.bytes": 1000, "fetch.max.bytes": 1000, "message.max.bytes": 1000, "receive.message.max.bytes": 2_000_000}
+    small = {
+        "fetch.message.max.bytes": 1000,
+        "fetch.max.bytes": 1000,
+        "message.max.bytes": 1000,
+        "receive.message.max.bytes": 2_000_000,
+    }
     assert [m.value() for m in read_all(broker.bootstrap, name, **small)] == values
 
 
@@ -116,9 +134,20 @@ def test_offsets_for_times_is_exact_inside_a_batch(broker, topic, codec):
     start = 1_650_000_000_000
     # All records are in one batch, with a hole between the timestamps and one step backwards.
     times = [start, start + 10, start + 20, start + 15, start + 40]
-    produce(broker.bootstrap, name, [{"value": "x", "timestamp": t} for t in times], linger_ms=300, compression_type=codec)
+    produce(
+        broker.bootstrap, name, [{"value": "x", "timestamp": t} for t in times], linger_ms=300, compression_type=codec
+    )
     client = consumer(broker.bootstrap)
-    wanted = {start - 1: 0, start: 0, start + 1: 1, start + 10: 1, start + 12: 2, start + 21: 4, start + 40: 4, start + 41: -1}
+    wanted = {
+        start - 1: 0,
+        start: 0,
+        start + 1: 1,
+        start + 10: 1,
+        start + 12: 2,
+        start + 21: 4,
+        start + 40: 4,
+        start + 41: -1,
+    }
     for when, offset in wanted.items():
         [found] = client.offsets_for_times([TopicPartition(name, 0, when)], timeout=settings.PATIENCE)
         assert found.error is None and found.offset == offset, f"{when - start}"
@@ -167,7 +196,9 @@ def test_append_ends_a_waiting_fetch(broker, topic):
     name = topic()
     produce(broker.bootstrap, name, [{"value": "first"}])
     wait = int(settings.PATIENCE * 4 * 1000)
-    client = consumer(broker.bootstrap, fetch_wait_max_ms=min(wait, 290_000), socket_timeout_ms=300_000, session_timeout_ms=45_000)
+    client = consumer(
+        broker.bootstrap, fetch_wait_max_ms=min(wait, 290_000), socket_timeout_ms=300_000, session_timeout_ms=45_000
+    )
     client.assign([TopicPartition(name, 0, 0)])
     assert read(client, lambda last: 0 in last)[0].value() == b"first"
     produce(broker.bootstrap, name, [{"value": "second"}])

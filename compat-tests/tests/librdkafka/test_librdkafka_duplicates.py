@@ -1,8 +1,8 @@
 """librdkafka writes some records twice because of its own rules. The history checker therefore accepts such duplicates."""
 
+from harness.checks.replicas import partition_bytes, stored
 from harness.clients import rdkafka
 from harness.wire.relay import HIDE, OUT_OF_ORDER_SEQUENCE_NUMBER, PASS, REFUSE
-from harness.checks.replicas import partition_bytes, stored
 
 
 def test_librdkafka_writes_a_batch_twice_after_a_gap(relayed):
@@ -17,7 +17,10 @@ def test_librdkafka_writes_a_batch_twice_after_a_gap(relayed):
     broker, relay = relayed
     bootstrap = f"127.0.0.1:{relay.port}"
     topic = rdkafka.create_topic(bootstrap, "gap")
-    client, reports = rdkafka.producer(bootstrap, linger_ms=0, topic_metadata_refresh_interval_ms=-1), rdkafka.Deliveries()
+    client, reports = (
+        rdkafka.producer(bootstrap, linger_ms=0, topic_metadata_refresh_interval_ms=-1),
+        rdkafka.Deliveries(),
+    )
 
     def produce(value: str) -> None:
         client.produce(topic, value, partition=0, on_delivery=reports)

@@ -49,7 +49,9 @@ def test_three_members_join_leave_and_crash(broker, topic, unique, join, strateg
     until_balanced([first, second], PARTITIONS)
     if cooperative:
         for member, (before, revocations) in kept.items():
-            assert before <= member.assigned and not any(member.revoked[revocations:]), "the member lost partitions that it could have kept"
+            assert before <= member.assigned and not any(member.revoked[revocations:]), (
+                "the member lost partitions that it could have kept"
+            )
 
     fourth = join(group, name, **config)
     until_balanced([first, second, fourth], PARTITIONS)
@@ -116,7 +118,9 @@ def test_commit_and_resume(broker, topic, unique):
 
     client = consumer(broker.bootstrap, group)
     client.subscribe([name])
-    assert [m.value() for m in read(client, lambda last: last.get(0) == 99)] == [str(i).encode() for i in range(40, 100)]
+    assert [m.value() for m in read(client, lambda last: last.get(0) == 99)] == [
+        str(i).encode() for i in range(40, 100)
+    ]
     client.close()
 
 
@@ -130,7 +134,10 @@ def test_commits_keep_offset_metadata_and_epoch(broker, topic, unique):
         (p.offset, p.metadata) for p in seen[:2]
     ] == [(5, "résumé"), (7, None)]
     assert seen[2].offset < 0
-    assert (seen[0].leader_epoch, seen[1].leader_epoch) == (0, None) or (seen[0].leader_epoch, seen[1].leader_epoch) == (0, -1)
+    assert (seen[0].leader_epoch, seen[1].leader_epoch) == (0, None) or (
+        seen[0].leader_epoch,
+        seen[1].leader_epoch,
+    ) == (0, -1)
     client.close()
 
 

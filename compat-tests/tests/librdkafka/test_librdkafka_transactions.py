@@ -5,7 +5,17 @@ from confluent_kafka import IsolationLevel, KafkaError, KafkaException, Producer
 from confluent_kafka.admin import OffsetSpec
 
 from harness import settings
-from harness.clients.rdkafka import Deliveries, admin, commit, consumer, create_topic, produce, producer, until_stable, values
+from harness.clients.rdkafka import (
+    Deliveries,
+    admin,
+    commit,
+    consumer,
+    create_topic,
+    produce,
+    producer,
+    until_stable,
+    values,
+)
 from harness.nodes.view import transactions
 from harness.waiting import until
 
@@ -115,11 +125,15 @@ def test_new_producer_fences_the_old_one(broker, topic, unique, method):
     send(old, name, "old")
     new = transactional(broker.bootstrap, transactional_id)
     members = consumer(broker.bootstrap).consumer_group_metadata()
-    error = refusal({
-        "send_offsets": lambda: old.send_offsets_to_transaction([TopicPartition(name, 0, 1)], members, settings.PATIENCE),
-        "commit": lambda: old.commit_transaction(settings.PATIENCE),
-        "abort": lambda: old.abort_transaction(settings.PATIENCE),
-    }[method])
+    error = refusal(
+        {
+            "send_offsets": lambda: old.send_offsets_to_transaction(
+                [TopicPartition(name, 0, 1)], members, settings.PATIENCE
+            ),
+            "commit": lambda: old.commit_transaction(settings.PATIENCE),
+            "abort": lambda: old.abort_transaction(settings.PATIENCE),
+        }[method]
+    )
     assert error.fatal() and error.code() in (KafkaError._FENCED, KafkaError.PRODUCER_FENCED), error
     new.begin_transaction()
     send(new, name, "new")
@@ -141,7 +155,11 @@ def test_transaction_continues_after_refused_calls(broker, topic, unique):
     """Calls in the wrong order, and a record that the broker refuses."""
     name = topic(partitions=PARTITIONS, config={"max.message.bytes": "1000"})
     client = producer(broker.bootstrap, transactional_id=unique("txn"))
-    methods = {"begin": client.begin_transaction, "commit": client.commit_transaction, "abort": client.abort_transaction}
+    methods = {
+        "begin": client.begin_transaction,
+        "commit": client.commit_transaction,
+        "abort": client.abort_transaction,
+    }
     assert {refusal(method).code() for method in methods.values()} == {KafkaError._STATE}
     client.init_transactions(settings.PATIENCE)
     assert refusal(client.commit_transaction).code() == KafkaError._STATE

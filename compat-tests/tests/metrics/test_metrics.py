@@ -8,16 +8,16 @@ import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from harness.nodes.acls import ADMINISTRATOR, Client
-from harness.nodes.broker import Broker
+from harness.checks.metrics import Monitored, sample
+from harness.clients.rdkafka import commit, create_topic
 from harness.converse.steps import Step
 from harness.converse.talk import Talk
-from harness.checks.metrics import Monitored, sample
-from harness.wire.raw import build_batch, fetch_v4, produce_v8
-from harness.clients.rdkafka import commit, create_topic
+from harness.nodes.acls import ADMINISTRATOR, Client
+from harness.nodes.broker import Broker
 from harness.settings import CHECKOUT
 from harness.waiting import until
 from harness.wire.connection import Connection
+from harness.wire.raw import build_batch, fetch_v4, produce_v8
 
 DASHBOARDS = Path(__file__).parent / "dashboards.txt"
 OWN = CHECKOUT / "docs/monitoring"
@@ -51,7 +51,8 @@ def test_dashboards_find_their_metrics(monitored):
 
     found = [(name, {label for label, _ in labels}) for name, labels in until("a connection of a client", samples)]
     missing = [
-        (name, sorted(labels)) for name, labels in wanted()
+        (name, sorted(labels))
+        for name, labels in wanted()
         if not any(name == known and labels <= has for known, has in found)
     ]
     if monitored.broker.target == "kafka":
@@ -88,8 +89,12 @@ def test_traffic_is_counted_as_in_kafka(monitored):
         assert (end, len(records)) == (9, 2 * len(batch))
         after = monitored.samples()
     expected = {
-        "messagesin": 6, "bytesin": 2 * len(batch), "bytesout": 2 * len(batch),
-        "totalproducerequests": 4, "failedproducerequests": 1, "totalfetchrequests": 1,
+        "messagesin": 6,
+        "bytesin": 2 * len(batch),
+        "bytesout": 2 * len(batch),
+        "totalproducerequests": 4,
+        "failedproducerequests": 1,
+        "totalfetchrequests": 1,
     }
     keys = {name: sample(f"kafka_server_brokertopicmetrics_{name}_total", topic=topic) for name in expected}
     # Kafka creates a counter with its first event.
@@ -101,7 +106,10 @@ def test_traffic_is_counted_as_in_kafka(monitored):
         assert after[key] - before[key] == count
     # A Fetch response has one code for itself, and one for each partition.
     errors = {
-        ("Produce", "NONE"): 2, ("Produce", "MESSAGE_TOO_LARGE"): 1, ("Produce", "INVALID_RECORD"): 1, ("Fetch", "NONE"): 2,
+        ("Produce", "NONE"): 2,
+        ("Produce", "MESSAGE_TOO_LARGE"): 1,
+        ("Produce", "INVALID_RECORD"): 1,
+        ("Fetch", "NONE"): 2,
     }
     keys = {one: sample("kafka_network_requestmetrics_errors_total", request=one[0], error=one[1]) for one in errors}
     assert {one: after[key] - before.get(key, 0) for one, key in keys.items()} == errors
@@ -130,11 +138,16 @@ def test_errors_are_counted_as_in_kafka(monitored):
     for (name, labels), value in after.items():
         labels = dict(labels)
         grown = value - before.get((name, frozenset(labels.items())), 0)
-        if name == "kafka_network_requestmetrics_errors_total" and grown and labels["request"] in {name for name, *_ in requests}:
+        if (
+            name == "kafka_network_requestmetrics_errors_total"
+            and grown
+            and labels["request"] in {name for name, *_ in requests}
+        ):
             counted[labels["request"], labels["error"]] = grown
     assert counted == {
         # One for each topic and partition, but none for the response itself.
-        ("Metadata", "NONE"): 2, ("Metadata", "UNKNOWN_TOPIC_OR_PARTITION"): 1,
+        ("Metadata", "NONE"): 2,
+        ("Metadata", "UNKNOWN_TOPIC_OR_PARTITION"): 1,
         ("FindCoordinator", "NONE"): 3,
         # From version 2 on, there is one more for each group.
         ("OffsetFetch", "NONE"): 5,
@@ -156,7 +169,8 @@ def test_sessions_flushes_and_commits_are_counted(monitored):
     assert talk.answers[1]["SessionId"] > 0
     after = monitored.samples()
     grown = {
-        name: after[sample(f"kafka_{name}")] - before.get(sample(f"kafka_{name}"), 0) for name in (
+        name: after[sample(f"kafka_{name}")] - before.get(sample(f"kafka_{name}"), 0)
+        for name in (
             "server_fetchsessioncache_numincrementalfetchsessions",
             "server_fetchsessioncache_numincrementalfetchpartitionscached",
             "server_group_coordinator_metrics_offset_commit_count",
@@ -179,22 +193,34 @@ def test_partitions_show_their_state(monitored):
     assert {
         name: after[sample(name, **of_topic)]
         for name in (
-            "kafka_log_log_size", "kafka_log_log_logstartoffset", "kafka_log_log_logendoffset", "kafka_log_log_numlogsegments",
-            "kafka_cluster_partition_replicascount", "kafka_cluster_partition_insyncreplicascount",
-            "kafka_cluster_partition_underminisr", "kafka_cluster_partition_atminisr",
-            "kafka_cluster_partition_underreplicated", "kafka_cluster_partition_laststableoffsetlag",
+            "kafka_log_log_size",
+            "kafka_log_log_logstartoffset",
+            "kafka_log_log_logendoffset",
+            "kafka_log_log_numlogsegments",
+            "kafka_cluster_partition_replicascount",
+            "kafka_cluster_partition_insyncreplicascount",
+            "kafka_cluster_partition_underminisr",
+            "kafka_cluster_partition_atminisr",
+            "kafka_cluster_partition_underreplicated",
+            "kafka_cluster_partition_laststableoffsetlag",
         )
     } == {
-        "kafka_log_log_size": len(batch), "kafka_log_log_logstartoffset": 0, "kafka_log_log_logendoffset": 2,
-        "kafka_log_log_numlogsegments": 1, "kafka_cluster_partition_replicascount": 1,
-        "kafka_cluster_partition_insyncreplicascount": 1, "kafka_cluster_partition_underminisr": 0,
-        "kafka_cluster_partition_atminisr": 1, "kafka_cluster_partition_underreplicated": 0,
+        "kafka_log_log_size": len(batch),
+        "kafka_log_log_logstartoffset": 0,
+        "kafka_log_log_logendoffset": 2,
+        "kafka_log_log_numlogsegments": 1,
+        "kafka_cluster_partition_replicascount": 1,
+        "kafka_cluster_partition_insyncreplicascount": 1,
+        "kafka_cluster_partition_underminisr": 0,
+        "kafka_cluster_partition_atminisr": 1,
+        "kafka_cluster_partition_underreplicated": 0,
         "kafka_cluster_partition_laststableoffsetlag": 0,
     }
     create_topic(broker.bootstrap, "state-2", 3)
     newest = monitored.samples()
     for name in (
-        "kafka_server_replicamanager_leadercount", "kafka_server_replicamanager_partitioncount",
+        "kafka_server_replicamanager_leadercount",
+        "kafka_server_replicamanager_partitioncount",
         "kafka_controller_kafkacontroller_globalpartitioncount",
     ):
         assert newest[sample(name)] - before[sample(name)] == 3
@@ -205,7 +231,8 @@ def test_partitions_show_their_state(monitored):
         ("kafka_server_replicamanager_underreplicatedpartitions", 0),
         ("kafka_server_replicamanager_offlinereplicacount", 0),
         ("kafka_log_logmanager_offlinelogdirectorycount", 0),
-        ("kafka_server_kafkaserver_brokerstate", 3), ("kafka_server_raftmetrics_number_of_voters", 1),
+        ("kafka_server_kafkaserver_brokerstate", 3),
+        ("kafka_server_raftmetrics_number_of_voters", 1),
         ("kafka_server_raftmetrics_number_of_observers", 0),
     ):
         assert newest[sample(name)] == value, name
@@ -227,7 +254,10 @@ def test_clients_with_quotas_show_their_use(monitored):
     broker = monitored.broker
     topic = create_topic(broker.bootstrap, "quotas")
     administrator = Client(broker, ADMINISTRATOR)
-    quota = {"Entity": [{"EntityType": "client-id", "EntityName": "measured"}], "Ops": [{"Key": "producer_byte_rate", "Value": 10.0}]}
+    quota = {
+        "Entity": [{"EntityType": "client-id", "EntityName": "measured"}],
+        "Ops": [{"Key": "producer_byte_rate", "Value": 10.0}],
+    }
     assert administrator.ask("AlterClientQuotas", 1, {"Entries": [quota]})["Entries"][0]["ErrorCode"] == 0
     labels = {"resource": "Produce", "clientId": "measured"}
 
@@ -243,7 +273,9 @@ def test_clients_with_quotas_show_their_use(monitored):
     # The rate falls to zero within seconds, and reading Kafka's MBeans takes longer.
     assert sample("kafka_server_quota_byte_rate", **labels) in found
     assert found[sample("kafka_server_quota_throttle_time", **labels)] > 0
-    administrator.ask("AlterClientQuotas", 1, {"Entries": [quota | {"Ops": [{"Key": "producer_byte_rate", "Remove": True}]}]})
+    administrator.ask(
+        "AlterClientQuotas", 1, {"Entries": [quota | {"Ops": [{"Key": "producer_byte_rate", "Remove": True}]}]}
+    )
 
 
 @pytest.mark.only("ottla", reason="Kafka needs kafka_exporter for the lag of groups")
@@ -262,7 +294,10 @@ def test_pages_show_health_and_detail(monitored):
     assert monitored.get("/health/ready") == (200, "ready\n")
     create_topic(monitored.broker.bootstrap, "detail", 1)
     shown = {
-        detail: [name in monitored.get(f"/metrics?detail={detail}")[1] for name in ("bytesin_total ", 'topic="detail"', "partition=")]
+        detail: [
+            name in monitored.get(f"/metrics?detail={detail}")[1]
+            for name in ("bytesin_total ", 'topic="detail"', "partition=")
+        ]
         for detail in ("broker", "topic", "partition")
     }
     assert shown == {"broker": [True, False, False], "topic": [True, True, False], "partition": [True, True, True]}

@@ -3,9 +3,9 @@
 import pytest
 from confluent_kafka import Producer
 
-from harness.nodes.broker import Broker
 from harness.checks.metrics import Monitored, sample
 from harness.clients.rdkafka import create_topic
+from harness.nodes.broker import Broker
 from harness.waiting import until
 
 CLIENT_METRICS = "org.apache.kafka.tools.ClientMetricsCommand"
@@ -21,15 +21,24 @@ def monitored(tmp_path_factory, java):
 @pytest.fixture
 def tool(monitored, tools):
     """Runs kafka-client-metrics.sh and returns its output."""
-    return lambda *arguments: tools.run(
-        CLIENT_METRICS, "--bootstrap-server", monitored.broker.bootstrap, *arguments
-    ).ok().out
+    return lambda *arguments: (
+        tools.run(CLIENT_METRICS, "--bootstrap-server", monitored.broker.bootstrap, *arguments).ok().out
+    )
 
 
 def test_librdkafka_pushes_wanted_metrics(monitored, tool):
     bootstrap = monitored.broker.bootstrap
-    tool("--alter", "--name", "rd", "--metrics", "org.apache.kafka.producer.connection.", "--interval", "200",
-         "--match", "client_id=rd-push.*")
+    tool(
+        "--alter",
+        "--name",
+        "rd",
+        "--metrics",
+        "org.apache.kafka.producer.connection.",
+        "--interval",
+        "200",
+        "--match",
+        "client_id=rd-push.*",
+    )
     topic = create_topic(bootstrap, "pushed")
     producers = [Producer({"bootstrap.servers": bootstrap, "client.id": name}) for name in ("rd-pushing", "silent")]
 
@@ -47,8 +56,17 @@ def test_librdkafka_pushes_wanted_metrics(monitored, tool):
 
 
 def test_java_client_pushes_all_metrics(monitored, java, tool):
-    tool("--alter", "--name", "java", "--metrics", "*", "--interval", "100", "--match",
-         "client_software_name=apache-kafka-java,client_id=java-push.*")
+    tool(
+        "--alter",
+        "--name",
+        "java",
+        "--metrics",
+        "*",
+        "--interval",
+        "100",
+        "--match",
+        "client_software_name=apache-kafka-java,client_id=java-push.*",
+    )
     topic = create_topic(monitored.broker.bootstrap, "java-pushed")
     java.run("Pushing", monitored.broker.bootstrap, topic, "java-pushing").ok()
     names = {name for client, name in monitored.pushed() if client == "java-pushing"}

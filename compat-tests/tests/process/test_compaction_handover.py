@@ -4,8 +4,8 @@ import shutil
 
 import pytest
 
-from harness.nodes.compaction import BUSY, COMPACTED, cleaned_to, compacted, facts, last_per_key, produce, record, start
 from harness.clients.rdkafka import create_topic, producer, read_all, until_stable
+from harness.nodes.compaction import BUSY, COMPACTED, cleaned_to, compacted, facts, last_per_key, produce, record, start
 from harness.settings import PATIENCE
 from harness.waiting import until
 
@@ -103,7 +103,9 @@ def test_ottla_cleans_transactions_of_kafka(new_broker):
     ottla = start(successor(new_broker, kafka, "ottla"), name)
 
     def values(broker, isolation: str) -> dict[bytes, bytes]:
-        return {message.key(): message.value() for message in read_all(broker.bootstrap, name, isolation_level=isolation)}
+        return {
+            message.key(): message.value() for message in read_all(broker.bootstrap, name, isolation_level=isolation)
+        }
 
     assert values(ottla, "read_committed") == expected
     until("the aborted records to go", lambda: values(ottla, "read_uncommitted") == expected)

@@ -9,9 +9,9 @@ import subprocess
 import pytest
 
 from harness import settings
+from harness.clients.rdkafka import create_topic, produce, read_all
 from harness.nodes.broker import STARTED, Broker
 from harness.ports import free_port
-from harness.clients.rdkafka import create_topic, produce, read_all
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer, request
 
@@ -22,7 +22,12 @@ def ottla(*arguments: str, cwd=None, env: dict[str, str] | None = None) -> subpr
     """Runs the binary to its end."""
     clean = {k: v for k, v in os.environ.items() if not k.startswith("KAFKA_")}
     return subprocess.run(
-        [str(settings.OTTLA_BIN), *arguments], capture_output=True, text=True, cwd=cwd, timeout=settings.PATIENCE, env=clean | (env or {})
+        [str(settings.OTTLA_BIN), *arguments],
+        capture_output=True,
+        text=True,
+        cwd=cwd,
+        timeout=settings.PATIENCE,
+        env=clean | (env or {}),
     )
 
 
@@ -35,6 +40,7 @@ def refused(broker: Broker) -> str:
 
 
 # ---- stop
+
 
 def test_sigterm_stops_cleanly(new_broker):
     broker = new_broker().start()
@@ -59,7 +65,20 @@ def test_sigterm_does_not_wait_for_idle_clients(new_broker):
     broker = new_broker().start()
     create_topic(broker.bootstrap, "polled")
     idle = [Connection(broker) for _ in range(10)]
-    poll = Writer().i32(-1).i32(600_000).i32(1).i32(1 << 20).i8(0).i32(1).string("polled").i32(1).i32(0).i64(0).i32(1 << 20)
+    poll = (
+        Writer()
+        .i32(-1)
+        .i32(600_000)
+        .i32(1)
+        .i32(1 << 20)
+        .i8(0)
+        .i32(1)
+        .string("polled")
+        .i32(1)
+        .i32(0)
+        .i64(0)
+        .i32(1 << 20)
+    )
     idle[0].send(request(1, 4, 1, poll.data))
     assert broker.terminate() == 0
     for connection in idle:
@@ -74,6 +93,7 @@ def test_kill_leaves_no_clean_marker_and_no_lock(new_broker):
 
 
 # ---- refused starts
+
 
 def test_a_used_port(new_broker):
     broker = new_broker()
@@ -165,15 +185,19 @@ def test_two_processes_on_one_directory(new_broker):
 
 # ---- properties
 
-@pytest.mark.parametrize("key, value, remedy", [
-    ("num.partitions", "many", "many"),
-    ("num.partitions", "0", "0"),
-    ("log.retention.hours", "7d", "7d"),
-    ("listeners", "PLAINTEXT://127.0.0.1:notaport", "notaport"),
-    ("auto.create.topics.enable", "perhaps", "perhaps"),
-    ("log.cleanup.policy", "keep", "keep"),
-    ("ottla.acks.all.fsync", "sometimes", "sometimes"),
-])
+
+@pytest.mark.parametrize(
+    "key, value, remedy",
+    [
+        ("num.partitions", "many", "many"),
+        ("num.partitions", "0", "0"),
+        ("log.retention.hours", "7d", "7d"),
+        ("listeners", "PLAINTEXT://127.0.0.1:notaport", "notaport"),
+        ("auto.create.topics.enable", "perhaps", "perhaps"),
+        ("log.cleanup.policy", "keep", "keep"),
+        ("ottla.acks.all.fsync", "sometimes", "sometimes"),
+    ],
+)
 def test_errors_name_the_key_and_place_of_a_bad_value(new_broker, key, value, remedy):
     broker = new_broker()
     broker.format()
@@ -198,8 +222,17 @@ def test_check_config(new_broker):
     broker.write_config()
     bad = ottla(str(broker.config), "--check-config")
     assert bad.returncode == 1 and "num.partitions" in bad.stdout + bad.stderr
-    ssl = ottla(str(broker.config), "--check-config", "--override", "num.partitions=1", "--override", "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:SSL")
-    assert ssl.returncode == 1 and "listener PLAINTEXT: SSL needs a certificate" in ssl.stderr, "--check-config refuses the same files as the start"
+    ssl = ottla(
+        str(broker.config),
+        "--check-config",
+        "--override",
+        "num.partitions=1",
+        "--override",
+        "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:SSL",
+    )
+    assert ssl.returncode == 1 and "listener PLAINTEXT: SSL needs a certificate" in ssl.stderr, (
+        "--check-config refuses the same files as the start"
+    )
     assert not broker.data.exists()
 
 
@@ -227,11 +260,20 @@ def test_no_file_at_all(tmp_path):
     log = (tmp_path / "out").open("w+")
     clean = {k: v for k, v in os.environ.items() if not k.startswith("KAFKA_")}
     process = subprocess.Popen(
-        [str(settings.OTTLA_BIN), "--override", f"listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{free_port()}",
-         "--override", f"advertised.listeners=PLAINTEXT://127.0.0.1:{port}"],
-        cwd=tmp_path, stdout=log, stderr=subprocess.STDOUT, env=clean,
+        [
+            str(settings.OTTLA_BIN),
+            "--override",
+            f"listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{free_port()}",
+            "--override",
+            f"advertised.listeners=PLAINTEXT://127.0.0.1:{port}",
+        ],
+        cwd=tmp_path,
+        stdout=log,
+        stderr=subprocess.STDOUT,
+        env=clean,
     )
     try:
+
         def started() -> bool:
             output = (tmp_path / "out").read_text()
             assert process.poll() is None, output
@@ -265,24 +307,32 @@ def test_kafkas_environment_is_read(new_broker):
 
 # ---- storage tool
 
+
 def test_storage_format_info_random_uuid(new_broker):
     broker = new_broker()
     uuid = broker.storage("random-uuid").stdout.strip()
     assert len(uuid) == 22
     broker.format()
     meta = dict(
-        line.split("=", 1) for line in (broker.data / "meta.properties").read_text().splitlines() if "=" in line and line[0] != "#"
+        line.split("=", 1)
+        for line in (broker.data / "meta.properties").read_text().splitlines()
+        if "=" in line and line[0] != "#"
     )
-    assert (meta["version"], meta["cluster.id"], meta["node.id"]) == ("1", broker.cluster_id, "1") and len(meta["directory.id"]) == 22
+    assert (meta["version"], meta["cluster.id"], meta["node.id"]) == ("1", broker.cluster_id, "1") and len(
+        meta["directory.id"]
+    ) == 22
     again = broker.storage("format", "--cluster-id", broker.cluster_id, "--config", str(broker.config))
     assert again.returncode == 1 and "already formatted" in (again.stdout + again.stderr).lower()
-    ignored = broker.storage("format", "--cluster-id", broker.cluster_id, "--config", str(broker.config), "--ignore-formatted")
+    ignored = broker.storage(
+        "format", "--cluster-id", broker.cluster_id, "--config", str(broker.config), "--ignore-formatted"
+    )
     assert ignored.returncode == 0
     info = broker.storage("info", "--config", str(broker.config))
     assert info.returncode == 0 and str(broker.data) in info.stdout and broker.cluster_id in info.stdout
 
 
 # ---- back to Kafka
+
 
 @pytest.mark.timeout(300)
 def test_kafka_can_use_the_directory_and_give_it_back(new_broker):
@@ -291,7 +341,12 @@ def test_kafka_can_use_the_directory_and_give_it_back(new_broker):
     ours = new_broker().start()
     create_topic(ours.bootstrap, "moved", 2, {"retention.ms": "999999999"})
     values = [f"v{i}" for i in range(100)]
-    produce(ours.bootstrap, "moved", [{"value": v, "partition": i % 2} for i, v in enumerate(values)], compression_type="lz4")
+    produce(
+        ours.bootstrap,
+        "moved",
+        [{"value": v, "partition": i % 2} for i, v in enumerate(values)],
+        compression_type="lz4",
+    )
     assert ours.terminate() == 0
     theirs = new_broker(target="kafka")
     theirs.cluster_id = ours.cluster_id

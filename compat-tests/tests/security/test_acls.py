@@ -5,16 +5,23 @@ import pytest
 from harness import settings
 from harness.nodes.acls import CLIENT, PROPERTIES, Client, acl, denials, granted, protect
 from harness.nodes.broker import Broker
-from harness.wire.schema import messages
-from harness.wire.permissions import BROKER, CONTROLLER, OPEN, Row
 from harness.waiting import until
 from harness.wire.connection import Writer
+from harness.wire.permissions import BROKER, CONTROLLER, OPEN, Row
+from harness.wire.schema import messages
 
 #: Names that exist, and names that do not.
 ABSENT = {"t": "T", "g": "G", "x": "X"}
 #: Gives group `g` an offset for topic `t`.
-COMMIT = ("OffsetCommit", 8, {"GroupId": "g", "GenerationIdOrMemberEpoch": -1, "Topics": [
-    {"Name": "t", "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 1}]}]})
+COMMIT = (
+    "OffsetCommit",
+    8,
+    {
+        "GroupId": "g",
+        "GenerationIdOrMemberEpoch": -1,
+        "Topics": [{"Name": "t", "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 1}]}],
+    },
+)
 
 
 @pytest.fixture(scope="module")
@@ -105,7 +112,9 @@ def test_raft_messages_need_permission(guarded):
         until("the permission", lambda: ask() == inconsistent_cluster_id)
 
 
-@pytest.mark.parametrize("row", [row for row in BROKER if row.needs[0][1] != "cluster" and "$id" not in str(row.body)], ids=str)
+@pytest.mark.parametrize(
+    "row", [row for row in BROKER if row.needs[0][1] != "cluster" and "$id" not in str(row.body)], ids=str
+)
 def test_errors_do_not_tell_what_exists(guarded, row):
     broker = guarded[0]
     if messages(row.api)[0].key not in _served(broker.port, broker):
@@ -128,12 +137,18 @@ def _moved(value, number: int):
         return value
     numbers = lambda found: [number for _ in found] if isinstance(found, list) else number
     return {
-        key: numbers(item) if key in PARTITIONS and (isinstance(item, int) or item and item[0] == 0) else _moved(item, number)
+        key: numbers(item)
+        if key in PARTITIONS and (isinstance(item, int) or item and item[0] == 0)
+        else _moved(item, number)
         for key, item in value.items()
     }
 
 
-@pytest.mark.parametrize("row", [row for row in BROKER if row.needs[0][1] != "cluster" and PARTITIONS & set(str(row.body).split("'"))], ids=str)
+@pytest.mark.parametrize(
+    "row",
+    [row for row in BROKER if row.needs[0][1] != "cluster" and PARTITIONS & set(str(row.body).split("'"))],
+    ids=str,
+)
 def test_errors_do_not_tell_number_of_partitions(guarded, row):
     broker, _, identity = guarded
     if messages(row.api)[0].key not in _served(broker.port, broker):
@@ -154,14 +169,32 @@ def test_errors_do_not_tell_names_of_topic_ids(guarded, row):
 #: Requests by which the administrator sees the state of the cluster.
 STATE = [
     ("Metadata", 12, {"Topics": None}),
-    *(("ListOffsets", 5, {"ReplicaId": -1, "Topics": [{"Name": "t", "Partitions": [{"Timestamp": time}]}]}) for time in (-2, -1)),
-    ("DescribeConfigs", 4, {"Resources": [{"ResourceType": kind, "ResourceName": name} for kind, name in ((2, "t"), (4, "1"), (32, "g"))]}),
+    *(
+        ("ListOffsets", 5, {"ReplicaId": -1, "Topics": [{"Name": "t", "Partitions": [{"Timestamp": time}]}]})
+        for time in (-2, -1)
+    ),
+    (
+        "DescribeConfigs",
+        4,
+        {"Resources": [{"ResourceType": kind, "ResourceName": name} for kind, name in ((2, "t"), (4, "1"), (32, "g"))]},
+    ),
     ("ListGroups", 4, {}),
     ("OffsetFetch", 7, {"GroupId": "g", "Topics": None}),
     ("ListTransactions", 0, {}),
     ("DescribeTransactions", 0, {"TransactionalIds": ["x"]}),
-    ("DescribeAcls", 3, {"ResourceTypeFilter": 1, "ResourceNameFilter": None, "PatternTypeFilter": 1, "PrincipalFilter": None,
-                         "HostFilter": None, "Operation": 1, "PermissionType": 1}),
+    (
+        "DescribeAcls",
+        3,
+        {
+            "ResourceTypeFilter": 1,
+            "ResourceNameFilter": None,
+            "PatternTypeFilter": 1,
+            "PrincipalFilter": None,
+            "HostFilter": None,
+            "Operation": 1,
+            "PermissionType": 1,
+        },
+    ),
     ("DescribeUserScramCredentials", 0, {"Users": None}),
     ("DescribeClientQuotas", 1, {}),
     ("DescribeCluster", 1, {}),
@@ -202,14 +235,21 @@ _CLUSTER = {"ErrorCode": 31, "ErrorMessage": "Cluster authorization failed."}
 _BROKER = {"ErrorCode": 31, "ErrorMessage": None, "ResourceType": 4, "ResourceName": "1"}
 
 
-@pytest.mark.parametrize("api, kind, expected", [
-    ("DescribeQuorum", "cluster", _CLUSTER | {"Topics": []}),
-    ("AddRaftVoter", "cluster", _CLUSTER),
-    ("RemoveRaftVoter", "cluster", _CLUSTER),
-    ("DeleteTopics", "topic", {"Responses": [{"Name": "t", "ErrorCode": 29, "ErrorMessage": "Topic authorization failed."}]}),
-    ("AlterConfigs", "cluster", {"Responses": [_BROKER]}),
-    ("IncrementalAlterConfigs", "cluster", {"Responses": [_BROKER]}),
-])
+@pytest.mark.parametrize(
+    "api, kind, expected",
+    [
+        ("DescribeQuorum", "cluster", _CLUSTER | {"Topics": []}),
+        ("AddRaftVoter", "cluster", _CLUSTER),
+        ("RemoveRaftVoter", "cluster", _CLUSTER),
+        (
+            "DeleteTopics",
+            "topic",
+            {"Responses": [{"Name": "t", "ErrorCode": 29, "ErrorMessage": "Topic authorization failed."}]},
+        ),
+        ("AlterConfigs", "cluster", {"Responses": [_BROKER]}),
+        ("IncrementalAlterConfigs", "cluster", {"Responses": [_BROKER]}),
+    ],
+)
 def test_denial_has_the_same_text(guarded, api, kind, expected):
     row = next(row for row in BROKER if row.api == api and row.needs[0][1] == kind)
     answer = Client(guarded[0]).ask(row.api, row.version, row.body)
@@ -236,14 +276,24 @@ def test_acls_apply_to_ranges_of_addresses(guarded):
         until("denial for the range", lambda: seen() == {29})
 
 
-@pytest.mark.parametrize("wrong, message", [
-    ({"Host": ""}, "Host pattern cannot be null or empty"),
-    ({"Host": "127.0.0.0/33"}, "Invalid CIDR notation '127.0.0.0/33': Value [33] not in range [0,32]"),
-    ({"Host": "abc/8"}, "Invalid CIDR notation 'abc/8': Could not parse [abc/8]"),
-    ({"Host": "::1/129"}, "Invalid CIDR notation '::1/129': Could not parse [::1/129] - prefix length must be between 0 and 128"),
-    ({"Host": "", "Principal": "ann"}, "Could not parse principal from `ann` (no colon is present separating the principal type "
-                                       "from the principal name)"),
-], ids=str)
+@pytest.mark.parametrize(
+    "wrong, message",
+    [
+        ({"Host": ""}, "Host pattern cannot be null or empty"),
+        ({"Host": "127.0.0.0/33"}, "Invalid CIDR notation '127.0.0.0/33': Value [33] not in range [0,32]"),
+        ({"Host": "abc/8"}, "Invalid CIDR notation 'abc/8': Could not parse [abc/8]"),
+        (
+            {"Host": "::1/129"},
+            "Invalid CIDR notation '::1/129': Could not parse [::1/129] - prefix length must be between 0 and 128",
+        ),
+        (
+            {"Host": "", "Principal": "ann"},
+            "Could not parse principal from `ann` (no colon is present separating the principal type "
+            "from the principal name)",
+        ),
+    ],
+    ids=str,
+)
 def test_refuses_invalid_acls(guarded, wrong, message):
     created = guarded[1].ask("CreateAcls", 3, {"Creations": [acl("read", "topic", "t") | wrong]})
     assert created["Results"] == [{"ErrorCode": 42, "ErrorMessage": message}]
@@ -261,8 +311,13 @@ def test_lists_have_only_what_client_may_describe(guarded):
         groups = client.ask("ListGroups", 4, {})["Groups"]
         offsets = client.ask("OffsetFetch", 7, {"GroupId": "g", "Topics": None})["Topics"]
         transactions = client.ask("ListTransactions", 0, {})["TransactionStates"]
-        return [[topic["Name"] for topic in topics], [topic["Name"] for topic in described], [topic["Name"] for topic in offsets],
-                [group["GroupId"] for group in groups], [state["TransactionalId"] for state in transactions]]
+        return [
+            [topic["Name"] for topic in topics],
+            [topic["Name"] for topic in described],
+            [topic["Name"] for topic in offsets],
+            [group["GroupId"] for group in groups],
+            [state["TransactionalId"] for state in transactions],
+        ]
 
     assert seen() == [[], [], [], [], []]
     with granted(administrator, [acl("describe", "group", "g")]) as grant:
@@ -270,7 +325,11 @@ def test_lists_have_only_what_client_may_describe(guarded):
         until("the group without its topics", lambda: seen() == [[], [], [], ["g"], []])
     acls = [acl("read", "topic", "t"), acl("describe", "group", "g"), acl("write", "transactional-id", "x")]
     with granted(administrator, acls) as grant:
-        for expected in ([["t"], ["t"], [], [], []], [["t"], ["t"], ["t"], ["g"], []], [["t"], ["t"], ["t"], ["g"], ["x"]]):
+        for expected in (
+            [["t"], ["t"], [], [], []],
+            [["t"], ["t"], ["t"], ["g"], []],
+            [["t"], ["t"], ["t"], ["g"], ["x"]],
+        ):
             grant()
             until(f"the list {expected}", lambda: seen() == expected)
     until("no lists", lambda: seen() == [[], [], [], [], []])
@@ -281,12 +340,20 @@ def test_responses_have_the_authorized_operations(guarded):
     client = Client(broker)
 
     def operations() -> list[int]:
-        asked = {"Topics": [{"Name": "t"}], "IncludeTopicAuthorizedOperations": True, "IncludeClusterAuthorizedOperations": True}
+        asked = {
+            "Topics": [{"Name": "t"}],
+            "IncludeTopicAuthorizedOperations": True,
+            "IncludeClusterAuthorizedOperations": True,
+        }
         metadata = client.ask("Metadata", 9, asked)
         group = client.ask("DescribeGroups", 5, {"Groups": ["g"], "IncludeAuthorizedOperations": True})["Groups"][0]
         cluster = client.ask("DescribeCluster", 0, {"IncludeClusterAuthorizedOperations": True})
-        return [metadata["Topics"][0]["TopicAuthorizedOperations"], metadata["ClusterAuthorizedOperations"],
-                group["AuthorizedOperations"], cluster["ClusterAuthorizedOperations"]]
+        return [
+            metadata["Topics"][0]["TopicAuthorizedOperations"],
+            metadata["ClusterAuthorizedOperations"],
+            group["AuthorizedOperations"],
+            cluster["ClusterAuthorizedOperations"],
+        ]
 
     omitted = -(2**31)
     assert operations() == [omitted, 0, omitted, 0]
@@ -301,8 +368,10 @@ def test_responses_have_the_authorized_operations(guarded):
 def test_log_names_denied_client(guarded):
     broker = guarded[0]
     Client(broker).ask("DeleteGroups", 2, {"GroupsNames": ["secret"]})
-    line = (f"Principal = User:ANONYMOUS is Denied operation = DELETE from host = {CLIENT} on resource = Group:LITERAL:secret "
-            "for request = DeleteGroups with resourceRefCount = 1 based on rule DefaultDeny")
+    line = (
+        f"Principal = User:ANONYMOUS is Denied operation = DELETE from host = {CLIENT} on resource = Group:LITERAL:secret "
+        "for request = DeleteGroups with resourceRefCount = 1 based on rule DefaultDeny"
+    )
     until("the line", lambda: line in broker.log)
 
 

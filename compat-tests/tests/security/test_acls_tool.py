@@ -45,7 +45,9 @@ def test_adds_lists_and_removes_acls(guarded, tools):
     tool("--add", "--deny-principal", "User:bob", "--deny-host", "10.0.0.1", "--operation", "Read", *prefixed)
     group = "ResourcePattern(resourceType=GROUP, name=app-, patternType=PREFIXED)"
     denied = _entry("READ", "DENY", "10.0.0.1", "User:bob")
-    listed = _lines("\n".join([f"Current ACLs for resource `{orders}`:", *current, f"Current ACLs for resource `{group}`:", denied]))
+    listed = _lines(
+        "\n".join([f"Current ACLs for resource `{orders}`:", *current, f"Current ACLs for resource `{group}`:", denied])
+    )
     until("all ACLs", lambda: tool("--list") == listed)
     assert tool("--list", "--principal", "User:bob")[0] == denied
     assert tool("--list", "--resource-pattern-type", "match", "--group", "app-1") == _lines(

@@ -18,12 +18,15 @@ BEN = ("ben", "bens-secret")
 @pytest.fixture(scope="module")
 def secured(tmp_path_factory):
     """A broker with tokens and ACLs. Clients without SASL may do everything, except use tokens."""
-    broker = sasl.SaslBroker(tmp_path_factory.mktemp("tokens"), {
-        "delegation.token.secret.key": "secret",
-        "delegation.token.expiry.check.interval.ms": "500",
-        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        "super.users": "User:ANONYMOUS",
-    }).start()
+    broker = sasl.SaslBroker(
+        tmp_path_factory.mktemp("tokens"),
+        {
+            "delegation.token.secret.key": "secret",
+            "delegation.token.expiry.check.interval.ms": "500",
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "super.users": "User:ANONYMOUS",
+        },
+    ).start()
     for user in (broker.user, broker.password), BEN:
         sasl.add_scram(rdkafka.admin(broker.bootstrap), *user, (SCRAM,))
     yield broker
@@ -33,10 +36,13 @@ def secured(tmp_path_factory):
 @pytest.fixture
 def run(secured, tools, tmp_path):
     """Runs a tool with a login, by default that of the broker's user."""
+
     def run(main: str, *arguments: str, login: str | None = None):
         file = tmp_path / "client.properties"
         file.write_text(login or sasl.java(SCRAM, secured.user, secured.password))
-        return tools.run(main, "--bootstrap-server", secured.secure_bootstrap, "--command-config", str(file), *arguments)
+        return tools.run(
+            main, "--bootstrap-server", secured.secure_bootstrap, "--command-config", str(file), *arguments
+        )
 
     return run
 

@@ -2,16 +2,20 @@
 
 from confluent_kafka.admin import AdminClient
 
+from harness import settings
 from harness.clients import rdkafka
 from harness.nodes import sasl
-from harness import settings
 
 
 class Formatted(sasl.SaslBroker):
     """A broker whose user exists since formatting, with both hashes."""
 
     def format_options(self) -> list[str]:
-        return [part for name in sasl.SCRAM for part in ("--add-scram", f"{name}=[name={self.user},password={self.password}]")]
+        return [
+            part
+            for name in sasl.SCRAM
+            for part in ("--add-scram", f"{name}=[name={self.user},password={self.password}]")
+        ]
 
 
 def test_users_from_formatting_can_log_in(tmp_path):
@@ -22,6 +26,9 @@ def test_users_from_formatting_can_log_in(tmp_path):
             client = AdminClient({"bootstrap.servers": broker.secure_bootstrap, **rdkafka.QUICK, **login})
             assert client.list_topics(timeout=settings.PATIENCE).brokers
             described = client.describe_user_scram_credentials([broker.user])[broker.user].result(settings.PATIENCE)
-            assert sorted(info.mechanism.name for info in described.scram_credential_infos) == ["SCRAM_SHA_256", "SCRAM_SHA_512"]
+            assert sorted(info.mechanism.name for info in described.scram_credential_infos) == [
+                "SCRAM_SHA_256",
+                "SCRAM_SHA_512",
+            ]
     finally:
         broker.kill()

@@ -8,13 +8,13 @@ import ssl
 import pytest
 from confluent_kafka import Producer
 
-from harness.nodes.certificates import Authority, key_store, trust_store
-from harness.wire.hostile import Attack, slow_handshakes, slow_requests
-from harness.ports import free_port
 from harness.clients.rdkafka import QUICK, Deliveries, consumer, create_topic
+from harness.nodes.certificates import Authority, key_store, trust_store
 from harness.nodes.sasl import SaslBroker
+from harness.ports import free_port
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer, frame, request
+from harness.wire.hostile import Attack, slow_handshakes, slow_requests
 
 MIB = 1 << 20
 #: Kafka cannot pass these tests.
@@ -43,7 +43,10 @@ def attacked(tmp_path):
 
 def serves(broker, name: str) -> None:
     """Sends and reads 200 records with new connections. No request may fail, because the client does not retry."""
-    client, reports = Producer({"bootstrap.servers": broker.bootstrap, **QUICK, "linger.ms": 0, "message.send.max.retries": 0}), Deliveries()
+    client, reports = (
+        Producer({"bootstrap.servers": broker.bootstrap, **QUICK, "linger.ms": 0, "message.send.max.retries": 0}),
+        Deliveries(),
+    )
     for number in range(200):
         client.produce(name, b"%d" % number, on_delivery=reports)
         client.flush()
@@ -98,11 +101,21 @@ def before_authentication(dice: random.Random) -> bytes:
     token = damaged(dice, dice.choice([b"\0eve\0wrong", b"n,,n=eve,r=abc", b"c=biws,r=abc,p=AAAA"]))
     version = dice.randrange(4)
     sasl_authenticate = Writer().compact_string("x" * len(token)).data[: -len(token)] + token + b"\0"
-    data = dice.choice([
-        request(18, version, 1, Writer().compact_string("a").compact_string("1").tags().data if version > 2 else b"", header=1 + version // 3),
-        request(17, version % 2, 1, Writer().string(name).data), frame(token),
-        request(36, 1, 1, Writer().bytes(token).data), request(36, 2, 1, sasl_authenticate, header=2),
-    ])
+    data = dice.choice(
+        [
+            request(
+                18,
+                version,
+                1,
+                Writer().compact_string("a").compact_string("1").tags().data if version > 2 else b"",
+                header=1 + version // 3,
+            ),
+            request(17, version % 2, 1, Writer().string(name).data),
+            frame(token),
+            request(36, 1, 1, Writer().bytes(token).data),
+            request(36, 2, 1, sasl_authenticate, header=2),
+        ]
+    )
     return frame(damaged(dice, data[4:]))
 
 

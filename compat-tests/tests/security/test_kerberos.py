@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
-from harness.nodes import sasl
 from harness import settings
+from harness.nodes import sasl
 from harness.nodes.acls import ADMINISTRATOR, Client, acl
 from harness.nodes.kerberos import Kdc
 from harness.waiting import until
@@ -24,11 +24,15 @@ def kdc(tmp_path_factory):
 @pytest.fixture(scope="module")
 def secured(kdc, tmp_path_factory):
     """A broker that gives the user `robot-ann` to the principal `ann/robot`, and `ben` to the principal `ben`."""
-    broker = sasl.SaslBroker(tmp_path_factory.mktemp("kerberos"), kdc.listener("SASL") | {
-        "sasl.kerberos.principal.to.local.rules": "RULE:[2:$2-$1](robot-.*),DEFAULT",
-        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        "super.users": "User:ANONYMOUS",
-    })
+    broker = sasl.SaslBroker(
+        tmp_path_factory.mktemp("kerberos"),
+        kdc.listener("SASL")
+        | {
+            "sasl.kerberos.principal.to.local.rules": "RULE:[2:$2-$1](robot-.*),DEFAULT",
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "super.users": "User:ANONYMOUS",
+        },
+    )
     broker.options = kdc.options
     yield broker.start()
     log = broker.log
@@ -43,7 +47,16 @@ def test_java(secured, kdc, tools, tmp_path, monkeypatch):
 
     def create(principal: str, topic: str) -> str:
         file.write_text(kdc.java(principal, keytabs[principal]))
-        done = tools.alone(TOPICS, "--bootstrap-server", secured.secure_bootstrap, "--command-config", str(file), "--create", "--topic", topic)
+        done = tools.alone(
+            TOPICS,
+            "--bootstrap-server",
+            secured.secure_bootstrap,
+            "--command-config",
+            str(file),
+            "--create",
+            "--topic",
+            topic,
+        )
         return done.out + done.err
 
     keytabs = {principal: kdc.keytab(principal) for principal in ("ann/robot", "ben")}
@@ -60,7 +73,18 @@ def test_own_tools(secured, kdc, tmp_path):
     file = tmp_path / "client.properties"
     file.write_text(kdc.java("dan", kdc.keytab("dan")))
     done = subprocess.run(
-        [settings.OTTLA_BIN, "kafka-topics", "--bootstrap-server", secured.secure_bootstrap, "--command-config", file, "--list"],
-        env=os.environ | kdc.environment, capture_output=True, text=True, timeout=settings.PATIENCE,
+        [
+            settings.OTTLA_BIN,
+            "kafka-topics",
+            "--bootstrap-server",
+            secured.secure_bootstrap,
+            "--command-config",
+            file,
+            "--list",
+        ],
+        env=os.environ | kdc.environment,
+        capture_output=True,
+        text=True,
+        timeout=settings.PATIENCE,
     )
     assert done.returncode == 0, done.stdout + done.stderr

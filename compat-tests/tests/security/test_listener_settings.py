@@ -3,6 +3,8 @@
 import subprocess
 
 import pytest
+from tests.wire.test_wire_transactions import INVALID_TXN_STATE
+from tests.wire.test_wire_transactions import Client as Transactional
 
 from harness.clients import rdkafka
 from harness.nodes import sasl, view
@@ -11,8 +13,6 @@ from harness.nodes.certificates import Authority, key_store, librdkafka, trust_s
 from harness.ports import free_port
 from harness.waiting import until
 from harness.wire.connection import SASL_HANDSHAKE, Connection, Place, Writer
-from tests.wire.test_wire_transactions import INVALID_TXN_STATE
-from tests.wire.test_wire_transactions import Client as Transactional
 
 pytestmark = pytest.mark.xdist_group("listener-settings")
 
@@ -30,9 +30,15 @@ LISTENERS = {
 def secured(tmp_path_factory):
     """A broker with these listeners, one with SASL, and an authorizer. Resources without ACLs are open to all."""
     authority = Authority(tmp_path_factory.mktemp("ca"))
-    broker = sasl.SaslBroker(tmp_path_factory.mktemp("settings"), {
-        **PROPERTIES, **key_store(authority.issue("server")), **trust_store(authority), "transaction.state.log.num.partitions": "1",
-    })
+    broker = sasl.SaslBroker(
+        tmp_path_factory.mktemp("settings"),
+        {
+            **PROPERTIES,
+            **key_store(authority.issue("server")),
+            **trust_store(authority),
+            "transaction.state.log.num.partitions": "1",
+        },
+    )
     broker.authority, broker.ports = authority, {name: free_port() for name in LISTENERS}
     for name, own in LISTENERS.items():
         for key in ("listeners", "advertised.listeners"):
@@ -75,12 +81,16 @@ def test_acls_apply_to_mapped_name_of_certificate(secured, unique):
     assert not denied(ann)
 
 
-@pytest.mark.parametrize("options, accepted", [
-    (["-tls1_3", "-ciphersuites", "TLS_AES_256_GCM_SHA384"], True),
-    (["-tls1_3", "-ciphersuites", "TLS_AES_128_GCM_SHA256"], False),
-    (["-tls1_2", "-cipher", "ECDHE-ECDSA-AES256-GCM-SHA384"], True),
-    (["-tls1_2", "-cipher", "ECDHE-ECDSA-AES128-GCM-SHA256"], False),
-], ids=lambda value: value[-1] if isinstance(value, list) else None)
+@pytest.mark.parametrize(
+    "options, accepted",
+    [
+        (["-tls1_3", "-ciphersuites", "TLS_AES_256_GCM_SHA384"], True),
+        (["-tls1_3", "-ciphersuites", "TLS_AES_128_GCM_SHA256"], False),
+        (["-tls1_2", "-cipher", "ECDHE-ECDSA-AES256-GCM-SHA384"], True),
+        (["-tls1_2", "-cipher", "ECDHE-ECDSA-AES128-GCM-SHA256"], False),
+    ],
+    ids=lambda value: value[-1] if isinstance(value, list) else None,
+)
 def test_speaks_only_listed_cipher_suites(secured, options, accepted):
     def connects(port: int) -> bool:
         asked = ["openssl", "s_client", "-connect", f"{secured.host}:{port}", *options]

@@ -6,10 +6,10 @@ import time
 import pytest
 from confluent_kafka.admin import AdminClient
 
-from harness.clients import rdkafka
-from harness.nodes import sasl
 from harness import settings
+from harness.clients import rdkafka
 from harness.clients.logins import Librdkafka, Login
+from harness.nodes import sasl
 from harness.nodes.identity import CLIENT, PACKAGE, Provider
 
 TOPICS = "org.apache.kafka.tools.TopicCommand"
@@ -53,7 +53,9 @@ def test_unsigned_tokens(tmp_path, tools):
         broker.kill()
 
 
-@pytest.mark.parametrize("claims", [{"aud": "other"}, {"iss": "other"}, {"exp": 1}], ids=["audience", "issuer", "expired"])
+@pytest.mark.parametrize(
+    "claims", [{"aud": "other"}, {"iss": "other"}, {"exp": 1}], ids=["audience", "issuer", "expired"]
+)
 def test_wrong_tokens_are_refused(signed, provider, claims):
     login = Login("OAUTHBEARER", secret=provider.token(**claims))
     assert "invalid_token" in Librdkafka(signed.secure_bootstrap, login).refusal()
@@ -78,7 +80,15 @@ def test_new_keys_of_the_provider(signed, provider):
 @pytest.mark.only("ottla", reason="the tool belongs to Ottla's binary")
 def test_own_tools(signed, provider, tmp_path):
     file = tmp_path / "client.properties"
-    command = [settings.OTTLA_BIN, "kafka-topics", "--bootstrap-server", signed.secure_bootstrap, "--command-config", file, "--list"]
+    command = [
+        settings.OTTLA_BIN,
+        "kafka-topics",
+        "--bootstrap-server",
+        signed.secure_bootstrap,
+        "--command-config",
+        file,
+        "--list",
+    ]
     for secret, status in (CLIENT[1], 0), ("wrong", 1):
         login = f'{JAVA} clientId="{CLIENT[0]}" clientSecret="{secret}";\n{HANDLER}'
         file.write_text(f"{login}sasl.oauthbearer.token.endpoint.url={provider.token_url}\n")

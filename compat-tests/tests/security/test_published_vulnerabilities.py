@@ -8,11 +8,11 @@ import os
 
 import pytest
 
-from harness.nodes.acls import ADMINISTRATOR, PROPERTIES, Client, protect
-from harness.wire.raw import build_batch, produce_v8, resealed, varint
 from harness.clients.rdkafka import admin, create_topic
+from harness.nodes.acls import ADMINISTRATOR, PROPERTIES, Client, protect
 from harness.nodes.sasl import SaslBroker, add_scram
 from harness.wire.connection import Connection, Writer, frame
+from harness.wire.raw import build_batch, produce_v8, resealed, varint
 
 MIB = 1 << 20
 AUTHENTICATION_FAILED, TOO_LARGE, INVALID_RECORD = 58, 10, 87
@@ -91,7 +91,7 @@ def test_cve_2024_56128_scram_checks_nonces(broker):
 @pytest.mark.parametrize("module", ["JndiLoginModule", "LdapLoginModule"])
 def test_cve_2025_27818_and_27819_refuses_other_login_modules(broker, module):
     key = "listener.name.sasl.plain.sasl.jaas.config"
-    value = f"com.sun.security.auth.module.{module} required user.provider.url=\"ldap://127.0.0.1:1/x\";"
+    value = f'com.sun.security.auth.module.{module} required user.provider.url="ldap://127.0.0.1:1/x";'
     config = {"Name": key, "ConfigOperation": 0, "Value": value}
     body = {"Resources": [{"ResourceType": 4, "ResourceName": "1", "Configs": [config]}]}
     assert Client(broker, ADMINISTRATOR).ask("IncrementalAlterConfigs", 1, body)["Responses"][0]["ErrorCode"] != 0
@@ -107,7 +107,9 @@ def test_cve_2026_112375_denied_clients_read_no_environment(broker, api, version
     assert answer["ErrorCode"] == CLUSTER_DENIED and os.environ["PATH"] not in str(answer)
 
 
-@pytest.mark.parametrize("topics", [[], [{"Name": "__cluster_metadata", "Partitions": []}]], ids=["no topic", "no partition"])
+@pytest.mark.parametrize(
+    "topics", [[], [{"Name": "__cluster_metadata", "Partitions": []}]], ids=["no topic", "no partition"]
+)
 def test_cve_2026_83525_controller_survives_empty_fetch_snapshot(broker, topics):
     controller = Client(broker, ADMINISTRATOR, broker.controller_port)
     controller.ask("FetchSnapshot", 1, {"Topics": topics})
@@ -138,8 +140,12 @@ def test_cve_2026_111073_limits_decompressed_metrics(broker):
     memory, client = broker.resident, Client(broker)
     identity = "b2" * 10 + "AA"
     subscription = client.ask("GetTelemetrySubscriptions", 0, {"ClientInstanceId": identity})
-    pushed = {"ClientInstanceId": identity, "SubscriptionId": subscription["SubscriptionId"], "CompressionType": 1,
-              "Metrics": gzip.compress(bytes(300 * MIB))}
+    pushed = {
+        "ClientInstanceId": identity,
+        "SubscriptionId": subscription["SubscriptionId"],
+        "CompressionType": 1,
+        "Metrics": gzip.compress(bytes(300 * MIB)),
+    }
     client.ask("PushTelemetry", 0, pushed)
     survives(broker, memory)
 

@@ -4,15 +4,20 @@ import select
 
 import pytest
 
+from harness.clients.rdkafka import consumer, create_topic
 from harness.nodes.acls import ADMINISTRATOR, Client
 from harness.nodes.broker import Broker
-from harness.wire.quotas import NOTHING, PLENTY, alter, change, fetched, produced, quotas, throttle
-from harness.clients.rdkafka import consumer, create_topic
 from harness.waiting import until
+from harness.wire.quotas import NOTHING, PLENTY, alter, change, fetched, produced, quotas, throttle
 
 USER = "ANONYMOUS"
 #: A question of a partition's leader to the coordinator of a transaction.
-TRANSACTION = {"TransactionalId": "t", "ProducerId": 1, "VerifyOnly": True, "Topics": [{"Name": "t", "Partitions": [0]}]}
+TRANSACTION = {
+    "TransactionalId": "t",
+    "ProducerId": 1,
+    "VerifyOnly": True,
+    "Topics": [{"Name": "t", "Partitions": [0]}],
+}
 
 
 @pytest.fixture(scope="module")
@@ -38,9 +43,14 @@ def unlimited(limited):
 def test_most_specific_quota_applies(limited, unique):
     topic, client = create_topic(limited.bootstrap, unique("levels")), unique("client")
     levels = [
-        {"user": USER, "client-id": client}, {"user": USER, "client-id": None}, {"user": USER},
-        {"user": None, "client-id": client}, {"user": None, "client-id": None}, {"user": None},
-        {"client-id": client}, {"client-id": None},
+        {"user": USER, "client-id": client},
+        {"user": USER, "client-id": None},
+        {"user": USER},
+        {"user": None, "client-id": client},
+        {"user": None, "client-id": None},
+        {"user": None},
+        {"client-id": client},
+        {"client-id": None},
     ]
 
     def is_delayed() -> bool:
@@ -62,7 +72,10 @@ def test_answer_comes_first_and_the_next_request_waits(limited, unique):
     topic, name = create_topic(limited.bootstrap, unique("paused")), unique("client")
     change(limited, {"client-id": name}, producer_byte_rate=NOTHING)
     until("the quota", lambda: throttle(limited, name, "Produce", 9, produced(topic)))
-    delayed, other = Client(limited, ADMINISTRATOR, client_id=name), Client(limited, ADMINISTRATOR, client_id=unique("other"))
+    delayed, other = (
+        Client(limited, ADMINISTRATOR, client_id=name),
+        Client(limited, ADMINISTRATOR, client_id=unique("other")),
+    )
     answer = delayed.ask("Produce", 9, produced(topic))
     assert answer["ThrottleTimeMs"] > 60_000
     assert answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == 0
@@ -127,7 +140,9 @@ def test_consumer_gets_a_batch_larger_than_its_quota(limited, unique):
     Client(limited, ADMINISTRATOR).ask("Produce", 9, produced(topic, size=5000))
     change(limited, {"client-id": name}, consumer_byte_rate=100.0)
     until("the quota", lambda: quotas(limited, client_id=name))
-    answers = [Client(limited, ADMINISTRATOR, client_id=name).ask("Fetch", 12, fetched(topic, 1 << 20)) for _ in range(2)]
+    answers = [
+        Client(limited, ADMINISTRATOR, client_id=name).ask("Fetch", 12, fetched(topic, 1 << 20)) for _ in range(2)
+    ]
     assert all(answer["ThrottleTimeMs"] > 0 for answer in answers)
     assert [len(answer["Responses"]) for answer in answers] == [1, 0]
 
@@ -171,7 +186,12 @@ def test_changes_of_partitions_above_the_quota_are_refused(limited, unique):
         return answer["Topics"][0]["ErrorCode"], answer["ThrottleTimeMs"] > 0
 
     def created(topic: str) -> bool:
-        return ask("Metadata", 12, {"Topics": [{"Name": topic}], "AllowAutoTopicCreation": False})["Topics"][0]["ErrorCode"] == 0
+        return (
+            ask("Metadata", 12, {"Topics": [{"Name": topic}], "AllowAutoTopicCreation": False})["Topics"][0][
+                "ErrorCode"
+            ]
+            == 0
+        )
 
     def is_limited() -> bool:
         return create(unique("first"))[0] == 89
@@ -211,12 +231,15 @@ def test_controller_limits_clients_that_connect_to_it(limited, unique):
     until("the effect of the quota", lambda: create() == (89, True))
 
 
-@pytest.mark.parametrize(("api", "version", "body", "counts"), [
-    ("ListOffsets", 7, {"ReplicaId": 2}, True),
-    ("OffsetForLeaderEpoch", 4, {"ReplicaId": 2}, True),
-    ("AddPartitionsToTxn", 5, {"Transactions": [TRANSACTION]}, True),
-    ("Fetch", 12, {"ReplicaId": 2, "SessionEpoch": -1}, False),
-])
+@pytest.mark.parametrize(
+    ("api", "version", "body", "counts"),
+    [
+        ("ListOffsets", 7, {"ReplicaId": 2}, True),
+        ("OffsetForLeaderEpoch", 4, {"ReplicaId": 2}, True),
+        ("AddPartitionsToTxn", 5, {"Transactions": [TRANSACTION]}, True),
+        ("Fetch", 12, {"ReplicaId": 2, "SessionEpoch": -1}, False),
+    ],
+)
 def test_requests_of_other_brokers_count_except_fetch(limited, unique, api, version, body, counts):
     name = unique("broker")
     change(limited, {"client-id": name}, request_percentage=1e-5)
@@ -264,24 +287,49 @@ def test_listener_accepts_connections_slowly(new_broker):
     assert all(client.line.receive() for client in clients), "every client is served in the end"
 
 
-@pytest.mark.parametrize(("entity", "changes", "error"), [
-    ({}, [("producer_byte_rate", 1.0)], "Invalid empty client quota entity"),
-    ({"group": "g"}, [("producer_byte_rate", 1.0)], "Unhandled client quota entity type: group"),
-    ({"user": ""}, [("producer_byte_rate", 1.0)], "Empty user not supported"),
-    ({"ip": "10.0.0.1", "user": "ann"}, [("connection_creation_rate", 1.0)],
-     "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId"),
-    ({"ip": "not an address"}, [("connection_creation_rate", 1.0)], "not an address is not a valid IP or resolvable host."),
-    ({"ip": "10.0.0.1"}, [("producer_byte_rate", 1.0)], "Invalid configuration key producer_byte_rate"),
-    ({"ip": "10.0.0.1"}, [("connection_creation_rate", 1.5)], "connection_creation_rate cannot be a fractional value."),
-    ({"ip": "10.0.0.1"}, [("connection_creation_rate", 3e9)], "Proposed value for connection_creation_rate is too large for an INT."),
-    ({"user": "ann"}, [("connection_creation_rate", 1.0)], "Invalid configuration key connection_creation_rate"),
-    ({"user": "ann"}, [("other", 1.0)], "Invalid configuration key other"),
-    ({"user": "ann"}, [("producer_byte_rate", -1.0)], "Quota producer_byte_rate must be greater than 0"),
-    ({"user": "ann"}, [("consumer_byte_rate", 1.5)], "consumer_byte_rate cannot be a fractional value."),
-    ({"user": "ann"}, [("consumer_byte_rate", 1e19)], "Proposed value for consumer_byte_rate is too large for a LONG."),
-    ({"user": "ann", "client-id": None}, [("request_percentage", 1.0), ("request_percentage", 2.0)],
-     "Ignoring duplicate entity ClientQuotaEntity(entries={client-id=null, user=ann})"),
-])
+@pytest.mark.parametrize(
+    ("entity", "changes", "error"),
+    [
+        ({}, [("producer_byte_rate", 1.0)], "Invalid empty client quota entity"),
+        ({"group": "g"}, [("producer_byte_rate", 1.0)], "Unhandled client quota entity type: group"),
+        ({"user": ""}, [("producer_byte_rate", 1.0)], "Empty user not supported"),
+        (
+            {"ip": "10.0.0.1", "user": "ann"},
+            [("connection_creation_rate", 1.0)],
+            "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId",
+        ),
+        (
+            {"ip": "not an address"},
+            [("connection_creation_rate", 1.0)],
+            "not an address is not a valid IP or resolvable host.",
+        ),
+        ({"ip": "10.0.0.1"}, [("producer_byte_rate", 1.0)], "Invalid configuration key producer_byte_rate"),
+        (
+            {"ip": "10.0.0.1"},
+            [("connection_creation_rate", 1.5)],
+            "connection_creation_rate cannot be a fractional value.",
+        ),
+        (
+            {"ip": "10.0.0.1"},
+            [("connection_creation_rate", 3e9)],
+            "Proposed value for connection_creation_rate is too large for an INT.",
+        ),
+        ({"user": "ann"}, [("connection_creation_rate", 1.0)], "Invalid configuration key connection_creation_rate"),
+        ({"user": "ann"}, [("other", 1.0)], "Invalid configuration key other"),
+        ({"user": "ann"}, [("producer_byte_rate", -1.0)], "Quota producer_byte_rate must be greater than 0"),
+        ({"user": "ann"}, [("consumer_byte_rate", 1.5)], "consumer_byte_rate cannot be a fractional value."),
+        (
+            {"user": "ann"},
+            [("consumer_byte_rate", 1e19)],
+            "Proposed value for consumer_byte_rate is too large for a LONG.",
+        ),
+        (
+            {"user": "ann", "client-id": None},
+            [("request_percentage", 1.0), ("request_percentage", 2.0)],
+            "Ignoring duplicate entity ClientQuotaEntity(entries={client-id=null, user=ann})",
+        ),
+    ],
+)
 def test_refuses_senseless_quotas(limited, entity, changes, error):
     assert alter(limited, entity, changes) == (42, error)
     assert quotas(limited) == []

@@ -11,14 +11,14 @@ from dataclasses import replace
 
 import pytest
 
-from harness.clients import rdkafka
-from harness.nodes import sasl
 from harness import settings
+from harness.clients import rdkafka
+from harness.clients.jvm import Jvm
+from harness.clients.logins import Java, Kafkajs, KafkaPython, Kcat, Librdkafka, Login, RealClient
+from harness.nodes import sasl
 from harness.nodes.acls import PROPERTIES
 from harness.nodes.certificates import Authority, key_store
-from harness.clients.logins import Java, Kafkajs, KafkaPython, Kcat, Librdkafka, Login, RealClient
 from harness.nodes.identity import Provider
-from harness.clients.jvm import Jvm
 from harness.nodes.kerberos import Kdc
 from harness.ports import free_port
 from harness.waiting import until
@@ -62,12 +62,22 @@ class Secured:
             broker.properties[key] += f",TLS://{self.addresses['SASL_SSL']}"
         broker.properties["listener.security.protocol.map"] += ",TLS:SASL_SSL"
         for name in ("sasl", "tls"):
-            broker.properties |= sasl.listener(name, user, dict([user])) | self.provider.listener(name) | self.kdc.listener(name)
-            broker.properties[f"listener.name.{name}.sasl.enabled.mechanisms"] = ",".join([*sasl.MECHANISMS, "OAUTHBEARER", "GSSAPI"])
-        broker.properties |= key_store(self.authority.issue("server")) | PROPERTIES | {
-            "allow.everyone.if.no.acl.found": "false", "super.users": f"User:ANONYMOUS;User:{broker.user}",
-            "delegation.token.secret.key": "secret", "offsets.topic.num.partitions": "1",
-        }
+            broker.properties |= (
+                sasl.listener(name, user, dict([user])) | self.provider.listener(name) | self.kdc.listener(name)
+            )
+            broker.properties[f"listener.name.{name}.sasl.enabled.mechanisms"] = ",".join(
+                [*sasl.MECHANISMS, "OAUTHBEARER", "GSSAPI"]
+            )
+        broker.properties |= (
+            key_store(self.authority.issue("server"))
+            | PROPERTIES
+            | {
+                "allow.everyone.if.no.acl.found": "false",
+                "super.users": f"User:ANONYMOUS;User:{broker.user}",
+                "delegation.token.secret.key": "secret",
+                "offsets.topic.num.partitions": "1",
+            }
+        )
         broker.write_config()
 
     def _logins(self) -> dict[str, tuple[Login, Login]]:
@@ -85,7 +95,13 @@ class Secured:
         created = owner.run("DelegationTokenCommand", "--create", "--max-life-time-period", "-1").ok().out
         identifier, hmac = re.search(r"^(\S+)\s+(\S+==)\s+User:", created, re.MULTILINE).groups()
         # The broker learns the token after the users of SCRAM.
-        until("the token", lambda: identifier in owner.run("DelegationTokenCommand", "--describe", "--owner-principal", f"User:{user}").ok().out)
+        until(
+            "the token",
+            lambda: (
+                identifier
+                in owner.run("DelegationTokenCommand", "--describe", "--owner-principal", f"User:{user}").ok().out
+            ),
+        )
         for name in sasl.SCRAM:
             right = Login(name, identifier, hmac, delegated=True)
             logins[f"token-{name}"] = right, replace(right, secret=base64.b64encode(bytes(64)).decode())
@@ -93,7 +109,11 @@ class Secured:
 
     def client(self, kind: type[RealClient], protocol: str, login: Login) -> RealClient:
         """Returns a client of the listener with this protocol."""
-        return kind(self.addresses[protocol], replace(login, authority=self.authority if protocol == "SASL_SSL" else None), self.jvm)
+        return kind(
+            self.addresses[protocol],
+            replace(login, authority=self.authority if protocol == "SASL_SSL" else None),
+            self.jvm,
+        )
 
 
 @pytest.fixture(scope="module")
@@ -106,10 +126,10 @@ def secured(tmp_path_factory):
 
 def refusal(mechanism: str) -> str:
     """Returns the text that the broker sends to a client with wrong credentials."""
-    return {
-        "PLAIN": "Authentication failed: Invalid username or password",
-        "OAUTHBEARER": "invalid_token",
-    }.get(mechanism, f"Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}")
+    return {"PLAIN": "Authentication failed: Invalid username or password", "OAUTHBEARER": "invalid_token"}.get(
+        mechanism,
+        f"Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}",
+    )
 
 
 @every_protocol

@@ -18,7 +18,9 @@ BRIEF = 1000
 @pytest.fixture(scope="module")
 def secured(tmp_path_factory):
     """A broker with two users of PLAIN. Their sessions have a limited lifetime."""
-    broker = sasl.SaslBroker(tmp_path_factory.mktemp("sasl"), {"listener.name.sasl.plain.connections.max.reauth.ms": str(LIFETIME)})
+    broker = sasl.SaslBroker(
+        tmp_path_factory.mktemp("sasl"), {"listener.name.sasl.plain.connections.max.reauth.ms": str(LIFETIME)}
+    )
     users = {broker.user: broker.password, "ben": "secret"}
     broker.properties |= sasl.listener("SASL", (broker.user, broker.password), users, ("PLAIN",))
     broker.write_config()
@@ -102,7 +104,11 @@ def test_long_tokens_close_the_connection(secured):
 def test_failure_closes_the_connection(secured):
     with Connection(secured.secure) as connection:
         handshake(connection)
-        assert authenticate(connection, b"\0eve\0x") == (FAILED, "Authentication failed: Invalid username or password", 0)
+        assert authenticate(connection, b"\0eve\0x") == (
+            FAILED,
+            "Authentication failed: Invalid username or password",
+            0,
+        )
         assert connection.closed()
 
 

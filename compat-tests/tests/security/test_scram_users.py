@@ -2,10 +2,15 @@
 
 import pytest
 from confluent_kafka import KafkaException
-from confluent_kafka.admin import ScramCredentialInfo, ScramMechanism, UserScramCredentialDeletion, UserScramCredentialUpsertion
+from confluent_kafka.admin import (
+    ScramCredentialInfo,
+    ScramMechanism,
+    UserScramCredentialDeletion,
+    UserScramCredentialUpsertion,
+)
 
-from harness.clients import rdkafka
 from harness import settings
+from harness.clients import rdkafka
 
 CONFIGS = "kafka.admin.ConfigCommand"
 SHA_256, SHA_512 = ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512
@@ -15,9 +20,21 @@ def test_kafka_configs(broker, tools, unique):
     user, client = unique("user"), rdkafka.admin(broker.bootstrap)
 
     def alter(*arguments: str) -> str:
-        return tools.run(
-            CONFIGS, "--bootstrap-server", broker.bootstrap, "--entity-type", "users", "--entity-name", user, "--alter", *arguments,
-        ).ok().out
+        return (
+            tools.run(
+                CONFIGS,
+                "--bootstrap-server",
+                broker.bootstrap,
+                "--entity-type",
+                "users",
+                "--entity-name",
+                user,
+                "--alter",
+                *arguments,
+            )
+            .ok()
+            .out
+        )
 
     def credentials() -> list[tuple]:
         described = client.describe_user_scram_credentials([user])[user].result(settings.PATIENCE)
@@ -43,7 +60,10 @@ def test_refusals(broker, unique):
 
     assert error(new(iterations=4095)) == (93, "Too few iterations")
     assert error(new(iterations=16385)) == (93, "Too many iterations")
-    assert error(UserScramCredentialDeletion(user, SHA_256)) == (91, "Attempt to delete a user credential that does not exist")
+    assert error(UserScramCredentialDeletion(user, SHA_256)) == (
+        91,
+        "Attempt to delete a user credential that does not exist",
+    )
     twice = (92, "A user credential cannot be altered twice in the same request")
     assert error(new(), new()) == twice
     assert error(new(), new(SHA_512)) == twice

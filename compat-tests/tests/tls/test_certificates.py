@@ -34,7 +34,10 @@ ACCEPTED = {
     "critical-policy-of-issuer": [f"{CA}\n{POLICY}", POLICY],
     "any-usage": ["extendedKeyUsage=anyExtendedKeyUsage"],
     "issuer-for-servers": [f"{CA}\nextendedKeyUsage=serverAuth", ""],
-    "all-usages": [f"{CA}\nkeyUsage=keyCertSign", "keyUsage=digitalSignature\nextendedKeyUsage=clientAuth\nnsCertType=client"],
+    "all-usages": [
+        f"{CA}\nkeyUsage=keyCertSign",
+        "keyUsage=digitalSignature\nextendedKeyUsage=clientAuth\nnsCertType=client",
+    ],
 }
 REFUSED = {
     "only-encipherment": ["keyUsage=keyEncipherment"],
@@ -45,7 +48,9 @@ REFUSED = {
     "authority-only-signs-certificates": [f"{CA}\nkeyUsage=keyCertSign"],
     "path-too-long": [f"{CA},pathlen:0", CA, CA],
     "name-not-permitted": [f"{CA}\nnameConstraints=critical,permitted;DNS:example.com", CA],
-    "critical-policy-with-qualifier": ["certificatePolicies=critical,@policy\n[policy]\npolicyIdentifier=1.2.3.4\nCPS=http://example.com"],
+    "critical-policy-with-qualifier": [
+        "certificatePolicies=critical,@policy\n[policy]\npolicyIdentifier=1.2.3.4\nCPS=http://example.com"
+    ],
     "unknown-critical-extension": [f"{POLICY}\n1.2.3.4=critical,ASN1:NULL"],
 }
 #: MUTUAL demands certificates of clients. The others have unusual key stores.
@@ -74,12 +79,20 @@ class Secure:
             "listeners": f"{broker.properties['listeners']},{addresses}",
             "advertised.listeners": f"{broker.properties['advertised.listeners']},{addresses}",
             "listener.security.protocol.map": f"{broker.properties['listener.security.protocol.map']},{protocols}",
-            **key_store(server), "ssl.truststore.type": "PEM", "ssl.truststore.location": str(self.trusted),
+            **key_store(server),
+            "ssl.truststore.type": "PEM",
+            "ssl.truststore.location": str(self.trusted),
             "listener.name.mutual.ssl.client.auth": "required",
             **own("authority", key_store(usual.issue("unusual-server", more=f"{CA}\n{POLICY}"))),
             **own("largecurve", key_store(self.authorities["p521-sha512"].issue("server"))),
-            **own("jceks", {"ssl.keystore.type": "JCEKS", "ssl.keystore.location": str(usual.jceks(server, "secret")),
-                            "ssl.keystore.password": "secret"}),
+            **own(
+                "jceks",
+                {
+                    "ssl.keystore.type": "JCEKS",
+                    "ssl.keystore.location": str(usual.jceks(server, "secret")),
+                    "ssl.keystore.password": "secret",
+                },
+            ),
         }
         broker.write_config()
         self.broker = broker.start()

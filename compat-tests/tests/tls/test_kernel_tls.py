@@ -8,19 +8,24 @@ from types import SimpleNamespace
 import pytest
 
 from harness import settings
+from harness.clients.rdkafka import create_topic, produce, read_all
 from harness.nodes import vm
 from harness.nodes.certificates import librdkafka, trust_store
-from harness.wire.fetching import Asked, fetch, receive_fetch, send_fetch
-from harness.clients.rdkafka import create_topic, produce, read_all
 from harness.wire.connection import Connection, Place
+from harness.wire.fetching import Asked, fetch, receive_fetch, send_fetch
 
 #: The cipher suite of each listener. The last one belongs to TLS 1.2.
 SUITES = {
-    "SMALL": "TLS_AES_128_GCM_SHA256", "LARGE": "TLS_AES_256_GCM_SHA384", "CHACHA": "TLS_CHACHA20_POLY1305_SHA256",
+    "SMALL": "TLS_AES_128_GCM_SHA256",
+    "LARGE": "TLS_AES_256_GCM_SHA384",
+    "CHACHA": "TLS_CHACHA20_POLY1305_SHA256",
     "OLD": "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
 }
 #: 4 MB of records, which need many Fetch requests.
-VALUES = [random.Random(number).randbytes(size).hex().encode() for number, size in enumerate([1, 8000, 8500, 50_000, 130_000] * 10)]
+VALUES = [
+    random.Random(number).randbytes(size).hex().encode()
+    for number, size in enumerate([1, 8000, 8500, 50_000, 130_000] * 10)
+]
 
 pytestmark = [
     pytest.mark.xdist_group("kernel-tls"),
@@ -38,7 +43,12 @@ def machine(tmp_path_factory):
     try:
         broker.begin()
         broker.wait_started(3 * settings.PATIENCE)
-        produce(broker.bootstrap, create_topic(broker.bootstrap, "records"), [{"value": value} for value in VALUES], batch_size=100_000)
+        produce(
+            broker.bootstrap,
+            create_topic(broker.bootstrap, "records"),
+            [{"value": value} for value in VALUES],
+            batch_size=100_000,
+        )
         yield SimpleNamespace(broker=broker, authority=authority, addresses=addresses)
         assert broker.alive() and "panicked at" not in broker.log, broker.tail()
     finally:
@@ -78,7 +88,9 @@ def test_tls_1_2_and_producers_stay_without_the_kernel(machine):
     before = machine.broker.encrypted_connections()
     assert read(machine, "OLD") == VALUES
     name = create_topic(machine.broker.bootstrap, "written")
-    produce(machine.addresses["LARGE"], name, [{"value": value} for value in VALUES[:5]], **librdkafka(machine.authority))
+    produce(
+        machine.addresses["LARGE"], name, [{"value": value} for value in VALUES[:5]], **librdkafka(machine.authority)
+    )
     assert machine.broker.encrypted_connections() == before
 
 
@@ -90,9 +102,21 @@ def test_java_client_reads_all_when_it_changes_keys(machine, tmp_path):
     assert read(machine, "LARGE") == VALUES
     before = machine.broker.encrypted_connections()
     command = [
-        settings.ROOT / "kafka/run-class", settings.KAFKA_TOOLS_VERSION, "org.apache.kafka.tools.consumer.ConsoleConsumer",
-        "--bootstrap-server", machine.addresses["LARGE"], "--command-config", tmp_path / "client", "--topic", "records",
-        "--partition", "0", "--offset", "earliest", "--max-messages", str(len(VALUES)),
+        settings.ROOT / "kafka/run-class",
+        settings.KAFKA_TOOLS_VERSION,
+        "org.apache.kafka.tools.consumer.ConsoleConsumer",
+        "--bootstrap-server",
+        machine.addresses["LARGE"],
+        "--command-config",
+        tmp_path / "client",
+        "--topic",
+        "records",
+        "--partition",
+        "0",
+        "--offset",
+        "earliest",
+        "--max-messages",
+        str(len(VALUES)),
     ]
     options = {"KAFKA_JVM_OPTS": f"-XX:TieredStopAtLevel=1 -Djava.security.properties={tmp_path / 'security'}"}
     done = subprocess.run(command, env=os.environ | options, capture_output=True, timeout=settings.PATIENCE)

@@ -23,7 +23,10 @@ class Site:
     def __init__(self, directory, broker):
         self.broker, self.port, self.secrets = broker, free_port(), directory / "secrets"
         self.secrets.write_text("".join(f"{key}={value}\n" for key, value in SECRETS.items()))
-        authority, self.stores = Authority(directory / "ca"), {name: directory / f"{name}.p12" for name in ("old", "new")}
+        authority, self.stores = (
+            Authority(directory / "ca"),
+            {name: directory / f"{name}.p12" for name in ("old", "new")},
+        )
         for name, store in self.stores.items():
             export = ["openssl", "pkcs12", "-export", "-in", authority.issue("server").store, "-out", store]
             subprocess.run([*export, "-passout", f"pass:{SECRETS[name]}"], check=True)
@@ -33,7 +36,9 @@ class Site:
         broker.properties |= {
             "config.providers": "file",
             "config.providers.file.class": "org.apache.kafka.common.config.provider.FileConfigProvider",
-            STORE + "type": "PKCS12", STORE + "location": str(self.stores["old"]), STORE + "password": self.placeholder("old"),
+            STORE + "type": "PKCS12",
+            STORE + "location": str(self.stores["old"]),
+            STORE + "password": self.placeholder("old"),
         }
         broker.write_config()
         broker.start()
@@ -47,7 +52,9 @@ class Site:
     def use_new_store(self, password: str) -> dict:
         values = {STORE + "location": str(self.stores["new"]), STORE + "password": password}
         configs = [{"Name": name, "ConfigOperation": 0, "Value": value} for name, value in values.items()]
-        return Client(self.broker).ask("IncrementalAlterConfigs", 1, {"Resources": [BROKER | {"Configs": configs}]})["Responses"][0]
+        return Client(self.broker).ask("IncrementalAlterConfigs", 1, {"Resources": [BROKER | {"Configs": configs}]})[
+            "Responses"
+        ][0]
 
 
 @pytest.fixture
@@ -84,6 +91,10 @@ def test_reads_placeholder_again_when_broker_restarts(site):
 def test_refuses_placeholder_when_file_is_odd(site, tmp_path):
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "large").write_bytes(b"\n" * (2 << 20))
-    for file, reason in [(tmp_path / "pipe", "not a regular file"), ("/dev/zero", "not a regular file"), (tmp_path / "large", "more than")]:
+    for file, reason in [
+        (tmp_path / "pipe", "not a regular file"),
+        ("/dev/zero", "not a regular file"),
+        (tmp_path / "large", "more than"),
+    ]:
         refused = site.use_new_store(site.placeholder("new", file))
         assert refused["ErrorCode"] == INVALID_REQUEST and reason in refused["ErrorMessage"]

@@ -9,10 +9,10 @@ from confluent_kafka.admin import AdminClient
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
 from harness import settings
-from harness.nodes.certificates import Authority, key_store, librdkafka, trust_store
 from harness.clients.logins import Java, Kafkajs, KafkaPython, Librdkafka, Login
-from harness.ports import free_port
 from harness.clients.rdkafka import QUICK, Deliveries, consumer, create_topic
+from harness.nodes.certificates import Authority, key_store, librdkafka, trust_store
+from harness.ports import free_port
 from harness.waiting import until
 
 TOOLS = "org.apache.kafka.tools."
@@ -33,7 +33,10 @@ class Secure:
         addresses = ",".join(f"{name}://127.0.0.1:{port}" for name, port in self.ports.items())
         protocols = ",".join(f"{name}:SSL" for name in LISTENERS)
         broker = new_broker()
-        other, expired = self.authority.issue("other", "DNS:other.example"), self.authority.issue("expired", expired=True)
+        other, expired = (
+            self.authority.issue("other", "DNS:other.example"),
+            self.authority.issue("expired", expired=True),
+        )
         #: Certificates of clients that MUTUAL must refuse.
         self.refused = {"missing": None, "stranger": self.stranger.issue("client"), "expired": expired}
         own = lambda name, properties: {f"listener.name.{name}.{key}": value for key, value in properties.items()}
@@ -41,12 +44,20 @@ class Secure:
             "listeners": f"{broker.properties['listeners']},{addresses}",
             "advertised.listeners": f"{broker.properties['advertised.listeners']},{addresses}",
             "listener.security.protocol.map": f"{broker.properties['listener.security.protocol.map']},{protocols}",
-            **key_store(self.server), **trust_store(self.authority),
+            **key_store(self.server),
+            **trust_store(self.authority),
             "listener.name.mutual.ssl.client.auth": "required",
             "listener.name.old.ssl.enabled.protocols": "TLSv1.2",
-            **own("otherhost", key_store(other)), **own("expired", key_store(expired)),
-            **own("twokeys", {"ssl.keystore.type": "PKCS12", "ssl.keystore.location": str(self.authority.two_keys("secret")),
-                              "ssl.keystore.password": "secret"}),
+            **own("otherhost", key_store(other)),
+            **own("expired", key_store(expired)),
+            **own(
+                "twokeys",
+                {
+                    "ssl.keystore.type": "PKCS12",
+                    "ssl.keystore.location": str(self.authority.two_keys("secret")),
+                    "ssl.keystore.password": "secret",
+                },
+            ),
         }
         broker.write_config()
         self.broker = broker.start()
@@ -57,7 +68,11 @@ class Secure:
     def java(self, directory, certificate=None):
         """Returns a file with the properties of a Java client."""
         file = directory / "client.properties"
-        pairs = {"security.protocol": "SSL", **trust_store(self.authority), **(key_store(certificate) if certificate else {})}
+        pairs = {
+            "security.protocol": "SSL",
+            **trust_store(self.authority),
+            **(key_store(certificate) if certificate else {}),
+        }
         file.write_text("".join(f"{key}={value}\n" for key, value in pairs.items()))
         return str(file)
 
@@ -86,7 +101,11 @@ def test_librdkafka(secure, unique, listener):
     for size in sizes * 5:
         client.produce(name, bytes([size % 251]) * size, on_delivery=reports)
     reports.wait(client)
-    reader = consumer(secure.at(listener), unique("group"), **{k.replace(".", "_"): v for k, v in librdkafka(secure.authority, secure.client).items()})
+    reader = consumer(
+        secure.at(listener),
+        unique("group"),
+        **{k.replace(".", "_"): v for k, v in librdkafka(secure.authority, secure.client).items()},
+    )
     reader.subscribe([name])
     seen = []
     until("all records", lambda: seen.extend(reader.consume(100, 0.2)) or len(seen) >= 25)
@@ -108,8 +127,11 @@ def test_java_client(secure, unique, tools, tmp_path, listener):
 def test_kafka_python(secure, unique, listener):
     name = topic(secure, unique)
     config = {
-        "bootstrap_servers": secure.at(listener), "security_protocol": "SSL", "ssl_cafile": str(secure.authority.certificate),
-        "ssl_certfile": str(secure.client.certificate), "ssl_keyfile": str(secure.client.key),
+        "bootstrap_servers": secure.at(listener),
+        "security_protocol": "SSL",
+        "ssl_cafile": str(secure.authority.certificate),
+        "ssl_certfile": str(secure.client.certificate),
+        "ssl_keyfile": str(secure.client.key),
     }
     producer = KafkaProducer(**config)
     sent = [producer.send(name, b"%d" % i * 1000) for i in range(100)]
@@ -139,11 +161,14 @@ def test_refuses_client_certificate(secure, tools, kind, case):
     until("the refusal in the log", lambda: failures() > before)
 
 
-@pytest.mark.parametrize("listener, authority, reason", [
-    ("SSL", "stranger", "certificate verify failed"),
-    ("OTHERHOST", "authority", "certificate verify failed"),
-    ("EXPIRED", "authority", "certificate verify failed"),
-])
+@pytest.mark.parametrize(
+    "listener, authority, reason",
+    [
+        ("SSL", "stranger", "certificate verify failed"),
+        ("OTHERHOST", "authority", "certificate verify failed"),
+        ("EXPIRED", "authority", "certificate verify failed"),
+    ],
+)
 def test_client_refuses_broker(secure, listener, authority, reason):
     assert reason in Librdkafka(secure.at(listener), Login(authority=getattr(secure, authority))).refusal()
 
@@ -156,15 +181,18 @@ def test_speaks_only_enabled_protocols(secure):
     assert subprocess.run([*asked[:-1], "-tls1_2"], stdin=subprocess.DEVNULL, capture_output=True).returncode == 0
 
 
-@pytest.mark.parametrize("options, name", [
-    (["-tls1_2", "-cipher", "ECDHE-RSA-AES128-GCM-SHA256"], "rsa"),
-    (["-tls1_2", "-cipher", "ECDHE-ECDSA-AES128-GCM-SHA256"], "ec"),
-    (["-tls1_2"], "ec"),
-    (["-tls1_3", "-sigalgs", "rsa_pss_rsae_sha256"], "rsa"),
-    (["-tls1_3", "-sigalgs", "ecdsa_secp256r1_sha256"], "ec"),
-    (["-tls1_3", "-sigalgs", "rsa_pss_rsae_sha256:ecdsa_secp256r1_sha256"], "rsa"),
-    (["-tls1_3"], "ec"),
-])
+@pytest.mark.parametrize(
+    "options, name",
+    [
+        (["-tls1_2", "-cipher", "ECDHE-RSA-AES128-GCM-SHA256"], "rsa"),
+        (["-tls1_2", "-cipher", "ECDHE-ECDSA-AES128-GCM-SHA256"], "ec"),
+        (["-tls1_2"], "ec"),
+        (["-tls1_3", "-sigalgs", "rsa_pss_rsae_sha256"], "rsa"),
+        (["-tls1_3", "-sigalgs", "ecdsa_secp256r1_sha256"], "ec"),
+        (["-tls1_3", "-sigalgs", "rsa_pss_rsae_sha256:ecdsa_secp256r1_sha256"], "rsa"),
+        (["-tls1_3"], "ec"),
+    ],
+)
 def test_shows_certificate_that_fits_the_client(secure, options, name):
     asked = ["openssl", "s_client", "-connect", secure.at("TWOKEYS"), *options]
     shown = subprocess.run(asked, stdin=subprocess.DEVNULL, capture_output=True, text=True).stdout
@@ -183,25 +211,38 @@ def test_closes_plaintext_clients(secure):
 
 def serial_at(address: str) -> str:
     """Returns the serial number of the certificate that a listener shows. Empty if it does not answer."""
-    shown = subprocess.run(["openssl", "s_client", "-connect", address], stdin=subprocess.DEVNULL, capture_output=True, text=True)
-    return subprocess.run(["openssl", "x509", "-noout", "-serial"], input=shown.stdout, capture_output=True, text=True).stdout
+    shown = subprocess.run(
+        ["openssl", "s_client", "-connect", address], stdin=subprocess.DEVNULL, capture_output=True, text=True
+    )
+    return subprocess.run(
+        ["openssl", "x509", "-noout", "-serial"], input=shown.stdout, capture_output=True, text=True
+    ).stdout
 
 
 def test_changes_certificate_without_restart(secure, tools, tmp_path):
     """KIP-226: the new certificate has the same names, as Kafka demands."""
+
     def serial() -> str:
         return serial_at(secure.at("SSL"))
 
     alter = lambda change: tools.run(
-        "kafka.admin.ConfigCommand", "--bootstrap-server", secure.broker.bootstrap, "--entity-type", "brokers", "--entity-name", "1",
-        "--alter", *change)
+        "kafka.admin.ConfigCommand",
+        "--bootstrap-server",
+        secure.broker.bootstrap,
+        "--entity-type",
+        "brokers",
+        "--entity-name",
+        "1",
+        "--alter",
+        *change,
+    )
     before = serial()
     refused = alter(["--add-config", f"listener.name.ssl.ssl.keystore.location={tmp_path}/missing"])
     assert refused.status == 1 and f"SSL keystore {tmp_path}/missing" in refused.out + refused.err
     new = Authority(tmp_path / "new").issue("server")
-    alter([
-        "--add-config", f"listener.name.ssl.ssl.keystore.location={new.store},listener.name.ssl.ssl.keystore.type=PEM",
-    ]).ok()
+    alter(
+        ["--add-config", f"listener.name.ssl.ssl.keystore.location={new.store},listener.name.ssl.ssl.keystore.type=PEM"]
+    ).ok()
     until("the new certificate", lambda: serial() not in ("", before))
     alter(["--delete-config", "listener.name.ssl.ssl.keystore.location,listener.name.ssl.ssl.keystore.type"]).ok()
     until("the old certificate", lambda: serial() == before)
@@ -215,7 +256,8 @@ def test_starts_with_dynamic_certificate_alone(new_broker, tools, tmp_path):
     broker = new_broker()
     listeners = f"{broker.properties['listeners']},SSL://127.0.0.1:{ports[0]}"
     broker.properties |= {
-        "listeners": listeners, **key_store(old),
+        "listeners": listeners,
+        **key_store(old),
         "listener.security.protocol.map": f"{broker.properties['listener.security.protocol.map']},SSL:SSL,MORE:SSL",
     }
     broker.write_config()
@@ -223,9 +265,20 @@ def test_starts_with_dynamic_certificate_alone(new_broker, tools, tmp_path):
     more = f"[{listeners},MORE://127.0.0.1:{ports[1]}]"
     stores = ",".join(f"listener.name.{name}.ssl.keystore.location={new.store}" for name in ("ssl", "more"))
     tools.run(
-        "kafka.admin.ConfigCommand", "--bootstrap-server", broker.bootstrap, "--entity-type", "brokers", "--entity-name", "1",
-        "--alter", "--add-config", f"{stores},listeners={more}").ok()
-    expected = subprocess.run(["openssl", "x509", "-noout", "-serial", "-in", str(new.certificate)], capture_output=True, text=True).stdout
+        "kafka.admin.ConfigCommand",
+        "--bootstrap-server",
+        broker.bootstrap,
+        "--entity-type",
+        "brokers",
+        "--entity-name",
+        "1",
+        "--alter",
+        "--add-config",
+        f"{stores},listeners={more}",
+    ).ok()
+    expected = subprocess.run(
+        ["openssl", "x509", "-noout", "-serial", "-in", str(new.certificate)], capture_output=True, text=True
+    ).stdout
     shows = lambda: [serial_at(f"127.0.0.1:{port}") for port in ports]
     until("the new certificate on both listeners", lambda: shows() == [expected] * 2)
     broker.kill()

@@ -7,9 +7,9 @@ import subprocess
 import pytest
 from confluent_kafka import TopicPartition
 
-from harness.clients import rdkafka
 from harness import settings
 from harness.checks.commands import start
+from harness.clients import rdkafka
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer
 
@@ -29,7 +29,16 @@ def committed(broker, group: str, topic: str) -> int:
 def test_consumer_commits_only_what_was_read(broker, topic, unique):
     name, group = topic(), unique("group")
     rdkafka.produce(broker.bootstrap, name, [{"value": "x" * 1000} for _ in range(2000)])
-    consumer = start("kafka-console-consumer", broker.bootstrap, "--topic", name, "--group", group, "--from-beginning", stdout=subprocess.PIPE)
+    consumer = start(
+        "kafka-console-consumer",
+        broker.bootstrap,
+        "--topic",
+        name,
+        "--group",
+        group,
+        "--from-beginning",
+        stdout=subprocess.PIPE,
+    )
     try:
         assert consumer.stdout.readline() == "x" * 1000 + "\n"
         consumer.stdout.close()
@@ -86,7 +95,9 @@ def test_consumer_ends_by_signal_while_it_joins_again(broker, topic, unique, num
     leader = Leader(broker, group, name)
     [own] = until("the leader to join", leader.join)
     leader.assign(own)
-    consumer = start("kafka-console-consumer", broker.bootstrap, "--topic", name, "--group", group, stdout=subprocess.PIPE)
+    consumer = start(
+        "kafka-console-consumer", broker.bootstrap, "--topic", name, "--group", group, stdout=subprocess.PIPE
+    )
     try:
         until("the consumer to join", leader.must_join)
         [other] = [member for member in leader.join() if member != own]
@@ -104,7 +115,16 @@ def test_consumer_goes_on_after_a_restart_of_the_broker(new_broker, unique):
     broker, group = new_broker().start(), unique("group")
     name = rdkafka.create_topic(broker.bootstrap, unique("topic"))
     rdkafka.produce(broker.bootstrap, name, [{"value": "before"}])
-    consumer = start("kafka-console-consumer", broker.bootstrap, "--topic", name, "--group", group, "--from-beginning", stdout=subprocess.PIPE)
+    consumer = start(
+        "kafka-console-consumer",
+        broker.bootstrap,
+        "--topic",
+        name,
+        "--group",
+        group,
+        "--from-beginning",
+        stdout=subprocess.PIPE,
+    )
     try:
         assert consumer.stdout.readline() == "before\n"
         broker.terminate()
@@ -118,7 +138,9 @@ def test_consumer_goes_on_after_a_restart_of_the_broker(new_broker, unique):
 
 def test_producer_fails_when_it_cannot_read_its_input(broker, topic, tmp_path):
     directory = os.open(tmp_path, os.O_RDONLY)
-    producer = start("kafka-console-producer", broker.bootstrap, "--topic", topic(), stdin=directory, stderr=subprocess.PIPE)
+    producer = start(
+        "kafka-console-producer", broker.bootstrap, "--topic", topic(), stdin=directory, stderr=subprocess.PIPE
+    )
     os.close(directory)
     _, errors = producer.communicate(timeout=settings.PATIENCE)
     assert producer.returncode == 1

@@ -10,10 +10,10 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from tests.cluster.test_cluster_tools import DUMP, Transcript
 
 from harness.clients.member import Member, until_balanced
 from harness.clients.rdkafka import TopicPartition, commit, produce
-from tests.cluster.test_cluster_tools import DUMP, Transcript
 
 pytestmark = pytest.mark.xdist_group("tools")
 

@@ -25,12 +25,13 @@ DUMP_LOG = TOOLS + "DumpLogSegments"
 @pytest.fixture
 def tool(broker, tools):
     """Runs a tool against the broker. The tool must succeed. Returns its output."""
-    return lambda main, *arguments, stdin="": tools.run(
-        main, "--bootstrap-server", broker.bootstrap, *arguments, stdin=stdin
-    ).ok().out
+    return lambda main, *arguments, stdin="": (
+        tools.run(main, "--bootstrap-server", broker.bootstrap, *arguments, stdin=stdin).ok().out
+    )
 
 
 # ---- kafka-topics.sh
+
 
 def test_topics(broker, tools, tool, unique):
     name = unique("tooled")
@@ -40,11 +41,20 @@ def test_topics(broker, tools, tool, unique):
 
     lines = tool(TOPICS, "--describe", "--topic", name).splitlines()
     assert re.match(
-        rf"Topic: {name}\tTopicId: \S{{22}}\tPartitionCount: 2\tReplicationFactor: 1\tConfigs: .*retention\.ms=9000", lines[0]
+        rf"Topic: {name}\tTopicId: \S{{22}}\tPartitionCount: 2\tReplicationFactor: 1\tConfigs: .*retention\.ms=9000",
+        lines[0],
     )
     for p in range(2):
         fields = [field.strip() for field in lines[1 + p].strip().split("\t")]
-        assert fields == [f"Topic: {name}", f"Partition: {p}", "Leader: 1", "Replicas: 1", "Isr: 1", "Elr:", "LastKnownElr:"]
+        assert fields == [
+            f"Topic: {name}",
+            f"Partition: {p}",
+            "Leader: 1",
+            "Replicas: 1",
+            "Isr: 1",
+            "Elr:",
+            "LastKnownElr:",
+        ]
 
     tool(TOPICS, "--alter", "--topic", name, "--partitions", "4")
     until("4 partitions", lambda: "PartitionCount: 4" in tool(TOPICS, "--describe", "--topic", name))
@@ -61,14 +71,35 @@ def test_missing_topics(broker, tools, unique):
 
 # ---- the console clients
 
+
 @pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])
 def test_console_producer_and_consumer(tool, topic, codec):
     name = topic()
     lines = "".join(f"key{i}:{codec} {i}\n" for i in range(20))
-    tool(CONSOLE_PRODUCER, "--topic", name, "--reader-property", "parse.key=true", "--reader-property", "key.separator=:",
-         "--compression-codec", codec, stdin=lines)
-    read = tool(CONSOLE_CONSUMER, "--topic", name, "--from-beginning", "--max-messages", "20",
-                "--formatter-property", "print.key=true", "--formatter-property", "key.separator=:")
+    tool(
+        CONSOLE_PRODUCER,
+        "--topic",
+        name,
+        "--reader-property",
+        "parse.key=true",
+        "--reader-property",
+        "key.separator=:",
+        "--compression-codec",
+        codec,
+        stdin=lines,
+    )
+    read = tool(
+        CONSOLE_CONSUMER,
+        "--topic",
+        name,
+        "--from-beginning",
+        "--max-messages",
+        "20",
+        "--formatter-property",
+        "print.key=true",
+        "--formatter-property",
+        "key.separator=:",
+    )
     assert read == lines
 
 
@@ -87,8 +118,16 @@ def test_console_consumer_reads_the_offsets_topic(broker, tool, topic, unique):
     def mine() -> list[dict]:
         # The tool ends when no record has come for a while. The number of records is unknown: transactions have markers,
         # and compaction removes records.
-        read = tool(CONSOLE_CONSUMER, "--topic", "__consumer_offsets", "--from-beginning", "--timeout-ms", "3000",
-                    "--formatter", "org.apache.kafka.tools.consumer.OffsetsMessageFormatter")
+        read = tool(
+            CONSOLE_CONSUMER,
+            "--topic",
+            "__consumer_offsets",
+            "--from-beginning",
+            "--timeout-ms",
+            "3000",
+            "--formatter",
+            "org.apache.kafka.tools.consumer.OffsetsMessageFormatter",
+        )
         return [r for r in json_texts(read) if r["key"]["data"].get("group") == group]
 
     [record] = until("the commit", mine)
@@ -108,6 +147,7 @@ def json_texts(text: str) -> list[dict]:
 
 
 # ---- kafka-consumer-groups.sh
+
 
 def test_consumer_groups(broker, tools, tool, topic, unique):
     name, group = topic(partitions=2), unique("group")
@@ -137,10 +177,13 @@ def test_consumer_groups(broker, tools, tool, topic, unique):
     finally:
         member.kill()
     unknown = tools.run(GROUPS, "--bootstrap-server", broker.bootstrap, "--describe", "--group", unique("absent"))
-    assert unknown.status == 1 or "not found" in unknown.out + unknown.err or "does not exist" in unknown.out + unknown.err
+    assert (
+        unknown.status == 1 or "not found" in unknown.out + unknown.err or "does not exist" in unknown.out + unknown.err
+    )
 
 
 # ---- kafka-configs.sh, kafka-get-offsets.sh
+
 
 def test_configs(tool, topic):
     name = topic()
@@ -152,18 +195,24 @@ def test_configs(tool, topic):
     tool(CONFIGS, "--alter", *entity, "--delete-config", "retention.ms")
     until("the change", lambda: "retention.ms" not in tool(CONFIGS, "--describe", *entity))
     everything = tool(CONFIGS, "--describe", "--all", *entity)
-    assert "segment.bytes=1073741824 sensitive=false synonyms={DEFAULT_CONFIG:log.segment.bytes=1073741824}" in everything
+    assert (
+        "segment.bytes=1073741824 sensitive=false synonyms={DEFAULT_CONFIG:log.segment.bytes=1073741824}" in everything
+    )
 
 
 def test_broker_configs(broker, tool):
     seen = tool(CONFIGS, "--describe", "--all", "--entity-type", "brokers", "--entity-name", "1")
     assert re.search(r"^\s*node\.id=1 sensitive=false synonyms=\{STATIC_BROKER_CONFIG:node\.id=1", seen, re.MULTILINE)
-    assert re.search(r"^\s*num\.partitions=1 sensitive=false synonyms=\{DEFAULT_CONFIG:num\.partitions=1\}", seen, re.MULTILINE)
+    assert re.search(
+        r"^\s*num\.partitions=1 sensitive=false synonyms=\{DEFAULT_CONFIG:num\.partitions=1\}", seen, re.MULTILINE
+    )
 
 
 def test_get_offsets(broker, tool, topic):
     name = topic(partitions=2)
-    rdkafka.produce(broker.bootstrap, name, [{"value": "x", "partition": 1, "timestamp": 1_650_000_000_000 + i} for i in range(4)])
+    rdkafka.produce(
+        broker.bootstrap, name, [{"value": "x", "partition": 1, "timestamp": 1_650_000_000_000 + i} for i in range(4)]
+    )
     assert tool(OFFSETS, "--topic", name).split() == [f"{name}:0:0", f"{name}:1:4"]
     assert tool(OFFSETS, "--topic", name, "--time", "earliest").split() == [f"{name}:0:0", f"{name}:1:0"]
     assert tool(OFFSETS, "--topic-partitions", f"{name}:1", "--time", "1650000000002").split() == [f"{name}:1:2"]
@@ -171,6 +220,7 @@ def test_get_offsets(broker, tool, topic):
 
 
 # ---- the programs of Kafka's system tests
+
 
 def events(out: str, name: str) -> list[dict]:
     return [event for line in out.splitlines() if line.startswith("{") and (event := json.loads(line))["name"] == name]
@@ -187,8 +237,18 @@ def test_verifiable_producer_and_consumer(broker, tools, topic, unique):
     assert len(acknowledged) == 3000 and sorted(map(int, acknowledged.values())) == list(range(3000))
     assert events(out, "tool_data")[0]["acked"] == 3000
 
-    out = run("VerifiableConsumer", "--topic", name, "--group-id", group, "--max-messages", "3000",
-              "--reset-policy", "earliest", "--verbose")
+    out = run(
+        "VerifiableConsumer",
+        "--topic",
+        name,
+        "--group-id",
+        group,
+        "--max-messages",
+        "3000",
+        "--reset-policy",
+        "earliest",
+        "--verbose",
+    )
     consumed = {(e["partition"], e["offset"]): e["value"] for e in events(out, "record_data")}
     assert consumed == acknowledged
     committed = {(o["partition"], o["offset"]) for o in events(out, "offsets_committed")[-1]["offsets"]}
@@ -209,9 +269,14 @@ def test_client_compatibility(broker, tool, unique):
             answer.i16(), answer.i16()
     acls = "true" if 29 in advertised else "false"
     flags = {
-        "offsets-for-times-supported": "true", "cluster-id-supported": "true", "expect-record-too-large-exception": "false",
-        "num-cluster-nodes": "1", "create-topics-supported": "true", "describe-acls-supported": acls,
-        "describe-configs-supported": "true", "idempotent-producer-supported": "true",
+        "offsets-for-times-supported": "true",
+        "cluster-id-supported": "true",
+        "expect-record-too-large-exception": "false",
+        "num-cluster-nodes": "1",
+        "create-topics-supported": "true",
+        "describe-acls-supported": acls,
+        "describe-configs-supported": "true",
+        "idempotent-producer-supported": "true",
     }
     arguments = [part for flag, value in flags.items() for part in (f"--{flag}", value)]
     name = unique("compatibility")
@@ -222,10 +287,13 @@ def test_client_compatibility(broker, tool, unique):
 
 # ---- kafka-dump-log.sh with the broker's files
 
+
 @pytest.mark.parametrize("codec", ["none", "zstd"])
 def test_dump_log_reads_segments(broker, tools, topic, codec):
     name = topic()
-    rdkafka.produce(broker.bootstrap, name, [{"key": f"k{i}", "value": f"v{i}"} for i in range(50)], compression_type=codec)
+    rdkafka.produce(
+        broker.bootstrap, name, [{"key": f"k{i}", "value": f"v{i}"} for i in range(50)], compression_type=codec
+    )
     [segment] = broker.segments(name)
     out = tools.run(DUMP_LOG, "--files", str(segment), "--print-data-log", "--deep-iteration").ok().out
     assert out.splitlines()[1] == "Log starting offset: 0"
@@ -251,14 +319,20 @@ def test_dump_log_decodes_the_metadata_log(broker, tools, topic):
     out = tools.run(DUMP_LOG, "--cluster-metadata-decoder", "--files", str(segment)).ok().out
     records = [json.loads(found) for found in re.findall(r" payload: (\{.*\})\s*$", out, re.MULTILINE)]
     kinds = {record["type"] for record in records}
-    assert {"FEATURE_LEVEL_RECORD", "REGISTER_BROKER_RECORD", "TOPIC_RECORD", "PARTITION_RECORD", "CONFIG_RECORD"} <= kinds
+    assert {
+        "FEATURE_LEVEL_RECORD",
+        "REGISTER_BROKER_RECORD",
+        "TOPIC_RECORD",
+        "PARTITION_RECORD",
+        "CONFIG_RECORD",
+    } <= kinds
     [mine] = [r["data"] for r in records if r["type"] == "TOPIC_RECORD" and r["data"]["name"] == name]
-    partitions = [r["data"] for r in records if r["type"] == "PARTITION_RECORD" and r["data"]["topicId"] == mine["topicId"]]
+    partitions = [
+        r["data"] for r in records if r["type"] == "PARTITION_RECORD" and r["data"]["topicId"] == mine["topicId"]
+    ]
     assert sorted(p["partitionId"] for p in partitions) == [0, 1]
     assert all(p["replicas"] == [1] and p["isr"] == [1] and p["leader"] == 1 for p in partitions)
     [config] = [r["data"] for r in records if r["type"] == "CONFIG_RECORD" and r["data"]["resourceName"] == name]
     assert (config["name"], config["value"]) == ("retention.ms", "4711")
     assert "LeaderChange" in out
     assert "isvalid: false" not in out
-
-

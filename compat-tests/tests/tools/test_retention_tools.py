@@ -11,14 +11,14 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from tests.cluster.test_cluster_tools import Transcript
 
-from harness.nodes import compaction
-from harness.wire.raw import build_batch, produce_v8
 from harness.clients.rdkafka import create_topic
+from harness.nodes import compaction
 from harness.nodes.retention import BUSY, SMALL, append, range_of
 from harness.waiting import until
 from harness.wire.connection import Connection
-from tests.cluster.test_cluster_tools import Transcript
+from harness.wire.raw import build_batch, produce_v8
 
 pytestmark = pytest.mark.xdist_group("tools")
 
@@ -44,8 +44,12 @@ def by_partition(text: str) -> str:
 
 def test_deletes_records_as_kafka_does(new_broker, tools, tmp_path):
     broker = new_broker(BUSY).start()
-    for name, config in [("kept", {}), ("compacted", {"cleanup.policy": "compact"}),
-                         ("both", {"cleanup.policy": "compact,delete"}), ("neither", {"cleanup.policy": ""})]:
+    for name, config in [
+        ("kept", {}),
+        ("compacted", {"cleanup.policy": "compact"}),
+        ("both", {"cleanup.policy": "compact,delete"}),
+        ("neither", {"cleanup.policy": ""}),
+    ]:
         create_topic(broker.bootstrap, name, 2, SMALL | config)
     append(broker, "kept", 5)
     append(broker, "kept", 2, partition=1)
@@ -71,10 +75,15 @@ def test_deletes_records_as_kafka_does(new_broker, tools, tmp_path):
     delete(("kept", 0, 6))
     delete(("compacted", 0, 0))
     delete(("both", 0, 0), ("neither", 0, 0))
-    transcript.step(CONFIGS, "--alter", "--entity-type", "topics", "--entity-name", "kept", "--add-config", "retention.ms=1")
+    transcript.step(
+        CONFIGS, "--alter", "--entity-type", "topics", "--entity-name", "kept", "--add-config", "retention.ms=1"
+    )
     until("all records to go", lambda: range_of(broker, "kept") == (5, 5))
     # The log start moves before the segments go, and each partition has its own turn.
-    until("the segments to go", lambda: [[int(file.stem) for file in broker.segments("kept", p)] for p in (0, 1)] == [[5], [2]])
+    until(
+        "the segments to go",
+        lambda: [[int(file.stem) for file in broker.segments("kept", p)] for p in (0, 1)] == [[5], [2]],
+    )
     sizes()
     transcript.check("retention", TRANSCRIPTS)
 

@@ -10,10 +10,10 @@ import shutil
 
 import pytest
 
-from harness.nodes import log_files
-from harness.clients import rdkafka
 from harness.checks.commands import Shell, Step
+from harness.clients import rdkafka
 from harness.clients.rdkafka import TopicPartition, commit, create_topic
+from harness.nodes import log_files
 
 pytestmark = pytest.mark.xdist_group("tools")
 
@@ -118,17 +118,29 @@ def shells(tmp_path_factory, tools):
     from harness.nodes.broker import Broker
 
     directory = tmp_path_factory.mktemp("same")
-    broker = Broker(directory / "broker", {
-        "offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1", "log.initial.task.delay.ms": "3600000",
-    })
+    broker = Broker(
+        directory / "broker",
+        {
+            "offsets.topic.num.partitions": "1",
+            "transaction.state.log.num.partitions": "1",
+            "log.initial.task.delay.ms": "3600000",
+        },
+    )
     broker.start()
     fill(broker)
     files = directory / "files"
     log_files.write(files)
-    partitions = [{"topic": "same-words", "partition": partition, "offset": offset} for partition, offset in [(0, 1), (2, 0), (1, 9)]]
+    partitions = [
+        {"topic": "same-words", "partition": partition, "offset": offset}
+        for partition, offset in [(0, 1), (2, 0), (1, 9)]
+    ]
     for name, wanted in [("delete", partitions), ("twice", partitions * 2)]:
         (files / f"{name}.json").write_text(json.dumps({"version": 1, "partitions": wanted}))
-    for name, topic in [("offsets", "__consumer_offsets"), ("transactions", "__transaction_state"), ("metadata", "__cluster_metadata")]:
+    for name, topic in [
+        ("offsets", "__consumer_offsets"),
+        ("transactions", "__transaction_state"),
+        ("metadata", "__cluster_metadata"),
+    ]:
         (files / name).mkdir()
         shutil.copy(broker.segments(topic)[0], files / name / LOG)
     snapshots = [broker.data / "bootstrap.checkpoint", *broker.data.glob("__cluster_metadata-0/*.checkpoint")]
@@ -185,7 +197,9 @@ def test_prints_the_same_as_kafkas_tool(shells, command):
 
 def test_shows_the_same_api_versions(shells):
     _, java, ottla = shells
-    expected, printed = (shell.run(Step("$ kafka-broker-api-versions --bootstrap-server BROKER")) for shell in (java, ottla))
+    expected, printed = (
+        shell.run(Step("$ kafka-broker-api-versions --bootstrap-server BROKER")) for shell in (java, ottla)
+    )
     assert printed[0] == expected[0] and printed[-2:] == expected[-2:] == ["> )", "[0]"]
 
     def apis(lines: list[str]) -> dict[str, str]:
@@ -200,4 +214,6 @@ def test_reports_an_unreachable_broker_at_once(shells):
     _, java, ottla = shells
     for shell in (java, ottla):
         lines = shell.run(Step("$ kafka-broker-api-versions --bootstrap-server 127.0.0.1:1"))
-        assert lines[-1] == "[1]" and any("failed on brokers [127.0.0.1:1 (id: -1 rack: null isFenced: false)]" in line for line in lines)
+        assert lines[-1] == "[1]" and any(
+            "failed on brokers [127.0.0.1:1 (id: -1 rack: null isFenced: false)]" in line for line in lines
+        )

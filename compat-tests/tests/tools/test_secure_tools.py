@@ -4,11 +4,11 @@ import subprocess
 
 import pytest
 
+from harness import settings
+from harness.checks.commands import start
 from harness.clients import rdkafka
 from harness.nodes import sasl
-from harness import settings
 from harness.nodes.certificates import Authority, key_store, trust_store
-from harness.checks.commands import start
 
 pytestmark = pytest.mark.xdist_group("tools")
 
@@ -20,26 +20,45 @@ def secured(tmp_path_factory):
     """A broker with TLS and SCRAM. Clients need a certificate, too."""
     directory = tmp_path_factory.mktemp("secure-tools")
     authority = Authority(directory / "ca")
-    broker = sasl.SaslBroker(directory / "broker", {
-        "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL:SASL_SSL",
-        "listener.name.sasl.ssl.client.auth": "required",
-        **key_store(authority.issue("server")), **trust_store(authority),
-    }).start()
+    broker = sasl.SaslBroker(
+        directory / "broker",
+        {
+            "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL:SASL_SSL",
+            "listener.name.sasl.ssl.client.auth": "required",
+            **key_store(authority.issue("server")),
+            **trust_store(authority),
+        },
+    ).start()
     sasl.add_scram(rdkafka.admin(broker.bootstrap), broker.user, broker.password)
     broker.authority, broker.client = authority, authority.issue("client")
     yield broker
     broker.kill()
 
 
-def run(broker, tmp_path, *changes: str, name: str = "kafka-topics", arguments: tuple[str, ...] = ("--list",), stdin: str = "") -> tuple[int, str]:
+def run(
+    broker,
+    tmp_path,
+    *changes: str,
+    name: str = "kafka-topics",
+    arguments: tuple[str, ...] = ("--list",),
+    stdin: str = "",
+) -> tuple[int, str]:
     """Runs a tool with the right settings and these changes. Returns its exit status and everything that it printed."""
     config = tmp_path / "client.properties"
     stores = key_store(broker.client) | trust_store(broker.authority)
     login = sasl.java(MECHANISM, broker.user, broker.password).replace("SASL_PLAINTEXT", "SASL_SSL")
-    config.write_text("".join([login, *(f"{key}={value}\n" for key, value in stores.items()), *(f"{line}\n" for line in changes)]))
+    config.write_text(
+        "".join([login, *(f"{key}={value}\n" for key, value in stores.items()), *(f"{line}\n" for line in changes)])
+    )
     tool = start(
-        name, broker.secure_bootstrap, "--command-config", str(config), *arguments,
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+        name,
+        broker.secure_bootstrap,
+        "--command-config",
+        str(config),
+        *arguments,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
     )
     try:
         out, _ = tool.communicate(stdin, timeout=settings.PATIENCE)

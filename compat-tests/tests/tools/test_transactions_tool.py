@@ -12,13 +12,13 @@ from types import SimpleNamespace
 
 import pytest
 from confluent_kafka import TopicPartition
+from tests.cluster.test_cluster_tools import DUMP, Transcript
 
 from harness import settings
-from harness.wire.raw import build_batch, produce_v8
 from harness.clients.rdkafka import commit, consumer, create_topic, producer, repeated, values
 from harness.waiting import until
 from harness.wire.connection import Connection
-from tests.cluster.test_cluster_tools import DUMP, Transcript
+from harness.wire.raw import build_batch, produce_v8
 
 pytestmark = pytest.mark.xdist_group("tools")
 
@@ -59,11 +59,19 @@ def test_prints_transactions_as_kafka_does(new_broker, tools):
 
     def until_complete(count: int) -> None:
         """Waits for the markers, which the coordinator writes after its response."""
-        until("the ends", lambda: tools.run(TRANSACTIONS, "--bootstrap-server", broker.bootstrap, "list").ok().out.count("Complete") == count)
+        until(
+            "the ends",
+            lambda: (
+                tools.run(TRANSACTIONS, "--bootstrap-server", broker.bootstrap, "list").ok().out.count("Complete")
+                == count
+            ),
+        )
 
     clients = {}
     for transactional_id in ("open", "committed", "aborted"):
-        client = clients[transactional_id] = producer(broker.bootstrap, transactional_id=transactional_id, transaction_timeout_ms=600_000)
+        client = clients[transactional_id] = producer(
+            broker.bootstrap, transactional_id=transactional_id, transaction_timeout_ms=600_000
+        )
         repeated(lambda: client.init_transactions(settings.PATIENCE))
     tool("list")
     for client in clients.values():
@@ -74,7 +82,11 @@ def test_prints_transactions_as_kafka_does(new_broker, tools):
     # Creates the offsets log first. Otherwise librdkafka gives up, and its next call hangs.
     commit(broker.bootstrap, "group", TopicPartition(name, 0, 0))
     members = consumer(broker.bootstrap, "group")
-    repeated(lambda: clients["open"].send_offsets_to_transaction([TopicPartition(name, 0, 1)], members.consumer_group_metadata(), settings.PATIENCE))
+    repeated(
+        lambda: clients["open"].send_offsets_to_transaction(
+            [TopicPartition(name, 0, 1)], members.consumer_group_metadata(), settings.PATIENCE
+        )
+    )
     members.close()
     tool("describe", "--transactional-id", "open")
     clients["committed"].commit_transaction(settings.PATIENCE)
@@ -89,7 +101,9 @@ def test_prints_transactions_as_kafka_does(new_broker, tools):
     tool("describe-producers", "--topic", name, "--partition", "0")
 
     with Connection(broker) as connection:
-        hanging = build_batch([b"hanging"], producer_id=4000, epoch=0, sequence=0, attributes=0x10, timestamp=1_700_000_000_000)
+        hanging = build_batch(
+            [b"hanging"], producer_id=4000, epoch=0, sequence=0, attributes=0x10, timestamp=1_700_000_000_000
+        )
         hung, start = produce_v8(connection, name, hanging, transactional_id="unknown")
         assert hung == 0
     clients["open"].commit_transaction(settings.PATIENCE)

@@ -5,8 +5,8 @@ import threading
 
 from confluent_kafka import TopicPartition
 
-from harness.nodes.compaction import BUSY, COMPACTED, cleaned_to, compacted, facts, last_per_key, produce, record, start
 from harness.clients.rdkafka import consumer, create_topic, once_coordinated, producer, read, read_all, until_stable
+from harness.nodes.compaction import BUSY, COMPACTED, cleaned_to, compacted, facts, last_per_key, produce, record, start
 from harness.nodes.retention import configure
 from harness.settings import PATIENCE
 from harness.waiting import until
@@ -89,7 +89,9 @@ def test_aborted_records_replace_nothing(new_broker):
 
 
 def test_consumer_offsets_shrink(new_broker):
-    broker = new_broker(BUSY | {"offsets.topic.num.partitions": "1", "offsets.topic.segment.bytes": str(1 << 20)}).start()
+    broker = new_broker(
+        BUSY | {"offsets.topic.num.partitions": "1", "offsets.topic.segment.bytes": str(1 << 20)}
+    ).start()
     name = create_topic(broker.bootstrap, "read", 10)
 
     def places(offset: int) -> list[TopicPartition]:
@@ -120,7 +122,9 @@ def test_readers_go_on_while_segments_are_compacted(new_broker):
     total, done = 20_000, threading.Event()
     tail = consumer(broker.bootstrap)
     tail.assign([TopicPartition(name, 0, 1)])
-    writer = threading.Thread(target=lambda: (produce(broker.bootstrap, name, map(record, range(1, total))), done.set()))
+    writer = threading.Thread(
+        target=lambda: (produce(broker.bootstrap, name, map(record, range(1, total))), done.set())
+    )
     writer.start()
     while not done.is_set():
         offsets = [message.offset() for message in read_all(broker.bootstrap, name)]

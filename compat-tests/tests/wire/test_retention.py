@@ -8,14 +8,14 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from confluent_kafka import TopicPartition
 
+from harness.clients.rdkafka import Deliveries, consumer, create_topic, producer, read, read_all
 from harness.nodes import compaction
 from harness.nodes.broker import Broker
-from harness.wire.raw import build_batch, produce_v8
-from harness.clients.rdkafka import Deliveries, consumer, create_topic, producer, read, read_all
 from harness.nodes.retention import BUSY, SMALL, append, configure, range_of, start
 from harness.settings import PATIENCE
 from harness.waiting import until
 from harness.wire.connection import Connection
+from harness.wire.raw import build_batch, produce_v8
 
 DAY_MS = 24 * 3_600_000
 

@@ -22,30 +22,44 @@ from types import SimpleNamespace
 import pytest
 
 from harness import settings
-from harness.ports import free_port
-from harness.wire.raw import build_batch, produce_v8
 from harness.clients.rdkafka import create_topic
+from harness.ports import free_port
 from harness.waiting import until
 from harness.wire.connection import Connection, Reader, Writer, request
+from harness.wire.raw import build_batch, produce_v8
 
 SCRIPTS = Path(__file__).parent / "broker-configs"
 #: One key per kind of entity. The test changes it after every request, to see when the broker has applied both changes.
 MARKS = {
-    "broker": "remote.fetch.max.wait.ms", "topic": "file.delete.delay.ms", "group": "consumer.session.timeout.ms",
+    "broker": "remote.fetch.max.wait.ms",
+    "topic": "file.delete.delay.ms",
+    "group": "consumer.session.timeout.ms",
     "metrics": "interval.ms",
 }
 KINDS = {"topic": 2, "broker": 4, "loggers": 8, "metrics": 16, "group": 32}
 OPERATIONS = {"set": 0, "delete": 1, "append": 2, "subtract": 3}
 SOURCES = {1: "topic", 2: "broker", 3: "all-brokers", 4: "static", 5: "default", 6: "logger", 7: "metrics", 8: "group"}
 STATIC = {
-    "num.io.threads": "4", "num.network.threads": "2", "num.replica.fetchers": "3", "background.threads": "5",
-    "num.recovery.threads.per.data.dir": "2", "log.cleaner.threads": "2", "log.retention.hours": "24",
-    "log.retention.minutes": "100", "message.max.bytes": "2000000", "max.connections.per.ip": "1000",
-    "listener.name.plaintext.max.connections": "700", "ssl.truststore.password": "hidden", "some.plugins.key": "7",
+    "num.io.threads": "4",
+    "num.network.threads": "2",
+    "num.replica.fetchers": "3",
+    "background.threads": "5",
+    "num.recovery.threads.per.data.dir": "2",
+    "log.cleaner.threads": "2",
+    "log.retention.hours": "24",
+    "log.retention.minutes": "100",
+    "message.max.bytes": "2000000",
+    "max.connections.per.ip": "1000",
+    "listener.name.plaintext.max.connections": "700",
+    "ssl.truststore.password": "hidden",
+    "some.plugins.key": "7",
     "log.cleaner.dedupe.buffer.size": "16777216",
     # These values differ from the form in which Kafka writes them.
-    "log.index.interval.bytes": "04097", "delete.topic.enable": "TRUE", "log.cleaner.io.buffer.load.factor": ".80",
-    "sasl.enabled.mechanisms": "PLAIN , GSSAPI", "log.message.timestamp.type": "CreateTime ",
+    "log.index.interval.bytes": "04097",
+    "delete.topic.enable": "TRUE",
+    "log.cleaner.io.buffer.load.factor": ".80",
+    "sasl.enabled.mechanisms": "PLAIN , GSSAPI",
+    "log.message.timestamp.type": "CreateTime ",
     "sasl.oauthbearer.jwt.retriever.class": "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever ",
 }
 
@@ -110,9 +124,17 @@ class Asked:
         code, message, _, _ = answer.i16(), answer.string(), answer.i8(), answer.string()
         lines = [] if code == 0 else [f"{code} {message}"]
         for _ in range(answer.i32()):
-            name, value, read_only, source, sensitive = answer.string(), answer.string(), answer.i8(), answer.i8(), answer.i8()
-            synonyms = [f"{n}={v} {SOURCES[s]}" for n, v, s in
-                        ((answer.string(), answer.string(), answer.i8()) for _ in range(answer.i32()))]
+            name, value, read_only, source, sensitive = (
+                answer.string(),
+                answer.string(),
+                answer.i8(),
+                answer.i8(),
+                answer.i8(),
+            )
+            synonyms = [
+                f"{n}={v} {SOURCES[s]}"
+                for n, v, s in ((answer.string(), answer.string(), answer.i8()) for _ in range(answer.i32()))
+            ]
             marks = ("read-only " if read_only else "") + ("sensitive " if sensitive else "")
             lines.append(f"{name}={value} {SOURCES[source]} {marks}[{'; '.join(synonyms)}]")
         assert answer.done
@@ -168,21 +190,27 @@ def _answers(port: int) -> bool:
         return False
 
 
-@pytest.mark.parametrize("change, code", [
-    ("listeners=PLAINTEXT://127.0.0.1:0", 42), ("listeners=CONTROLLER://127.0.0.1:0", 42), ("listeners=", 42), ("listeners=nonsense", 42),
-    ("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0,NEW://127.0.0.1:0", 42),
-    ("listeners=PLAINTEXT://127.0.0.1:1,CONTROLLER://127.0.0.1:1", 42),
-    ("listeners=PLAINTEXT://127.0.0.1:0,PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0", 42),
-    ("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0", 0),
-    ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT", 42),
-    ("listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT", 42),
-    ("listener.security.protocol.map=PLAINTEXT:x,CONTROLLER:PLAINTEXT", 42),
-    ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,NEW:PLAINTEXT", 0),
-])
+@pytest.mark.parametrize(
+    "change, code",
+    [
+        ("listeners=PLAINTEXT://127.0.0.1:0", 42),
+        ("listeners=CONTROLLER://127.0.0.1:0", 42),
+        ("listeners=", 42),
+        ("listeners=nonsense", 42),
+        ("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0,NEW://127.0.0.1:0", 42),
+        ("listeners=PLAINTEXT://127.0.0.1:1,CONTROLLER://127.0.0.1:1", 42),
+        ("listeners=PLAINTEXT://127.0.0.1:0,PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0", 42),
+        ("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0", 0),
+        ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT", 42),
+        ("listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT", 42),
+        ("listener.security.protocol.map=PLAINTEXT:x,CONTROLLER:PLAINTEXT", 42),
+        ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,NEW:PLAINTEXT", 0),
+    ],
+)
 def test_checks_listeners(broker, change, code):
     """Ottla's messages about listeners are its own."""
     asked = Asked(broker)
-    response, = asked.run(f"alter broker:1 validate set {change}")
+    (response,) = asked.run(f"alter broker:1 validate set {change}")
     asked.close()
     assert response == "ok" if code == 0 else response.startswith(f"{code} ")
 

@@ -4,10 +4,10 @@ import pytest
 from confluent_kafka import KafkaError, TopicCollection
 
 from harness import settings
-from harness.wire.fetching import VERSIONS, Asked, fetch, receive_fetch, send_fetch
 from harness.clients.rdkafka import admin, consumer, producer
 from harness.waiting import until
 from harness.wire.connection import Connection
+from harness.wire.fetching import VERSIONS, Asked, fetch, receive_fetch, send_fetch
 
 UNKNOWN_TOPIC_OR_PARTITION = 3
 #: A maximum wait that is longer than any test's timeout.
@@ -55,10 +55,15 @@ def test_waiting_consumer_reads_a_topic_that_was_created_again(broker, topic, un
 
     write(b"old")
     reader = consumer(
-        broker.bootstrap, unique("group"), **{
-            "auto.offset.reset": "earliest", "fetch.wait.max.ms": 290_000, "socket.timeout.ms": 300_000,
-            "topic.metadata.refresh.interval.ms": 500, "allow.auto.create.topics": False,
-        }
+        broker.bootstrap,
+        unique("group"),
+        **{
+            "auto.offset.reset": "earliest",
+            "fetch.wait.max.ms": 290_000,
+            "socket.timeout.ms": 300_000,
+            "topic.metadata.refresh.interval.ms": 500,
+            "allow.auto.create.topics": False,
+        },
     )
     reader.subscribe([name])
 
@@ -68,7 +73,11 @@ def test_waiting_consumer_reads_a_topic_that_was_created_again(broker, topic, un
 
     def misses_its_topic() -> bool:
         message = reader.poll(0.1)
-        return message is not None and message.error() is not None and message.error().code() == KafkaError.UNKNOWN_TOPIC_OR_PART
+        return (
+            message is not None
+            and message.error() is not None
+            and message.error().code() == KafkaError.UNKNOWN_TOPIC_OR_PART
+        )
 
     until("the old record", lambda: reads(b"old"))
     delete(broker, name)

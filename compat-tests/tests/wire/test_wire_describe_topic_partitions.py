@@ -29,7 +29,9 @@ def names(broker):
     return full
 
 
-def describe(connection: Connection, topics: list[str], limit: int = 2000, cursor: Cursor = None) -> tuple[list, Cursor]:
+def describe(
+    connection: Connection, topics: list[str], limit: int = 2000, cursor: Cursor = None
+) -> tuple[list, Cursor]:
     """Returns the name, error, partitions and permitted operations of each topic, and the cursor of the next page."""
     body = Writer().uvarint(len(topics) + 1)
     for name in topics:

@@ -4,9 +4,9 @@ import struct
 
 import pytest
 
+from harness.wire.connection import Connection, Reader, Writer, request
 from harness.wire.raw import batches, build_batch
 from harness.wire.raw import produce_v8 as produce
-from harness.wire.connection import Connection, Reader, Writer, request
 
 FETCH = 1
 OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION = 1, 3
@@ -18,8 +18,23 @@ def connection(broker):
         yield opened
 
 
-def fetch(connection: Connection, topic: str, offset: int, *, minimum: int = 1, wait: int = 0, limit: int = 1 << 20) -> Reader:
-    body = Writer().i32(-1).i32(wait).i32(minimum).i32(limit).i8(0).i32(1).string(topic).i32(1).i32(0).i64(offset).i32(limit)
+def fetch(
+    connection: Connection, topic: str, offset: int, *, minimum: int = 1, wait: int = 0, limit: int = 1 << 20
+) -> Reader:
+    body = (
+        Writer()
+        .i32(-1)
+        .i32(wait)
+        .i32(minimum)
+        .i32(limit)
+        .i8(0)
+        .i32(1)
+        .string(topic)
+        .i32(1)
+        .i32(0)
+        .i64(offset)
+        .i32(limit)
+    )
     return connection.call(FETCH, 4, body.data)
 
 
@@ -61,7 +76,20 @@ def test_fetch_returns_a_first_batch_of_any_size(connection, topic):
 def test_fetch_waits_for_min_bytes(connection, broker, topic):
     name = topic()
     with Connection(broker) as waiting:
-        wait = Writer().i32(-1).i32(60_000).i32(300).i32(1 << 20).i8(0).i32(1).string(name).i32(1).i32(0).i64(0).i32(1 << 20)
+        wait = (
+            Writer()
+            .i32(-1)
+            .i32(60_000)
+            .i32(300)
+            .i32(1 << 20)
+            .i8(0)
+            .i32(1)
+            .string(name)
+            .i32(1)
+            .i32(0)
+            .i64(0)
+            .i32(1 << 20)
+        )
         waiting.send(request(FETCH, 4, 1, wait.data))
         for i in range(5):
             assert produce(connection, name, build_batch([b"x" * 60])) == (0, i)
@@ -79,7 +107,9 @@ def test_fetch_of_an_unknown_topic(connection, unique):
     assert fetched(fetch(connection, unique("absent"), 0))[0] == UNKNOWN_TOPIC_OR_PARTITION
 
 
-def fetch_v7(connection: Connection, session: int, epoch: int, topics: list[tuple[str, list[tuple[int, int]]]], wait: int = 0):
+def fetch_v7(
+    connection: Connection, session: int, epoch: int, topics: list[tuple[str, list[tuple[int, int]]]], wait: int = 0
+):
     """Sends a Fetch version 7, which has sessions. Returns the error, the session id, and the partitions of each topic."""
     body = Writer().i32(-1).i32(wait).i32(1).i32(1 << 20).i8(0).i32(session).i32(epoch).i32(len(topics))
     for name, partitions in topics:

@@ -7,9 +7,9 @@ import time
 
 import pytest
 
-from harness.wire.raw import build_batch, fetch_v4
 from harness.waiting import until
 from harness.wire.connection import Connection, Reader, Writer, frame, request
+from harness.wire.raw import build_batch, fetch_v4
 
 API_VERSIONS, METADATA, PRODUCE = 18, 3, 0
 
@@ -100,21 +100,42 @@ def test_a_string_longer_than_its_bytes(broker, connection):
 #: One valid request per API and version. The tests truncate it at every byte.
 SAMPLES = {
     "metadata-4": (METADATA, 4, 1, Writer().i32(1).string("topic-of-no-one").i8(0).data),
-    "metadata-12": (METADATA, 12, 2, Writer().uvarint(2).raw(b"\0" * 16).compact_string("t").tags().i8(0).i8(0).tags().data),
-    "fetch-4": (1, 4, 1, Writer().i32(-1).i32(0).i32(1).i32(1 << 20).i8(0).i32(1).string("t").i32(1).i32(0).i64(0).i32(9).data),
+    "metadata-12": (
+        METADATA,
+        12,
+        2,
+        Writer().uvarint(2).raw(b"\0" * 16).compact_string("t").tags().i8(0).i8(0).tags().data,
+    ),
+    "fetch-4": (
+        1,
+        4,
+        1,
+        Writer().i32(-1).i32(0).i32(1).i32(1 << 20).i8(0).i32(1).string("t").i32(1).i32(0).i64(0).i32(9).data,
+    ),
     "list-offsets-1": (2, 1, 1, Writer().i32(-1).i32(1).string("t").i32(1).i32(0).i64(-1).data),
     "find-coordinator-3": (10, 3, 2, Writer().compact_string("g").i8(0).tags().data),
     "find-coordinator-4": (10, 4, 2, Writer().i8(0).uvarint(2).compact_string("g").tags().data),
     "offset-fetch-8": (9, 8, 2, Writer().uvarint(2).compact_string("g").uvarint(0).tags().i8(0).tags().data),
     "create-topics-2": (
-        19, 2, 1, Writer().i32(1).string("never/made").i32(1).i16(1).i32(0).i32(1).string("k").string("v").i32(100).i8(1).data
+        19,
+        2,
+        1,
+        Writer().i32(1).string("never/made").i32(1).i16(1).i32(0).i32(1).string("k").string("v").i32(100).i8(1).data,
     ),
     "delete-topics-1": (20, 1, 1, Writer().i32(1).string("never-made").i32(100).data),
     "describe-configs-1": (32, 1, 1, Writer().i32(1).i8(2).string("never-made").i32(-1).i8(0).data),
     "join-group-2": (
-        11, 2, 1, Writer().string("").i32(6000).i32(6000).string("").string("consumer").i32(1).string("r").bytes(b"m").data
+        11,
+        2,
+        1,
+        Writer().string("").i32(6000).i32(6000).string("").string("consumer").i32(1).string("r").bytes(b"m").data,
     ),
-    "sync-group-3": (14, 3, 1, Writer().string("g").i32(1).string("m").string(None).i32(1).string("m").bytes(b"a").data),
+    "sync-group-3": (
+        14,
+        3,
+        1,
+        Writer().string("g").i32(1).string("m").string(None).i32(1).string("m").bytes(b"a").data,
+    ),
     "init-producer-id-2": (22, 2, 2, Writer().compact_string(None).i32(60_000).tags().data),
     "describe-groups-5": (15, 5, 2, Writer().uvarint(2).compact_string("g").i8(0).tags().data),
     "describe-cluster-0": (60, 0, 2, Writer().i8(0).tags().data),
@@ -182,7 +203,9 @@ def test_pipelined_requests_are_answered_in_order(broker, connection, topic):
 
 def test_pipelined_produce_keeps_its_order(connection, topic):
     name = topic()
-    connection.send(b"".join(request(PRODUCE, 3, i, produce_body(name, build_batch([b"%d" % i]), -1)) for i in range(50)))
+    connection.send(
+        b"".join(request(PRODUCE, 3, i, produce_body(name, build_batch([b"%d" % i]), -1)) for i in range(50))
+    )
     answers = [Reader(connection.receive()) for _ in range(50)]
     assert [(a.i32(), *produced(a)) for a in answers] == [(i, 0, i) for i in range(50)]
 

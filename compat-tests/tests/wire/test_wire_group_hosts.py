@@ -34,7 +34,9 @@ def test_describe_groups_writes_hosts_as_java_does(dual_stack, unique, address, 
 
 def join(connection: Connection, group: str) -> int:
     """Sends a JoinGroup version 3, which needs no member id. Returns the error code."""
-    body = Writer().string(group).i32(10_000).i32(10_000).string("").string("consumer").i32(1).string("range").bytes(b"")
+    body = (
+        Writer().string(group).i32(10_000).i32(10_000).string("").string("consumer").i32(1).string("range").bytes(b"")
+    )
     answer = connection.call(JOIN_GROUP, 3, body.data)
     answer.i32()
     return answer.i16()

@@ -3,8 +3,8 @@
 import pytest
 
 from harness import settings
-from harness.ports import free_port
 from harness.clients.rdkafka import admin
+from harness.ports import free_port
 from harness.wire.connection import Connection
 
 

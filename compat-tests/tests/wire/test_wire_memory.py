@@ -2,9 +2,9 @@
 
 import gzip
 
-from harness.wire.raw import build_batch, resealed, varint
 from harness.clients.rdkafka import create_topic
 from harness.wire.connection import Connection, Writer
+from harness.wire.raw import build_batch, resealed, varint
 
 MIB = 1 << 20
 

@@ -20,7 +20,9 @@ def connection(tmp_path_factory):
 
     # With one partition, all groups are ready as soon as one is.
     overrides = {
-        "offsets.retention.check.interval.ms": "100", "offsets.retention.minutes": "1", "offsets.topic.num.partitions": "1",
+        "offsets.retention.check.interval.ms": "100",
+        "offsets.retention.minutes": "1",
+        "offsets.topic.num.partitions": "1",
     }
     made = Broker(tmp_path_factory.mktemp("expiry"), overrides).start()
     create_topic(made.bootstrap, READ)

@@ -9,11 +9,11 @@ The opposite holds, too: a response does not depend on later requests.
 
 import pytest
 
-from harness.wire import pipelined
 from harness import settings
-from harness.wire.pipelined import QUESTIONS, creation_seen, deletion_seen, growth_seen, offset_commit, setting_seen
 from harness.waiting import until
+from harness.wire import pipelined
 from harness.wire.connection import Connection
+from harness.wire.pipelined import QUESTIONS, creation_seen, deletion_seen, growth_seen, offset_commit, setting_seen
 
 REPEATS = 20
 #: The minimum number of responses with the change.
@@ -73,7 +73,10 @@ def test_next_request_sees_the_group_without_members(connection, coordinator, un
         return error == 0 and member
 
     member = until("a member", joined)
-    assert pipelined.ask(connection, pipelined.leave_group(group, member), pipelined.describe_group(group)) == [0, "Empty"]
+    assert pipelined.ask(connection, pipelined.leave_group(group, member), pipelined.describe_group(group)) == [
+        0,
+        "Empty",
+    ]
 
 
 def test_list_of_groups_misses_later_changes(connection, coordinator, topic):

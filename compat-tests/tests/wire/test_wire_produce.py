@@ -2,11 +2,11 @@
 
 import pytest
 
-from harness.wire.raw import batches, build_batch, fetch_v4
-from harness.wire.raw import produce_v8 as produce
 from harness.clients.rdkafka import create_topic
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer
+from harness.wire.raw import batches, build_batch, fetch_v4
+from harness.wire.raw import produce_v8 as produce
 
 PRODUCE, INIT_PRODUCER_ID = 0, 22
 
@@ -157,11 +157,14 @@ def test_two_batches_in_one_partition_are_refused(connection, topic):
     assert (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i16()) == (1, name, 1, 0, INVALID_RECORD)
 
 
-@pytest.mark.parametrize("config, timestamp", [
-    ({"message.timestamp.before.max.ms": "1000"}, 1_600_000_000_000),
-    ({"message.timestamp.after.max.ms": "1000"}, 4_000_000_000_000),
-    ({}, 4_000_000_000_000),
-])
+@pytest.mark.parametrize(
+    "config, timestamp",
+    [
+        ({"message.timestamp.before.max.ms": "1000"}, 1_600_000_000_000),
+        ({"message.timestamp.after.max.ms": "1000"}, 4_000_000_000_000),
+        ({}, 4_000_000_000_000),
+    ],
+)
 def test_timestamps_out_of_bounds(connection, topic, config, timestamp):
     name = topic(config=config)
     assert produce(connection, name, build_batch([b"a"], timestamp=timestamp))[0] == INVALID_TIMESTAMP

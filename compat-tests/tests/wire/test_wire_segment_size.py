@@ -6,9 +6,9 @@ import struct
 import crc32c
 import pytest
 
-from harness.wire.raw import build_batch, produce_v8, stored_batches
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer
+from harness.wire.raw import build_batch, produce_v8, stored_batches
 
 FIND_COORDINATOR, JOIN_GROUP, SYNC_GROUP = 10, 11, 14
 UNKNOWN_SERVER_ERROR = -1
@@ -36,7 +36,13 @@ def batch_of(size: int) -> bytes:
 def compressed(batch: bytes) -> bytes:
     """Returns the same batch with gzip compression."""
     covered = struct.pack(">h", 1) + batch[23:61] + gzip.compress(batch[61:])
-    return batch[:8] + struct.pack(">i", len(covered) + 9) + batch[12:17] + struct.pack(">I", crc32c.crc32c(covered)) + covered
+    return (
+        batch[:8]
+        + struct.pack(">i", len(covered) + 9)
+        + batch[12:17]
+        + struct.pack(">I", crc32c.crc32c(covered))
+        + covered
+    )
 
 
 def test_refuses_batches_larger_than_a_segment(broker, topic, produce):
@@ -61,7 +67,9 @@ def test_limits_the_size_that_the_broker_writes(topic, produce):
 def assign(connection: Connection, group: str, assignment: bytes) -> int:
     """Joins a group as its only member and stores an assignment. Returns the error code of SyncGroup."""
     subscription = Writer().string("consumer").i32(1).string("range").bytes(b"")
-    joined = connection.call(JOIN_GROUP, 1, Writer().string(group).i32(60_000).i32(60_000).string("").data + subscription.data)
+    joined = connection.call(
+        JOIN_GROUP, 1, Writer().string(group).i32(60_000).i32(60_000).string("").data + subscription.data
+    )
     if (error := joined.i16()) != 0:
         return error
     generation, _, _, member = joined.i32(), joined.string(), joined.string(), joined.string()
@@ -77,9 +85,13 @@ def finds_coordinator(connection: Connection, group: str) -> bool:
 
 
 def test_coordinator_refuses_groups_larger_than_a_segment(new_broker, unique):
-    broker = new_broker({
-        "offsets.topic.segment.bytes": str(MIB), "offsets.topic.num.partitions": "1", "message.max.bytes": str(4 * MIB),
-    }).start()
+    broker = new_broker(
+        {
+            "offsets.topic.segment.bytes": str(MIB),
+            "offsets.topic.num.partitions": "1",
+            "message.max.bytes": str(4 * MIB),
+        }
+    ).start()
     with Connection(broker) as connection:
         name = unique("group")
         until("a coordinator", lambda: finds_coordinator(connection, name))

@@ -2,9 +2,9 @@
 
 import pytest
 
-from harness.wire.raw import build_batch, produce_v8, stored_batches
 from harness.clients.rdkafka import create_topic
 from harness.wire.connection import Connection
+from harness.wire.raw import build_batch, produce_v8, stored_batches
 
 RECORD_LIST_TOO_LARGE = 18
 GZIP, ZSTD = 1, 4
@@ -22,9 +22,7 @@ def stored(broker, name: str, config: dict[str, str]):
     return batch
 
 
-@pytest.mark.parametrize(("codec", "number", "weak", "strong"), [
-    ("gzip", GZIP, "1", "9"), ("zstd", ZSTD, "1", "19"),
-])
+@pytest.mark.parametrize(("codec", "number", "weak", "strong"), [("gzip", GZIP, "1", "9"), ("zstd", ZSTD, "1", "19")])
 def test_level_and_type_are_inherited_separately(new_broker, codec, number, weak, strong):
     level = f"compression.{codec}.level"
     broker = new_broker({"compression.type": codec, level: weak}).start()

@@ -2,9 +2,9 @@
 
 import pytest
 
-from harness.wire.raw import batches, build_batch, fetch_v4, produce_v8, produce_v8_body, read_produce_v8
 from harness.waiting import until
 from harness.wire.connection import Connection, Reader, Writer, request
+from harness.wire.raw import batches, build_batch, fetch_v4, produce_v8, produce_v8_body, read_produce_v8
 
 FETCH, FIND_COORDINATOR, INIT_PRODUCER_ID, ADD_PARTITIONS, END_TXN, WRITE_MARKERS = 1, 10, 22, 24, 26, 27
 NOT_ENOUGH_REPLICAS = 19
@@ -106,7 +106,9 @@ def test_old_markers_and_coordinators_are_refused(client, topic):
         """Sends an abort marker, and returns the error code."""
         body = Writer().uvarint(2).i64(client.id).i16(epoch).i8(0)
         body.uvarint(2).compact_string(name).uvarint(2).i32(0).tags().i32(coordinator_epoch)
-        answer = client.connection.call(WRITE_MARKERS, 2, body.i8(version).tags().tags().data, header=2, response_header=1)
+        answer = client.connection.call(
+            WRITE_MARKERS, 2, body.i8(version).tags().tags().data, header=2, response_header=1
+        )
         assert (answer.uvarint(), answer.i64(), answer.uvarint(), answer.compact_string()) == (2, client.id, 2, name)
         assert (answer.uvarint(), answer.i32()) == (2, 0)
         return answer.i16()
@@ -118,7 +120,6 @@ def test_old_markers_and_coordinators_are_refused(client, topic):
     assert end(client.epoch, 7, version=2) == 0, "a repeated marker"
     _, stored = fetch_v4(client.connection, name, 0, 0)
     assert [batch.attributes for batch in batches(stored)] == [TRANSACTIONAL, *[TRANSACTIONAL | CONTROL] * 2]
-
 
 
 def test_fetch_lists_aborted_transactions_of_its_records(client, topic):
