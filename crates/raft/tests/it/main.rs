@@ -1,0 +1,9 @@
+//! The integration tests of this crate. They are one program, because each program takes time to link.
+
+mod alone;
+mod flipped_bits;
+mod members;
+mod on_disk;
+mod quorum;
+mod support;
+mod world;

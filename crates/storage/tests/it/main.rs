@@ -1,0 +1,14 @@
+//! The integration tests of this crate. They are one program, because each program takes time to link.
+
+mod beside;
+mod cut_short;
+mod deletion;
+mod foreign_files;
+mod gaps;
+mod holes;
+mod model;
+mod other_rocksdb;
+mod power_cut;
+mod recovery;
+mod rewrite;
+mod support;
