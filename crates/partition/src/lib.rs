@@ -6,6 +6,7 @@
 mod acks;
 pub mod compaction;
 mod epochs;
+pub mod fetcher;
 mod machine;
 mod on_demand;
 mod producers;

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_metrics::Flow;
-use ottla_partition::{BatchInfo, Effects, Event, Role, TransactionEnd};
+use ottla_partition::{BatchInfo, Effects, Event, Role, TransactionEnd, fetcher::Position};
 use ottla_records::{BatchError, Stamped, batches_lenient};
 use ottla_storage::{Fault, Log};
 use ottla_types::{LeaderEpoch, NodeId, Offset};
 use smallvec::SmallVec;
 
-use crate::{FrameRef, Replica, fetcher::core::Position, load::transaction_end, replica::Owned};
+use crate::{FrameRef, Replica, load::transaction_end, replica::Owned};
 
 /// A leader in one epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

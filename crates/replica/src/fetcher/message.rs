@@ -1,7 +1,7 @@
 //! Writes a follower's requests and reads the responses.
 
 use bytes::Bytes;
-use ottla_partition::EpochEnd;
+use ottla_partition::{EpochEnd, fetcher::SessionRequest};
 use ottla_protocol::messages::{
     BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, TopicName,
     fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState},
@@ -9,7 +9,6 @@ use ottla_protocol::messages::{
 };
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId};
 
-use super::session::SessionRequest;
 use crate::registry::Registry;
 
 /// Writes a Fetch as Kafka 4.4's followers send it.

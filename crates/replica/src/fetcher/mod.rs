@@ -1,7 +1,9 @@
 //! Fetches records from the leaders of the partitions that this broker follows.
 //!
-//! The pure [`core`] decides what to fetch next: partitions, offsets, and pauses after errors. Requests are
-//! full or incremental (KIP-227). A [`task`] runs one core per leader and fetcher number
+//! The pure [`ottla_partition::fetcher`] decides what to fetch next: partitions, offsets, and pauses after
+//! errors. Requests are full or incremental (KIP-227).
+//!
+//! A [`task`] runs one core per leader and fetcher number
 //! (`num.replica.fetchers`). It sends requests over a [`LeaderLink`] and passes the records to the replicas.
 //! Then the core learns how far each replica got. [`Replication`] moves partitions between tasks when leaders
 //! change.
@@ -9,11 +11,9 @@
 //! A new partition does not wait for a long poll to end. The task closes the connection and sends a full
 //! request, but not more often than every 50 ms.
 
-pub(crate) mod core;
 mod link;
 mod message;
 mod replication;
-mod session;
 mod task;
 
 pub use link::{LeaderLink, LeaderLinks, LinkError};

@@ -8,14 +8,16 @@ use std::{
     time::Duration,
 };
 
-use ottla_partition::Event;
+use ottla_partition::{
+    Event,
+    fetcher::{Core, Step, Verdict},
+};
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NodeId, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{
-    core::{Core, Step, Verdict},
     link::{LeaderLink, LinkError},
     message::{self, FetchedPartition},
 };

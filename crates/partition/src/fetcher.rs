@@ -1,10 +1,13 @@
 //! Decides what one fetcher requests from its leader next. Pure: events and time are arguments.
 
+mod session;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
-use super::session::{PartitionFetch, Session, SessionRequest};
+use session::Session;
+pub use session::{PartitionFetch, SessionRequest};
 
 /// First pause after an error, in ms. It doubles with each further error, up to `replica.fetch.backoff.ms`.
 const FIRST_BACKOFF_MS: i64 = 10;
@@ -17,11 +20,13 @@ const MAX_INTERRUPTING_FAILURES: u32 = 6;
 
 /// End and start of a replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Position {
-    pub(crate) log_start: Offset,
-    pub(crate) log_end: Offset,
+pub struct Position {
+    /// Offset of the first record.
+    pub log_start: Offset,
+    /// Offset of the next record.
+    pub log_end: Offset,
     /// Epoch of the last record; -1 if there is none.
-    pub(crate) last_epoch: LeaderEpoch,
+    pub last_epoch: LeaderEpoch,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +84,7 @@ impl Partition {
 
 /// The next step of a fetcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub enum Step {
     /// Wait for a new partition, or until this time.
     Wait(Option<Millis>),
     /// Request the start and end of the leader's logs of these partitions.
@@ -90,7 +95,7 @@ pub(crate) enum Step {
 
 /// Decision about a partition of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// Ignore the partition: its data is for an earlier assignment, or the core handles its error.
     Ignore,
     /// Apply the partition's data, which answers this fetch.
@@ -99,7 +104,7 @@ pub(crate) enum Verdict {
 
 /// State of one fetcher. All its partitions have the same leader.
 #[derive(Debug)]
-pub(crate) struct Core {
+pub struct Core {
     partitions: BTreeMap<TopicPartitionId, Partition>,
     session: Session,
     /// Number of partitions in [`Stage::Ready`].
@@ -117,7 +122,8 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    pub(crate) fn new(backoff_max_ms: i64) -> Self {
+    /// Creates a fetcher without partitions. Pauses after errors last at most `backoff_max_ms`.
+    pub fn new(backoff_max_ms: i64) -> Self {
         Self {
             partitions: BTreeMap::new(),
             session: Session::default(),
@@ -132,12 +138,13 @@ impl Core {
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// True if the fetcher follows no partition.
+    pub fn is_empty(&self) -> bool {
         self.partitions.is_empty()
     }
 
     /// Follows a partition from `position` on. Replaces its earlier state.
-    pub(crate) fn assign(&mut self, key: TopicPartitionId, leader_epoch: LeaderEpoch, position: Position) {
+    pub fn assign(&mut self, key: TopicPartitionId, leader_epoch: LeaderEpoch, position: Position) {
         self.remove(&key);
         let stage = Stage::Failed;
         self.partitions.insert(key, Partition { leader_epoch, position, stage, failures: 0, lag: -1 });
@@ -145,7 +152,7 @@ impl Core {
     }
 
     /// Stops following a partition.
-    pub(crate) fn remove(&mut self, key: &TopicPartitionId) {
+    pub fn remove(&mut self, key: &TopicPartitionId) {
         if self.partitions.contains_key(key) {
             self.enter(*key, Stage::Failed);
             self.partitions.remove(key);
@@ -153,7 +160,7 @@ impl Core {
     }
 
     /// Starts a new session, because the leader has restarted or has another address.
-    pub(crate) fn reconnect(&mut self) {
+    pub fn reconnect(&mut self) {
         self.session = Session::default();
         self.wait_until = None;
         self.failures = 0;
@@ -203,7 +210,7 @@ impl Core {
 
     /// Pauses throttled partitions that are not caught up (KIP-73). The caller repeats this before every
     /// [`next`](Self::next) while the quota is used up.
-    pub(crate) fn throttle(&mut self, now: Millis, is_throttled: impl Fn(&TopicPartitionId) -> bool) {
+    pub fn throttle(&mut self, now: Millis, is_throttled: impl Fn(&TopicPartitionId) -> bool) {
         self.resume(now);
         let lagging = self.partitions.iter().filter(|(_, one)| one.stage == Stage::Ready && one.lag != 0);
         let throttled: Vec<_> = lagging.map(|(key, _)| *key).filter(|key| is_throttled(key)).collect();
@@ -213,19 +220,19 @@ impl Core {
     }
 
     /// Notes how many records below the leader's high watermark a replica lacks.
-    pub(crate) fn set_lag(&mut self, key: &TopicPartitionId, lag: i64) {
+    pub fn set_lag(&mut self, key: &TopicPartitionId, lag: i64) {
         if let Some(partition) = self.partitions.get_mut(key) {
             partition.lag = lag;
         }
     }
 
     /// Returns the largest lag of a replica, in records.
-    pub(crate) fn max_lag(&self) -> i64 {
+    pub fn max_lag(&self) -> i64 {
         self.partitions.values().map(|partition| partition.lag).fold(0, i64::max)
     }
 
     /// Returns the next step.
-    pub(crate) fn next(&mut self, now: Millis) -> Step {
+    pub fn next(&mut self, now: Millis) -> Step {
         if let Some(until) = self.wait_until {
             if now < until {
                 return Step::Wait(Some(until));
@@ -249,7 +256,7 @@ impl Core {
 
     /// Returns the time at which the current long poll may be interrupted for another partition. `None` if
     /// there is none.
-    pub(crate) fn interrupt_at(&mut self, now: Millis) -> Option<Millis> {
+    pub fn interrupt_at(&mut self, now: Millis) -> Option<Millis> {
         self.resume(now);
         let earliest = self.interrupted.plus(INTERRUPT_MS).max(now);
         if self.left_out {
@@ -259,18 +266,18 @@ impl Core {
     }
 
     /// True if the current long poll lacks a partition that is worth an interruption.
-    pub(crate) fn is_left_out(&self) -> bool {
+    pub fn is_left_out(&self) -> bool {
         self.left_out
     }
 
     /// Notes that the current long poll was interrupted.
-    pub(crate) fn interrupted(&mut self, now: Millis) {
+    pub fn interrupted(&mut self, now: Millis) {
         self.interrupted = now;
         self.session.reset();
     }
 
     /// Notes that the leader sent no valid response. The next request waits.
-    pub(crate) fn unanswered(&mut self, now: Millis) {
+    pub fn unanswered(&mut self, now: Millis) {
         self.session.reset();
         self.back_off(now);
     }
@@ -285,7 +292,7 @@ impl Core {
     }
 
     /// Processes the session fields of a response. False if its partitions must be ignored.
-    pub(crate) fn answered(&mut self, now: Millis, error: ErrorCode, session_id: i32) -> bool {
+    pub fn answered(&mut self, now: Millis, error: ErrorCode, session_id: i32) -> bool {
         if !self.session.is_in_flight() {
             return false;
         }
@@ -304,7 +311,7 @@ impl Core {
     }
 
     /// Decides about a partition of a response, and handles its error.
-    pub(crate) fn check(&mut self, key: &TopicPartitionId, error: ErrorCode, now: Millis) -> Verdict {
+    pub fn check(&mut self, key: &TopicPartitionId, error: ErrorCode, now: Millis) -> Verdict {
         let Some(partition) = self.partitions.get(key) else { return Verdict::Ignore };
         let sent = self.session.remembered(key).copied();
         let Some(sent) = sent.filter(|sent| partition.fetch() == Some(*sent)) else {
@@ -320,7 +327,7 @@ impl Core {
     }
 
     /// Pauses a partition after an error.
-    pub(crate) fn pause(&mut self, key: &TopicPartitionId, out_of_range: bool, now: Millis) {
+    pub fn pause(&mut self, key: &TopicPartitionId, out_of_range: bool, now: Millis) {
         let Some(partition) = self.partitions.get_mut(key) else { return };
         partition.failures = partition.failures.saturating_add(1);
         let failures = partition.failures - 1;
@@ -331,7 +338,7 @@ impl Core {
 
     /// Pauses a partition whose response could not be applied, or only in part. Earlier failures are
     /// forgotten only if the log has grown. Otherwise the same error would always look like the first one.
-    pub(crate) fn stuck(
+    pub fn stuck(
         &mut self,
         key: &TopicPartitionId,
         leader_epoch: LeaderEpoch,
@@ -347,17 +354,12 @@ impl Core {
     }
 
     /// Stops fetching a partition until it is assigned again, because its disk has failed.
-    pub(crate) fn failed(&mut self, key: &TopicPartitionId) {
+    pub fn failed(&mut self, key: &TopicPartitionId) {
         self.enter(*key, Stage::Failed);
     }
 
     /// Notes the replica's position after it has applied a response from this leader epoch.
-    pub(crate) fn progressed(
-        &mut self,
-        key: &TopicPartitionId,
-        leader_epoch: LeaderEpoch,
-        position: Position,
-    ) {
+    pub fn progressed(&mut self, key: &TopicPartitionId, leader_epoch: LeaderEpoch, position: Position) {
         let Some(partition) = self.in_epoch(key, leader_epoch) else { return };
         partition.failures = 0;
         let before = partition.move_to(position);
@@ -369,12 +371,7 @@ impl Core {
     }
 
     /// Notes that the replica's log start is on disk, so that requests may report it.
-    pub(crate) fn log_start_synced(
-        &mut self,
-        key: &TopicPartitionId,
-        leader_epoch: LeaderEpoch,
-        start: Offset,
-    ) {
+    pub fn log_start_synced(&mut self, key: &TopicPartitionId, leader_epoch: LeaderEpoch, start: Offset) {
         let Some(partition) = self.in_epoch(key, leader_epoch) else { return };
         partition.position.log_start = start;
         self.session.touch(*key);
@@ -382,7 +379,7 @@ impl Core {
 
     /// Notes the position after the log was brought into the leader's range. If the position is the same as
     /// before, the partition pauses.
-    pub(crate) fn located(
+    pub fn located(
         &mut self,
         key: &TopicPartitionId,
         leader_epoch: LeaderEpoch,

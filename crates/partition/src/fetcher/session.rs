@@ -6,29 +6,33 @@ use ottla_types::{ErrorCode, LeaderEpoch, Offset, TopicPartitionId};
 
 /// Fetch parameters of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PartitionFetch {
+pub struct PartitionFetch {
     /// Leader epoch that the follower knows.
-    pub(crate) leader_epoch: LeaderEpoch,
+    pub leader_epoch: LeaderEpoch,
     /// First offset to fetch.
-    pub(crate) offset: Offset,
+    pub offset: Offset,
     /// Epoch of the follower's last record; -1 if there is none.
-    pub(crate) last_epoch: LeaderEpoch,
+    pub last_epoch: LeaderEpoch,
     /// The follower's log start.
-    pub(crate) log_start: Offset,
+    pub log_start: Offset,
 }
 
 /// A request: all partitions, or only the changed ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct SessionRequest {
-    pub(crate) session_id: i32,
-    pub(crate) session_epoch: i32,
-    pub(crate) partitions: Vec<(TopicPartitionId, PartitionFetch)>,
-    pub(crate) forgotten: Vec<TopicPartitionId>,
+pub struct SessionRequest {
+    /// Id of the session; 0 if there is none yet.
+    pub session_id: i32,
+    /// Number of the request in its session; 0 in a full request.
+    pub session_epoch: i32,
+    /// Partitions that are new or have changed.
+    pub partitions: Vec<(TopicPartitionId, PartitionFetch)>,
+    /// Partitions that leave the session.
+    pub forgotten: Vec<TopicPartitionId>,
 }
 
 /// A session with one leader.
 #[derive(Debug, Default)]
-pub(crate) struct Session {
+pub(super) struct Session {
     id: i32,
     /// Epoch of the next request. 0 makes it a full request.
     epoch: i32,
@@ -42,18 +46,18 @@ pub(crate) struct Session {
 
 impl Session {
     /// Notes that a partition changed, or is no longer fetched.
-    pub(crate) fn touch(&mut self, key: TopicPartitionId) {
+    pub(super) fn touch(&mut self, key: TopicPartitionId) {
         self.changed.insert(key);
     }
 
     /// Returns what the leader remembers of a partition.
-    pub(crate) fn remembered(&self, key: &TopicPartitionId) -> Option<&PartitionFetch> {
+    pub(super) fn remembered(&self, key: &TopicPartitionId) -> Option<&PartitionFetch> {
         self.remembered.get(key)
     }
 
     /// Returns the next request. `all` iterates over all partitions to fetch, and `current` finds one of
     /// them.
-    pub(crate) fn next(
+    pub(super) fn next(
         &mut self,
         all: impl Iterator<Item = (TopicPartitionId, PartitionFetch)>,
         current: impl Fn(&TopicPartitionId) -> Option<PartitionFetch>,
@@ -81,13 +85,13 @@ impl Session {
     }
 
     /// True if a response is expected. Other responses belong to an earlier session.
-    pub(crate) fn is_in_flight(&self) -> bool {
+    pub(super) fn is_in_flight(&self) -> bool {
         self.in_flight
     }
 
     /// Processes the session fields of a response. False if the response has no partitions, so that a full
     /// request must follow.
-    pub(crate) fn answered(&mut self, error: ErrorCode, session_id: i32) -> bool {
+    pub(super) fn answered(&mut self, error: ErrorCode, session_id: i32) -> bool {
         self.in_flight = false;
         match error {
             ErrorCode::NONE if session_id == 0 => {
@@ -114,7 +118,7 @@ impl Session {
 
     /// Closes the session with the next request and starts another. Needed if it is unknown whether the
     /// leader has received the last request.
-    pub(crate) fn reset(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.in_flight = false;
         self.epoch = 0;
     }
