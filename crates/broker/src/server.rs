@@ -259,6 +259,7 @@ impl MetadataStage<'_> {
             peers: settings::peers(config, &security.controllers),
             image: image.clone(),
             kraft_version,
+            metrics: exporter.metrics().clone(),
         };
         if !config.is_controller {
             let feed = feed::start(

@@ -86,6 +86,12 @@ pub(crate) fn write_channel(text: &mut Text, channel: &Channel) {
     }
 }
 
+/// Writes how often this node answered a forwarded change before it had applied the change (ADR 0017).
+pub(crate) fn write_forwarding(text: &mut Text, metrics: &Metrics) {
+    text.counter("ottla_metadata_catch_up_timeouts_total", "Changes answered before this node applied them")
+        .value(metrics.catch_up_timeouts.get());
+}
+
 /// Rates of the metadata quorum.
 #[derive(Clone, Default)]
 pub(crate) struct QuorumRates {

@@ -298,6 +298,7 @@ impl Exporter {
             cluster::write_quorum(&mut text, &quorum, None);
         }
         cluster::write_channel(&mut text, &metrics.quorum_channel);
+        cluster::write_forwarding(&mut text, metrics);
         cluster::write_features(&mut text, &image);
         if let Some(broker) = self.broker.get() {
             let state = self.state.load(Ordering::Relaxed);

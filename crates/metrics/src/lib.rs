@@ -51,6 +51,8 @@ pub struct Metrics {
     pub new_leaders: Counter,
     /// Records of the metadata log that this node cannot read.
     pub metadata_errors: Arc<Counter>,
+    /// Forwarded changes that were answered after the wait for this node's image timed out.
+    pub catch_up_timeouts: Counter,
     /// Syncs of partitions' logs.
     pub log_flushes: Arc<Timings>,
     /// Fetch sessions of this broker.

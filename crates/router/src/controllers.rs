@@ -17,6 +17,7 @@ use futures::future::BoxFuture;
 use ottla_cluster::{connections::Connections, controller::ControllerAddress};
 use ottla_coordinator::InternalTopic;
 use ottla_metadata::ImageCell;
+use ottla_metrics::Metrics;
 use ottla_net::peer::{Peer, PeerError, PeerOptions};
 use ottla_types::{ErrorCode, NodeId};
 use parking_lot::Mutex;
@@ -47,6 +48,8 @@ pub struct ControllerAccess {
     pub image: Arc<ImageCell>,
     /// Returns the level of `kraft.version`.
     pub kraft_version: KRaftVersion,
+    /// Counters of this node.
+    pub metrics: Arc<Metrics>,
 }
 
 /// Returns the level of `kraft.version` that this node knows. The level is part of raft's state, not of the metadata image.

@@ -28,6 +28,7 @@ impl Inner {
             }
         };
         if timeout(LAG, caught_up).await.is_err() {
+            self.access.metrics.catch_up_timeouts.add(1);
             debug!("Answering a change before this node has applied it: the image lags by more than {LAG:?}");
         }
     }

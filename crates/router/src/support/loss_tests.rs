@@ -83,6 +83,7 @@ fn broker() -> Broker {
         peers: PeerOptions::default(),
         image: image.clone(),
         kraft_version: Arc::new(|| 0),
+        metrics: Arc::default(),
     };
     let controllers = Arc::new(Controllers::new(access, Vec::new()));
     Broker {
