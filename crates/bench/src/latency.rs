@@ -1,5 +1,5 @@
 //! Sends records at a fixed rate. Measures the time from the scheduled send to the acknowledgement, and to
-//! the arrival at a consumer.
+//! the arrival at a consumer. Records go to the partitions in turn.
 
 use std::{
     sync::{
@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use hdrhistogram::Histogram;
 use rdkafka::{
     ClientContext, Message, Offset, TopicPartitionList,
@@ -52,6 +52,7 @@ pub fn histogram() -> Histogram<u64> {
 pub fn run(args: &Args) -> Result<()> {
     let (topic, size): (String, usize) = (args.text("topic")?.to_owned(), args.number("size")?);
     let (rate, seconds): (u32, u64) = (args.number("rate")?, args.number("seconds")?);
+    let partitions: i32 = args.number_or("partitions", 1)?;
     wait_for_ack(args, &topic, 0)?;
     let consumer: BaseConsumer = args
         .client()?
@@ -60,7 +61,9 @@ pub fn run(args: &Args) -> Result<()> {
         .set("fetch.wait.max.ms", "500")
         .create()?;
     let mut assignment = TopicPartitionList::new();
-    assignment.add_partition_offset(&topic, 0, Offset::End)?;
+    for partition in 0..partitions {
+        assignment.add_partition_offset(&topic, partition, Offset::End)?;
+    }
     consumer.assign(&assignment)?;
     let mut config = args.client()?;
     config.set("acks", args.text("acks")?).set("linger.ms", "0").set("enable.idempotence", "false");
@@ -73,7 +76,7 @@ pub fn run(args: &Args) -> Result<()> {
         move || arrivals(&consumer, start, &done)
     });
     let total = u64::from(rate) * (seconds + WARM_UP.as_secs());
-    for i in 0..total {
+    for (i, partition) in (0..total).zip((0..partitions).cycle()) {
         let meant = Duration::from_nanos(i * 1_000_000_000 / u64::from(rate));
         let ahead = (start + meant).saturating_duration_since(Instant::now());
         if !ahead.is_zero() {
@@ -82,12 +85,14 @@ pub fn run(args: &Args) -> Result<()> {
         let mut payload = vec![b'x'; size.max(16)];
         payload[..8].copy_from_slice(&u64::try_from(meant.as_nanos())?.to_be_bytes());
         let record = BaseRecord::<(), [u8], Box<Duration>>::with_opaque_to(&topic, Box::new(meant));
-        producer.send(record.partition(0).payload(&payload)).map_err(|(error, _)| error)?;
+        producer.send(record.partition(partition).payload(&payload)).map_err(|(error, _)| error)?;
     }
     producer.flush(Duration::from_secs(60))?;
     done.store(true, Ordering::Relaxed);
     let end_to_end = arrivals.join().ok().context("the consumer panicked")??;
     let acks = producer.context().micros.lock().expect("no thread panics while it holds the lock").clone();
+    let missing = (u64::from(rate) * seconds).saturating_sub(acks.len());
+    ensure!(missing == 0, "{missing} records were not acknowledged");
     println!("{{{}, {}, \"records\": {total}}}", quantiles("ack", &acks), quantiles("e2e", &end_to_end));
     Ok(())
 }
