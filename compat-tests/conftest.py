@@ -123,7 +123,12 @@ def is_wanted(item, config) -> bool:
 def pytest_collection_modifyitems(config, items):
     config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item, config)])
     items[:] = [item for item in items if is_wanted(item, config)]
+    # One process runs all heavy tests. They take longest, so they begin.
+    items.sort(key=lambda item: item.get_closest_marker("heavy") is None)
     for item in items:
+        if item.get_closest_marker("heavy"):
+            assert not item.get_closest_marker("xdist_group"), f"{item.nodeid} is heavy: remove its xdist_group"
+            item.add_marker(pytest.mark.xdist_group("heavy"))
         for mark in item.iter_markers("root"):
             if os.geteuid() != 0:
                 (reason,) = [*mark.args, *mark.kwargs.values()]

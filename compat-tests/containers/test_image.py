@@ -36,7 +36,8 @@ def test_image_is_small_and_has_kafkas_interface(figure):
 
 
 def acknowledged(made) -> bool:
-    """Creates a topic by a request for its metadata, and writes a record. Returns False if the broker does not serve yet."""
+    """Creates a topic by a request for its metadata, and writes a record.
+    Returns False if the broker does not serve yet."""
     try:
         client = Connection(made)
         client.call(3, 4, Writer().i32(1).string("first").i8(1).data)

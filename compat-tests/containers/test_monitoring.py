@@ -92,7 +92,8 @@ def test_dashboard_has_the_types_of_grafana():
     )
     source = NODE / "dashboard.ts"
     source.write_text(
-        f'import {{ type Dashboard, ThresholdsMode }} from "@grafana/schema";\nexport const dashboard: Dashboard = {text};\n'
+        f'import {{ type Dashboard, ThresholdsMode }} from "@grafana/schema";\n'
+        f"export const dashboard: Dashboard = {text};\n"
     )
     options = [
         "--noEmit",

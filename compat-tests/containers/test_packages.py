@@ -56,7 +56,8 @@ def test_debian_package_installs_and_serves():
 
 @pytest.fixture
 def machine():
-    """Starts a Debian container with systemd. Returns a function that runs a script in it. The packages are in /package."""
+    """Starts a Debian container with systemd. Returns a function that runs a script in it.
+    The packages are in /package."""
     image = docker(
         "build",
         "--quiet",
@@ -118,7 +119,10 @@ def test_debian_package_runs_as_a_service(machine):
     machine(package, "systemctl stop ottla")
     assert machine(package, state).split() == ["success", "inactive"]
     machine(package, "systemctl start ottla; apt-get -qq remove -y ottla")
-    left = "systemctl list-unit-files ottla.service --no-legend || true; cat /proc/[0-9]*/comm | grep -x ottla || ls /etc/ottla"
+    left = (
+        "systemctl list-unit-files ottla.service --no-legend || true; "
+        "cat /proc/[0-9]*/comm | grep -x ottla || ls /etc/ottla"
+    )
     assert machine(package, left) == "server.properties"
     machine(package, "apt-get -qq purge -y ottla; test ! -e /etc/ottla; test -e /var/lib/ottla/data/meta.properties")
 

@@ -89,7 +89,8 @@ class Outcome:
     found: list[Anomaly]
 
     def unavailable(self, fault: str) -> list[float]:
-        """Returns the seconds without an acknowledgement, one figure for each partition hit in each round of the fault."""
+        """Returns the seconds without an acknowledgement, one figure for each partition hit in each round of the
+        fault."""
         figures = []
         for one in self.rounds:
             if one.fault == fault:
@@ -106,7 +107,10 @@ class Outcome:
         for fault in self.faults():
             figures = self.unavailable(fault)
             rounds = [r for r in self.rounds if r.fault == fault]
-            text = f"{len(rounds):3} rounds  unavailable p50 {_s(quantile(figures, 0.5))}  p99 {_s(quantile(figures, 0.99))}  max {_s(max(figures, default=float('nan')))}"
+            text = (
+                f"{len(rounds):3} rounds  unavailable p50 {_s(quantile(figures, 0.5))}  "
+                f"p99 {_s(quantile(figures, 0.99))}  max {_s(max(figures, default=float('nan')))}"
+            )
             writable = [seconds for r in rounds for seconds in r.writable]
             if writable:
                 text += f"  writable p50 {_s(quantile(writable, 0.5))}  max {_s(max(writable))}"
@@ -185,7 +189,8 @@ class Chaos:
             one.ended = time.monotonic()
             self.rounds.append(one)
             self.say(
-                f"{number}/{len(todo)} {fault}: node {one.victim} {one.note}: {one.ended - one.began:.1f} s{one.figures()}"
+                f"{number}/{len(todo)} {fault}: node {one.victim} {one.note}: "
+                f"{one.ended - one.began:.1f} s{one.figures()}"
             )
             if len(self.stuck) > before:
                 self.say(f"    stuck: {self.stuck[-1][1]}")
@@ -208,7 +213,8 @@ class Chaos:
                 self.stuck.append(
                     (
                         None,
-                        f"{self.patience:.0f} s after {one.fault} of node {one.victim} brokers have different metadata: {seen}",
+                        f"{self.patience:.0f} s after {one.fault} of node {one.victim} "
+                        f"brokers have different metadata: {seen}",
                     )
                 )
         whole = time.monotonic()
@@ -218,7 +224,8 @@ class Chaos:
             self.stuck.append(
                 (
                     None,
-                    f"some partitions do not accept writes {self.patience:.0f} s after {one.fault} of node {one.victim}",
+                    f"some partitions do not accept writes {self.patience:.0f} s "
+                    f"after {one.fault} of node {one.victim}",
                 )
             )
         if self.cluster.quorum == "dynamic":
@@ -228,7 +235,8 @@ class Chaos:
                 self.stuck.append(
                     (
                         None,
-                        f"voters are missing {self.patience:.0f} s after {one.fault} of node {one.victim}: {view.newest_quorum(self.cluster)}",
+                        f"voters are missing {self.patience:.0f} s after {one.fault} of node {one.victim}: "
+                        f"{view.newest_quorum(self.cluster)}",
                     )
                 )
             if view.metadata_outage(self.cluster, None, time.monotonic(), f"whole-{len(self.rounds)}") == float("inf"):
@@ -397,7 +405,8 @@ class Chaos:
         return self._remove(fault, self._a_voter())
 
     def _lose_metadata(self, fault: str) -> Round:
-        """Kills a voter, which returns with an empty directory. The new voter is added when the lost one was removed."""
+        """Kills a voter, which returns with an empty directory.
+        The new voter is added when the lost one was removed."""
         victim, early, everything = self._a_voter(), self.dice.random() < 0.5, self.dice.random() < 0.5
         node = self.cluster.nodes[victim]
         before = node.directory_id
@@ -410,7 +419,10 @@ class Chaos:
         one = self._kill(fault, victim, gone)
         if not early:
             self._change(voters.remove, victim, before)
-        one.note += f" lost {'all data' if everything else 'its metadata'}, removed {'before' if early else 'when'} it came back, "
+        one.note += (
+            f" lost {'all data' if everything else 'its metadata'}, "
+            f"removed {'before' if early else 'when'} it came back, "
+        )
         self._add(one, node)
         return one
 
@@ -459,9 +471,9 @@ def make_topic(
 def reassign(cluster: Cluster, topic: str, assignment: dict[int, list[int]]) -> None:
     """Starts a reassignment of partitions to other replicas, or to another order of them."""
     body = Writer().i32(30_000).uvarint(2).compact_string(topic).uvarint(len(assignment) + 1)
-    for partition, replicas in assignment.items():
-        body.i32(partition).uvarint(len(replicas) + 1)
-        for replica in replicas:
+    for partition, brokers in assignment.items():
+        body.i32(partition).uvarint(len(brokers) + 1)
+        for replica in brokers:
             body.i32(replica)
         body.tags()
     body.tags().tags()

@@ -174,7 +174,8 @@ def errors(text: str) -> list[str]:
         # In ToolHost, `System.exit` is an exception, which some tools report as `null`.
         # Kafka's consumer recommends a new protocol, and its clients log their attempts.
         noise = (
-            r"The consumer rebalance protocol|\[(Producer|Consumer|AdminClient) clientId|\s*$|\s+at |\s+Suppressed: |\s+\.\.\. \d+ more| \((org\.apache\.)?kafka\.\S+\)$|null$|ToolHost\$Ended"
+            r"The consumer rebalance protocol|\[(Producer|Consumer|AdminClient) clientId|\s*$|\s+at "
+            r"|\s+Suppressed: |\s+\.\.\. \d+ more| \((org\.apache\.)?kafka\.\S+\)$|null$|ToolHost\$Ended"
             r"|com\.fasterxml\.|Caused by: (joptsimple|java\.lang\.NumberFormat)"
         )
         if not re.match(noise, line):

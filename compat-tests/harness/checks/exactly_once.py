@@ -132,7 +132,8 @@ class ExactlyOnce:
             if copies != expected:
                 missing, repeated = Counter(expected) - Counter(copies), Counter(copies) - Counter(expected)
                 wrong.append(
-                    f"partition {partition}: missing {list(missing)[:5]}, repeated {list(repeated)[:5]}, or in another order"
+                    f"partition {partition}: missing {list(missing)[:5]}, repeated {list(repeated)[:5]}, "
+                    f"or in another order"
                 )
         assert not wrong, "\n".join(wrong)
 

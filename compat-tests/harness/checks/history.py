@@ -100,7 +100,8 @@ class Gap:
 
 @dataclass(frozen=True)
 class Stored:
-    """A batch in a replica's segments: its offsets, the numbers of its records by producer, and a digest of its bytes."""
+    """A batch in a replica's segments: its offsets, the numbers of its records by producer, and a digest of its
+    bytes."""
 
     base: int
     last: int

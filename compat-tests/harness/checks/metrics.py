@@ -29,7 +29,8 @@ class Monitored:
         broker.write_config()
         jmx = "-Dcom.sun.management.jmxremote"
         broker.jvm = {
-            "KAFKA_JVM_OPTS": f"{jmx}.port={self.port} {jmx}.rmi.port={self.port} {jmx}.authenticate=false {jmx}.ssl=false "
+            "KAFKA_JVM_OPTS": f"{jmx}.port={self.port} {jmx}.rmi.port={self.port} "
+            f"{jmx}.authenticate=false {jmx}.ssl=false "
             "-Djava.rmi.server.hostname=127.0.0.1 -XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
         }
         broker.receive_telemetry()

@@ -16,7 +16,8 @@ _PRODUCER = struct.Struct(">q8xqhi")
 
 
 def partition_bytes(data: Path, topic: str, partition: int) -> bytes:
-    """Returns all segments of a partition as one byte string, because replicas may have different segment boundaries."""
+    """Returns all segments of a partition as one byte string, because replicas may have different segment
+    boundaries."""
     return b"".join(path.read_bytes() for path in sorted((Path(data) / f"{topic}-{partition}").glob("*.log")))
 
 

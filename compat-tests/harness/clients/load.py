@@ -157,7 +157,8 @@ def read_log(log: Path) -> History:
 
 #: librdkafka's log line (debug=eos) when it ends a producer epoch because of a gap.
 _GAP = re.compile(
-    r"^%7\|(?P<at>[\d.]+)\|ERRSEQ\|.*?/(?P<node>\d+): ProduceRequest for .*\(PID\{Id:(?P<id>\d+),Epoch:(?P<epoch>\d+)\}, "
+    r"^%7\|(?P<at>[\d.]+)\|ERRSEQ\|.*?/(?P<node>\d+): "
+    r"ProduceRequest for .*\(PID\{Id:(?P<id>\d+),Epoch:(?P<epoch>\d+)\}, "
     r"base seq (?P<sequence>\d+) > .*previous failed request \((?P<before>\w+), .*base seq \d+\.\.(?P<last>\d+),",
     re.MULTILINE,
 )

@@ -76,7 +76,10 @@ class Steady:
         self.look()
         gaps, pauses = self.longest.pop("gaps"), [max(waits) for waits in self.longest.values()]
         self.longest = {}
-        return f"longest gap between acknowledgements {max(gaps)} ms (by partition {' '.join(map(str, gaps))}), in reading {max(pauses)} ms"
+        return (
+            f"longest gap between acknowledgements {max(gaps)} ms (by partition {' '.join(map(str, gaps))}), "
+            f"in reading {max(pauses)} ms"
+        )
 
     def finish(self) -> dict[str, list[int]]:
         """Ends the load, after all records were flushed, read and committed. Fails if the program found an error.

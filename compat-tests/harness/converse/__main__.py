@@ -116,7 +116,8 @@ def main() -> int:
             with ThreadPoolExecutor() as threads:
                 list(threads.map(Target.start, targets))
             run = Run(given, names, Pair(targets))
-            for held, seed in enumerate(seeds, 1):
+            for seed in seeds:
+                held += 1
                 if sys.stderr.isatty():
                     print(f"\rseed {seed}, {differ} differ ", end="", file=sys.stderr, flush=True)
                 differ += not run.hold(seed)

@@ -27,8 +27,8 @@ def build(batch: dict) -> bytes:
     """Returns the bytes of one batch.
 
     `values` are the records, and `at` is their time in ms after EPOCH. `codec`, `attributes`, `producer`, `epoch`,
-    `sequence`, `count` and `magic` are header fields. `flip` inverts a byte of the finished batch, and `cut` removes bytes
-    at its end.
+    `sequence`, `count` and `magic` are header fields.
+    `flip` inverts a byte of the finished batch, and `cut` removes bytes at its end.
     """
     codec = batch.get("codec", 0)
     data = build_batch(

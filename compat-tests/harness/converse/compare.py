@@ -54,8 +54,8 @@ class Pair:
     def differ(self, steps: list[Step]) -> tuple[list[list], list[Difference]]:
         """Runs a conversation with both brokers. Returns their responses and the differences.
 
-        A few of Kafka's responses miss a change that is still in flight. Kafka therefore gets such a conversation several
-        times, until it responds like the other broker.
+        A few of Kafka's responses miss a change that is still in flight.
+        Kafka therefore gets such a conversation several times, until it responds like the other broker.
         """
         left, right = self.hear(steps)
         repeats = REPEATS if changes_in_flight(steps) else 0
@@ -79,13 +79,14 @@ class Pair:
 
 
 def changes_in_flight(steps: list[Step]) -> bool:
-    """True if a request follows a change of the metadata without waiting for its response, or a Fetch waits for a change."""
+    """True if a request follows a change of the metadata without waiting for its response, or a Fetch waits for a
+    change."""
     return any(step.pipelined and step.api in CHANGES | {"Fetch"} for step in steps)
 
 
 def compare(steps: list[Step], left: list, right: list) -> list[Difference]:
-    """Returns the steps with different responses. Stops at the first step without a response from Kafka (`left`), because
-    that is a fault of Kafka, and at a known difference, because later responses may depend on it."""
+    """Returns the steps with different responses. Stops at the first step without a response from Kafka (`left`),
+    because that is a fault of Kafka, and at a known difference, because later responses may depend on it."""
     found = []
     for step, *answers in zip(steps, left, right):
         if answers[0] == "no answer":

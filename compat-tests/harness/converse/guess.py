@@ -1,7 +1,7 @@
 """Random values for the fields of requests: mostly usual ones, sometimes odd ones.
 
-The tables below have values by `API.Field`, by the field's name, or by its `entityType` in the schema, in this order. All
-other fields get the default of their type. A new API needs lines here only for fields with special values.
+The tables below have values by `API.Field`, by the field's name, or by its `entityType` in the schema, in this order.
+All other fields get the default of their type. A new API needs lines here only for fields with special values.
 """
 
 import random

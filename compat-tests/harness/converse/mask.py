@@ -1,4 +1,5 @@
-"""Makes the responses of two brokers comparable. Words replace ids, ports and times, and lists without an order are sorted."""
+"""Makes the responses of two brokers comparable.
+Words replace ids, ports and times, and lists without an order are sorted."""
 
 import base64
 import json
@@ -14,7 +15,8 @@ _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?<![\w-])[\w-]
 _BOUNDS = re.compile(r"within \[-?\d+, -?\d+\]")
 #: Numbers that each broker chooses itself, with the smallest such number. Equal numbers become equal words.
 _NUMBERS = {"ProducerId": 0, "SessionId": 1, "SubscriptionId": -(2**31)}
-#: Fields that depend on the machine or on the layout of the metadata log, and documentation. `API.Field` is for one API.
+#: Fields that depend on the machine or on the layout of the metadata log, and documentation.
+#: `API.Field` is for one API.
 _VOLATILE = {
     "TotalBytes",
     "UsableBytes",
@@ -26,7 +28,8 @@ _VOLATILE = {
     "DescribeQuorum.LastFetchTimestamp",
     "DescribeQuorum.LastCaughtUpTimestamp",
 }
-#: Elements with these fields are only compared if the conversation has their name. The broker has other topics and groups.
+#: Elements with these fields are only compared if the conversation has their name.
+#: The broker has other topics and groups.
 _NAMED = ("topicName", "groupId", "transactionalId", "ListConfigResources.ResourceName")
 #: Lists of topics that name one twice in only one of the responses, see `_merged`.
 _MERGED = {"Fetch", "OffsetCommit", "OffsetFetch", "Produce", "TxnOffsetCommit"}
@@ -156,8 +159,8 @@ def _random(text: str) -> bool:
 
 
 def _merged(topics: list[dict]) -> list[dict]:
-    """Merges entries of the same topic. Kafka's Fetch has a separate entry for partitions with errors. The others name a topic
-    twice if the conversation does not have the ids of two topics (docs/differences.md)."""
+    """Merges entries of the same topic. Kafka's Fetch has a separate entry for partitions with errors.
+    The others name a topic twice if the conversation does not have the ids of two topics (docs/differences.md)."""
     found: dict[str, dict] = {}
     for topic in topics:
         known = found.setdefault(topic.get("Topic", topic.get("TopicId")) or str(len(found)), topic)

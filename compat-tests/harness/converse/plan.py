@@ -80,8 +80,8 @@ HARMLESS = {
     "AddRaftVoter": {"VoterId": 7},
     "RemoveRaftVoter": {"VoterId": 7},
 }
-#: APIs about topics and about groups, with their versions, for requests that do not wait for responses. Other versions create
-#: topics, or have ids of topics or all configs in their responses.
+#: APIs about topics and about groups, with their versions, for requests that do not wait for responses.
+#: Other versions create topics, or have ids of topics or all configs in their responses.
 IN_FLIGHT = [
     {
         "CreateTopics": (2, 4),
@@ -120,8 +120,8 @@ class Plan:
         self.apis = apis or list(APIS)
 
     def ask(self, api: str, versions: tuple[int, int] = (0, 99), sent: dict | None = None, **given) -> int:
-        """Adds a request in a random version and returns its number. `sent` has options of the Step, and `given` the values
-        of some fields."""
+        """Adds a request in a random version and returns its number.
+        `sent` has options of the Step, and `given` the values of some fields."""
         valid = messages(api)[0].valid
         version = self.dice.randint(max(valid.first, versions[0], FIRST.get(api, 0)), min(valid.last, versions[1]))
         made = body(self.world, api, version, **HARMLESS.get(api, {}) | given)
@@ -277,7 +277,8 @@ def member(plan: Plan) -> None:
 
 
 def rebalance(plan: Plan) -> None:
-    """Two members share a group. The first one notices the second by an error of its heartbeat. In the end, one leaves."""
+    """Two members share a group. The first one notices the second by an error of its heartbeat.
+    In the end, one leaves."""
     group = f"~pair{len(plan.steps)}"
     first, second = Member(plan, group, 3), Member(plan, group, 4)
     # Both members have the same order of protocols, because Kafka chooses a random one in a tie.
@@ -328,8 +329,8 @@ def session(plan: Plan) -> None:
 
 
 def burst(plan: Plan) -> None:
-    """Several requests that are sent without waiting for responses. They are about the same topic and group, so that many of
-    them directly follow a change that they must see, or precede one that they must not see."""
+    """Several requests that are sent without waiting for responses. They are about the same topic and group, so that
+    many of them directly follow a change that they must see, or precede one that they must not see."""
     name, world = f"~b{len(plan.steps)}", plan.world
     if plan.dice.random() < 0.7:
         plan.create({name: 1})

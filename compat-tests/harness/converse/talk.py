@@ -10,7 +10,7 @@ from harness import settings
 from harness.converse import batches
 from harness.converse.mask import Mask
 from harness.converse.steps import Step
-from harness.wire.connection import Connection, Reader, Writer, request
+from harness.wire.connection import Connection, Reader, request
 from harness.wire.schema import Message, messages
 
 #: Requests that may change the metadata. Kafka responds before its brokers have the change.

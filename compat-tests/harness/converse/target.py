@@ -54,8 +54,9 @@ class Target:
         return self.control.answers[0]
 
     def settle(self, apis: set[str], prefix: str = "") -> None:
-        """Waits until the broker has applied the changes of these APIs. Ottla only responds after a change of the metadata. Kafka
-        gets one more change, which must become visible. Both may still end a transaction of the ids with the prefix."""
+        """Waits until the broker has applied the changes of these APIs.
+        Ottla only responds after a change of the metadata. Kafka gets one more change, which must become visible. Both
+        may still end a transaction of the ids with the prefix."""
         if apis & CHANGES and self.broker.target == "kafka":
             value, resource = str(next(self.marks)), {"ResourceType": 4, "ResourceName": "1"}
             change = {"Name": MARK, "ConfigOperation": 0, "Value": value}

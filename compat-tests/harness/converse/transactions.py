@@ -69,8 +69,8 @@ class Producer:
         )
 
     def produce(self) -> None:
-        """Adds a Produce. Old clients add the partition before, unless it is partition 2. Only new clients send unusual batches,
-        because the next response to old ones would depend on the refused batch (docs/differences.md)."""
+        """Adds a Produce. Old clients add the partition before, unless it is partition 2. Only new clients send unusual
+        batches, because the next response to old ones would depend on the refused batch (docs/differences.md)."""
         partition = self.world.one(0, 0, 1, odd=[2])
         if not self.is_new and partition < 2:
             self.add(partition)
@@ -85,8 +85,8 @@ class Producer:
         self.open = True
 
     def commit_offsets(self) -> None:
-        """Adds a TxnOffsetCommit. New clients do not need AddOffsetsToTxn before it. The group has another offset, because it would
-        otherwise not exist after an aborted transaction (docs/differences.md)."""
+        """Adds a TxnOffsetCommit. New clients do not need AddOffsetsToTxn before it. The group has another offset,
+        because it would otherwise not exist after an aborted transaction (docs/differences.md)."""
         outside = {"GenerationIdOrMemberEpoch": -1, "MemberId": "", "GroupInstanceId": None}
         if not self.group:
             self.group = f"{self.name}-group"

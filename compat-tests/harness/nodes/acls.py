@@ -1,7 +1,7 @@
 """A broker that enforces ACLs, and clients that differ by their address.
 
-All clients are `User:ANONYMOUS`. ACLs name their addresses: an administrator at 127.0.0.1, like the broker itself, may do
-everything. A client at 127.0.0.9 may do what a test allows.
+All clients are `User:ANONYMOUS`. ACLs name their addresses: an administrator at 127.0.0.1, like the broker itself, may
+do everything. A client at 127.0.0.9 may do what a test allows.
 """
 
 from contextlib import contextmanager

@@ -80,8 +80,8 @@ class Broker:
         }
 
     def receive_telemetry(self) -> None:
-        """Lets Kafka accept the metrics of clients, with java/client/TelemetryReceiver. Ottla always does. Call this before
-        the start."""
+        """Lets Kafka accept the metrics of clients, with java/client/TelemetryReceiver. Ottla always does.
+        Call this before the start."""
         if self.target == "kafka":
             self.properties["metric.reporters"] = "org.apache.kafka.common.metrics.JmxReporter,TelemetryReceiver"
             self.jvm = self.jvm | {"CLASSPATH": str(settings.CACHE / "java-classes")}
@@ -212,7 +212,7 @@ class Broker:
             self.process.wait()
             raise AssertionError(
                 f"the broker did not end {settings.PATIENCE:.0f} s after signal {number}:\n{self.tail()}"
-            )
+            ) from None
 
     def tail(self, lines: int = 40) -> str:
         """Returns the last lines of the output."""

@@ -31,7 +31,8 @@ class Authority:
     ) -> "Certificate":
         """Creates a certificate for `CN=name,O=Ottla` with these alternative names.
 
-        `more` has further extensions, one in each line. `issuer` is an intermediate authority that signs instead of this one.
+        `more` has further extensions, one in each line.
+        `issuer` is an intermediate authority that signs instead of this one.
         """
         made = Certificate(
             self.directory / f"{name}.crt", self.directory / f"{name}.key", self.directory / f"{name}.pem"

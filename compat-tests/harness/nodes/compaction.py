@@ -44,7 +44,8 @@ def last_per_key(records: list[tuple]) -> dict[bytes, tuple]:
 
 
 def cleaned_to(broker, name: str) -> int:
-    """Returns the offset of a topic in `cleaner-offset-checkpoint`, or 0. Ottla writes this file after its first cleaning."""
+    """Returns the offset of a topic in `cleaner-offset-checkpoint`, or 0.
+    Ottla writes this file after its first cleaning."""
     file = broker.data / "cleaner-offset-checkpoint"
     lines = file.read_text().splitlines()[2:] if file.exists() else []
     return {line.split()[0]: int(line.split()[2]) for line in lines}.get(name, 0)

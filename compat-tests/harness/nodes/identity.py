@@ -93,7 +93,9 @@ class Provider:
         return {
             f"{prefix}.sasl.enabled.mechanisms": "OAUTHBEARER",
             f"{prefix}.oauthbearer.sasl.jaas.config": f"{PACKAGE}.OAuthBearerLoginModule required;",
-            f"{prefix}.oauthbearer.sasl.server.callback.handler.class": f"{PACKAGE}.OAuthBearerValidatorCallbackHandler",
+            f"{prefix}.oauthbearer.sasl.server.callback.handler.class": (
+                f"{PACKAGE}.OAuthBearerValidatorCallbackHandler"
+            ),
             "sasl.oauthbearer.jwks.endpoint.url": self.keys_url,
             "sasl.oauthbearer.expected.audience": "kafka",
             "sasl.oauthbearer.expected.issuer": "provider",

@@ -12,7 +12,8 @@ MODULE = "com.sun.security.auth.module.Krb5LoginModule"
 
 
 class Kdc:
-    """A running server. `options` has the system property for Java, and `environment` the variables for other programs."""
+    """A running server. `options` has the system property for Java, and `environment` the variables for other
+    programs."""
 
     def __init__(self, directory: Path):
         self.directory = Path(directory)
@@ -57,7 +58,8 @@ class Kdc:
         return f'{MODULE} required useKeyTab=true storeKey=true keyTab="{keytab}" principal="{principal}@{REALM}";'
 
     def listener(self, name: str) -> dict[str, str]:
-        """Returns the properties of a listener with GSSAPI. Clients look for the name of the broker's address 127.0.0.1."""
+        """Returns the properties of a listener with GSSAPI.
+        Clients look for the name of the broker's address 127.0.0.1."""
         prefix, principal = f"listener.name.{name.lower()}", "kafka/localhost"
         return {
             f"{prefix}.sasl.enabled.mechanisms": "GSSAPI",

@@ -19,6 +19,7 @@ METADATA, FIND_COORDINATOR, CREATE_TOPICS, DESCRIBE_CONFIGS, INCREMENTAL_ALTER_C
 #: Resource types of configs.
 TOPIC_CONFIGS, BROKER_CONFIGS = 2, 4
 TOPIC_ALREADY_EXISTS = 36
+UNREGISTER_BROKER = 64
 LIST_TRANSACTIONS, COORDINATOR_LOAD_IN_PROGRESS = 66, 14
 #: The timeout in seconds for Metadata and FindCoordinator. Beyond it, the broker counts as unreachable.
 SILENCE = 30
@@ -228,3 +229,11 @@ def metadata_outage(cluster: Cluster, lost: int | None, began: float, name: str,
                 return time.monotonic() - began
         time.sleep(0.01)
     return float("inf")
+
+
+def unregister(via, number: int) -> int:
+    """Sends the request of `kafka-cluster.sh unregister` and returns the error code."""
+    with Connection(via) as connection:
+        answer = connection.call(UNREGISTER_BROKER, 0, Writer().i32(number).tags().data, header=2, response_header=1)
+    answer.i32()
+    return answer.i16()

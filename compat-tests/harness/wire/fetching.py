@@ -24,7 +24,8 @@ class Asked:
 
 @dataclass
 class Response:
-    """The parsed response. `error` is the partition's error code, or None if the response does not have the partition."""
+    """The parsed response. `error` is the partition's error code, or None if the response does not have the
+    partition."""
 
     request_error: int
     session: int

@@ -73,7 +73,8 @@ class Attack:
     def _send(self) -> None:
         due, count = time.monotonic(), len(self.openings)
         for number in itertools.cycle(range(count)):
-            # Evenly spread, also after a delay. A burst would take the processors from the clients that a test measures.
+            # Evenly spread, also after a delay.
+            # A burst would take the processors from the clients that a test measures.
             due = max(due + 1 / count, time.monotonic())
             if self._end.wait(due - time.monotonic()):
                 return

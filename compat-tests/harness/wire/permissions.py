@@ -1,7 +1,7 @@
 """The permission that each API needs, and the error without it.
 
-Each row has an API, its version, and a request. The request needs the permissions in this order: operation, resource type,
-resource name, error code. Each error appears when the client has only the permissions before it.
+Each row has an API, its version, and a request. The request needs the permissions in this order: operation, resource
+type, resource name, error code. Each error appears when the client has only the permissions before it.
 
 Topic `t`, group `g` and transactional id `x` exist. `$id` stands for the id of topic `t`. Granted requests do no harm.
 """

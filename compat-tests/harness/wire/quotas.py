@@ -8,7 +8,8 @@ PLENTY, NOTHING = 1e9, 1.0
 
 
 def change(broker: Broker, entity: dict[str, str | None], port: int | None = None, **values: float | None) -> None:
-    """Sets quotas of an entity, such as `{"user": "ann"}`. The name None stands for the default, the value None removes."""
+    """Sets quotas of an entity, such as `{"user": "ann"}`.
+    The name None stands for the default, the value None removes."""
     result = alter(broker, entity, [(key, value) for key, value in values.items()], port=port)
     assert result == (0, None), result
 
@@ -63,7 +64,8 @@ def fetched(topic: str, size: int) -> dict:
 
 
 def throttle(broker: Broker, client_id: str, api: str, version: int, body: dict, port: int | None = None) -> int:
-    """Sends a request on a connection of its own, because a delayed connection is not read. Returns the throttle time."""
+    """Sends a request on a connection of its own, because a delayed connection is not read.
+    Returns the throttle time."""
     client = Client(broker, ADMINISTRATOR, client_id=client_id, port=port)
     answer = client.ask(api, version, body)
     client.line.close()

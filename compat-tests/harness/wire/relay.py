@@ -67,8 +67,8 @@ class Relay:
             )
 
     def delay(self, key: int) -> None:
-        """Holds the next Produce or EndTxn request back, so that the client sends it again. The broker gets the old request after
-        the first Produce of the next transaction."""
+        """Holds the next Produce or EndTxn request back, so that the client sends it again.
+        The broker gets the old request after the first Produce of the next transaction."""
         self._delayed = key
 
     # ---- connections

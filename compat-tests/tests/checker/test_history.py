@@ -146,9 +146,12 @@ def test_finds_all_other_duplicates(first, again, gap, more):
 
 def test_parses_gaps_from_librdkafkas_log():
     line = (
-        "%7|1795918469.805|ERRSEQ|rdkafka#producer-1| [thrd:127.0.0.1:29599/3]: 127.0.0.1:29599/3: ProduceRequest for numbers [1] "
-        "with 37 message(s) failed due to skipped sequence numbers (PID{{Id:1000,Epoch:0}}, base seq {} > next seq 10028) caused by "
-        "previous failed request ({}, actions Refresh,MsgNotPersisted, base seq 10030..10031, base msgid 10032, 502ms ago): "
+        "%7|1795918469.805|ERRSEQ|rdkafka#producer-1| [thrd:127.0.0.1:29599/3]: 127.0.0.1:29599/3: "
+        "ProduceRequest for numbers [1] "
+        "with 37 message(s) failed due to skipped sequence numbers (PID{{Id:1000,Epoch:0}}, "
+        "base seq {} > next seq 10028) caused by "
+        "previous failed request ({}, actions Refresh,MsgNotPersisted, "
+        "base seq 10030..10031, base msgid 10032, 502ms ago): "
         "recovering and retrying\n"
     )
     cases = [

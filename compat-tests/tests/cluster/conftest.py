@@ -5,23 +5,15 @@ import shutil
 
 import pytest
 
-from harness import settings
 from harness.nodes.cluster import Cluster
 from harness.nodes.secure_cluster import SecureCluster
 
 
 def pytest_collection_modifyitems(items):
-    """Runs mixed clusters one after the other, because their JVMs keep a machine busy. They take longest, so they begin."""
+    """Gives cluster tests a longer timeout."""
     for item in items:
         if "/tests/cluster/" in str(item.path) and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(600))
-        if is_mixed(item):
-            item.add_marker(pytest.mark.xdist_group("mixed"))
-    items.sort(key=is_mixed, reverse=True)
-
-
-def is_mixed(item) -> bool:
-    return item.path.name.startswith("test_mixed")
 
 
 @pytest.fixture
@@ -63,14 +55,9 @@ def three(tmp_path_factory):
 
 
 @pytest.fixture
-def other():
-    """The kind and version of the other broker in mixed clusters."""
-    return ("kafka", settings.KAFKA_TOOLS_VERSION)
-
-
-@pytest.fixture
 def plan_file(tmp_path):
-    """Writes a reassignment file for Kafka's tool and replaces the previous one: `plan_file({("topic", 0): [1, 2]})`."""
+    """Writes a reassignment file for Kafka's tool and replaces the previous one: `plan_file({("topic", 0): [1,
+    2]})`."""
 
     def write(plan: dict[tuple[str, int], list[int]]) -> str:
         partitions = [{"topic": t, "partition": p, "replicas": r} for (t, p), r in plan.items()]

@@ -8,18 +8,26 @@ from harness.waiting import until
 
 ROUNDS = {
     "kills": {"kill leader": 2, "kill coordinator": 1, "kill controller": 1, "kill and start at once": 2},
+    "pause_and_cut": {"pause": 1, "isolate leader": 1},
     "pauses": {"pause": 3},
     "cuts": {"isolate leader": 2, "minority": 1, "ring": 1, "one-way": 2},
     "restarts": {"restart": 3},
     "voters": {"remove controller": 3, "remove voter": 2, "lose metadata": 4, "kill controller": 2},
 }
+CUTS = pytest.mark.root("network namespaces cut the connections")
+RUNS = [
+    "kills",
+    pytest.param("pause_and_cut", marks=CUTS),
+    pytest.param("cuts", marks=[CUTS, pytest.mark.long]),
+    *(pytest.param(faults, marks=pytest.mark.long) for faults in ("pauses", "restarts", "voters")),
+]
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("faults", ROUNDS)
+@pytest.mark.parametrize("faults", RUNS)
 def test_finds_no_anomaly_during_faults(new_cluster, faults):
     """Runs the short form of scripts/chaos, with a few rounds of each fault. The history checker must find nothing."""
-    cluster = new_cluster("3", namespaces=True, quorum="dynamic" if faults == "voters" else "static").start()
+    cluster = new_cluster("3", namespaces="cut" in faults, quorum="dynamic" if faults == "voters" else "static").start()
     with Chaos(cluster, seed=1, pauses=(5, 12), cuts=(10, 14), say=print) as chaos:
         chaos.run(ROUNDS[faults])
         outcome = chaos.finish()
@@ -31,7 +39,11 @@ def test_finds_no_anomaly_during_faults(new_cluster, faults):
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("layout, secure", [("3+2", False), ("3", True)], ids=["separate_controllers", "tls_and_sasl"])
+@pytest.mark.parametrize(
+    "layout, secure",
+    [("3+2", False), pytest.param("3", True, marks=pytest.mark.long)],
+    ids=["separate_controllers", "tls_and_sasl"],
+)
 def test_loses_nothing_when_leader_and_controller_die(new_cluster, layout, secure):
     """Kills the leader of a partition, and the active controller. Nothing may be lost."""
     cluster = new_cluster(layout, secure).start()

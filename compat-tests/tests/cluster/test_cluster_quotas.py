@@ -92,7 +92,8 @@ def test_refused_topic_of_a_coordinator_delays_no_client(limited, unique):
 
 
 def test_refused_topics_do_not_block_other_requests(new_cluster, unique):
-    """A broker uses one connection for the requests of all clients, and for the topics that clients create by using them."""
+    """A broker uses one connection for the requests of all clients, and for the topics that clients create by using
+    them."""
     cluster = new_cluster("1+1").start()
     [broker] = cluster.brokers
     change(broker, EVERYBODY, controller_mutation_rate=0.1)

@@ -5,126 +5,30 @@ records them again. Names replace ids, addresses, times and sizes that differ be
 """
 
 import json
-import os
 import re
 import shutil
-from pathlib import Path
 
 import pytest
 
 from harness import settings
 from harness.checks.chaos import make_topic
+from harness.checks.transcript import (
+    CLUSTER,
+    ELECT,
+    FEATURES,
+    LOG_DIRS,
+    QUORUM,
+    REASSIGN,
+    TOPICS,
+    Transcript,
+    directory_id,
+    metadata_records,
+)
 from harness.clients.rdkafka import produce
 from harness.nodes import view
+from harness.nodes.placement import make_topic_at, replicas_are
 from harness.nodes.view import configure
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer
-
-TOOLS = "org.apache.kafka.tools."
-TOPICS = TOOLS + "TopicCommand"
-REASSIGN = TOOLS + "reassign.ReassignPartitionsCommand"
-ELECT = TOOLS + "LeaderElectionCommand"
-LOG_DIRS = TOOLS + "LogDirsCommand"
-QUORUM = TOOLS + "MetadataQuorumCommand"
-CLUSTER = TOOLS + "ClusterTool"
-FEATURES = TOOLS + "FeatureCommand"
-DUMP = TOOLS + "DumpLogSegments"
-
-RECORDED = Path(__file__).parent / "tools"
-
-
-def directory_id(node) -> str:
-    """Returns the directory id of a formatted node, which the storage tool has chosen or was given."""
-    return re.search(r"^directory\.id=(\S+)", (node.data / "meta.properties").read_text(), re.MULTILINE)[1]
-
-
-class Transcript:
-    """Runs tools and records their output. Names replace values that differ between runs."""
-
-    def __init__(self, cluster, tools):
-        self.cluster, self.tools, self.lines = cluster, tools, []
-        self.names: dict[str, str] = {cluster.cluster_id: "CLUSTER-ID"}
-        for node in cluster.nodes.values():
-            self.names[f"{node.host}:{node.port}"] = f"BROKER-{node.number}"
-            self.names[f"{node.host}:{node.controller_port}"] = f"CONTROLLER-{node.number}"
-            self.names[f"{node.host} {node.port}"] = f"BROKER {node.number}"
-            self.names[f"{node.host} {node.controller_port}"] = f"CONTROLLER {node.number}"
-            self.names[f":{node.controller_port}"] = f":CONTROLLER-PORT-{node.number}"
-            self.names[f":{node.port}"] = f":PORT-{node.number}"
-            self.names[str(node.data)] = f"DATA-{node.number}"
-            self.names[directory_id(node)] = f"DIRECTORY-{node.number}"
-        self.ids = 0
-
-    def step(self, main: str, *arguments: str, controllers: bool = False, hide=lambda text: text) -> str:
-        """Runs a tool to its end and returns its unchanged output. `hide` replaces more values that may differ."""
-        how = (
-            ["--bootstrap-controller", self.cluster.bootstrap_controllers]
-            if controllers
-            else ["--bootstrap-server", self.cluster.bootstrap]
-        )
-        # ClusterTool always ends its JVM.
-        run = self.tools.alone if main == CLUSTER else self.tools.run
-        # ClusterTool expects its command before the cluster's address.
-        done = run(main, arguments[0], *how, *arguments[1:]) if main == CLUSTER else run(main, *how, *arguments)
-        printed = "".join(line + "\n" for line in (done.out + done.err).splitlines() if self._worth(line))
-        shown = " ".join([main.rsplit(".", 1)[-1], *arguments])
-        printed = re.sub(r"^ \(org\.apache\.\S+\)\n", "", printed, flags=re.MULTILINE)
-        self.lines += [f"$ {self._named(shown)}", *self._named(hide(printed)).splitlines(), f"[{done.status}]", ""]
-        return printed
-
-    def update_features(self, version: int, how: int, dry_run: bool, **levels: int) -> None:
-        """Sends UpdateFeatures directly and records each field of the response. `kraft_version=1` sets the feature
-        kraft.version."""
-        with Connection(self.cluster.brokers[0]) as connection:
-            body = Writer().i32(60_000).uvarint(len(levels) + 1)
-            for name, level in levels.items():
-                body.compact_string(name.replace("_", ".")).i16(level).i8(how).tags()
-            if version > 0:
-                body.i8(dry_run)
-            answer = connection.call(57, version, body.tags().data, header=2, response_header=1)
-            answer.i32()
-            result = [f"error {answer.i16()}", f"message {answer.compact_string()}"]
-            for _ in range(answer.compact_count() if version < 2 else 0):
-                result.append(f"{answer.compact_string()}: {answer.i16()} {answer.compact_string()}")
-                answer.tags()
-            answer.tags()
-            assert answer.done
-        self.lines += [
-            f"UpdateFeatures v{version} type {how}{' dry-run' if dry_run else ''} {levels}",
-            *map(self._named, result),
-            "",
-        ]
-
-    @staticmethod
-    def _worth(line: str) -> bool:
-        """False for stack traces and log lines, which depend on the tool only."""
-        noise = r"\s+at |\[\d{4}-|Caused by|\s+\.\.\. |\s+Suppressed: |java\.util\.concurrent|null$|ToolHost\$Ended"
-        return bool(line.strip()) and not re.match(noise, line)
-
-    def _named(self, text: str) -> str:
-        for what, name in self.names.items():
-            text = text.replace(what, name)
-        # The controller that responds and the order of the ISR are random.
-        text = re.sub(r"Local controller \d", "Local controller N", text)
-        text = re.sub(r"the set of voters \[.*\]", "the set of voters [...]", text)
-        text = re.sub(r"Isr: ([\d,]+)", lambda found: "Isr: " + ",".join(sorted(found[1].split(","))), text)
-        text = re.sub(r"/\S*/t-?\S*\.json", "FILE.json", text)
-
-        def topic_id(found: re.Match) -> str:
-            return found[1] + self.names.setdefault(
-                found[2], f"TOPIC-ID-{len([n for n in self.names.values() if n.startswith('TOPIC-ID')]) + 1}"
-            )
-
-        return re.sub(r"(TopicId: )([\w-]{22})", topic_id, text)
-
-    def check(self, name: str, directory: Path = RECORDED) -> None:
-        """Compares the output with the recorded transcript, or records it."""
-        file, text = directory / f"{name}.txt", "\n".join(self.lines)
-        if os.environ.get("RECORD"):
-            assert settings.TARGET == "kafka", "transcripts are recorded from Kafka: TARGET=kafka"
-            file.parent.mkdir(exist_ok=True)
-            file.write_text(text)
-        assert text.splitlines() == file.read_text().splitlines()
 
 
 @pytest.fixture
@@ -139,16 +43,6 @@ def numbers(text: str) -> str:
 
 def lines_sorted(text: str) -> str:
     return "\n".join(sorted(text.splitlines()))
-
-
-def replicas_are(cluster, topic: str, partition: int, replicas: list[int]):
-    """True if every broker reports these replicas, all in sync."""
-
-    def seen() -> bool:
-        views = [view.partitions_by(node, topic).get(partition) for node in cluster.brokers]
-        return all(p and list(p.replicas) == replicas and set(p.isr) == set(replicas) for p in views)
-
-    return seen
 
 
 def test_topics(transcript, three):
@@ -222,23 +116,6 @@ def test_reassignment(transcript, three, plan_file, unique):
     t.step(REASSIGN, "--reassignment-json-file", plan_file({("moved", 9): [1, 2]}), "--execute")
     t.step(REASSIGN, "--reassignment-json-file", plan_file({("moved", 0): [1, 1]}), "--execute")
     t.check("reassignment")
-
-
-def make_topic_at(cluster, name: str, assignment: dict[int, list[int]], **config: str) -> None:
-    """Creates a topic with the given replicas and waits until all are in sync. Config names have `_` instead of a dot."""
-    from confluent_kafka.admin import NewTopic
-
-    from harness.clients.rdkafka import admin
-
-    new = NewTopic(
-        name,
-        num_partitions=len(assignment),
-        replica_assignment=[assignment[p] for p in sorted(assignment)],
-        config={key.replace("_", "."): value for key, value in config.items()},
-    )
-    client = admin(cluster.bootstrap)
-    client.create_topics([new])[name].result(settings.PATIENCE)
-    view.until_whole(cluster, name, len(assignment))
 
 
 def test_leader_election(transcript, three, plan_file, tools, tmp_path):
@@ -449,15 +326,6 @@ def test_metadata_version_can_be_lowered_without_losses(new_cluster, tools):
     ]:
         t.step(FEATURES, *arguments, hide=served if arguments == ("describe",) else lambda text: text)
     t.check("metadata-version")
-
-
-def metadata_records(tools, node) -> list[tuple[int, str]]:
-    """Returns the output of kafka-dump-log --cluster-metadata-decoder for a node's metadata log: offsets and payloads,
-    with ids without quotes."""
-    files = sorted((node.data / "__cluster_metadata-0").glob("*.log"))
-    out = tools.run(DUMP, "--cluster-metadata-decoder", "--files", ",".join(map(str, files))).ok().out
-    lines = [line for line in out.splitlines() if " payload: {" in line]
-    return [(int(re.search(r"offset: (\d+)", line)[1]), line.split(" payload: ", 1)[1]) for line in lines]
 
 
 def test_metadata_log_has_the_same_records(transcript, three, plan_file, tools):

@@ -8,17 +8,17 @@ import json
 import re
 
 import pytest
-from tests.cluster.test_cluster_tools import CLUSTER, ELECT, REASSIGN, TOPICS, Transcript, make_topic_at, replicas_are
 
 from harness import settings
+from harness.checks.transcript import CLUSTER, ELECT, REASSIGN, TOPICS, Transcript
 from harness.clients.rdkafka import produce, read_all
 from harness.nodes import view
 from harness.nodes.cluster import BROKER, Cluster
+from harness.nodes.placement import make_topic_at, replicas_are, until_led
+from harness.nodes.restarts import SESSIONS, start_again
 from harness.waiting import until
 
 CONFIGS = "kafka.admin.ConfigCommand"
-#: Kafka's controllers fence a killed broker at the end of its session. A broker that only stalls must keep its session.
-SESSIONS = {"broker.session.timeout.ms": "7000", "broker.heartbeat.interval.ms": "500"}
 
 
 @pytest.fixture
@@ -30,22 +30,6 @@ def frail(new_cluster):
     for node in cluster.nodes.values():
         node.configure()
     return cluster.start()
-
-
-def until_led(cluster: Cluster, topic: str, partition: int, leader: int, isr: set[int] | None = None) -> None:
-    """Waits until all running brokers report this leader and this ISR. -1 means no leader."""
-
-    def seen() -> bool:
-        views = [view.partitions_by(node, topic).get(partition) for node in view.askable(cluster)]
-        return all(p and p.leader == leader and (isr is None or set(p.isr) == isr) for p in views)
-
-    until(f"{topic}-{partition} to be led by {leader}, in sync {isr}", seen, 2 * settings.PATIENCE)
-
-
-def start_again(node) -> None:
-    """Starts a dead node."""
-    node.begin()
-    node.wait_started(2 * settings.PATIENCE)
 
 
 def own_configs(text: str) -> str:
@@ -205,7 +189,8 @@ def test_replica_stays_eligible_after_a_clean_stop(frail, tools):
 
 
 def test_unclean_elections(frail, tools):
-    """The only in-sync replica is dead. Another one leads if the topic or an operator allows it, and records are lost."""
+    """The only in-sync replica is dead.
+    Another one leads if the topic or an operator allows it, and records are lost."""
     t = Transcript(frail, tools)
     topics = ("allowed", "refused", "waited")
     for name in topics:

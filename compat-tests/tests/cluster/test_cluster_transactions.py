@@ -1,5 +1,5 @@
-"""Transactions while all brokers restart, one after the other. The leaders of partitions move, and so do the coordinators of the
-transaction and of the group. Readers see the committed records, each once and in order."""
+"""Transactions while all brokers restart, one after the other. The leaders of partitions move, and so do the
+coordinators of the transaction and of the group. Readers see the committed records, each once and in order."""
 
 import pytest
 from confluent_kafka import KafkaException, TopicPartition

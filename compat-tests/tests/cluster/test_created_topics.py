@@ -1,9 +1,8 @@
 """New topics are usable (docs/adr/0007): at once on the broker that created them, and on others as soon as they know
 them."""
 
-from tests.cluster.test_order import without_lag
-
 from harness import settings
+from harness.checks.lag import Lag
 from harness.nodes import view
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer
@@ -27,8 +26,9 @@ def create(on: Connection, name: str, replicas: list[list[int]]) -> int:
 
 def test_new_topic_accepts_records(new_cluster):
     """One broker that is not the controller creates a topic with partitions on every broker."""
-    cluster = new_cluster("1+2", overrides={"min.insync.replicas": "2"}).start()
-    asked, other = cluster.brokers
+    cluster = new_cluster("1+2", overrides={"min.insync.replicas": "2"})
+    lag = Lag(cluster)
+    asked, other = cluster.start().brokers
     leaders = [other, asked]
     replicas = [[other.number, asked.number], [asked.number, other.number]]
     # Brokers that do not know the topic yet return errors that clients retry.
@@ -47,11 +47,14 @@ def test_new_topic_accepts_records(new_cluster):
             seen = view.partitions_by(asked, topic)
             assert {code for code, _ in answers[topic]} <= retriable, answers
             places = [(p, seen[p].leader, list(seen[p].replicas)) for p in sorted(seen)]
-            is_served = answers[topic][1] == (0, 0) and places == [(p, r[0], r) for p, r in enumerate(replicas)]
-            return is_served or settings.TARGET == "kafka"
+            return answers[topic][1] == (0, 0) and places == [(p, r[0], r) for p, r in enumerate(replicas)]
 
         for _ in range(ROUNDS):
-            assert without_lag(serves_new_topic), f"the broker that created the topic serves it: {answers}"
+            if settings.TARGET == "ottla":
+                lag.check(asked, "a topic that it created", serves_new_topic)
+            else:
+                # Kafka's broker may not know its own new topic yet. Only its error codes are checked.
+                serves_new_topic()
         for topic, first in answers.items():
             for partition, node in enumerate(leaders):
                 if first[partition][0] != 0:

@@ -1,4 +1,5 @@
-"""DeleteRecords waits until all replicas on live brokers have deleted the records, and new leaders know the log start."""
+"""DeleteRecords waits until all replicas on live brokers have deleted the records, and new leaders know the log
+start."""
 
 import pytest
 from confluent_kafka import KafkaError, KafkaException, TopicPartition

@@ -1,30 +1,16 @@
 """A log dir of one of three brokers fails while the broker runs. Only its replicas go offline."""
 
 import json
-from pathlib import Path
-
-from tests.cluster.test_cluster_tools import LOG_DIRS, TOPICS, make_topic_at
 
 from harness import settings
+from harness.checks.transcript import LOG_DIRS, TOPICS
 from harness.clients.rdkafka import produce, read_all
 from harness.nodes import view
+from harness.nodes.log_dirs import second_dir, start_with_two_dirs
+from harness.nodes.placement import make_topic_at
 from harness.waiting import until
 
 TOPIC, PARTITIONS, ROUND = "spread", 8, 40
-
-
-def second_dir(node) -> Path:
-    return node.directory / "second"
-
-
-def start_with_two_dirs(cluster) -> None:
-    for node in cluster.nodes.values():
-        node.overrides |= {
-            "log.dirs": f"{node.data},{second_dir(node)}",
-            "replica.high.watermark.checkpoint.interval.ms": "500",
-        }
-        node.configure()
-    cluster.start()
 
 
 def described(cluster, tools, broker: int) -> dict[str, tuple[bool, set[int]]]:

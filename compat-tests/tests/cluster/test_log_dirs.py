@@ -4,9 +4,10 @@ import json
 import re
 
 import pytest
-from tests.cluster.test_cluster_tools import LOG_DIRS, REASSIGN, Transcript, make_topic_at
 
+from harness.checks.transcript import LOG_DIRS, REASSIGN, Transcript
 from harness.clients.rdkafka import produce, read_all
+from harness.nodes.placement import make_topic_at
 from harness.nodes.view import BROKER_CONFIGS, configure
 from harness.waiting import until
 

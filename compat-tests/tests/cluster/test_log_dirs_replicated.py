@@ -5,15 +5,16 @@ import re
 from pathlib import Path
 
 import pytest
-from tests.cluster.test_cluster_tools import LOG_DIRS, REASSIGN, make_topic_at, metadata_records
-from tests.cluster.test_failed_log_dir import second_dir, start_with_two_dirs
 
 from harness.checks import replicas
 from harness.checks.chaos import GROUP, TOPIC, reassign
 from harness.checks.history import anomalies
+from harness.checks.transcript import LOG_DIRS, REASSIGN, metadata_records
 from harness.clients.load import Load, Plan
 from harness.clients.rdkafka import produce
 from harness.nodes import view
+from harness.nodes.log_dirs import second_dir, start_with_two_dirs
+from harness.nodes.placement import make_topic_at
 from harness.waiting import until
 
 #: The topic has several segments before the load begins, so that a move copies more than the active one.
@@ -123,6 +124,8 @@ def placed(new_cluster, tools, tmp_path):
     return Placed(cluster, tools, tmp_path)
 
 
+@pytest.mark.long
+@pytest.mark.heavy
 def test_replicas_move_between_log_dirs_under_load(placed, tmp_path):
     """Moves the leader's replica, a follower's replica, and one to a chosen log dir of another broker."""
     t = placed

@@ -5,10 +5,10 @@ import threading
 from pathlib import Path
 
 import pytest
-from tests.cluster.test_cluster_tools import DUMP
 
 from harness import settings
 from harness.checks import replicas
+from harness.checks.transcript import DUMP
 from harness.clients.rdkafka import admin
 from harness.nodes import view, voters
 from harness.nodes.cluster import Cluster, Node
@@ -89,7 +89,8 @@ def change_much(node: Node, topic: str) -> None:
 
 
 def leads(cluster: Cluster, node: Node) -> None:
-    """Kills and restarts the leader of the quorum until this node leads. This works while one of the others is stopped."""
+    """Kills and restarts the leader of the quorum until this node leads.
+    This works while one of the others is stopped."""
     for _ in range(30):
         active = until("an active controller", lambda: view.active_controller(cluster))
         if active == node.number:
@@ -108,7 +109,8 @@ def leads(cluster: Cluster, node: Node) -> None:
 
 
 @pytest.mark.only("ottla", reason="each implementation has its own rule for sending a snapshot instead of the log")
-@pytest.mark.parametrize("how", ["stopped meanwhile", "lost its metadata"])
+@pytest.mark.parametrize("how", ["stopped meanwhile", pytest.param("lost its metadata", marks=pytest.mark.long)])
+@pytest.mark.heavy
 def test_voter_leads_after_it_got_a_snapshot(new_cluster, tools, how):
     cluster = new_cluster("3", quorum="dynamic").start()
     until("the voters", lambda: voters.whole(cluster))

@@ -30,9 +30,9 @@ from harness.waiting import until
 PAIRS = (
     [
         (OTTLA, KAFKA_OLD, RELEASE, "PLAINTEXT"),
-        (OTTLA, KAFKA_NEW, NEWEST, "SASL_SSL"),
+        pytest.param(OTTLA, KAFKA_NEW, NEWEST, "SASL_SSL", marks=pytest.mark.long),
         (KAFKA_OLD, OTTLA, RELEASE, "PLAINTEXT"),
-        (KAFKA_NEW, OTTLA, NEWEST, "SASL_SSL"),
+        pytest.param(KAFKA_NEW, OTTLA, NEWEST, "SASL_SSL", marks=pytest.mark.long),
     ]
     if settings.TARGET == "ottla"
     else [(KAFKA_NEW, KAFKA_OLD, RELEASE, protocol) for protocol in ("PLAINTEXT", "SASL_SSL")]
@@ -52,6 +52,7 @@ def create_at(cluster: Cluster, assignment: dict[int, list[int]]) -> None:
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("quorum, joiner, release, protocol", PAIRS, ids=named)
+@pytest.mark.heavy
 def test_broker_joins_a_quorum_of_the_other_kind(new_cluster, tmp_path, quorum, joiner, release, protocol):
     cluster = new_cluster("2", protocol == "SASL_SSL", kind=quorum[0], version=version(quorum), release=release)
     third = cluster.add(3, "broker", joiner[0], version(joiner))
@@ -88,6 +89,8 @@ REPLACEMENT = OTTLA if settings.TARGET == "ottla" else KAFKA_OLD
 
 
 @pytest.mark.timeout(1200)
+@pytest.mark.long
+@pytest.mark.heavy
 def test_brokers_are_replaced_one_by_one_and_back(new_cluster, tmp_path):
     """The brokers keep their data directories. The cluster is under load, and no send may fail."""
     cluster = new_cluster("1+3", kind="kafka", release=RELEASE).start()

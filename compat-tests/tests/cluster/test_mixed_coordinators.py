@@ -3,13 +3,14 @@
 import pytest
 from confluent_kafka import KafkaException, TopicPartition
 
-from harness import settings
 from harness.checks.chaos import make_topic
 from harness.clients.rdkafka import commit, consumer, produce
 from harness.nodes import view
 from harness.nodes.mixed import PAIRS, RELEASE, TOPIC, named, rearrange, there, version
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer
+
+pytestmark = [pytest.mark.long, pytest.mark.heavy]
 
 OFFSETS, OFFSET_FETCH, DESCRIBE_GROUPS, DELETE_GROUPS = "__consumer_offsets", 9, 15, 42
 

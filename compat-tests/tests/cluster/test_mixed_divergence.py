@@ -3,17 +3,19 @@ returns truncates its extra records (KIP-101, KIP-279, KIP-320) and then has the
 
 import pytest
 from confluent_kafka import TopicPartition
-from tests.cluster.test_cluster_tools import make_topic_at
-from tests.cluster.test_cluster_tools_hard import SESSIONS, start_again, until_led
 
 from harness import settings
 from harness.checks import replicas
 from harness.clients.rdkafka import consumer, read_all
 from harness.nodes import view
 from harness.nodes.mixed import KAFKA_NEW, KAFKA_OLD, OTTLA, RELEASE, TOPIC, named, there, version
+from harness.nodes.placement import make_topic_at, until_led
+from harness.nodes.restarts import SESSIONS, start_again
 from harness.waiting import until
 from harness.wire.connection import Connection
 from harness.wire.raw import build_batch, produce_v8
+
+pytestmark = [pytest.mark.long, pytest.mark.heavy]
 
 NOT_LEADER = 6
 OTHER = OTTLA if settings.TARGET == "ottla" else KAFKA_NEW
@@ -26,7 +28,8 @@ KINDS = [
 
 
 class Pair:
-    """A partition with replicas on nodes 2 and 3, which have different kinds. Node 1 is the controller and always runs."""
+    """A partition with replicas on nodes 2 and 3, which have different kinds.
+    Node 1 is the controller and always runs."""
 
     def __init__(self, cluster):
         self.cluster = cluster.start()
@@ -79,7 +82,8 @@ class Pair:
 @pytest.fixture
 def pair(request, new_cluster):
     kinds = dict(enumerate(((kind[0], version(kind)) for kind in request.param), 1))
-    overrides = {"auto.leader.rebalance.enable": "false", **SESSIONS}
+    # One replica must lead while the other stays dead. Kafka ignores Ottla's key.
+    overrides = {"auto.leader.rebalance.enable": "false", "ottla.unclean.recovery.timeout.ms": "1000", **SESSIONS}
     return Pair(new_cluster("1+2", kinds=kinds, release=RELEASE, overrides=overrides))
 
 

@@ -15,6 +15,8 @@ from harness.nodes import view
 from harness.nodes.mixed import KAFKA_NEW, KAFKA_OLD, OTTLA, PAIRS, RELEASE, TOPIC, judge, named, there, version
 from harness.waiting import until
 
+pytestmark = [pytest.mark.long, pytest.mark.heavy]
+
 #: (the controllers' kind, the brokers' kind, the type of quorum)
 QUORUMS = (
     [(OTTLA, KAFKA_OLD, "dynamic"), (KAFKA_NEW, OTTLA, "dynamic")]

@@ -1,10 +1,13 @@
-"""Transactions in clusters of Ottla and Kafka. Each kind coordinates transactions that write to partitions of the other."""
+"""Transactions in clusters of Ottla and Kafka.
+Each kind coordinates transactions that write to partitions of the other."""
 
 import pytest
 
 from harness.checks.chaos import make_topic
 from harness.nodes.mixed import PAIRS, RELEASE, named, rearrange, there, version
 from harness.waiting import until
+
+pytestmark = [pytest.mark.long, pytest.mark.heavy]
 
 
 @pytest.mark.parametrize("quorum, joiner", PAIRS, ids=named)

@@ -2,17 +2,19 @@
 
 import re
 
-from tests.cluster.test_cluster_tools import QUORUM
+import pytest
 
 from harness import settings
 from harness.checks import replicas
 from harness.checks.chaos import make_topic
+from harness.checks.transcript import QUORUM
 from harness.nodes import view
 from harness.nodes.cluster import Node
 from harness.waiting import until
 
 CONTROLLERS, BROKERS = {1, 2, 3}, {4, 5}
-#: The leader stays if a voter stalls for some seconds. Ottla's voters also give a leader up after half the election timeout.
+#: The leader stays if a voter stalls for some seconds.
+#: Ottla's voters also give a leader up after half the election timeout.
 STEADY = {"controller.quorum.fetch.timeout.ms": "7000"}
 if settings.TARGET == "ottla":
     STEADY["controller.quorum.election.timeout.ms"] = "14000"
@@ -70,6 +72,7 @@ def last_epoch(node: Node) -> int:
     return [batch for batch in batches if batch.sound][-1].origin.leader_epoch
 
 
+@pytest.mark.long
 def test_kafka_metadata_quorum_matches_the_logs(new_cluster, tools):
     """Compares the tool's output with the logs on disk, with itself, and with the state of a paused voter."""
     cluster = new_cluster("3+2", overrides=STEADY).start()

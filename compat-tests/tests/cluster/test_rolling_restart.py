@@ -9,6 +9,8 @@ from harness.clients.steady import GROUPS, Steady
 from harness.nodes import view
 from harness.waiting import until
 
+pytestmark = pytest.mark.heavy
+
 TOPIC, PARTITIONS = "steady", 6
 OFFSETS, OFFSETS_PARTITIONS = "__consumer_offsets", 50
 TOPIC_TOOL = "org.apache.kafka.tools.TopicCommand"
@@ -45,7 +47,8 @@ def judge(cluster, load, tools):
     total = sum(figures["acknowledged"])
     again, looks = ({group: figures[f"{group}.{name}"][0] for group in GROUPS} for name in ("again", "looks"))
     print(
-        f"{total} records acknowledged, {figures['failed'][0]} sends failed, {figures['late'][0]} acknowledged after a later one, "
+        f"{total} records acknowledged, {figures['failed'][0]} sends failed, "
+        f"{figures['late'][0]} acknowledged after a later one, "
         f"read again {again}, committed offsets asked for {looks}"
     )
     assert figures["failed"] == figures["nowhere"] == [0]
@@ -81,7 +84,10 @@ def parts_of(cluster, number):
     active controller."""
     led = [p.index for p in view.partitions(cluster, TOPIC).values() if p.leader == number]
     coordinated = [group for group in GROUPS if view.coordinator(cluster, group) == number]
-    return f"leads {led}, coordinates {coordinated}{', active controller' if view.active_controller(cluster) == number else ''}"
+    return (
+        f"leads {led}, coordinates {coordinated}"
+        f"{', active controller' if view.active_controller(cluster) == number else ''}"
+    )
 
 
 def all_led(cluster, but):

@@ -1,10 +1,10 @@
 """Replication throttles (KIP-73) delay replicas that are being copied, but not in-sync ones."""
 
 import pytest
-from tests.cluster.test_cluster_tools import make_topic_at
 
 from harness.checks.chaos import collect, reassign, settled
 from harness.clients.rdkafka import produce
+from harness.nodes.placement import make_topic_at
 from harness.nodes.view import BROKER_CONFIGS, TOPIC_CONFIGS, config_by, configure, partitions_by, until_whole
 from harness.waiting import until
 
@@ -17,7 +17,8 @@ FREE, ONE, OTHER = "free", "one", "other"
 
 
 class Copied:
-    """Topics with one replica on the first broker. The second broker gets copies. Two topics are throttled on one side."""
+    """Topics with one replica on the first broker. The second broker gets copies.
+    Two topics are throttled on one side."""
 
     def __init__(self, cluster, side: str):
         self.cluster = cluster.start()

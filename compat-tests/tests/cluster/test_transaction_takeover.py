@@ -1,4 +1,5 @@
-"""A broker of the other kind opens the data directories and ends the transactions in them: open, abandoned and prepared ones."""
+"""A broker of the other kind opens the data directories and ends the transactions in them: open, abandoned and prepared
+ones."""
 
 import pytest
 from confluent_kafka import TopicPartition
@@ -33,7 +34,8 @@ class Transactions:
         self.cluster, self.turn, self.clients = cluster, turn, {}
         self.members = consumer(cluster.bootstrap, "group", isolation_level="read_committed")
         for name in LEFT:
-            # The first time-out ends after Kafka has started. Kafka 4.4.0 would otherwise forget the marker (KAFKA-20734).
+            # The first time-out ends after Kafka has started.
+            # Kafka 4.4.0 would otherwise forget the marker (KAFKA-20734).
             timeout = 30_000 if name == "abandoned" else 600_000
             client = self.clients[name] = producer(
                 cluster.bootstrap, transactional_id=name, transaction_timeout_ms=timeout
@@ -74,6 +76,8 @@ class Transactions:
 
 
 @pytest.mark.only("ottla", reason="it runs both brokers")
+@pytest.mark.long
+@pytest.mark.heavy
 def test_other_kind_ends_transactions(new_cluster):
     """The directories go from Ottla to Kafka and back."""
     cluster = new_cluster("1+1", kind="ottla", overrides=OVERRIDES).start()
@@ -95,7 +99,8 @@ def test_other_kind_ends_transactions(new_cluster):
     for turn, kind in enumerate(("kafka", "ottla"), 1):
         transactions = Transactions(cluster, turn)
         transactions.leave()
-        # The coordinator starts last, because Kafka 4.4.0 forgets the markers of partitions without a leader (KAFKA-20734).
+        # The coordinator starts last, because Kafka 4.4.0 forgets the markers of partitions without a leader
+        # (KAFKA-20734).
         for number in (1, 3, 2):
             cluster.nodes[number].become(kind).start()
         transactions.end()

@@ -4,20 +4,12 @@ import re
 
 from harness import settings
 from harness.checks.chaos import make_topic
-from harness.nodes.view import METADATA, partitions_by
+from harness.nodes.view import METADATA, partitions_by, unregister
 from harness.waiting import until
 from harness.wire.connection import Connection, Writer
 
-UNREGISTER_BROKER, BROKER_ID_NOT_REGISTERED = 64, 102
+BROKER_ID_NOT_REGISTERED = 102
 TOPIC = "left"
-
-
-def unregister(via, number: int) -> int:
-    """Sends the request of `kafka-cluster.sh unregister` and returns the error code."""
-    with Connection(via) as connection:
-        answer = connection.call(UNREGISTER_BROKER, 0, Writer().i32(number).tags().data, header=2, response_header=1)
-    answer.i32()
-    return answer.i16()
 
 
 def listed_by(node) -> set[int]:
@@ -35,14 +27,18 @@ def test_stale_broker_epoch_is_logged_on_both_sides(new_cluster):
     if settings.TARGET == "ottla":
         in_controller = r"WARN A heartbeat of broker 3 with epoch \d+ from 127\.0\.0\.1 was refused: STALE_BROKER_EPOCH"
         in_broker = (
-            "WARN [BrokerLifecycleManager id=3] The controller no longer knows this process as broker 3: another one was "
+            "WARN [BrokerLifecycleManager id=3] The controller no longer knows this process as broker 3: "
+            "another one was "
             "started with this node.id, or the broker was unregistered (STALE_BROKER_EPOCH)"
         )
     else:
         in_controller = (
             r"StaleBrokerEpochException .* Exception message: Receive a heartbeat from broker 3 before registration"
         )
-        in_broker = "WARN [BrokerLifecycleManager id=3] Broker 3 sent a heartbeat request but received error STALE_BROKER_EPOCH."
+        in_broker = (
+            "WARN [BrokerLifecycleManager id=3] Broker 3 sent a heartbeat request but "
+            "received error STALE_BROKER_EPOCH."
+        )
     until("the broker's log line", lambda: in_broker in leaving.log)
     until("the controller's log line", lambda: re.search(in_controller, controller.log))
     until(

@@ -29,8 +29,8 @@ SECRETS = {
     "KAFKA_SSL_TRUSTSTORE_PASSWORD": "secret",
 }
 
-#: Kafka's image drops its own defaults if any variable is set. In a cluster of one node, share groups then fail. Ottla's image
-#: keeps the defaults that fit the variables.
+#: Kafka's image drops its own defaults if any variable is set. In a cluster of one node, share groups then fail.
+#: Ottla's image keeps the defaults that fit the variables.
 KEPT = {"share.coordinator.state.topic.replication.factor": "1", "share.coordinator.state.topic.min.isr": "1"}
 
 

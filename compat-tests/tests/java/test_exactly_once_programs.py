@@ -14,7 +14,7 @@ from harness.clients.rdkafka import produce, values
 from harness.ports import free_port
 from harness.waiting import until
 
-pytestmark = pytest.mark.xdist_group("java")
+pytestmark = pytest.mark.heavy
 
 KILLS = 1
 

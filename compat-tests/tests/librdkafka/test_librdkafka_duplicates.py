@@ -1,4 +1,5 @@
-"""librdkafka writes some records twice because of its own rules. The history checker therefore accepts such duplicates."""
+"""librdkafka writes some records twice because of its own rules.
+The history checker therefore accepts such duplicates."""
 
 from harness.checks.replicas import partition_bytes, stored
 from harness.clients import rdkafka

@@ -1,4 +1,5 @@
-"""librdkafka in transactions: outcomes over several partitions, offsets of groups, fenced producers, and a killed broker."""
+"""librdkafka in transactions: outcomes over several partitions, offsets of groups, fenced producers, and a killed
+broker."""
 
 import pytest
 from confluent_kafka import IsolationLevel, KafkaError, KafkaException, Producer, TopicPartition

@@ -9,7 +9,12 @@ from harness.nodes.compaction import BUSY, COMPACTED, cleaned_to, compacted, fac
 from harness.settings import PATIENCE
 from harness.waiting import until
 
-pytestmark = [pytest.mark.timeout(400), pytest.mark.only("ottla", reason="it runs both brokers")]
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.heavy,
+    pytest.mark.timeout(400),
+    pytest.mark.only("ottla", reason="it runs both brokers"),
+]
 
 
 def successor(new_broker, before, target: str, cleans: bool = True):
@@ -91,7 +96,7 @@ def test_ottla_cleans_transactions_of_kafka(new_broker):
         # Some keys exist only in aborted transactions.
         transaction(f"aborted{turn}", range(5, 15), False)
     # The client would report lost connections.
-    del client
+    client = None
     # The last record is not a marker, so that readers know when they have all.
     until_stable(kafka.bootstrap, name, 1)
     filler = [{"key": f"filler{number}", "value": b"x" * 200} for number in range(100)]

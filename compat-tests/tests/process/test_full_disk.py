@@ -10,15 +10,20 @@ from confluent_kafka import KafkaError, TopicPartition
 from confluent_kafka.admin import NewTopic
 
 from harness.clients.rdkafka import Deliveries, admin, create_topic, producer, read_all
+from harness.nodes.acls import Client
 from harness.nodes.retention import BUSY, configure, range_of, start
 from harness.waiting import until
+from harness.wire.offsets import EARLIEST, LATEST, offset
 
-pytestmark = pytest.mark.only("ottla", reason="Kafka takes a log dir with a full disk offline until a restart")
+pytestmark = [
+    pytest.mark.only("ottla", reason="Kafka takes a log dir with a full disk offline until a restart"),
+    pytest.mark.root("it mounts a small file system"),
+]
 
 
 @pytest.fixture
 def broker(new_broker):
-    """A broker whose log dir is a file system of 64 MB in memory. This needs root."""
+    """A broker whose log dir is a file system of 64 MB in memory."""
     broker = new_broker({"log.segment.bytes": str(1 << 20)})
     broker.data.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", broker.data], check=True)
@@ -137,9 +142,13 @@ def test_starts_and_deletes_when_inodes_are_used_up(broker):
         config.writelines(f"\n{key}={value}" for key, value in BUSY.items())
     start(broker, name)
     assert len(broker.segments(name)) >= len(acknowledged) > 20
+    asker = Client(broker)
+    log_range = lambda: (offset(asker, name, EARLIEST), offset(asker, name, LATEST))
+    assert log_range() == (0, acknowledged[-1] + 1)
     client, wanted = admin(broker.bootstrap), TopicPartition(name, 0, acknowledged[-1])
     assert client.delete_records([wanted])[wanted].result(60).low_watermark == acknowledged[-1]
     until("the segments to go", lambda: int(broker.segments(name)[0].stem) == acknowledged[-1])
+    assert log_range() == (acknowledged[-1], acknowledged[-1] + 1)
     until("writes to be accepted", lambda: accepts(broker, name))
 
 

@@ -122,7 +122,8 @@ def test_auto_format(new_broker):
 
 
 def test_auto_format_of_a_single_controller(new_broker):
-    """The server.properties of the distribution names only this controller, so no other node could add it to a quorum."""
+    """The server.properties of the distribution names only this controller, so no other node could add it to a
+    quorum."""
     broker = new_broker()
     del broker.properties["controller.quorum.voters"]
     broker.properties["controller.quorum.bootstrap.servers"] = f"localhost:{broker.controller_port}"
@@ -335,6 +336,7 @@ def test_storage_format_info_random_uuid(new_broker):
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.heavy
 def test_kafka_can_use_the_directory_and_give_it_back(new_broker):
     """After a clean stop, Kafka can use the directory with the same topics, records and offsets. Then Ottla can use it
     again."""

@@ -7,7 +7,12 @@ from harness.clients.rdkafka import admin, create_topic, read_all
 from harness.nodes.retention import BUSY, SMALL, append, configure, range_of, start
 from harness.waiting import until
 
-pytestmark = [pytest.mark.timeout(400), pytest.mark.only("ottla", reason="it runs both brokers")]
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.heavy,
+    pytest.mark.timeout(400),
+    pytest.mark.only("ottla", reason="it runs both brokers"),
+]
 
 
 @pytest.mark.parametrize("first, second", [("ottla", "kafka"), ("kafka", "ottla")])

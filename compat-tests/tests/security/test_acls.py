@@ -1,8 +1,8 @@
-"""ACLs: each API needs the same permissions on both brokers, and a client without them changes nothing and learns nothing."""
+"""ACLs: each API needs the same permissions on both brokers, and a client without them changes nothing and learns
+nothing."""
 
 import pytest
 
-from harness import settings
 from harness.nodes.acls import CLIENT, PROPERTIES, Client, acl, denials, granted, protect
 from harness.nodes.broker import Broker
 from harness.waiting import until
@@ -66,9 +66,6 @@ def _served(port: int, broker: Broker) -> set[int]:
 
 def _check(guarded, row: Row, port: int) -> None:
     broker, administrator, identity = guarded
-    if messages(row.api)[0].key not in _served(port, broker):
-        assert settings.TARGET == "ottla", "Kafka serves every API"
-        return
     client, body = Client(broker, port=port), _translated(row.body, {"$id": identity})
     ask = lambda: denials(client.ask(row.api, row.version, body))
     with granted(administrator, [acl(*need[:3]) for need in row.needs]) as grant:
@@ -117,8 +114,6 @@ def test_raft_messages_need_permission(guarded):
 )
 def test_errors_do_not_tell_what_exists(guarded, row):
     broker = guarded[0]
-    if messages(row.api)[0].key not in _served(broker.port, broker):
-        return
     client = Client(broker)
     present = client.ask(row.api, row.version, row.body)
     absent = client.ask(row.api, row.version, _translated(row.body, ABSENT))
@@ -151,8 +146,6 @@ def _moved(value, number: int):
 )
 def test_errors_do_not_tell_number_of_partitions(guarded, row):
     broker, _, identity = guarded
-    if messages(row.api)[0].key not in _served(broker.port, broker):
-        return
     client, body = Client(broker), _translated(row.body, {"$id": identity})
     first, far = (client.ask(row.api, row.version, _moved(body, number)) for number in (0, 99))
     assert _moved(far, 0) == _moved(first, 0)
@@ -161,9 +154,8 @@ def test_errors_do_not_tell_number_of_partitions(guarded, row):
 @pytest.mark.parametrize("row", [row for row in BROKER if "$id" in str(row.body)], ids=str)
 def test_errors_do_not_tell_names_of_topic_ids(guarded, row):
     broker, _, identity = guarded
-    if messages(row.api)[0].key in _served(broker.port, broker):
-        answer = Client(broker).ask(row.api, row.version, _translated(row.body, {"$id": identity}))
-        assert "'t'" not in str(answer)
+    answer = Client(broker).ask(row.api, row.version, _translated(row.body, {"$id": identity}))
+    assert "'t'" not in str(answer)
 
 
 #: Requests by which the administrator sees the state of the cluster.
@@ -218,16 +210,13 @@ def test_denied_requests_change_nothing(guarded):
     broker, administrator, identity = guarded
 
     def state() -> list:
-        served = _served(broker.port, broker)
-        asked = [question for question in STATE if messages(question[0])[0].key in served]
-        return [administrator.ask(*question) | {"ThrottleTimeMs": 0} for question in asked]
+        return [administrator.ask(*question) | {"ThrottleTimeMs": 0} for question in STATE]
 
     before = state()
     for rows, port in ((BROKER, broker.port), (CONTROLLER, broker.controller_port)):
         for row in rows:
-            if messages(row.api)[0].key in _served(port, broker):
-                body = _harmful(_translated(row.body, {"$id": identity}))
-                assert denials(Client(broker, port=port).ask(row.api, row.version, body)) == {row.needs[0][3]}, row
+            body = _harmful(_translated(row.body, {"$id": identity}))
+            assert denials(Client(broker, port=port).ask(row.api, row.version, body)) == {row.needs[0][3]}, row
     assert state() == before
 
 
@@ -369,7 +358,8 @@ def test_log_names_denied_client(guarded):
     broker = guarded[0]
     Client(broker).ask("DeleteGroups", 2, {"GroupsNames": ["secret"]})
     line = (
-        f"Principal = User:ANONYMOUS is Denied operation = DELETE from host = {CLIENT} on resource = Group:LITERAL:secret "
+        f"Principal = User:ANONYMOUS is Denied operation = DELETE from host = {CLIENT} "
+        f"on resource = Group:LITERAL:secret "
         "for request = DeleteGroups with resourceRefCount = 1 based on rule DefaultDeny"
     )
     until("the line", lambda: line in broker.log)

@@ -86,6 +86,9 @@ def test_expired_tokens_are_removed(secured, run):
     until("the token", lambda: listed(shortened))
     run(TOKENS, "--expire", "--expiry-time-period", "1", "--hmac", hmac).ok()
     until("the removal of the tokens", lambda: not listed(brief) and not listed(shortened))
+    # The first token ends too soon to be listed. The metadata log shows that it was stored and then removed.
+    segments = lambda: (secured.data / "__cluster_metadata-0").glob("*.log")
+    until("two records of the token", lambda: sum(file.read_bytes().count(brief.encode()) for file in segments()) >= 2)
 
 
 def test_tokens_of_others_need_permissions(secured, run):

@@ -1,5 +1,5 @@
-"""A client is served while 2000 connections without authentication send slowly, or announce 100 MB. Random frames let nobody
-in."""
+"""A client is served while 2000 connections without authentication send slowly, or announce 100 MB.
+Random frames let nobody in."""
 
 import random
 import socket
@@ -68,20 +68,25 @@ def check(broker, openings) -> None:
         assert broker.target == "kafka" or broker.resident - before < 350 * MIB
 
 
+@pytest.mark.heavy
 def test_serves_clients_beside_slow_sasl_clients(attacked):
     check(attacked, slow_requests(attacked.secure.port))
 
 
+@pytest.mark.heavy
 def test_serves_clients_beside_slow_tls_handshakes(attacked):
     check(attacked, slow_handshakes(attacked.tls))
 
 
 @pytest.mark.only("ottla", reason=RESERVES)
+@pytest.mark.heavy
 def test_serves_clients_beside_slow_plaintext_clients(attacked):
     check(attacked, slow_requests(attacked.port))
 
 
 @pytest.mark.only("ottla", reason=RESERVES)
+@pytest.mark.long
+@pytest.mark.heavy
 def test_serves_clients_beside_slow_clients_inside_tls(attacked):
     context = ssl.create_default_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE

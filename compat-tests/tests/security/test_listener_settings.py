@@ -3,8 +3,6 @@
 import subprocess
 
 import pytest
-from tests.wire.test_wire_transactions import INVALID_TXN_STATE
-from tests.wire.test_wire_transactions import Client as Transactional
 
 from harness.clients import rdkafka
 from harness.nodes import sasl, view
@@ -13,6 +11,8 @@ from harness.nodes.certificates import Authority, key_store, librdkafka, trust_s
 from harness.ports import free_port
 from harness.waiting import until
 from harness.wire.connection import SASL_HANDSHAKE, Connection, Place, Writer
+from harness.wire.transactional import INVALID_TXN_STATE
+from harness.wire.transactional import Client as Transactional
 
 pytestmark = pytest.mark.xdist_group("listener-settings")
 

@@ -14,7 +14,10 @@ from harness.nodes.identity import CLIENT, PACKAGE, Provider
 
 TOPICS = "org.apache.kafka.tools.TopicCommand"
 BASE = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER", **rdkafka.QUICK}
-JAVA = f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\nsasl.jaas.config={PACKAGE}.OAuthBearerLoginModule required"
+JAVA = (
+    f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n"
+    f"sasl.jaas.config={PACKAGE}.OAuthBearerLoginModule required"
+)
 HANDLER = f"sasl.login.callback.handler.class={PACKAGE}.OAuthBearerLoginCallbackHandler\n"
 
 

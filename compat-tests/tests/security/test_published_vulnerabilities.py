@@ -1,4 +1,5 @@
-"""Attacks from Kafka's list of vulnerabilities (https://kafka.apache.org/cve-list). docs/security.md has all results."""
+"""Attacks from Kafka's list of vulnerabilities (https://kafka.apache.org/cve-list).
+docs/security.md has all results."""
 
 import base64
 import gzip

@@ -36,7 +36,8 @@ every_protocol = pytest.mark.parametrize("protocol", ["SASL_PLAINTEXT", "SASL_SS
 
 
 class Secured:
-    """A broker with all mechanisms on two listeners. All right logins are the same user, and other users may do nothing."""
+    """A broker with all mechanisms on two listeners.
+    All right logins are the same user, and other users may do nothing."""
 
     def __init__(self, new_directory, stack: ExitStack):
         self.kdc = stack.enter_context(closing(Kdc(new_directory("kdc"))))

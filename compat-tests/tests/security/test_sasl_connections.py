@@ -136,7 +136,8 @@ def test_authentication_again(secured):
     with Connection(secured.secure) as connection:
         handshake(connection)
         authenticate(connection, token(secured))
-        # The second attempt within a second is refused, and the session lasts. One write keeps both attempts in that second.
+        # The second attempt within a second is refused, and the session lasts.
+        # One write keeps both attempts in that second.
         begin = request(HANDSHAKE, 1, 1, Writer().string("PLAIN").data)
         connection.send(begin + request(AUTHENTICATE, 1, 1, Writer().bytes(token(secured)).data) + begin)
         first, renewed, second = (Reader(connection.receive()[4:]) for _ in range(3))

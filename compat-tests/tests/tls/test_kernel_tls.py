@@ -28,7 +28,8 @@ VALUES = [
 ]
 
 pytestmark = [
-    pytest.mark.xdist_group("kernel-tls"),
+    pytest.mark.long,
+    pytest.mark.heavy,
     # The first test includes the start of the machine, whose processor is emulated.
     pytest.mark.timeout(600),
     pytest.mark.only("ottla", reason="Kafka does not use kTLS"),

@@ -10,8 +10,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from tests.cluster.test_cluster_tools import DUMP, Transcript
 
+from harness.checks.transcript import DUMP, Transcript
 from harness.clients.member import Member, until_balanced
 from harness.clients.rdkafka import TopicPartition, commit, produce
 

@@ -116,8 +116,8 @@ def test_console_consumer_reads_the_offsets_topic(broker, tool, topic, unique):
     rdkafka.commit(broker.bootstrap, group, rdkafka.TopicPartition(name, 0, 42, "noted"))
 
     def mine() -> list[dict]:
-        # The tool ends when no record has come for a while. The number of records is unknown: transactions have markers,
-        # and compaction removes records.
+        # The tool ends when no record has come for a while.
+        # The number of records is unknown: transactions have markers, and compaction removes records.
         read = tool(
             CONSOLE_CONSUMER,
             "--topic",

@@ -11,8 +11,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from tests.cluster.test_cluster_tools import Transcript
 
+from harness.checks.transcript import Transcript
 from harness.clients.rdkafka import create_topic
 from harness.nodes import compaction
 from harness.nodes.retention import BUSY, SMALL, append, range_of

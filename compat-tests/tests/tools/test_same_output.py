@@ -1,7 +1,7 @@
 """Ottla's command line tools print the same as Kafka's, on the same broker and the same files.
 
-Each line of `CASES` is a command. `BROKER` is the broker's address. The files are those of `harness/nodes/log_files.py`, and
-copies of the broker's own logs.
+Each line of `CASES` is a command. `BROKER` is the broker's address.
+The files are those of `harness/nodes/log_files.py`, and copies of the broker's own logs.
 """
 
 import json

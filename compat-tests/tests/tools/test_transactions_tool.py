@@ -12,9 +12,9 @@ from types import SimpleNamespace
 
 import pytest
 from confluent_kafka import TopicPartition
-from tests.cluster.test_cluster_tools import DUMP, Transcript
 
 from harness import settings
+from harness.checks.transcript import DUMP, Transcript
 from harness.clients.rdkafka import commit, consumer, create_topic, producer, repeated, values
 from harness.waiting import until
 from harness.wire.connection import Connection

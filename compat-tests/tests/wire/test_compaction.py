@@ -43,7 +43,8 @@ def test_removes_tombstones_after_their_retention(new_broker):
     produce(broker.bootstrap, name, [{"key": "k3", "value": None}])
 
     def is_gone() -> bool:
-        # Each cleaning needs new dirty records. The first one sets the delete horizon, a later one removes the tombstone.
+        # Each cleaning needs new dirty records.
+        # The first one sets the delete horizon, a later one removes the tombstone.
         produce(broker.bootstrap, name, [{"key": f"filler{number}", "value": b"x" * 200} for number in range(100)])
         return all(message.key() != b"k3" for message in read_all(broker.bootstrap, name))
 

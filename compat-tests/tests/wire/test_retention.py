@@ -10,11 +10,13 @@ from confluent_kafka import TopicPartition
 
 from harness.clients.rdkafka import Deliveries, consumer, create_topic, producer, read, read_all
 from harness.nodes import compaction
+from harness.nodes.acls import Client
 from harness.nodes.broker import Broker
 from harness.nodes.retention import BUSY, SMALL, append, configure, range_of, start
 from harness.settings import PATIENCE
 from harness.waiting import until
 from harness.wire.connection import Connection
+from harness.wire.offsets import EARLIEST, LATEST, offset
 from harness.wire.raw import build_batch, produce_v8
 
 DAY_MS = 24 * 3_600_000
@@ -111,7 +113,7 @@ def test_readers_go_on_while_segments_are_deleted(busy):
             writer.produce(name, b"x" * 150, on_delivery=reports)
             reports.wait(writer)
         seen = [(message.error(), message.offset()) for message in tail.consume(10, PATIENCE)]
-        assert seen == [(None, offset) for offset in range(first, first + 10)]
+        assert seen == [(None, at) for at in range(first, first + 10)]
     tail.close()
     until("old segments to go", lambda: range_of(busy, name) == (total - 14, total))
     assert [message.offset() for message in read_all(busy.bootstrap, name)] == list(range(total - 14, total))
@@ -122,28 +124,26 @@ def test_readers_go_on_while_segments_are_deleted_and_compacted(new_broker):
     broker = new_broker(BUSY | compaction.BUSY).start()
     policy = {"cleanup.policy": "compact,delete", "retention.bytes": "150000", "retention.ms": "-1"}
     name = create_topic(broker.bootstrap, "both", 1, compaction.COMPACTED | policy)
-    last, done = {}, threading.Event()
+    last, keys, done = {}, {}, threading.Event()
+    # Each read has its last offset, the log end directly after it, and the keys that it missed.
+    reads: list[tuple[int, int, list[bytes]]] = []
 
-    def read_from_the_start() -> tuple[int, dict[bytes, int]]:
-        """Returns the number of reads, and the keys that a read missed, with the last offset of that read."""
-        reads, missed = 0, {}
+    def read_from_the_start() -> None:
+        asker = Client(broker)
         while not done.is_set():
             known = dict(last)
             found = [compaction.facts(message) for message in read_all(broker.bootstrap, name)]
+            # Segments may be deleted during the read.
+            end, start = offset(asker, name, LATEST), offset(asker, name, EARLIEST)
             offsets, kept = [record[0] for record in found], compaction.last_per_key(found)
             assert offsets == sorted(set(offsets))
-            # Segments may be deleted during the read.
-            start = range_of(broker, name)[0]
-            for key, offset in known.items():
-                if offset >= start and (key not in kept or kept[key][0] < offset):
-                    missed[key] = offsets[-1]
-            reads += 1
-        return reads, missed
+            missed = [key for key, at in known.items() if at >= start and (key not in kept or kept[key][0] < at)]
+            reads.append((max(offsets, default=-1), end, missed))
 
     tail = consumer(broker.bootstrap)
     tail.assign([TopicPartition(name, 0, 0)])
     with ThreadPoolExecutor() as others:
-        reads = others.submit(read_from_the_start)
+        reader = others.submit(read_from_the_start)
         try:
             for first in range(0, 4_800, 400):
                 # Compaction removes records of the few keys that repeat. Retention removes the others.
@@ -152,13 +152,16 @@ def test_readers_go_on_while_segments_are_deleted_and_compacted(new_broker):
                 written = {message.key(): message.offset() for message in sent}
                 seen = read(tail, lambda ends: ends.get(0) == first + 399)
                 assert {message.key(): message.offset() for message in seen} == written
+                keys |= {message.offset(): message.key() for message in sent}
                 last |= written
+                # No newer record excuses a miss of this read. The next read overlaps with the next round.
+                until("a read to the end", lambda: reader.done() or (reads and reads[-1][0] == first + 399))
         finally:
             done.set()
-        count, missed = reads.result()
-    assert count > 1
-    # Compaction removes a record during a read only if its key has a newer one, which this read did not reach.
-    assert all(last[key] > end for key, end in missed.items())
+        reader.result()
+    # Compaction removes a record during a read only if its key already has a newer one, which this read did not reach.
+    for reached, end, missed in reads:
+        assert set(missed) <= {keys[at] for at in range(reached + 1, end)}, f"read to {reached} of {end}"
     tail.close()
     until("old segments to go", lambda: range_of(broker, name)[0] > 0)
     offsets = [record[0] for record in compaction.compacted(broker, name)]

@@ -6,12 +6,13 @@
 
 A line that begins with `>` is a request, and the next lines are its response:
 
-  > alter ENTITY [validate] OPERATION KEY[=VALUE] ...   IncrementalAlterConfigs; OPERATION is set, delete, append, subtract
+  > alter ENTITY [validate] OPERATION KEY[=VALUE] ...   IncrementalAlterConfigs: set, delete, append or subtract
   > replace ENTITY [validate] KEY=VALUE ...             AlterConfigs, which removes all other keys
   > describe ENTITY KEY ...                             DescribeConfigs with synonyms
 
 ENTITY is `broker:1`, `broker:` (all brokers), `loggers:1`, `topic:spelled` (an existing topic), `group:NAME` or
-`metrics:NAME`. `_` in a value means a space. `> controller alter ...` sends the request to the controller instead of the broker.
+`metrics:NAME`. `_` in a value means a space.
+`> controller alter ...` sends the request to the controller instead of the broker.
 """
 
 import os

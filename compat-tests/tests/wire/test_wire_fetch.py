@@ -110,7 +110,8 @@ def test_fetch_of_an_unknown_topic(connection, unique):
 def fetch_v7(
     connection: Connection, session: int, epoch: int, topics: list[tuple[str, list[tuple[int, int]]]], wait: int = 0
 ):
-    """Sends a Fetch version 7, which has sessions. Returns the error, the session id, and the partitions of each topic."""
+    """Sends a Fetch version 7, which has sessions.
+    Returns the error, the session id, and the partitions of each topic."""
     body = Writer().i32(-1).i32(wait).i32(1).i32(1 << 20).i8(0).i32(session).i32(epoch).i32(len(topics))
     for name, partitions in topics:
         body.string(name).i32(len(partitions))

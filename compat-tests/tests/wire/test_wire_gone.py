@@ -42,7 +42,8 @@ def test_deleted_topic_is_missing_and_then_created_again(broker, topic, version)
 
 
 def test_librdkafka_notices_a_deleted_topic(broker, topic):
-    # A client that does not know the topic sends two requests. The first may create the topic before the second arrives.
+    # A client that does not know the topic sends two requests.
+    # The first may create the topic before the second arrives.
     name, client, reports = topic(), producer(broker.bootstrap), Deliveries()
     client.produce(name, "old", on_delivery=reports)
     reports.wait(client)

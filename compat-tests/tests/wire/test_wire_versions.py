@@ -202,15 +202,16 @@ KAFKA = {
 
 #: GetTelemetrySubscriptions and PushTelemetry. Kafka only has them with a metrics reporter for the metrics of clients.
 TELEMETRY = {71: (0, 0), 72: (0, 0)}
+#: The APIs of the new consumer groups, share groups and Streams groups. Ottla lacks them (docs/API-SUPPORT.md).
+NOT_YET = {68, 69, *range(76, 80), *range(83, 94)}
 
 
 def test_advertises_the_same_versions_as_kafka(connection):
     answer = connection.call(API_VERSIONS, 0)
     answer.i16()
     table = table_v0(answer)
-    # Ottla does not support all APIs yet, see docs/API-SUPPORT.md.
-    expected = KAFKA if settings.TARGET == "kafka" else {key: (KAFKA | TELEMETRY).get(key) for key in table}
-    assert table == expected
+    ottla = {key: versions for key, versions in (KAFKA | TELEMETRY).items() if key not in NOT_YET}
+    assert table == (KAFKA if settings.TARGET == "kafka" else ottla)
 
 
 @pytest.mark.parametrize("key, version", [(METADATA, 14), (METADATA, -1), (1, 3), (1, 19), (8, 1), (19, 1), (22, 99)])
