@@ -82,8 +82,7 @@ class Pair:
 @pytest.fixture
 def pair(request, new_cluster):
     kinds = dict(enumerate(((kind[0], version(kind)) for kind in request.param), 1))
-    # One replica must lead while the other stays dead. Kafka ignores Ottla's key.
-    overrides = {"auto.leader.rebalance.enable": "false", "ottla.unclean.recovery.timeout.ms": "1000", **SESSIONS}
+    overrides = {"auto.leader.rebalance.enable": "false", **SESSIONS}
     return Pair(new_cluster("1+2", kinds=kinds, release=RELEASE, overrides=overrides))
 
 
