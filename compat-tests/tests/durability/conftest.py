@@ -1,0 +1,45 @@
+"""Fixtures for faults of disks."""
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from harness.disks import campaign
+from harness.disks.disk import NoDisks
+from harness.disks.machines import Machines
+
+
+@contextmanager
+def _if_applicable() -> Iterator[None]:
+    """Reports a test as not applicable where even root cannot mount images, for example in most containers."""
+    try:
+        yield
+    except NoDisks as reason:
+        pytest.skip(f"not applicable: {reason}")
+
+
+@pytest.fixture
+def new_machines(tmp_path):
+    """Starts the test's cluster: `new_machines("3", "ext4")`. Without a file system, it needs no root."""
+    with ExitStack() as stack:
+
+        def make(layout: str, file_system: str | None = None, **options) -> Machines:
+            with _if_applicable():
+                machines = stack.enter_context(Machines(tmp_path, layout, file_system, **options))
+            machines.boot()
+            machines.until_voting(*machines.controllers)
+            return machines
+
+        yield make
+
+
+@pytest.fixture
+def run_campaign(tmp_path):
+    """Runs a campaign and returns its outcome. The test's directory has the evidence."""
+
+    def run(plan: campaign.Plan) -> campaign.Outcome:
+        with _if_applicable():
+            return campaign.run(plan, tmp_path)
+
+    return run

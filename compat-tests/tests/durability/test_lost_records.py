@@ -1,0 +1,83 @@
+"""A replica that has lost records gets them again, and never makes the others lose theirs. No test here needs root."""
+
+import pytest
+
+from harness.checks import metrics
+from harness.disks.logs import DAMAGES
+from harness.disks.numbers import FIVE_PER_SEGMENT, TOPIC, Numbers
+from harness.nodes import view
+from harness.ports import free_port
+
+pytestmark = pytest.mark.only("ottla", reason="Kafka lets a damaged replica lead, and has no recovery election")
+
+UNCLEAN = 1
+
+
+def replicas_with_lost_records(port: int) -> float | None:
+    return metrics.parse(metrics.get(port, "/metrics")[1]).get(metrics.sample("ottla_replicas_with_lost_records"))
+
+
+def test_follower_fills_hole_when_segment_was_removed(new_machines):
+    machines = new_machines("3")
+    follower, numbers = machines.nodes[1], Numbers(machines, [2, 1, 3], FIVE_PER_SEGMENT)
+    numbers.write(28)
+    machines.terminate(follower)
+    DAMAGES["removed middle segment"](follower.segments(TOPIC))
+    machines.boot()
+    numbers.assert_everywhere(28)
+
+
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_keeps_records_when_last_leader_was_damaged(new_machines, damage):
+    """The damaged broker stops last and starts first. The controller is a node of its own."""
+    machines = new_machines("1+3")
+    damaged, numbers = machines.nodes[2], Numbers(machines, [2, 3, 4], FIVE_PER_SEGMENT)
+    numbers.write(28)
+    machines.terminate(*reversed(machines.brokers))
+    DAMAGES[damage](damaged.segments(TOPIC))
+    port = free_port()
+    damaged.overrides["ottla.http.address"] = f"127.0.0.1:{port}"
+    damaged.configure()
+    machines.boot(damaged)
+    alone = numbers.leader(damaged), replicas_with_lost_records(port)
+    machines.boot()
+    numbers.assert_everywhere(28)
+    assert alone == (-1, 1), "the replica does not lead, and the metric counts it"
+    errors = [line for line in damaged.log.splitlines() if " ERROR " in line and "has lost records" in line]
+    assert any(f"{TOPIC}-0" in line for line in errors), damaged.complaints()
+    machines.until("the metric to return to 0", lambda: replicas_with_lost_records(port) == 0)
+
+
+def crash_and_leave_one_away(new_machines, timeout_ms: int):
+    """Kills three nodes and starts two. These may have lost records, so only node 3 is certain to have all."""
+    machines = new_machines("3", overrides={"ottla.unclean.recovery.timeout.ms": str(timeout_ms)})
+    nodes, numbers = machines.nodes, Numbers(machines, [3, 1, 2], FIVE_PER_SEGMENT)
+    numbers.write(28)
+    machines.kill(*nodes.values())
+    DAMAGES["removed active segment"](nodes[1].segments(TOPIC))
+    machines.boot(nodes[1], nodes[2])
+    return machines, numbers
+
+
+def test_elects_after_timeout_when_a_replica_stays_away(new_machines):
+    machines, numbers = crash_and_leave_one_away(new_machines, 1000)
+    machines.until("a new leader", lambda: numbers.leader(machines.nodes[1]) in (1, 2))
+    numbers.write(1)
+    assert numbers.read(29) == list(range(29))
+    machines.boot()
+    numbers.assert_everywhere(29)
+
+
+def test_operator_ends_wait_when_a_replica_stays_away(new_machines):
+    machines, numbers = crash_and_leave_one_away(new_machines, 3_600_000)
+    asked = machines.nodes[1]
+    machines.until("node 3 to be fenced", lambda: numbers.leader(asked) != 3)
+    # The controller has made another decision since, and still waits.
+    view.configure(asked, view.TOPIC_CONFIGS, TOPIC, {"retention.ms": "-1"})
+    assert numbers.leader(asked) == -1
+    election = {"ElectionType": UNCLEAN, "TopicPartitions": [{"Topic": TOPIC, "Partitions": [0]}]}
+    numbers.client.insist((), "ElectLeaders", 1, election)
+    numbers.write(1)
+    assert numbers.read(29) == list(range(29))
+    machines.boot()
+    numbers.assert_everywhere(29)
