@@ -89,6 +89,8 @@ pub enum Step {
     Wait(Option<Millis>),
     /// Request the start and end of the leader's logs of these partitions.
     Locate(Vec<(TopicPartitionId, LeaderEpoch)>),
+    /// Sync the logs of these partitions, and wait for it. Report each failure with [`Core::sync_failed`].
+    Sync(Vec<TopicPartitionId>),
     /// Fetch.
     Fetch(SessionRequest),
 }
@@ -111,6 +113,8 @@ pub struct Core {
     ready: usize,
     out_of_range: BTreeSet<TopicPartitionId>,
     paused: BTreeSet<(Millis, TopicPartitionId)>,
+    /// Partitions whose position may not be on disk. `None` if requests may report such positions.
+    unsynced: Option<BTreeSet<TopicPartitionId>>,
     backoff_max_ms: i64,
     /// No request goes to the leader before this time.
     wait_until: Option<Millis>,
@@ -130,12 +134,20 @@ impl Core {
             ready: 0,
             out_of_range: BTreeSet::new(),
             paused: BTreeSet::new(),
+            unsynced: None,
             backoff_max_ms: backoff_max_ms.max(1),
             wait_until: None,
             failures: 0,
             left_out: false,
             interrupted: Millis(i64::MIN / 2),
         }
+    }
+
+    /// Lets requests report only records that are on disk, if `always` is true. The leader counts a record as
+    /// replicated once a request reports it.
+    #[must_use]
+    pub fn syncing(self, always: bool) -> Self {
+        Self { unsynced: always.then(BTreeSet::new), ..self }
     }
 
     /// True if the fetcher follows no partition.
@@ -149,6 +161,17 @@ impl Core {
         let stage = Stage::Failed;
         self.partitions.insert(key, Partition { leader_epoch, position, stage, failures: 0, lag: -1 });
         self.enter(key, Stage::Ready);
+    }
+
+    fn needs_sync(&mut self, key: TopicPartitionId) {
+        if let Some(unsynced) = &mut self.unsynced {
+            unsynced.insert(key);
+        }
+    }
+
+    /// Pauses a partition whose log could not be synced. The sync is repeated after the pause.
+    pub fn sync_failed(&mut self, key: &TopicPartitionId, now: Millis) {
+        self.pause(key, false, now);
     }
 
     /// Stops following a partition.
@@ -185,6 +208,7 @@ impl Core {
             Stage::Ready => {
                 self.ready += 1;
                 self.left_out |= partition.failures < MAX_INTERRUPTING_FAILURES && !patient;
+                self.needs_sync(key);
             }
             Stage::OutOfRange => {
                 self.out_of_range.insert(key);
@@ -244,6 +268,9 @@ impl Core {
         if !self.out_of_range.is_empty() {
             let keys = self.out_of_range.iter().map(|key| (*key, self.partitions[key].leader_epoch));
             return Step::Locate(keys.collect());
+        }
+        if let Some(unsynced) = self.unsynced.as_mut().filter(|unsynced| !unsynced.is_empty()) {
+            return Step::Sync(std::mem::take(unsynced).into_iter().collect());
         }
         if self.ready == 0 {
             self.session.reset();
@@ -367,6 +394,7 @@ impl Core {
             self.enter(*key, Stage::Ready);
         } else if before != partition.position {
             self.session.touch(*key);
+            self.needs_sync(*key);
         }
     }
 

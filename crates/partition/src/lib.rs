@@ -10,6 +10,7 @@ pub mod fetcher;
 mod machine;
 mod on_demand;
 mod producers;
+pub mod recovery;
 mod replication;
 pub mod retention;
 mod verifications;

@@ -7,11 +7,13 @@ use ottla_types::{
 pub use self::messages::{Admitted, AppendRefusal, Effects, Event, Role, Rules};
 use crate::{
     BatchInfo, EpochEnd, FollowerFetch, LeaderEpochs, LeaderTerm, Origin, ProducerState, ProducerTable,
-    TransactionEnd, Verdict, Verifications, on_demand::OnDemand, replication::Leader,
+    TransactionEnd, Verdict, Verifications, fetcher::Position, on_demand::OnDemand, recovery::Loss,
+    replication::Leader,
 };
 
 mod messages;
 mod queries;
+mod restart;
 
 /// Role of the replica, with the state that it needs.
 #[derive(Clone, Debug)]
@@ -32,6 +34,9 @@ pub struct Partition {
     epochs: LeaderEpochs,
     producers: OnDemand<ProducerTable>,
     verifications: OnDemand<Verifications>,
+    /// True from a crash of the broker until the replica has caught up or leads.
+    unclean: bool,
+    loss: Option<Box<Loss>>,
 }
 
 impl Partition {
@@ -57,6 +62,8 @@ impl Partition {
             epochs,
             producers: producers.into(),
             verifications: OnDemand::default(),
+            unclean: false,
+            loss: None,
         };
         partition.high_watermark_moved(high_watermark);
         partition
@@ -193,6 +200,7 @@ impl Partition {
                     self.publish_if_advanced(now, out);
                 }
             }
+            Event::LeaderAnswered => out.truncate_to = self.hole(),
             Event::LeaderProgress { high_watermark, log_start } => {
                 self.leader_progress(high_watermark, log_start, out)
             }
@@ -250,6 +258,7 @@ impl Partition {
                 }
             }
         }
+        self.trusted(out);
         if recovering && let State::Leader(leader) = &mut self.state {
             out.propose_isr = leader.recovered();
         }
@@ -282,6 +291,12 @@ impl Partition {
         if matches!(self.state, State::Leader(_)) {
             return;
         }
+        if self.hole().is_some() {
+            return;
+        }
+        if high_watermark <= self.log_end {
+            self.trusted(out);
+        }
         let reached = high_watermark.clamp(self.log_start, self.log_end);
         if reached > self.high_watermark {
             self.high_watermark = reached;
@@ -305,7 +320,7 @@ impl Partition {
             ours.end_offset.min(leaders.end_offset)
         };
         // After an unclean election, this offset can be before the log start.
-        out.truncate_to = Some(agreed.clamp(0, self.log_end));
+        out.truncate_to = Some(agreed.clamp(0, self.complete_end()));
     }
 
     /// Handles a fetch offset outside the leader's log. Either the leader was elected uncleanly and has a
@@ -314,12 +329,13 @@ impl Partition {
         if matches!(self.state, State::Leader(_)) {
             return;
         }
-        if leader_end < self.log_start {
+        let Position { log_start, log_end, .. } = self.position();
+        if leader_end < log_start {
             // The two logs have no records in common.
             out.start_over_at = Some(leader_end.max(0));
-        } else if leader_end < self.log_end {
+        } else if leader_end < log_end {
             out.truncate_to = Some(leader_end);
-        } else if leader_start > self.log_end {
+        } else if leader_start > log_end {
             out.start_over_at = Some(leader_start);
         }
     }
@@ -330,6 +346,7 @@ impl Partition {
         self.high_watermark = at;
         self.epochs = LeaderEpochs::default();
         self.producers = OnDemand::default();
+        self.close_hole(out);
         out.moved = true;
     }
 
@@ -340,6 +357,7 @@ impl Partition {
         self.epochs.truncate_to(end);
         self.producers = producers.into();
         self.high_watermark_moved(self.high_watermark);
+        self.close_hole(out);
         out.moved = true;
     }
 

@@ -260,7 +260,7 @@ impl Leader {
     }
 
     pub(crate) fn is_alone(&self) -> bool {
-        self.isr.len() <= 1 && self.pending.is_none()
+        self.isr.len() <= 1 || self.pending.as_ref().is_some_and(|asked| asked.isr.len() <= 1)
     }
 
     fn is_counted(&self, broker: NodeId) -> bool {

@@ -238,3 +238,20 @@ fn reports_a_higher_log_start_only_after_its_sync() {
     core.progressed(&key(0), 3, Position { log_start: 2, ..at(2) });
     assert_eq!(reported(&mut core, 102), [2], "a truncation syncs a lower log start itself");
 }
+
+#[test]
+fn syncs_new_records_before_it_reports_them() {
+    let id = TopicPartitionId { topic: ottla_types::TopicId::METADATA, partition: 0 };
+    let at = |log_end| Position { log_start: 0, log_end, last_epoch: 1 };
+    let mut core = Core::new(1000).syncing(true);
+    core.assign(id, 1, at(5));
+    assert_eq!(core.next(Millis(0)), Step::Sync(vec![id]), "an earlier process may have written them");
+    assert!(matches!(core.next(Millis(0)), Step::Fetch(_)));
+    core.progressed(&id, 1, at(5));
+    assert!(matches!(core.next(Millis(0)), Step::Fetch(_)), "there is no new record");
+    core.progressed(&id, 1, at(8));
+    assert_eq!(core.next(Millis(0)), Step::Sync(vec![id]));
+    core.sync_failed(&id, Millis(0));
+    assert!(matches!(core.next(Millis(0)), Step::Wait(Some(_))));
+    assert_eq!(core.next(Millis(1000)), Step::Sync(vec![id]));
+}

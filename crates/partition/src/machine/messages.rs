@@ -47,6 +47,8 @@ pub enum Event {
         /// The answer.
         answer: IsrAnswer,
     },
+    /// The leader has accepted this follower's position. Send this event before the response's records.
+    LeaderAnswered,
     /// A Fetch response contained the leader's high watermark and log start.
     LeaderProgress {
         /// High watermark of the leader.
@@ -93,6 +95,8 @@ pub struct Effects {
     pub assign_epoch: Option<(LeaderEpoch, Offset)>,
     /// Advance the log start to this offset.
     pub advance_log_start: Option<Offset>,
+    /// Store the new value of [`Partition::loss`](crate::Partition::loss) with the log.
+    pub store_loss: bool,
     /// Propose this in-sync set to the controller.
     pub propose_isr: Option<IsrProposal>,
     /// Offsets or role have changed: publish the new view and wake the requests that wait for it.

@@ -116,8 +116,8 @@ impl Partition {
         self.leader().map_or(&[], |leader| &leader.remotes)
     }
 
-    /// True if this leader is the only in-sync replica and no change of the in-sync set is pending. Records
-    /// are then committed as soon as its own disk has them.
+    /// True if the controller may know this leader as the only in-sync replica. While a proposal is pending,
+    /// either set may be the valid one. No other replica is then bound to keep the records, so they need a sync.
     pub fn is_alone(&self) -> bool {
         self.leader().is_some_and(Leader::is_alone)
     }

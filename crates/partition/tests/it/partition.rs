@@ -99,8 +99,16 @@ impl Node {
 
 fn show(effects: &Effects) -> String {
     let mut out = String::new();
-    let Effects { truncate_to, start_over_at, assign_epoch, advance_log_start, propose_isr, moved, resigned } =
-        effects;
+    let Effects {
+        truncate_to,
+        start_over_at,
+        assign_epoch,
+        advance_log_start,
+        store_loss,
+        propose_isr,
+        moved,
+        resigned,
+    } = effects;
     if let Some(to) = truncate_to {
         out += &format!(" truncate={to}");
     }
@@ -115,6 +123,9 @@ fn show(effects: &Effects) -> String {
     }
     if let Some(asked) = propose_isr {
         out += &format!(" propose isr={:?} partition_epoch={}", asked.isr, asked.partition_epoch);
+    }
+    if *store_loss {
+        out += " store_loss";
     }
     if *moved {
         out += " moved";
