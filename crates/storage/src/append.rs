@@ -132,8 +132,7 @@ impl Log {
         Ok(due)
     }
 
-    /// Gives the empty active segment the base offset of `batch` if the segment cannot hold `batch`
-    /// otherwise.
+    /// Gives the empty active segment another base offset if it cannot hold `batch`.
     fn move_empty_segment(&self, batch: &Stamped) -> Result<(), Fault> {
         let (handle, created) = {
             let state = self.reader.state.read();
@@ -156,7 +155,9 @@ impl Log {
             }
         }
         let mut state = self.reader.state.write();
-        *state.segments.last_mut().expect("a log has a segment") = Segment::new(first, created);
+        // A start would take a gap before the segment for lost records.
+        let base = if holds(state.log_end, batch) { state.log_end } else { first };
+        *state.segments.last_mut().expect("a log has a segment") = Segment::new(base, created);
         Ok(())
     }
 

@@ -1,9 +1,7 @@
 //! Checkpoints: the state of a log in the store, and how it is written.
 //!
-//! A checkpoint describes all written batches, also unsynced ones. It contains the id of the machine's boot.
-//! In the same boot, the whole checkpoint is valid, and a start verifies only newer batches. After a reboot,
-//! the checkpoint is valid only up to its recovery point. A power cut may have lost later batches, and other
-//! batches may have replaced them.
+//! A checkpoint describes all written batches, also unsynced ones. But a start trusts it only up to its recovery
+//! point. A power cut or a failed sync may have lost later batches, and other batches may have replaced them.
 
 use std::{ops::Range, sync::Arc};
 
@@ -24,16 +22,14 @@ use crate::{
 
 /// Version of the encoding.
 const VERSION: u8 = 2;
-/// Old version without the boot id and the field `quiet`.
-const VERSION_WITHOUT_BOOT: u8 = 1;
+/// Old version without the field `quiet`.
+const VERSION_WITHOUT_QUIET: u8 = 1;
 /// Stored size of a sealed segment that compaction was about to replace. A start must verify its file.
 pub(crate) const UNVERIFIED: u64 = 0;
 
 /// State of a log at its last checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
-    /// Id of the machine's boot at the time of the checkpoint; empty if unknown.
-    pub(crate) boot: String,
     pub(crate) topic_id: TopicId,
     pub(crate) log_start: Offset,
     pub(crate) log_end: Offset,
@@ -62,7 +58,7 @@ pub(crate) struct SegmentRecord {
 }
 
 impl Checkpoint {
-    fn of(state: &State, topic_id: TopicId, boot: &str) -> Self {
+    fn of(state: &State, topic_id: TopicId) -> Self {
         let segments = state.segments.iter().map(|s| SegmentRecord {
             base: s.base,
             size: s.size,
@@ -72,7 +68,6 @@ impl Checkpoint {
         });
         let snapshots = &state.snapshots;
         Self {
-            boot: boot.to_owned(),
             topic_id,
             log_start: state.log_start,
             log_end: state.log_end,
@@ -87,16 +82,18 @@ impl Checkpoint {
         }
     }
 
-    /// Returns the offset up to which the checkpoint is valid in the boot `boot`.
-    pub(crate) fn valid_to(&self, boot: &str) -> Offset {
-        if !boot.is_empty() && self.boot == boot { self.log_end } else { self.recovery_point }
+    /// Returns the first offset from the segment at `place` on that must be in a file. Skips segments that are
+    /// empty, or that compaction was about to merge into an earlier one.
+    pub(crate) fn next_needed(&self, place: usize) -> Offset {
+        let needed = self.segments.iter().skip(place).find(|segment| segment.size != UNVERIFIED);
+        needed.map_or(self.log_end, |segment| segment.base.min(self.log_end))
     }
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(144 + self.epochs.len() * 12 + self.segments.len() * 40);
         out.push(VERSION);
-        put_count(&mut out, self.boot.len());
-        out.extend_from_slice(self.boot.as_bytes());
+        // Length of a text that is no longer used.
+        put_count(&mut out, 0);
         out.push(u8::from(self.quiet));
         out.extend_from_slice(self.topic_id.0.as_bytes());
         let snapshots = [self.latest_snapshot, self.synced_snapshot].map(|offset| offset.unwrap_or(-1));
@@ -124,12 +121,13 @@ impl Checkpoint {
     /// Decodes a checkpoint. Returns `None` if the version is unknown or the bytes are damaged.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
-        let (boot, quiet) = match reader.u8()? {
+        let quiet = match reader.u8()? {
             VERSION => {
                 let len = reader.count(1)?;
-                (std::str::from_utf8(reader.bytes(len)?).ok()?.to_owned(), reader.u8()? == 1)
+                reader.bytes(len)?;
+                reader.u8()? == 1
             }
-            VERSION_WITHOUT_BOOT => (String::new(), false),
+            VERSION_WITHOUT_QUIET => false,
             _ => return None,
         };
         let topic_id = TopicId(uuid::Uuid::from_slice(reader.bytes(16)?).ok()?);
@@ -151,7 +149,6 @@ impl Checkpoint {
         let segments: Vec<_> = (0..reader.count(40)?).map(|_| segment(&mut reader)).collect::<Option<_>>()?;
         (!segments.is_empty() && reader.0.is_empty()).then_some(())?;
         Some(Self {
-            boot,
             topic_id,
             log_start,
             log_end,
@@ -178,7 +175,7 @@ pub(crate) struct Written {
 /// the changes and called [`written`].
 pub(crate) fn describe(reader: &LogReader, state: &State, changes: &mut Changes<'_>) -> Written {
     let partition = reader.partition();
-    let checkpoint = Checkpoint::of(state, reader.topic_id(), &reader.shared.boot);
+    let checkpoint = Checkpoint::of(state, reader.topic_id());
     changes.put(Family::Index, &names::checkpoint_key(partition), &checkpoint.to_bytes());
     describe_index(reader, state, changes);
     let snapshots = &state.snapshots;
@@ -291,7 +288,7 @@ pub(crate) fn write_before_replacement(reader: &LogReader, range: &Range<Offset>
     let done = {
         let state = reader.state.read();
         let done = describe(reader, &state, &mut changes);
-        let mut checkpoint = Checkpoint::of(&state, reader.topic_id(), &reader.shared.boot);
+        let mut checkpoint = Checkpoint::of(&state, reader.topic_id());
         for replaced in checkpoint.segments.iter_mut().filter(|segment| range.contains(&segment.base)) {
             replaced.size = UNVERIFIED;
             changes.delete(Family::Index, &names::sealed_key(partition, replaced.base));
@@ -398,23 +395,16 @@ mod tests {
     }
 
     #[test]
-    fn trusts_unsynced_batches_only_in_the_same_boot() {
-        let checkpoint = example();
-        assert_eq!(["one", "two", ""].map(|boot| checkpoint.valid_to(boot)), [90, 80, 80]);
-        let nameless = Checkpoint { boot: String::new(), ..checkpoint.clone() };
-        assert_eq!(nameless.valid_to(""), 80, "two unknown boots count as different");
-
-        // The old encoding lacks the boot id with its length, and the flag `quiet`.
-        let mut bytes = checkpoint.to_bytes();
-        bytes.drain(1..1 + 4 + 3 + 1);
-        bytes[0] = VERSION_WITHOUT_BOOT;
-        let old = Checkpoint { boot: String::new(), quiet: false, ..checkpoint };
-        assert_eq!(Checkpoint::from_bytes(&bytes), Some(old));
+    fn decodes_older_encodings() {
+        let bytes = example().to_bytes();
+        let with_boot_id = [&[VERSION, 3, 0, 0, 0][..], b"one", &bytes[5..]].concat();
+        assert_eq!(Checkpoint::from_bytes(&with_boot_id), Some(example()));
+        let without_quiet = [&[VERSION_WITHOUT_QUIET], &bytes[6..]].concat();
+        assert_eq!(Checkpoint::from_bytes(&without_quiet), Some(Checkpoint { quiet: false, ..example() }));
     }
 
     fn example() -> Checkpoint {
         Checkpoint {
-            boot: "one".into(),
             topic_id: TopicId::METADATA,
             log_start: 3,
             log_end: 90,

@@ -50,9 +50,6 @@ pub struct DirOptions {
     pub max_open_files: usize,
     /// `num.recovery.threads.per.data.dir`. 0 means one thread per processor.
     pub recovery_threads: usize,
-    /// For tests: assume that a power cut ended the last run, although the machine's boot id is the same.
-    /// Later opens without this option assume no further power cut.
-    pub assume_power_cut: bool,
     /// Counts and times the syncs of logs.
     pub flushes: Arc<Timings>,
 }
@@ -64,7 +61,6 @@ impl Default for DirOptions {
             tail_bytes: 32 << 20,
             max_open_files: 900,
             recovery_threads: 0,
-            assume_power_cut: false,
             flushes: Arc::default(),
         }
     }

@@ -23,6 +23,7 @@ use crate::{
     fault::Fault,
     files::Files,
     load::{LoadReport, Loader},
+    loss,
     meta::MetaProperties,
     names::{self, Aside},
     pin::Pin,
@@ -31,6 +32,7 @@ use crate::{
     start::{self, Beginning, Start},
     store::Store,
     tail::TailCache,
+    witness::Witness,
 };
 
 mod checkpointing;
@@ -42,7 +44,7 @@ mod shared;
 /// last log are dropped.
 #[derive(Clone, Debug)]
 pub struct LogDir {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 impl LogDir {
@@ -56,7 +58,8 @@ impl LogDir {
         let lock = start::lock(&path)?;
         reserve::free(&path)?;
         let store = damaged::open_or_replace(&path, clock.wall().0)?;
-        let Beginning { start, boot, broker_epoch } = start::begin(&path, &store, options.assume_power_cut)?;
+        let Beginning { start, broker_epoch } = start::begin(&path, &store)?;
+        let losses = loss::read_all(&store)?;
         let texts = shared::read_texts(&path)?;
         let dont_cache = options.write_mode == ottla_config::WriteMode::DontCache;
         let shared = Shared {
@@ -77,7 +80,7 @@ impl LogDir {
             dirty: Mutex::default(),
             checkpointing: Mutex::default(),
             start,
-            boot,
+            losses,
             recovery_threads: AtomicUsize::new(options.recovery_threads),
             previous_broker_epoch: broker_epoch,
             logs: Mutex::default(),
@@ -85,7 +88,7 @@ impl LogDir {
             unsynced: Mutex::new(true),
             deleter: Deleter::default(),
             names: AtomicU32::new(0),
-            _lock: lock,
+            witness: Witness::new(lock, start == Start::ForeignUnclean),
         };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -175,6 +178,13 @@ impl LogDir {
         self.drop_second_copies(&mut places)?;
         let threads = self.shared.recovery_threads.load(Ordering::Relaxed);
         let report = recover::load_all(&self.shared, &places, loader, threads)?;
+        self.shared.witness.verified();
+        let present = places.iter().map(|place| &place.partition).collect();
+        loss::missing(&self.shared, &present)?.into_iter().for_each(|log| loader.missing(log));
+        if !self.shared.start.ours() && report.logs > 0 {
+            // Without checkpoints, a start after a crash would take the gaps of compaction for lost records.
+            self.checkpoint().and_then(|_| self.shared.store.sync()).or_else(Fault::unless_temporary)?;
+        }
         self.write_cleaned_offsets()?;
         Ok(report)
     }
@@ -215,10 +225,10 @@ impl LogDir {
     /// # Errors
     /// [`Fault`] if the disk or the store fails.
     pub fn restore_marker(&self) -> Result<(), Fault> {
-        let Shared { path, store, boot, start, previous_broker_epoch, .. } = &*self.shared;
+        let Shared { path, store, start, previous_broker_epoch, .. } = &*self.shared;
         let epoch = previous_broker_epoch.unwrap_or(-1);
         match start {
-            Start::Clean => start::end(path, store, boot, epoch),
+            Start::Clean => start::end(path, store, epoch),
             Start::ForeignClean => start::mark(path, epoch).map(drop),
             Start::Killed | Start::ForeignUnclean => Ok(()),
         }
@@ -239,7 +249,7 @@ impl LogDir {
         self.checkpoint()?;
         self.write_kafka_checkpoints()?;
         self.shared.deleter.finish();
-        start::end(&self.shared.path, &self.shared.store, &self.shared.boot, broker_epoch)?;
+        start::end(&self.shared.path, &self.shared.store, broker_epoch)?;
         self.shared.store.quiesce();
         Ok(())
     }

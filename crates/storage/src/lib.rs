@@ -7,8 +7,8 @@
 //!
 //! Segment files are authoritative. RocksDB ([`Store`]) holds only data that can be rebuilt from segments:
 //! indexes, producer snapshots and recovery points. Checkpoints write to RocksDB, appends never do. The log
-//! start offset is the one exception, because segments do not contain it. It is synced before the records are
-//! deleted.
+//! start offset is an exception, because segments do not contain it. It is synced before the records are
+//! deleted. The note that a log has lost records is the other exception.
 
 mod append;
 mod blocks;
@@ -28,6 +28,7 @@ mod index;
 mod leftovers;
 mod load;
 mod log;
+mod loss;
 mod meta;
 mod names;
 mod pin;
@@ -51,6 +52,7 @@ mod text;
 mod time;
 mod transfers;
 mod truncate;
+mod witness;
 mod write;
 
 pub use append::Appended;
@@ -60,6 +62,7 @@ pub use fault::{Fault, ReadError};
 pub use head::{DetachedHead, HeadDeletion};
 pub use load::{Collect, LoadReport, Loader, PartitionLoader};
 pub use log::Log;
+pub use loss::MissingLog;
 pub use meta::MetaProperties;
 pub use ottla_config::WriteMode;
 pub use pin::Pin;

@@ -6,7 +6,7 @@ use ottla_records::{Batch, BatchHeader};
 use ottla_types::{Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
-use crate::{config::LogConfig, fault::Fault, log::Log};
+use crate::{config::LogConfig, fault::Fault, log::Log, loss::MissingLog};
 
 /// Receives the logs of a dir while [`crate::LogDir::load`] opens them on several threads.
 pub trait Loader: Sync {
@@ -25,6 +25,12 @@ pub trait Loader: Sync {
     ) -> Option<Box<dyn PartitionLoader>> {
         let _ = (partition, topic_id);
         None
+    }
+
+    /// Called for a log that the last run has left in this dir, and whose directory is gone. It may have moved
+    /// to another dir. See [`LogDir::forget_missing`](crate::LogDir::forget_missing).
+    fn missing(&self, log: MissingLog) {
+        let _ = log;
     }
 
     /// Called if a log cannot be opened. Its directory stays unchanged, and loading continues with the other

@@ -3,6 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
+use ottla_partition::recovery::Loss;
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::RwLock;
 
@@ -18,6 +19,7 @@ pub struct Log {
     pub(crate) reader: Arc<LogReader>,
     pub(crate) config: Arc<LogConfig>,
     pub(crate) cached: Cached,
+    pub(crate) loss: Option<Box<Loss>>,
 }
 
 impl Log {
@@ -30,7 +32,7 @@ impl Log {
     ) -> Self {
         let reader = Arc::new(LogReader::new(shared, partition, topic_id, (RwLock::new(state), future)));
         shared.register(&reader);
-        Self { reader, config, cached: Cached::default() }
+        Self { reader, config, cached: Cached::default(), loss: None }
     }
 
     /// The partition.
@@ -170,7 +172,7 @@ impl Log {
     /// earlier ones. Earlier snapshots may name aborted transactions whose markers compaction removes.
     pub fn reset_producer_snapshot(&mut self, snapshot: Bytes) {
         self.set_producer_snapshot(self.log_end(), snapshot);
-        self.reader.state.write().snapshots.synced = None;
+        self.reader.state.write().snapshots.forget_older();
     }
 
     /// Returns the newest producer snapshot that is still valid after a truncation. It covers the batches

@@ -182,6 +182,19 @@ fn key(family: u8, partition: &TopicPartition, rest: &[u8]) -> Vec<u8> {
 /// Range of the keys of all checkpoints: first key, and the key after the last.
 pub(crate) const CHECKPOINTS: (&[u8], &[u8]) = (b"c", b"d");
 
+/// Range of the keys of all losses.
+pub(crate) const LOSSES: (&[u8], &[u8]) = (b"x", b"y");
+
+/// Key of the note that a log has lost records.
+pub(crate) fn loss_key(partition: &TopicPartition) -> Vec<u8> {
+    key(b'x', partition, &[])
+}
+
+/// Returns the partition in the key of a checkpoint or a loss.
+pub(crate) fn parse_key(key: &[u8]) -> Option<TopicPartition> {
+    parse_partition(std::str::from_utf8(key.get(3..)?).ok()?)
+}
+
 /// Key of a log's checkpoint.
 pub(crate) fn checkpoint_key(partition: &TopicPartition) -> Vec<u8> {
     key(b'c', partition, &[])

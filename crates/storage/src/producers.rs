@@ -16,16 +16,15 @@ use crate::{
 const LATEST: u8 = 0;
 const SYNCED: u8 = 1;
 
-/// Passes the snapshot to the owner, then the batches that came after it. `known` is the checkpoint and the
-/// offset up to which it is valid.
+/// Passes the snapshot to the owner, then the batches that came after it.
 pub(crate) fn restore(
     reader: &LogReader,
-    known: Option<(&Checkpoint, Offset)>,
+    known: Option<&Checkpoint>,
     loader: &mut dyn PartitionLoader,
 ) -> Result<(), Fault> {
     let (log_start, log_end) = (reader.log_start(), reader.log_end());
     let mut snapshots = match known {
-        Some((checkpoint, valid_to)) => valid_snapshots(reader, checkpoint, valid_to.min(log_end))?,
+        Some(checkpoint) => valid_snapshots(reader, checkpoint, checkpoint.recovery_point.min(log_end))?,
         None => Snapshots::default(),
     };
     if log_start > 0 && snapshots.latest.as_ref().is_none_or(|(offset, _)| *offset <= log_start) {

@@ -7,9 +7,11 @@ use std::{
     sync::Arc,
 };
 
+use ottla_partition::recovery::{self, Expected, Judgement, Loss, judge};
 use ottla_types::{Offset, TopicPartition};
 
 use crate::{
+    METADATA_TOPIC,
     checkpoint::{Checkpoint, SegmentRecord, UNVERIFIED},
     config::LogConfig,
     dir::Shared,
@@ -24,7 +26,7 @@ use crate::{
     start::Start,
     state::{NONE, Segment, State, Stored},
     store::Family,
-    text,
+    text, witness,
 };
 
 /// A log that is being rebuilt.
@@ -46,7 +48,7 @@ pub(crate) struct Rebuild<'a> {
     pub(crate) last_of: Vec<(i32, Offset)>,
     /// True while the checkpoint has matched every segment.
     trusts_checkpoint: bool,
-    /// True if the files contradict the checkpoint, or if a reboot has invalidated its unsynced part.
+    /// True if the files contradict the checkpoint.
     pub(crate) stale: bool,
     window: Vec<u8>,
 }
@@ -87,33 +89,54 @@ impl<'a> Rebuild<'a> {
         }
     }
 
-    /// Processes the files, oldest first, up to the end or the first damage. The log ends at the damage.
-    pub(crate) fn run(&mut self, listing: &Listing) -> Result<(), Fault> {
+    /// Verifies the files, and cuts or removes those behind the end of the log. Takes removed files out of
+    /// `listing`. Returns the loss if synced records are missing.
+    pub(crate) fn run(&mut self, listing: &mut Listing, expected: &Expected) -> Result<Option<Loss>, Fault> {
+        let found = self.verify(listing)?;
+        let Judgement { keep, loss } = judge(expected, &found);
+        // Newest first: after a crash, the remaining files still show the same damage.
+        for (base, size) in listing.segments.drain(keep..).rev() {
+            self.remove(base, "it lies behind the log end")?;
+            self.report.truncated_bytes += size;
+        }
+        for (segment, (base, size)) in self.segments.iter().zip(&mut listing.segments) {
+            if segment.size < *size {
+                let (path, cut) = (self.path(*base), *size - segment.size);
+                tracing::warn!(path = %path.display(), position = segment.size, bytes = cut, "removed a damaged end");
+                let file = fs::File::options().write(true).open(&path).map_err(Fault::io("open", &path))?;
+                file.set_len(segment.size).map_err(Fault::io("truncate", &path))?;
+                self.report.truncated_bytes += cut;
+                *size = segment.size;
+            }
+        }
+        if keep < found.len() {
+            // Another segment is the active one now.
+            let report = self.report;
+            *self = Self::new(self.shared, (self.partition, self.dir), self.config, self.checkpoint);
+            self.verify(listing)?;
+            (self.report, self.stale) = (LoadReport { recovered: 1, ..report }, true);
+        }
+        Ok(loss)
+    }
+
+    /// Adds the segments, oldest first. Removes files that were deleted before, and takes them out of `listing`.
+    fn verify(&mut self, listing: &mut Listing) -> Result<Vec<recovery::Segment>, Fault> {
         // Segments before the checkpoint's first one were deleted. A power cut has restored their files.
         let first = self.checkpoint.map_or(Offset::MIN, |checkpoint| checkpoint.segments[0].base);
-        for (place, &(base, size)) in listing.segments.iter().enumerate() {
+        let (files, mut found) = (std::mem::take(&mut listing.segments), Vec::new());
+        for (place, &(base, size)) in files.iter().enumerate() {
             if base < first {
                 self.remove(base, "it lies before the log start")?;
-                continue;
-            }
-            if self.is_replaced(base) {
+            } else if self.is_replaced(base) {
                 self.remove(base, "compaction has replaced it")?;
                 // The next checkpoint forgets the replacement, so the file must not come back again.
                 text::sync_path(self.dir)?;
-                continue;
-            }
-            let last = place + 1 == listing.segments.len();
-            let next_base = listing.segments.get(place + 1).map(|&(base, _)| base);
-            let torn = self.add_segment(base, size, last, next_base)?;
-            if torn {
-                for &(later, size) in &listing.segments[place + 1..] {
-                    self.remove(later, "it lies behind the log end")?;
-                    self.report.truncated_bytes += size;
-                }
-                return Ok(());
+            } else {
+                found.push(self.add_segment(base, size, files.get(place + 1).map(|&(base, _)| base))?);
+                listing.segments.push((base, size));
             }
         }
-        Ok(())
+        Ok(found)
     }
 
     /// True if compaction was about to replace a segment, and the segment before now has its offsets. A power cut
@@ -124,60 +147,41 @@ impl<'a> Rebuild<'a> {
         base < self.log_end && sealed.is_some_and(|(_, sealed)| sealed.iter().any(is_marked))
     }
 
-    /// Adds one segment. Returns true if damage or missing batches end the log in this segment.
+    /// Adds one segment with its valid batches.
     fn add_segment(
         &mut self,
         base: Offset,
         size: u64,
-        last: bool,
         next_base: Option<Offset>,
-    ) -> Result<bool, Fault> {
-        let mut from = self.start_of_check(base, size, last)?;
+    ) -> Result<recovery::Segment, Fault> {
+        let from = self.start_of_check(base, size, next_base.is_none())?;
         let mut segment = Segment::new(base, self.created(base));
         segment.size = from.position;
         segment.max_timestamp = from.max_timestamp;
         segment.first_timestamp = from.first_timestamp;
-        let Some(mut index) = from.index.take() else {
-            self.log_end = from.expected;
-            self.segments.push(segment);
-            return Ok(false);
-        };
-        let unchecked = from.position < size;
         self.log_end = self.log_end.max(from.expected).max(base);
-        let torn = unchecked && self.check(&mut segment, &mut index, size, next_base)?;
-        if unchecked {
-            self.report.recovered = 1;
+        if let Some(mut index) = from.index {
+            if from.position < size {
+                self.check(&mut segment, &mut index, size, next_base)?;
+                self.report.recovered = 1;
+            }
+            match next_base {
+                Some(_) => *segment.handle.index.lock() = SealedIndex::Held(Arc::new(index)),
+                None => self.index = index,
+            }
         }
-        if torn {
-            let path = self.path(base);
-            let cut = size - segment.size;
-            tracing::warn!(path = %path.display(), position = segment.size, bytes = cut, "removed a damaged end");
-            self.report.truncated_bytes += cut;
-            let file = fs::File::options().write(true).open(&path).map_err(Fault::io("open", &path))?;
-            file.set_len(segment.size).map_err(Fault::io("truncate", &path))?;
-        }
-        let ends = torn || self.is_short(base, size, next_base);
-        if last || ends {
-            self.index = index;
-        } else {
-            *segment.handle.index.lock() = SealedIndex::Held(Arc::new(index));
-        }
+        let (empty, torn) = (segment.size == 0, segment.size < size);
         self.segments.push(segment);
-        Ok(ends)
+        let known_end = self.known_end(base, size).filter(|_| !torn);
+        Ok(recovery::Segment { base, end: self.log_end.max(known_end.unwrap_or(base)), empty, torn })
     }
 
-    /// True if the file of a verified segment was longer at the last checkpoint, so that batches are missing.
-    /// A truncation also shortens the file, but then the next segment begins earlier than in the checkpoint.
-    /// If the checkpoint does not have the segment, an offset gap is normal.
-    fn is_short(&self, base: Offset, size: u64, next_base: Option<Offset>) -> bool {
-        let (Some(next), Some((place, end))) = (next_base, self.known(base)) else { return false };
-        let known = self.checkpoint.is_some_and(|checkpoint| size < checkpoint.segments[place].size);
-        let short = known && self.log_end < end && end <= next;
-        if short {
-            let path = self.path(base);
-            tracing::warn!(path = %path.display(), size, "the log ends at this segment: its file was longer before");
-        }
-        short
+    /// Returns the offset at which the checkpoint expects the next file, if it knows this file as it is.
+    fn known_end(&self, base: Offset, size: u64) -> Option<Offset> {
+        let (checkpoint, (place, _)) = (self.checkpoint?, self.known(base)?);
+        let is_sealed = place + 1 < checkpoint.segments.len();
+        let known = checkpoint.segments[place].size;
+        (known == size || (is_sealed && known == UNVERIFIED)).then(|| checkpoint.next_needed(place + 1))
     }
 
     /// Returns a segment's position in the checkpoint, and the greatest possible end offset of its batches.
@@ -216,7 +220,7 @@ impl<'a> Rebuild<'a> {
             (self.trusts_checkpoint, self.stale) = (false, true);
             return Ok(whole_segment);
         }
-        let valid_to = checkpoint.valid_to(&self.shared.boot);
+        let valid_to = checkpoint.recovery_point;
         let holds = end <= valid_to;
         let mut from = CheckStart {
             position: record.size,
@@ -228,7 +232,6 @@ impl<'a> Rebuild<'a> {
         if holds && !active && !last {
             return Ok(from);
         }
-        self.stale |= !holds;
         let Some(mut index) = self.stored_index(checkpoint, &record, active)? else {
             // The batches are intact, but the whole segment must be read again to rebuild the index.
             return Ok(whole_segment);
@@ -277,18 +280,21 @@ impl<'a> Rebuild<'a> {
         Ok(Index::from_chunks(checkpoint.index_interval, checkpoint.index_entries, &chunks).filter(within))
     }
 
-    /// Verifies the batches from the segment's current size on. Returns true if other content than a batch
-    /// follows.
+    /// Verifies the batches from the segment's current size on, up to the first damage.
     fn check(
         &mut self,
         segment: &mut Segment,
         index: &mut Index,
         size: u64,
         next_base: Option<Offset>,
-    ) -> Result<bool, Fault> {
+    ) -> Result<(), Fault> {
         let checksums = self.checksums(next_base);
         let path = self.path(segment.base);
         let file = fs::File::open(&path).map_err(Fault::io("open", &path))?;
+        // The metadata log can be opened after `LogDir::load`, and its unverified part is small.
+        if checksums && (self.shared.witness.is_doubted() || &*self.partition.topic == METADATA_TOPIC) {
+            witness::drop_cache(&file, &path)?;
+        }
         let mut window = std::mem::take(&mut self.window);
         let mut scanner = Scanner::new(&file, size, if checksums { WHOLE } else { HEADERS }, &mut window);
         let read = |e| Fault::io("read", &path)(e);
@@ -324,9 +330,9 @@ impl<'a> Rebuild<'a> {
         };
         self.window = window;
         if let Some(what) = torn {
-            tracing::warn!(path = %path.display(), position = segment.size, "the log ends at this position: {what}");
+            tracing::warn!(path = %path.display(), position = segment.size, "the valid batches end at this position: {what}");
         }
-        Ok(torn.is_some())
+        Ok(())
     }
 
     /// True if the batches of a segment need a checksum verification.
@@ -385,6 +391,7 @@ impl<'a> Rebuild<'a> {
         // Removed files come back after a power cut unless the directory is synced.
         state.names_unsynced =
             state.recovery_point < state.log_end || self.report.truncated_bytes > 0 || self.stale;
+        state.unsynced_bytes = self.report.checked_bytes;
         state.segments = self.segments;
         state.index = self.index;
         state.stored = self.stored;

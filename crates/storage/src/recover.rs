@@ -11,10 +11,12 @@ use std::{
     thread,
 };
 
+use ottla_partition::recovery::{Expected, Gaps};
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::{
+    METADATA_TOPIC,
     checkpoint::{self, Checkpoint},
     dir::Shared,
     epochs,
@@ -158,17 +160,22 @@ pub(crate) fn load_one(
 ) -> Result<LoadReport, Fault> {
     let config = loader.config();
     let (partition, dir) = (&place.partition, place.path(shared));
-    let listing = leftovers::list(&dir)?;
+    let mut listing = leftovers::list(&dir)?;
     let stored = stored_checkpoint(shared, partition)?;
-    let checkpoint = stored.as_deref().and_then(|stored| valid_checkpoint(stored, topic_id, &listing));
+    let parsed = stored.as_deref().and_then(Checkpoint::from_bytes);
+    // A log without its topic id cannot use the checkpoint, but it must have the synced records.
+    let nameless = parsed.as_ref().filter(|_| topic_id.is_zero()).map(|parsed| parsed.recovery_point);
+    let checkpoint = parsed.filter(|parsed| is_valid(parsed, topic_id, &listing));
+    let start = stored_log_start(shared, partition, topic_id, checkpoint.as_ref())?;
+    let expected = expected(shared, partition, checkpoint.as_ref(), &listing, (start, nameless));
     let mut rebuild = Rebuild::new(shared, (partition, &dir), &config, checkpoint.as_ref());
-    rebuild.run(&listing)?;
+    let loss = rebuild.run(&mut listing, &expected)?.filter(|_| &*partition.topic != METADATA_TOPIC);
     let mut report = rebuild.report;
     let changed = report.recovered > 0;
-    let (last_of, stale) = (std::mem::take(&mut rebuild.last_of), rebuild.stale);
+    let (last_of, stale) = (std::mem::take(&mut rebuild.last_of), rebuild.stale || loss.is_some());
     let mut state = rebuild.into_state(&listing);
     let stale = checkpoint.as_ref().filter(|known| stale || state.log_end < known.log_end);
-    restore_log_start(shared, (partition, &dir), topic_id, checkpoint.as_ref(), &mut state)?;
+    restore_log_start(shared, (partition, &dir), start, &mut state)?;
     let epochs_file = listing.has_epochs.then(|| dir.join(names::EPOCHS));
     restore_epochs(shared, epochs_file.as_deref(), checkpoint.as_ref(), &last_of, &mut state)?;
     if stored.is_some() && checkpoint.is_none() {
@@ -179,12 +186,10 @@ pub(crate) fn load_one(
         names::remove_kafka_leftovers(&dir, state.log_end)?;
     }
     state.snapshots = Snapshots::default();
-    let log = Log::new(shared, partition, topic_id, (state, place.future.clone()), config);
-    let known = checkpoint.as_ref().map(|known| match stale {
-        Some(_) => (known, known.recovery_point),
-        None => (known, known.valid_to(&shared.boot)),
-    });
-    producers::restore(&log.reader(), known, &mut *loader)?;
+    let mut log = Log::new(shared, partition, topic_id, (state, place.future.clone()), config);
+    // The loss is stored first, because a new checkpoint hides it.
+    log.note_loss(loss).or_else(Fault::unless_temporary)?;
+    producers::restore(&log.reader(), checkpoint.as_ref(), &mut *loader)?;
     if let Some(stale) = stale {
         // Replace the stale checkpoint now, not at the next regular one. A start in between could mistake new
         // batches at the same offsets for the lost ones.
@@ -217,27 +222,66 @@ fn stored_checkpoint(shared: &Shared, partition: &TopicPartition) -> Result<Opti
     }
 }
 
-/// Parses a checkpoint. Returns `None` if no part of it is valid.
-fn valid_checkpoint(stored: &[u8], topic_id: TopicId, listing: &Listing) -> Option<Checkpoint> {
-    Checkpoint::from_bytes(stored).filter(|checkpoint| {
-        // Kafka's index file beside the active segment means that Kafka has written to the log since.
-        let active = checkpoint.segments.last().map_or(0, |segment| segment.base);
-        checkpoint.topic_id == topic_id && listing.newest_kafka_index.is_none_or(|base| base < active)
-    })
+/// False if no part of a checkpoint is valid.
+fn is_valid(checkpoint: &Checkpoint, topic_id: TopicId, listing: &Listing) -> bool {
+    // Kafka's index file beside the active segment means that Kafka has written to the log since.
+    let active = checkpoint.segments.last().map_or(0, |segment| segment.base);
+    checkpoint.topic_id == topic_id && listing.newest_kafka_index.is_none_or(|base| base < active)
 }
 
-/// Restores the log start, which segments do not contain.
-fn restore_log_start(
+/// Returns the records that the files must have. `start` is the stored log start. `nameless` is the recovery
+/// point of a log that has lost its topic id.
+fn expected(
     shared: &Shared,
-    (partition, dir): (&TopicPartition, &Path),
+    partition: &TopicPartition,
+    checkpoint: Option<&Checkpoint>,
+    listing: &Listing,
+    (start, nameless): (Offset, Option<Offset>),
+) -> Expected {
+    let first = listing.segments.first().map_or(0, |&(base, _)| base);
+    if &*partition.topic == METADATA_TOPIC {
+        // Raft knows what this log must have. It needs only a log without gaps.
+        return Expected { start: first, synced: 0, gaps: Gaps::Known };
+    }
+    if let Some(checkpoint) = checkpoint {
+        let start = start.max(checkpoint.next_needed(0));
+        return Expected { start, synced: checkpoint.recovery_point, gaps: Gaps::Known };
+    }
+    if shared.start == Start::Killed && !listing.has_kafka_files && nameless.is_none() {
+        // The log is younger than the first checkpoint, so it was never compacted.
+        return Expected { start, synced: 0, gaps: Gaps::NormalUpTo(0) };
+    }
+    let texts = &shared.texts;
+    let [flushed, cleaned] = [&texts.recovery_points, &texts.cleaned].map(|of| of.get(partition).copied());
+    // In a dir that Ottla has used last, the text may describe an earlier log of that name.
+    let synced = nameless.or(flushed.filter(|_| !shared.start.ours())).unwrap_or(0);
+    let normal = match shared.start {
+        Start::Clean | Start::ForeignClean => Offset::MAX,
+        Start::Killed | Start::ForeignUnclean => flushed.max(cleaned).unwrap_or(0).max(synced),
+    };
+    Expected { start: start.max(first), synced, gaps: Gaps::NormalUpTo(normal) }
+}
+
+/// Returns the log start, which segments do not contain. It is 0 if it is unknown.
+fn stored_log_start(
+    shared: &Shared,
+    partition: &TopicPartition,
     topic_id: TopicId,
     checkpoint: Option<&Checkpoint>,
-    state: &mut State,
-) -> Result<(), Fault> {
+) -> Result<Offset, Fault> {
     let synced = checkpoint::read_log_start(&shared.store, partition, topic_id)?.map(|(start, _)| start);
     let stored =
         if shared.start.ours() { synced.or(checkpoint.map(|checkpoint| checkpoint.log_start)) } else { None };
-    let stored = stored.or_else(|| shared.texts.log_starts.get(partition).copied()).unwrap_or(0);
+    Ok(stored.or_else(|| shared.texts.log_starts.get(partition).copied()).unwrap_or(0))
+}
+
+/// Sets the log start, and empties a log that ends before it.
+fn restore_log_start(
+    shared: &Shared,
+    (partition, dir): (&TopicPartition, &Path),
+    stored: Offset,
+    state: &mut State,
+) -> Result<(), Fault> {
     let first = state.segments[0].base;
     state.log_start = stored.max(first);
     if state.log_start > state.log_end {
@@ -278,9 +322,9 @@ fn restore_epochs(
         }
     };
     state.epochs = known.clone();
-    if let Some(checkpoint) = checkpoint.filter(|known| known.valid_to(&shared.boot) < known.log_end) {
+    if let Some(checkpoint) = checkpoint.filter(|known| known.recovery_point < known.log_end) {
         // Later epochs come from the verified batches, which may differ from the checkpoint.
-        epochs::truncate_from_end(&mut state.epochs, checkpoint.valid_to(&shared.boot));
+        epochs::truncate_from_end(&mut state.epochs, checkpoint.recovery_point);
     }
     epochs::remove_contradicted(&mut state.epochs, last_of);
     for (epoch, start) in found {

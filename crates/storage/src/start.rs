@@ -21,15 +21,12 @@ use crate::{
 };
 
 /// How the last run ended, which decides whether the store's checkpoints are valid.
-///
-/// Power cuts are detected for each log, by the boot id in its checkpoint. One flag for all logs would be
-/// wrong, because a start after a power cut may die before it has verified every log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Start {
-    /// Ottla ran last and shut down cleanly. Checkpoints are valid up to `Checkpoint::valid_to`, which is the
-    /// log end for closed logs.
+    /// Ottla ran last and shut down cleanly. Checkpoints are valid up to their recovery points, which are the
+    /// log ends for closed logs.
     Clean,
-    /// Ottla ran last and was killed. Checkpoints are valid up to `Checkpoint::valid_to`.
+    /// Ottla ran last and has crashed. Checkpoints are valid up to their recovery points.
     Killed,
     /// Kafka ran last and shut down cleanly. Checkpoints are invalid, but segments are intact.
     ForeignClean,
@@ -48,7 +45,6 @@ impl Start {
 /// The record about the log dir in the store.
 #[derive(Debug, PartialEq, Eq)]
 struct Run {
-    boot_id: String,
     /// Inode and modification time of the clean-shutdown marker; `None` while the broker runs.
     marker: Option<(u64, i64)>,
 }
@@ -59,8 +55,8 @@ impl Run {
         let (inode, time) = self.marker.unwrap_or_default();
         out.extend_from_slice(&inode.to_le_bytes());
         out.extend_from_slice(&time.to_le_bytes());
-        put_count(&mut out, self.boot_id.len());
-        out.extend_from_slice(self.boot_id.as_bytes());
+        // Length of a text that version 0.1.0 expects.
+        put_count(&mut out, 0);
         out
     }
 
@@ -69,9 +65,7 @@ impl Run {
         (reader.u8()? == 1).then_some(())?;
         let clean = reader.u8()? == 1;
         let marker = (reader.u64()?, reader.i64()?);
-        let len = reader.count(1)?;
-        let boot_id = String::from_utf8(reader.bytes(len)?.to_vec()).ok()?;
-        Some(Self { boot_id, marker: clean.then_some(marker) })
+        Some(Self { marker: clean.then_some(marker) })
     }
 }
 
@@ -81,6 +75,7 @@ pub(crate) fn lock(dir: &Path) -> Result<File, Fault> {
     let file = File::options()
         .create(true)
         .truncate(false)
+        .read(true)
         .write(true)
         .open(&path)
         .map_err(Fault::io("open", &path))?;
@@ -96,14 +91,12 @@ pub(crate) fn lock(dir: &Path) -> Result<File, Fault> {
 /// State at the beginning of a run.
 pub(crate) struct Beginning {
     pub(crate) start: Start,
-    /// Id of the machine's current boot; empty if unknown.
-    pub(crate) boot: String,
     /// Broker epoch from the clean-shutdown marker.
     pub(crate) broker_epoch: Option<i64>,
 }
 
 /// Detects how the last run ended, records the new run, and removes the clean-shutdown marker.
-pub(crate) fn begin(dir: &Path, store: &Store, assume_power_cut: bool) -> Result<Beginning, Fault> {
+pub(crate) fn begin(dir: &Path, store: &Store) -> Result<Beginning, Fault> {
     let path = dir.join(names::CLEAN_SHUTDOWN);
     let marker = marker_of(&path)?;
     let broker_epoch = match text::read_optional(&path)? {
@@ -111,18 +104,18 @@ pub(crate) fn begin(dir: &Path, store: &Store, assume_power_cut: bool) -> Result
         None => None,
     };
     let last = store.get(Family::Index, names::DIR_KEY)?.and_then(|bytes| Run::from_bytes(&bytes));
-    let boot = boot_after(&boot_id(), last.as_ref(), assume_power_cut);
     let start = match (last, marker) {
-        (Some(Run { marker: Some(ours), .. }), Some(found)) if ours == found => Start::Clean,
+        (Some(Run { marker: Some(ours) }), Some(found)) if ours == found => Start::Clean,
         (_, Some(_)) => Start::ForeignClean,
-        (Some(Run { marker: None, .. }), None) => Start::Killed,
+        (Some(Run { marker: None }), None) => Start::Killed,
         (_, None) => Start::ForeignUnclean,
     };
     let mut changes = store.changes();
-    changes.put(Family::Index, names::DIR_KEY, &Run { boot_id: boot.clone(), marker: None }.to_bytes());
+    changes.put(Family::Index, names::DIR_KEY, &Run { marker: None }.to_bytes());
     if !start.ours() {
         // Kafka has changed the files since. Delete the checkpoints, or a start after a kill would use them.
         changes.delete_range(Family::Index, names::CHECKPOINTS.0, names::CHECKPOINTS.1);
+        changes.delete_range(Family::Index, names::LOSSES.0, names::LOSSES.1);
     }
     if marker.is_some() {
         // Synced, because a power cut could otherwise restore the record of the clean shutdown.
@@ -132,14 +125,14 @@ pub(crate) fn begin(dir: &Path, store: &Store, assume_power_cut: bool) -> Result
     } else {
         changes.commit()?;
     }
-    Ok(Beginning { start, boot, broker_epoch })
+    Ok(Beginning { start, broker_epoch })
 }
 
 /// Writes the clean-shutdown marker, and records that Ottla wrote it.
-pub(crate) fn end(dir: &Path, store: &Store, boot: &str, broker_epoch: i64) -> Result<(), Fault> {
+pub(crate) fn end(dir: &Path, store: &Store, broker_epoch: i64) -> Result<(), Fault> {
     let marker = mark(dir, broker_epoch)?;
     let mut changes = store.changes();
-    changes.put(Family::Index, names::DIR_KEY, &Run { boot_id: boot.to_owned(), marker }.to_bytes());
+    changes.put(Family::Index, names::DIR_KEY, &Run { marker }.to_bytes());
     changes.commit_synced()
 }
 
@@ -169,44 +162,13 @@ fn parse_marker(text: &str) -> Option<i64> {
     number.split([',', '}', ' ']).next()?.parse().ok()
 }
 
-/// Returns the id of the machine's current boot. While the id stays the same, the page cache has kept all
-/// written data.
-fn boot_id() -> String {
-    fs::read_to_string("/proc/sys/kernel/random/boot_id").map(|id| id.trim().to_owned()).unwrap_or_default()
-}
-
-/// Returns the id of the current boot. Tests can simulate power cuts with `assume_power_cut`. Each one counts
-/// as a new boot, and `+1`, `+2` and so on follows the kernel's id.
-fn boot_after(machine: &str, last: Option<&Run>, assume_power_cut: bool) -> String {
-    let assumed =
-        last.and_then(|run| run.boot_id.strip_prefix(machine)?.strip_prefix('+')?.parse::<u32>().ok());
-    match assumed.unwrap_or(0).saturating_add(u32::from(assume_power_cut)) {
-        _ if machine.is_empty() => String::new(),
-        0 => machine.to_owned(),
-        cuts => format!("{machine}+{cuts}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn counts_assumed_power_cuts_as_boots() {
-        let run = |boot_id: &str| Some(Run { boot_id: boot_id.into(), marker: None });
-        let boot = |last: &Option<Run>, cut| boot_after("abc", last.as_ref(), cut);
-        assert_eq!((boot(&None, false), boot(&run("xyz+4"), false)), ("abc".into(), "abc".into()));
-        assert_eq!((boot(&run("abc"), true), boot(&run("abc+1"), true)), ("abc+1".into(), "abc+2".into()));
-        assert_eq!(boot(&run("abc+2"), false), "abc+2");
-        assert_eq!(boot_after("", run("abc").as_ref(), true), "", "unknown");
-    }
-
-    #[test]
     fn decodes_run_record_and_marker() {
-        for run in [
-            Run { boot_id: "abc".into(), marker: None },
-            Run { boot_id: String::new(), marker: Some((7, -5)) },
-        ] {
+        for run in [Run { marker: None }, Run { marker: Some((7, -5)) }] {
             assert_eq!(Run::from_bytes(&run.to_bytes()), Some(run));
         }
         assert_eq!(Run::from_bytes(&[1, 0]), None);

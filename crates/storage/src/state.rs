@@ -64,6 +64,8 @@ pub(crate) struct Snapshots {
     /// True if no batch of a producer with an id came after `latest`. That snapshot is then valid for the log
     /// end, too.
     pub(crate) quiet: bool,
+    /// Counts the calls of [`forget_older`](Self::forget_older).
+    pub(crate) resets: u32,
     /// Counts changes of the snapshots.
     pub(crate) version: u32,
     /// The version in the store.
@@ -77,6 +79,7 @@ impl Snapshots {
             latest: Some((offset, Bytes::new())),
             synced: None,
             quiet: true,
+            resets: 0,
             version: 1,
             stored_version: 0,
         }
@@ -92,6 +95,23 @@ impl Snapshots {
         self.latest = Some((offset, snapshot));
         self.quiet = offset == log_end;
         self.version = self.version.wrapping_add(1);
+    }
+
+    /// Forgets all snapshots before the latest one.
+    pub(crate) fn forget_older(&mut self) {
+        self.synced = None;
+        self.resets = self.resets.wrapping_add(1);
+    }
+
+    /// Keeps the latest snapshot of `before`, which was taken before a sync. Under load, the latest snapshot is
+    /// always newer than the recovery point, so [`set`](Self::set) alone would never keep one.
+    pub(crate) fn keep_synced(&mut self, before: Self) {
+        let offset = |slot: &Option<(Offset, Bytes)>| slot.as_ref().map(|(offset, _)| *offset);
+        let is_replaced = offset(&before.latest) < offset(&self.latest);
+        if before.resets == self.resets && is_replaced && offset(&before.latest) > offset(&self.synced) {
+            self.synced = before.latest;
+            self.version = self.version.wrapping_add(1);
+        }
     }
 
     /// Replaces snapshots that are older than the new log start by `producers`, which covers all batches
@@ -144,6 +164,8 @@ pub(crate) struct State {
     pub(crate) epochs_changed: bool,
     /// All batches before this offset are synced.
     pub(crate) recovery_point: Offset,
+    /// Size of the batches behind the recovery point, roughly.
+    pub(crate) unsynced_bytes: u64,
     /// True if new or removed directory entries may not be synced.
     pub(crate) names_unsynced: bool,
     /// Counts removals and replacements of files. Readers that use files without the lock read again if the
@@ -171,6 +193,7 @@ impl State {
             epochs: Vec::new(),
             epochs_changed: false,
             recovery_point: offset,
+            unsynced_bytes: 0,
             names_unsynced: true,
             truncations: 0,
             cuts: 0,
@@ -200,6 +223,7 @@ impl State {
             return false;
         }
         self.log_end = header.next_offset();
+        self.unsynced_bytes += header.size_in_bytes() as u64;
         if header.has_producer_id() {
             self.snapshots.quiet = false;
         }

@@ -16,7 +16,7 @@ impl LogReader {
     /// # Errors
     /// [`Fault`] if the disk fails. The content on disk is then unknown, so the log accepts no more writes. A
     /// lack of file descriptors does not have this effect.
-    pub fn sync_up_to(&self, offset: Offset) -> Result<Offset, Fault> {
+    pub fn sync_up_to(self: &Arc<Self>, offset: Offset) -> Result<Offset, Fault> {
         {
             let state = self.state.read();
             if state.recovery_point >= offset {
@@ -24,7 +24,7 @@ impl LogReader {
             }
         }
         let _one_at_a_time = self.syncing.lock();
-        let (targets, end, names_too) = {
+        let (targets, end, names_too, bytes, snapshots) = {
             let mut state = self.state.write();
             if state.broken {
                 return Err(Fault::Broken { path: self.path() });
@@ -38,7 +38,8 @@ impl LogReader {
                 .filter(|segment| segment.size > 0)
                 .map(|segment| Arc::clone(&segment.handle))
                 .collect();
-            (targets, state.log_end, std::mem::take(&mut state.names_unsynced))
+            let names_too = std::mem::take(&mut state.names_unsynced);
+            (targets, state.log_end, names_too, state.unsynced_bytes, state.snapshots.clone())
         };
         let files: Result<Vec<_>, Fault> = targets
             .iter()
@@ -55,7 +56,12 @@ impl LogReader {
         match synced {
             Ok(()) => {
                 state.recovery_point = state.recovery_point.max(end);
-                Ok(state.recovery_point)
+                state.unsynced_bytes = state.unsynced_bytes.saturating_sub(bytes);
+                state.snapshots.keep_synced(snapshots);
+                let recovery_point = state.recovery_point;
+                drop(state);
+                self.mark_dirty();
+                Ok(recovery_point)
             }
             Err(fault) if fault.is_out_of_descriptors() => {
                 // The next call tries again, also for the directories.
@@ -69,11 +75,21 @@ impl LogReader {
         }
     }
 
+    /// True if a sealed segment is not synced, or if at least `bytes` are not.
+    #[must_use]
+    pub fn is_sync_due(&self, bytes: u64) -> bool {
+        let state = self.state.read();
+        let is_behind = state.recovery_point < state.active().base || state.unsynced_bytes >= bytes;
+        is_behind && state.recovery_point < state.log_end
+    }
+
     fn sync_files(&self, targets: &[Arc<Handle>], files: &[Arc<File>], names_too: bool) -> Result<(), Fault> {
-        for (handle, file) in targets.iter().zip(files) {
-            rustix::fs::fdatasync(&**file)
-                .map_err(|e| Fault::os("sync", self.segment_path(handle.base))(e))?;
-        }
+        self.shared.witness.watch(|| {
+            targets.iter().zip(files).try_for_each(|(handle, file)| {
+                rustix::fs::fdatasync(&**file)
+                    .map_err(|e| Fault::os("sync", self.segment_path(handle.base))(e))
+            })
+        })?;
         if names_too { self.sync_all_names() } else { Ok(()) }
     }
 

@@ -225,6 +225,7 @@ fn state_after(old: &mut State, cut: Cut, offset: Offset) -> State {
         epochs,
         epochs_changed: epochs_changed || old.epochs_changed,
         recovery_point: old.recovery_point.min(offset),
+        unsynced_bytes: old.unsynced_bytes,
         names_unsynced: old.names_unsynced,
         truncations: old.truncations,
         cuts: old.cuts,

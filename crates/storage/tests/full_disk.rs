@@ -67,7 +67,8 @@ fn child_fills_the_disk() {
     // Deletions still work.
     dir.free_reserve().expect("frees");
     let bytes = read_all(&log.reader(), 0, 1 << 20);
-    log.advance_log_start(end / 2, b"").expect("moves");
+    let segments = log.reader().segments();
+    log.advance_log_start(segments[segments.len() / 2].base_offset, b"").expect("moves");
     assert!(log.delete_below_start().expect("deletes").bytes > 5 << 20);
     dir.checkpoint().expect("checkpoints");
     let left = read_all(&log.reader(), log.log_start(), 1 << 20);

@@ -45,6 +45,7 @@ fn child_appends() {
         log.append(&batches).expect("appends");
         writeln!(out, "end {}", log.log_end()).expect("reports");
         if from % 37 == 0 {
+            log.flush().expect("syncs");
             dir.checkpoint().expect("checkpoints");
         }
     }

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet, VecDeque},
-    fs::File,
     path::{Path, PathBuf},
     sync::{
         Arc, Weak,
@@ -19,6 +18,7 @@ use crate::{
     fault::Fault,
     files::Files,
     index::Index,
+    loss::Losses,
     meta::MetaProperties,
     names,
     reader::LogReader,
@@ -26,6 +26,7 @@ use crate::{
     store::{Changes, Family, Store},
     tail::TailCache,
     text,
+    witness::Witness,
 };
 
 /// Maximum number of sealed segments' indexes in memory, with up to 64 KiB each. Beyond it, the oldest is
@@ -51,8 +52,8 @@ pub(crate) struct Shared {
     pub(crate) checkpointing: Mutex<()>,
     pub(crate) cleaned_file: Mutex<CleanedFile>,
     pub(crate) start: Start,
-    /// Id of the machine's current boot, as checkpoints store it; empty if unknown.
-    pub(crate) boot: String,
+    /// Losses that earlier runs have stored.
+    pub(crate) losses: Losses,
     /// Offsets from Kafka's text files, read when the dir was opened.
     pub(crate) texts: Texts,
     /// See [`DirOptions::recovery_threads`](crate::DirOptions::recovery_threads).
@@ -65,7 +66,8 @@ pub(crate) struct Shared {
     pub(crate) deleter: Deleter,
     /// Counter that makes directory names unique.
     pub(super) names: AtomicU32,
-    pub(super) _lock: File,
+    /// Holds the lock on the dir.
+    pub(crate) witness: Witness,
 }
 
 /// Offsets from Kafka's checkpoint files.
@@ -168,6 +170,11 @@ impl Shared {
         self.commit_to_sync(self.deletions_for(partition))
     }
 
+    /// Deletes the store's entries of a partition that has no open log.
+    pub(crate) fn forget_closed(&self, partition: &TopicPartition) -> Result<(), Fault> {
+        if self.is_open(partition) { Ok(()) } else { self.commit_to_sync(self.deletions_for(partition)) }
+    }
+
     /// Deletes a log's checkpoint from the store because it is no longer valid.
     pub(crate) fn forget_checkpoint(&self, partition: &TopicPartition) -> Result<(), Fault> {
         let mut changes = self.store.changes();
@@ -216,13 +223,14 @@ impl Shared {
                 return Ok(true);
             }
         }
-        Ok(false)
+        Ok(self.losses.contains_key(partition))
     }
 
     fn deletions_for(&self, partition: &TopicPartition) -> Changes<'_> {
         let mut changes = self.store.changes();
         changes.delete(Family::Index, &names::checkpoint_key(partition));
         changes.delete(Family::Index, &names::log_start_key(partition));
+        changes.delete(Family::Index, &names::loss_key(partition));
         for slot in [0, 1] {
             changes.delete(Family::Index, &names::snapshot_key(partition, slot));
         }

@@ -180,47 +180,44 @@ fn deletes_all_segments_despite_a_crash_at_any_step() {
             .map(|(known, rolled)| (step, known, rolled))
     });
     for ((removed, renamed), known, rolled) in all {
-        for power_cut in [false, true] {
-            let what = format!("{removed} removed, {renamed} renamed, {known} {rolled} {power_cut}");
-            let files = TestDir::new();
-            let (dir, mut log) = long_log(&files);
-            log.flush().expect("syncs");
-            dir.checkpoint().expect("checkpoints");
-            let segment = |base: i64| files.path().join(format!("topic-0/{base:020}.log"));
-            let copies: Vec<_> = (0..5).map(|base| fs::read(segment(base)).expect("reads")).collect();
-            if known {
-                delete_all(&mut log);
-            } else {
-                log.advance_log_start(5, b"").expect("moves");
-            }
-            drop((log, dir));
-            for (base, bytes) in (0..).zip(&copies) {
-                let (path, deleted) = (segment(base), segment(base).with_extension("log.deleted"));
-                let _ = (fs::remove_file(&path), fs::remove_file(&deleted));
-                if base >= renamed {
-                    fs::write(path, bytes).expect("writes");
-                } else if base >= removed {
-                    // Large files are shortened before they are removed.
-                    fs::write(deleted, &bytes[..bytes.len() / 2]).expect("writes");
-                }
-            }
-            let _ = fs::remove_file(segment(5));
-            if rolled {
-                fs::write(segment(5), b"").expect("writes");
-            }
-            let then = DirOptions { assume_power_cut: power_cut, ..options() };
-            let (dir, mut log, _) = files.reopen(then, &short_segments());
-            assert_eq!((log.log_start(), log.log_end()), (5, 5), "{what}");
-            log.append(&[simple(5, 10)]).expect("appends");
-            log.delete_below_start().expect("deletes");
-            log.flush().expect("syncs");
-            drop((log, dir));
-            let (_dir, log, _) = files.reopen(options(), &short_segments());
-            assert_eq!((log.log_start(), log.log_end()), (5, 6), "{what}");
-            let left = read_all(&log.reader(), 5, 1 << 20);
-            assert_eq!(left, simple(5, 10).to_bytes(), "{what}");
-            assert!(!segment_files(&files).iter().any(|name| name.contains("deleted")), "{what}");
+        let what = format!("{removed} removed, {renamed} renamed, {known} {rolled}");
+        let files = TestDir::new();
+        let (dir, mut log) = long_log(&files);
+        log.flush().expect("syncs");
+        dir.checkpoint().expect("checkpoints");
+        let segment = |base: i64| files.path().join(format!("topic-0/{base:020}.log"));
+        let copies: Vec<_> = (0..5).map(|base| fs::read(segment(base)).expect("reads")).collect();
+        if known {
+            delete_all(&mut log);
+        } else {
+            log.advance_log_start(5, b"").expect("moves");
         }
+        drop((log, dir));
+        for (base, bytes) in (0..).zip(&copies) {
+            let (path, deleted) = (segment(base), segment(base).with_extension("log.deleted"));
+            let _ = (fs::remove_file(&path), fs::remove_file(&deleted));
+            if base >= renamed {
+                fs::write(path, bytes).expect("writes");
+            } else if base >= removed {
+                // Large files are shortened before they are removed.
+                fs::write(deleted, &bytes[..bytes.len() / 2]).expect("writes");
+            }
+        }
+        let _ = fs::remove_file(segment(5));
+        if rolled {
+            fs::write(segment(5), b"").expect("writes");
+        }
+        let (dir, mut log, _) = files.reopen(options(), &short_segments());
+        assert_eq!((log.log_start(), log.log_end()), (5, 5), "{what}");
+        log.append(&[simple(5, 10)]).expect("appends");
+        log.delete_below_start().expect("deletes");
+        log.flush().expect("syncs");
+        drop((log, dir));
+        let (_dir, log, _) = files.reopen(options(), &short_segments());
+        assert_eq!((log.log_start(), log.log_end()), (5, 6), "{what}");
+        let left = read_all(&log.reader(), 5, 1 << 20);
+        assert_eq!(left, simple(5, 10).to_bytes(), "{what}");
+        assert!(!segment_files(&files).iter().any(|name| name.contains("deleted")), "{what}");
     }
 }
 

@@ -74,8 +74,7 @@ fn begins_new_segment_after_a_large_gap() {
         log.flush().expect("syncs");
         dir.checkpoint().expect("checkpoints");
         drop((log, dir));
-        let power_cut = DirOptions { assume_power_cut: true, ..options() };
-        let (_dir, mut log, _) = files.reopen(power_cut, &LogConfig::default());
+        let (_dir, mut log, _) = files.reopen(options(), &LogConfig::default());
         check(&log);
         log.advance_log_start(FAR + 1, b"").expect("moves");
         assert_eq!(log.delete_below_start().expect("deletes").segments, 1);
@@ -95,6 +94,8 @@ fn truncates_within_a_gap() {
         log.truncate_to(to).expect("truncates");
         let mut left: Vec<Stamped> =
             batches.into_iter().take_while(|batch| batch.header.base_offset < to).collect();
+        log.flush().expect("syncs");
+        dir.checkpoint().expect("checkpoints");
         let (dir, mut log) = again(&files, (dir, log));
         assert_eq!((log.log_end(), read_all(&log.reader(), 0, 1000)), (to, bytes(&left)), "cut to {to}");
         for next in [to, to + 1] {

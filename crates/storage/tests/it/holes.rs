@@ -10,8 +10,8 @@ use crate::support::{TestDir, partition, read_all, simple, topic_id};
 const PAGE: usize = 4096;
 const SEGMENT: &str = "topic-0/00000000000000000000.log";
 
-fn power_cut() -> DirOptions {
-    DirOptions { recovery_threads: 1, assume_power_cut: true, ..DirOptions::default() }
+fn options() -> DirOptions {
+    DirOptions { recovery_threads: 1, ..DirOptions::default() }
 }
 
 /// The hole leaves the batch's size, but its format reads as 0. Such a batch must not count as a message of
@@ -21,7 +21,7 @@ fn truncates_at_a_hole_within_a_header() {
     let overhead = simple(0, 1000).size_in_bytes() - 1000;
     for kept in 0..=BatchHeader::LEN {
         let files = TestDir::new();
-        let dir = files.open(power_cut());
+        let dir = files.open(options());
         let mut log = dir.create_log(&partition(), topic_id(), Arc::default()).expect("creates");
         // A page ends after the first `kept` bytes of the second batch.
         let first = simple(0, PAGE - kept - overhead);
@@ -30,7 +30,7 @@ fn truncates_at_a_hole_within_a_header() {
         drop((log, dir));
         let file = fs::File::options().write(true).open(files.path().join(SEGMENT)).expect("opens");
         file.write_all_at(&[0; PAGE], PAGE as u64).expect("writes");
-        let (_dir, log, report) = files.reopen(power_cut(), &LogConfig::default());
+        let (_dir, log, report) = files.reopen(options(), &LogConfig::default());
         assert_eq!((log.log_end(), report.recovered), (1, 1), "{kept}");
         let left = [&first.head[..], &first.rest[..]].concat();
         assert_eq!(read_all(&log.reader(), 0, 1000), left);
@@ -42,7 +42,7 @@ fn truncates_at_a_hole_within_a_header() {
 #[test]
 fn keeps_a_log_of_an_old_format_unchanged() {
     let files = TestDir::new();
-    let dir = files.open(power_cut());
+    let dir = files.open(options());
     drop(dir.create_log(&partition(), topic_id(), Arc::default()).expect("creates"));
     drop(dir);
     // Offset 0, 19 bytes, checksum, format 0, attributes, no key, 5 bytes of value.
@@ -51,7 +51,7 @@ fn keeps_a_log_of_an_old_format_unchanged() {
     message.extend_from_slice(&[1, 2, 3, 4, 0, 0, 255, 255, 255, 255, 0, 0, 0, 5]);
     message.extend_from_slice(b"value");
     fs::write(files.path().join(SEGMENT), &message).expect("writes");
-    let dir = files.open(power_cut());
+    let dir = files.open(options());
     let fault = load_fault(&dir);
     assert!(
         matches!(&fault, Fault::Segment { position: 0, .. }) && fault.to_string().contains("convert"),

@@ -6,6 +6,7 @@ mod deletion;
 mod foreign_files;
 mod gaps;
 mod holes;
+mod loss;
 mod model;
 mod other_rocksdb;
 mod power_cut;

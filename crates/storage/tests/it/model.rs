@@ -331,9 +331,8 @@ impl Run {
         if !matches!(end, End::Kill) {
             self.old_store = None;
         }
-        let mut options = self.options.clone();
-        options.assume_power_cut = matches!(end, End::PowerCut | End::Lost { .. });
-        let (dir, log, report) = self.files.reopen(options, &config());
+        let (dir, log, report) = self.files.reopen(self.options.clone(), &config());
+        assert_eq!(log.loss(), None, "no synced batch is gone");
         assert_eq!(dir.was_clean(), matches!(end, End::Clean));
         assert!(report.truncated_bytes == 0 || matches!(end, End::Lost { .. }));
         if matches!(end, End::Clean) {

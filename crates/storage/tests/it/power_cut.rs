@@ -5,17 +5,13 @@ use std::{fs, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
 use ottla_records::{Codec, Producer, Stamped};
-use ottla_storage::{DirOptions, Family, LoadReport, Log, LogConfig, LogDir};
+use ottla_storage::{DirOptions, LoadReport, Log, LogConfig, LogDir};
 use ottla_types::Offset;
 
 use crate::support::{self, Loaded, TestDir, batch, copy, load, partition, read_all, simple, topic_id};
 
 fn options() -> DirOptions {
     DirOptions { recovery_threads: 1, ..DirOptions::default() }
-}
-
-fn after_a_power_cut() -> DirOptions {
-    DirOptions { assume_power_cut: true, ..options() }
 }
 
 fn create(files: &TestDir) -> (LogDir, Log) {
@@ -69,7 +65,7 @@ fn verified_from_synced(batches: &[Stamped], report: LoadReport) -> bool {
         .contains(&usize::try_from(report.checked_bytes).expect("small"))
 }
 
-/// Checks that the next start in the same boot truncates nothing. Before it, `count` batches had been lost.
+/// Checks that the next start truncates nothing. Before it, `count` batches had been lost.
 fn check_all_batches(files: &TestDir, batches: &[Stamped], count: usize) {
     let (_dir, log, report) = reopen(files, options());
     assert_eq!((log.log_end(), report.truncated_bytes), (batches.len() as Offset, 0), "{count} were lost");
@@ -83,7 +79,7 @@ fn keeps_batches_written_in_place_of_lost_ones() {
     for (count, synced) in [(20, true), (40, true), (45, true), (20, false)] {
         let files = TestDir::new();
         let mut batches = lost(&files, count);
-        let (dir, mut log, _) = reopen(&files, after_a_power_cut());
+        let (dir, mut log, _) = reopen(&files, options());
         assert_eq!(log.log_end(), batches.len() as Offset);
         batches.extend(append(&mut log, (0..200).map(|at| 71 + at)));
         if synced {
@@ -105,7 +101,7 @@ fn verifies_logs_when_the_first_start_after_a_cut_dies() {
     let hole = size_of(&batches[..25]);
     bytes[hole..hole + 400].fill(0);
     fs::write(&path, &bytes).expect("writes");
-    drop(files.open(after_a_power_cut()));
+    drop(files.open(options()));
     let (dir, log, report) = reopen(&files, options());
     assert_eq!((log.log_end(), report.recovered), (25, 1));
     assert_eq!(report.truncated_bytes, size_of(&batches[25..]) as u64);
@@ -115,37 +111,40 @@ fn verifies_logs_when_the_first_start_after_a_cut_dies() {
     let files = TestDir::new();
     lost(&files, 0);
     fs::write(files.path().join("topic-0/00000000000000000000.log"), &bytes).expect("writes");
-    files.open(after_a_power_cut()).close(-1).expect("closes");
+    files.open(options()).close(-1).expect("closes");
     let (dir, log, _) = reopen(&files, options());
     assert_eq!((dir.was_clean(), log.log_end()), (true, 25));
 }
 
+/// The pages of a failed sync can be read, but they never reach the disk. So no start may trust them.
 #[test]
-fn verifies_only_once_per_power_cut() {
+fn verifies_batches_at_each_start_until_they_are_synced() {
     let files = TestDir::new();
     let batches = lost(&files, 0);
-    let (dir, log, report) = reopen(&files, after_a_power_cut());
-    assert!(verified_from_synced(&batches, report));
+    for _ in 0..2 {
+        let (dir, _log, report) = reopen(&files, options());
+        assert!(verified_from_synced(&batches, report));
+        dir.checkpoint().expect("checkpoints");
+    }
+    let (dir, mut log, _) = reopen(&files, options());
+    dir.checkpoint().expect("checkpoints");
+    log.flush().expect("syncs");
     dir.checkpoint().expect("checkpoints");
     drop((log, dir));
-    let (dir, log, report) = reopen(&files, options());
+    let (_dir, log, report) = reopen(&files, options());
     assert_eq!((log.log_end(), report.checked_bytes, report.recovered), (50, 0, 0));
-    drop((log, dir));
-    // No batch has been synced since, so another power cut may still lose them.
-    let (_dir, _log, report) = reopen(&files, after_a_power_cut());
-    assert!(verified_from_synced(&batches, report));
 }
 
 #[test]
-fn trusts_a_closed_log_in_every_boot() {
+fn trusts_a_closed_log() {
     let files = TestDir::new();
     let (dir, mut log) = create(&files);
     append(&mut log, [100; 30]);
     log.close().expect("closes");
     dir.close(-1).expect("closes");
-    let (dir, mut log, report) = reopen(&files, after_a_power_cut());
+    let (dir, mut log, report) = reopen(&files, options());
     assert_eq!((dir.was_clean(), report), (true, LoadReport { logs: 1, ..LoadReport::default() }));
-    // This boot has written no new checkpoint, so only new batches are verified.
+    // This run has written no new checkpoint, so only new batches are verified.
     let new = append(&mut log, [100; 3]);
     drop((log, dir));
     let (dir, log, report) = reopen(&files, options());
@@ -153,39 +152,18 @@ fn trusts_a_closed_log_in_every_boot() {
     log.close().expect("closes");
     drop(dir);
     // The log was closed, but the dir was not.
-    let (_dir, log, report) = reopen(&files, after_a_power_cut());
+    let (_dir, log, report) = reopen(&files, options());
     assert_eq!((log.log_end(), report.checked_bytes), (33, 0));
 }
 
-/// Old checkpoints do not name a boot, so their boot counts as unknown.
-#[test]
-fn trusts_only_synced_batches_when_boot_is_unknown() {
-    let files = TestDir::new();
-    let batches = lost(&files, 0);
-    let dir = files.open(options());
-    let key = b"c\0\x07topic-0";
-    let value = dir.store().get(Family::Index, key).expect("reads").expect("there is one");
-    let boot = 4 + usize::try_from(u32::from_le_bytes(value[1..5].try_into().expect("four"))).expect("small");
-    assert_eq!(value[0], 2);
-    let old = [&[1], &value[1 + boot + 1..]].concat();
-    let mut changes = dir.store().changes();
-    changes.put(Family::Index, key, &old);
-    changes.commit().expect("writes");
-    drop(dir);
-    let (_dir, log, report) = reopen(&files, options());
-    assert_eq!((log.log_end(), report.recovered, report.truncated_bytes), (50, 1, 0));
-    assert!(verified_from_synced(&batches, report));
-    assert!(read_all(&log.reader(), 0, 1 << 20) == bytes_of(&batches));
-}
-
-/// A disk that was removed and attached again loses the same batches as in a power cut, but within the same
-/// boot. A disk that reports false syncs loses even more.
+/// A disk that was removed and attached again loses the same batches as in a power cut.
+/// A disk that reports false syncs loses even more.
 #[test]
 fn replaces_a_stale_checkpoint_before_new_appends() {
-    for (count, cut) in [(20, false), (45, false), (45, true), (50, false), (50, true)] {
+    for count in [20, 45, 50] {
         let files = TestDir::new();
         let mut batches = lost(&files, count);
-        let (dir, mut log, _) = reopen(&files, if cut { after_a_power_cut() } else { options() });
+        let (dir, mut log, _) = reopen(&files, options());
         assert_eq!(log.log_end(), batches.len() as Offset);
         batches.extend(append(&mut log, (0..200).map(|at| 71 + at)));
         log.flush().expect("syncs");
@@ -221,10 +199,10 @@ fn segments(files: &TestDir, synced: usize, known: usize) -> Vec<Stamped> {
 /// One file is shorter after the power cut. Later files are shorter, too, or only their names are left.
 #[test]
 fn removes_segments_behind_a_shortened_one() {
-    let (synced, known) = ([0, 2, 4, 10], [5, 10]);
+    let (synced, known) = ([0, 2, 3], [5, 10]);
     for (synced, known) in synced.into_iter().flat_map(|synced| known.map(|known| (synced, known))) {
-        for (cut, left, empty) in [(true, 3, false), (true, 4, false), (true, 4, true), (false, 3, false)] {
-            let what = format!("{synced} synced, {known} known, {left} left, {cut} {empty}");
+        for (left, empty) in [(3, false), (4, false), (4, true)] {
+            let what = format!("{synced} synced, {known} known, {left} left, {empty}");
             let files = TestDir::new();
             let mut batches = segments(&files, synced, known);
             batches.truncate(left);
@@ -238,8 +216,7 @@ fn removes_segments_behind_a_shortened_one() {
                 to(6, 0);
                 to(9, 0);
             }
-            let options_then = if cut { after_a_power_cut() } else { options() };
-            let (dir, mut log, _) = files.reopen(options_then, &small_segments());
+            let (dir, mut log, _) = files.reopen(options(), &small_segments());
             assert_eq!(log.log_end(), left as Offset, "{what}");
             assert!(!file(6).exists() && !file(9).exists(), "{what}");
             batches.extend(append(&mut log, [800; 7]));
@@ -262,7 +239,7 @@ fn syncs_removal_of_files_with_the_next_append() {
         let path = files.path().join(format!("topic-0/{base:020}.log"));
         fs::File::options().write(true).open(path).expect("opens").set_len(size as u64).expect("cuts");
     }
-    let (_dir, mut log, report) = files.reopen(after_a_power_cut(), &small_segments());
+    let (_dir, mut log, report) = files.reopen(options(), &small_segments());
     assert_eq!((log.log_end(), report.truncated_bytes), (4, 0));
     append(&mut log, [10]);
     let path = files.path().join("topic-0");
@@ -286,19 +263,9 @@ fn keeps_segments_behind_a_truncated_one() {
         assert_eq!(log.flush().expect("syncs"), batches.len() as Offset);
         drop((log, dir));
         old.comes_back(&files);
-        let (_dir, log, _) = files.reopen(after_a_power_cut(), &small_segments());
+        let (_dir, log, _) = files.reopen(options(), &small_segments());
         assert!(read_all(&log.reader(), 0, 1 << 20) == bytes_of(&batches), "{to}");
     }
-}
-
-/// Verified batches stay verified for later starts, also before the next regular checkpoint.
-#[test]
-fn does_not_verify_again_when_a_start_dies() {
-    let files = TestDir::new();
-    let batches = lost(&files, 20);
-    drop(reopen(&files, after_a_power_cut()));
-    let (_dir, log, report) = reopen(&files, options());
-    assert_eq!((log.log_end(), report.checked_bytes, report.recovered), (batches.len() as Offset, 0, 0));
 }
 
 fn store(files: &TestDir) -> PathBuf {
@@ -346,7 +313,7 @@ fn drops_epochs_of_truncated_batches_after_a_power_cut() {
     append_of(&mut log, 4, 30);
     drop((log, dir));
     old.comes_back(&files);
-    let (_dir, log, _) = reopen(&files, after_a_power_cut());
+    let (_dir, log, _) = reopen(&files, options());
     assert_eq!((log.log_end(), log.epochs()), (48, vec![(0, 0), (2, 15), (4, 18)]));
 }
 
@@ -369,7 +336,7 @@ fn replaces_a_snapshot_that_covers_lost_batches() {
     drop((log, dir));
     cut_to(&files, 2 * of_producer(0, 0).size_in_bytes());
     let two = Some((2, b"two".to_vec()));
-    let (dir, mut log, loaded) = load(&files, after_a_power_cut());
+    let (dir, mut log, loaded) = load(&files, options());
     assert_eq!(loaded, Loaded { restored: two.clone(), ..Loaded::default() });
     log.append(&[of_producer(2, 2)]).expect("appends");
     dir.checkpoint().expect("checkpoints");
@@ -395,7 +362,7 @@ fn restores_producers_of_deleted_batches() {
     log.delete_below_start().expect("deletes");
     drop((log, dir));
     synced.comes_back(&files);
-    let (_dir, mut log, loaded) = load(&files, after_a_power_cut());
+    let (_dir, mut log, loaded) = load(&files, options());
     let four = (4, Bytes::from_static(b"four"));
     assert_eq!(loaded, Loaded { restored: Some((4, four.1.to_vec())), ..Loaded::default() });
     log.append(&[of_producer(4, 4), of_producer(5, 5)]).expect("appends");
@@ -422,7 +389,7 @@ fn drops_a_snapshot_of_truncated_batches() {
     log.append(&others).expect("appends");
     drop((log, dir));
     old.comes_back(&files);
-    let (_dir, log, loaded) = load(&files, after_a_power_cut());
+    let (_dir, log, loaded) = load(&files, options());
     assert_eq!(log.log_end(), 9);
     assert_eq!(
         loaded,
@@ -447,7 +414,7 @@ fn keeps_snapshot_after_power_cut_without_producers() {
         append(&mut log, [10; 3]);
         dir.checkpoint().expect("checkpoints");
         drop((log, dir));
-        let (_dir, _log, loaded) = load(&files, after_a_power_cut());
+        let (_dir, _log, loaded) = load(&files, options());
         assert_eq!(
             loaded,
             Loaded { restored: Some((7, blob.to_vec())), batches: vec![7, 8, 9], controls: 0 }

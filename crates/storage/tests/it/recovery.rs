@@ -169,6 +169,7 @@ fn restores_snapshot_and_later_batches() {
     let (dir, mut log) = create(&files);
     log.append(&[of_producer(0, 0), of_producer(1, 1)]).expect("appends");
     log.set_producer_snapshot(2, Bytes::from_static(b"two"));
+    log.flush().expect("syncs");
     dir.checkpoint().expect("checkpoints");
     log.append(&[of_producer(2, 2)]).expect("appends");
     dir.checkpoint().expect("checkpoints");
@@ -191,6 +192,7 @@ fn extends_snapshot_while_no_producer_writes() {
     for i in 0..50 {
         log.append(&[simple(i, 10)]).expect("appends");
     }
+    log.flush().expect("syncs");
     dir.checkpoint().expect("checkpoints");
     log.append(&[simple(50, 10)]).expect("appends");
     drop((log, dir));
@@ -243,7 +245,7 @@ fn trusts_only_synced_batches_after_a_power_cut() {
     let half = bytes.len() / 2;
     bytes[half..].fill(0);
     fs::write(&segment, bytes).expect("writes");
-    let (_dir, mut log, loaded) = load(&files, DirOptions { assume_power_cut: true, ..options() });
+    let (_dir, mut log, loaded) = load(&files, options());
     assert_eq!(log.log_end(), 2);
     assert_eq!(loaded, Loaded { restored: Some((2, b"two".to_vec())), batches: vec![], controls: 0 });
     log.append(&[of_producer(2, 2)]).expect("goes on");
@@ -415,6 +417,7 @@ fn loads_many_logs_on_several_threads() {
         .collect();
     for log in &mut logs {
         log.append(&[simple(0, 100)]).expect("appends");
+        log.flush().expect("syncs");
         log.set_high_watermark(1);
     }
     assert_eq!(dir.dirty().len(), 100);

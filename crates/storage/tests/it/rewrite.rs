@@ -25,8 +25,8 @@ fn config() -> LogConfig {
     LogConfig { segment_bytes: 10_000, ..LogConfig::default() }
 }
 
-fn options(power_cut: bool) -> DirOptions {
-    DirOptions { assume_power_cut: power_cut, recovery_threads: 1, ..DirOptions::default() }
+fn options() -> DirOptions {
+    DirOptions { recovery_threads: 1, ..DirOptions::default() }
 }
 
 fn nth(offset: Offset) -> Stamped {
@@ -41,7 +41,7 @@ fn append(log: &mut Log, count: Offset) {
 
 /// Creates a log of 45 batches in five segments.
 fn create(files: &TestDir) -> (LogDir, Log) {
-    let dir = files.open(DirOptions { tail_bytes: 0, ..options(false) });
+    let dir = files.open(DirOptions { tail_bytes: 0, ..options() });
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config())).expect("creates");
     append(&mut log, 45);
     log.flush().expect("syncs");
@@ -144,7 +144,7 @@ fn replaces_segments_without_a_gap_for_readers() {
     log.close().expect("closes");
     dir.close(-1).expect("closes");
     drop((reader, old, before));
-    let (_dir, log, report) = files.reopen(options(false), &config());
+    let (_dir, log, report) = files.reopen(options(), &config());
     assert_eq!((log.log_end(), log.log_start(), report.checked_bytes), (65, 0, 0));
     assert!(content(&log.reader()) == expected(65, end)[expected(end, end).len()..]);
 }
@@ -181,7 +181,7 @@ fn serves_readers_while_segments_are_replaced() {
 fn copies_large_segments_in_every_mode() {
     for write_mode in [WriteMode::Buffered, WriteMode::DontCache] {
         let files = TestDir::new();
-        let dir = files.open(DirOptions { tail_bytes: 0, write_mode, ..options(false) });
+        let dir = files.open(DirOptions { tail_bytes: 0, write_mode, ..options() });
         let config = LogConfig { segment_bytes: 5_000_000, ..LogConfig::default() };
         let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config.clone())).expect("creates");
         let sizes = [10, 300_000, 4_000, 1_700_000, 1, 524_288, 70_000].into_iter().cycle();
@@ -204,7 +204,7 @@ fn copies_large_segments_in_every_mode() {
             .collect();
         assert!(read_all(&log.reader(), 0, 1 << 20) == expected);
         drop((log, dir, old));
-        let (_dir, log, _) = files.reopen(options(true), &config);
+        let (_dir, log, _) = files.reopen(options(), &config);
         assert!(read_all(&log.reader(), 0, 1 << 20) == expected);
     }
 }
@@ -213,7 +213,7 @@ fn copies_large_segments_in_every_mode() {
 #[test]
 fn keeps_new_segment_when_readers_reopen_old_one() {
     let files = TestDir::new();
-    let dir = files.open(DirOptions { tail_bytes: 0, max_open_files: 1, ..options(false) });
+    let dir = files.open(DirOptions { tail_bytes: 0, max_open_files: 1, ..options() });
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config())).expect("creates");
     append(&mut log, 45);
     let reader = log.reader();
@@ -256,7 +256,7 @@ fn changes_nothing_when_the_log_was_truncated() {
 
 /// Brings the store into the state that it has during a replacement. The files stay as they were.
 fn mark_as_replacing(files: &TestDir) {
-    let (dir, log, _) = files.reopen(options(false), &config());
+    let (dir, log, _) = files.reopen(options(), &config());
     let old = log.reader().sealed_segments(Offset::MAX);
     // The replacement renames the last old segment first.
     let obstacle = files.path().join(format!("topic-0/{:020}.log.deleted", old[2].base_offset()));
@@ -311,12 +311,12 @@ fn leaves_old_or_new_segments_after_a_crash() {
     drop((log, dir));
     let after = TestDir::new();
     copy_all(before.path(), after.path());
-    let (dir, log, _) = after.reopen(options(false), &config());
+    let (dir, log, _) = after.reopen(options(), &config());
     let end = clean(&log);
     drop((log, dir));
     let new = fs::read(after.path().join(FILE)).expect("reads");
 
-    for (step, power_cut) in (0..=8).flat_map(|step| [(step, false), (step, true)]) {
+    for step in 0..=8 {
         let files = TestDir::new();
         copy_all(before.path(), files.path());
         if step > 1 {
@@ -324,7 +324,7 @@ fn leaves_old_or_new_segments_after_a_crash() {
         }
         let replaced = interrupt(files.path(), step, &new, &old);
         let clean_to = if replaced { end } else { 0 };
-        let (dir, mut log, report) = files.reopen(options(power_cut), &config());
+        let (dir, mut log, report) = files.reopen(options(), &config());
         assert!(content(&log.reader()) == expected(45, clean_to), "after step {step}");
         let changed = if step > 1 { expected(end, clean_to).len() as u64 } else { 0 };
         assert_eq!(report.checked_bytes, changed, "after step {step}");
@@ -336,25 +336,23 @@ fn leaves_old_or_new_segments_after_a_crash() {
         assert_eq!(left.count(), 0, "after step {step}");
         append(&mut log, 10);
         drop((log, dir));
-        let (_dir, log, _) = files.reopen(options(false), &config());
+        let (_dir, log, _) = files.reopen(options(), &config());
         assert!(content(&log.reader()) == expected(55, clean_to), "second start after step {step}");
     }
 
     // After the last step, the checkpoint describes the new segments.
-    for power_cut in [false, true] {
-        let files = TestDir::new();
-        copy_all(after.path(), files.path());
-        let (_dir, log, report) = files.reopen(options(power_cut), &config());
-        assert!(content(&log.reader()) == expected(45, end));
-        assert_eq!((report.checked_bytes, report.truncated_bytes), (0, 0));
-    }
+    let files = TestDir::new();
+    copy_all(after.path(), files.path());
+    let (_dir, log, report) = files.reopen(options(), &config());
+    assert!(content(&log.reader()) == expected(45, end));
+    assert_eq!((report.checked_bytes, report.truncated_bytes), (0, 0));
 }
 
 /// Some epochs have no batches any more, so only `leader-epoch-checkpoint` has them.
 #[test]
 fn keeps_epochs_when_a_replacement_fails_halfway() {
     let files = TestDir::new();
-    let dir = files.open(options(false));
+    let dir = files.open(options());
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config())).expect("creates");
     for offset in 0..45 {
         let epoch = i32::try_from(offset).expect("small");
@@ -371,7 +369,7 @@ fn keeps_epochs_when_a_replacement_fails_halfway() {
     assert!(matches!(log.append(&[nth(45)]), Err(Fault::Broken { .. })));
     drop((log, dir, old));
     fs::remove_dir(&obstacle).expect("removes");
-    let (_dir, log, _) = files.reopen(options(false), &config());
+    let (_dir, log, _) = files.reopen(options(), &config());
     assert_eq!(log.reader().segments().len(), 2, "the start has completed the replacement");
     assert_eq!(log.epochs(), epochs);
 }
@@ -395,11 +393,11 @@ fn keeps_cleaned_offset_in_kafkas_checkpoint() {
     dir.write_cleaned_offsets().expect("has nothing to do");
     assert_eq!(text(), "0\n1\ntopic 0 20\n", "a cleaning from before the truncation is void");
     drop((log, dir, listed));
-    let (dir, log, _) = load(&files, options(false));
+    let (dir, log, _) = load(&files, options());
     assert_eq!(log.reader().cleaned_to(), Some(20));
     drop((log, dir));
     fs::write(files.path().join("cleaner-offset-checkpoint"), "0\n1\ntopic 0 21\n").expect("writes");
-    let (_dir, log, _) = load(&files, options(false));
+    let (_dir, log, _) = load(&files, options());
     assert_eq!(log.reader().cleaned_to(), None, "an offset beyond the log end is invalid");
     assert_eq!(text(), "0\n0\n", "new records must not count as clean");
 }
@@ -418,7 +416,7 @@ fn refuses_to_clean_again_when_a_replacement_failed() {
     let again = log.reader().sealed_segments(Offset::MAX);
     assert!(matches!(SegmentRewrite::begin(&again, 4096), Err(Fault::Broken { .. })));
     drop((log, dir, old, again));
-    let (_dir, log, _) = files.reopen(options(false), &config());
+    let (_dir, log, _) = files.reopen(options(), &config());
     assert!(content(&log.reader()) == expected(45, 0));
 }
 
@@ -432,7 +430,7 @@ fn forgets_cleaned_offset_when_a_topic_is_created_again() {
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config())).expect("creates");
     append(&mut log, 45);
     drop((log, dir));
-    let (_dir, log, _) = files.reopen(options(false), &config());
+    let (_dir, log, _) = files.reopen(options(), &config());
     assert_eq!((log.log_end(), log.reader().cleaned_to()), (45, None));
 }
 
@@ -440,7 +438,7 @@ fn forgets_cleaned_offset_when_a_topic_is_created_again() {
 #[test]
 fn keeps_sent_bytes_when_old_segment_is_freed() {
     let files = TestDir::new();
-    let dir = files.open(DirOptions { tail_bytes: 0, ..options(false) });
+    let dir = files.open(DirOptions { tail_bytes: 0, ..options() });
     let config = LogConfig { segment_bytes: 5_000_000, ..LogConfig::default() };
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config)).expect("creates");
     // The segment is 50 kB larger than the 4 MiB that are freed at once.
@@ -476,7 +474,7 @@ fn writes_new_segments_in_steps_of_128_kib() {
         }
     }
     let files = TestDir::new();
-    let dir = files.open(options(false));
+    let dir = files.open(options());
     let mut log = dir.create_log(&partition(), topic_id(), Arc::default()).expect("creates");
     for offset in 0..5 {
         log.append(&[simple(offset, 300_000)]).expect("appends");

@@ -1,0 +1,142 @@
+//! Logs that lack records which a crash cannot have taken.
+
+use std::{fs, path::PathBuf, sync::Arc};
+
+use ottla_partition::recovery::Loss;
+use ottla_storage::{Collect, DirOptions, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader};
+use ottla_types::{Offset, TopicId, TopicPartition};
+use parking_lot::Mutex;
+
+use crate::support::{TestDir, partition, simple, topic_id};
+
+fn config() -> LogConfig {
+    LogConfig { segment_bytes: 4000, ..LogConfig::default() }
+}
+
+/// Creates a log with segments at the offsets 0, 3, 6 and 9. It ends at 10.
+fn create(files: &TestDir) -> (LogDir, Log) {
+    let dir = files.open(DirOptions::default());
+    let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config())).expect("creates");
+    log.append(&(0..10).map(|at| simple(at, 1000)).collect::<Vec<_>>()).expect("appends");
+    (dir, log)
+}
+
+fn closed() -> TestDir {
+    let files = TestDir::new();
+    let (dir, log) = create(&files);
+    log.close().expect("closes");
+    dir.close(7).expect("closes");
+    files
+}
+
+fn reopen(files: &TestDir) -> (LogDir, Log) {
+    let (dir, log, _) = files.reopen(DirOptions::default(), &config());
+    (dir, log)
+}
+
+fn segment(files: &TestDir, base: Offset) -> PathBuf {
+    files.path().join(format!("topic-0/{base:020}.log"))
+}
+
+/// Shortens a segment to `size` bytes, or removes it.
+fn damage(files: &TestDir, base: Offset, size: Option<u64>) {
+    let path = segment(files, base);
+    let cut = |size| fs::File::options().write(true).open(&path)?.set_len(size);
+    size.map_or_else(|| fs::remove_file(&path), cut).expect("damages");
+}
+
+#[test]
+fn reports_loss_at_every_start_when_a_file_is_damaged() {
+    for (base, size, end, hole) in [
+        (0, None, 10, Some(0)),
+        (3, None, 10, Some(3)),
+        (3, Some(0), 10, Some(3)),
+        (3, Some(1500), 10, Some(4)),
+        (9, None, 9, None),
+        (9, Some(100), 9, None),
+    ] {
+        let files = closed();
+        damage(&files, base, size);
+        for start in 0..3 {
+            let (dir, log) = reopen(&files);
+            let expected = (end, Some(Loss { synced: 10, hole }));
+            assert_eq!((log.log_end(), log.loss()), expected, "{base} {size:?}, start {start}");
+            if start == 1 {
+                log.close().expect("closes");
+                dir.close(-1).expect("closes");
+            }
+        }
+        reopen(&files).1.set_loss(None).expect("stores");
+        assert_eq!(reopen(&files).1.loss(), None, "{base} {size:?}");
+    }
+}
+
+#[test]
+fn reports_loss_when_the_topic_id_is_gone_too() {
+    let files = closed();
+    damage(&files, 9, None);
+    fs::remove_file(files.path().join("topic-0/partition.metadata")).expect("removes");
+    assert_eq!(reopen(&files).1.loss(), Some(Loss { synced: 10, hole: None }));
+}
+
+#[test]
+fn reports_loss_when_the_store_is_gone_too() {
+    let files = closed();
+    damage(&files, 9, None);
+    fs::remove_dir_all(files.path().join(crate::support::STORE)).expect("removes");
+    assert_eq!(reopen(&files).1.loss(), Some(Loss { synced: 10, hole: None }));
+}
+
+#[test]
+fn ends_at_a_gap_when_it_is_behind_the_recovery_point() {
+    for size in [None, Some(0)] {
+        let files = TestDir::new();
+        let (dir, log) = create(&files);
+        dir.checkpoint().expect("checkpoints");
+        drop((log, dir));
+        damage(&files, 3, size);
+        let (_dir, log) = reopen(&files);
+        assert_eq!((log.log_end(), log.loss()), (3, None));
+        assert!(!segment(&files, 6).exists() && !segment(&files, 9).exists());
+    }
+}
+
+#[test]
+fn reports_a_hole_when_there_is_no_checkpoint_yet() {
+    let files = TestDir::new();
+    drop(create(&files));
+    damage(&files, 3, Some(0));
+    let (_dir, log) = reopen(&files);
+    assert_eq!((log.log_end(), log.loss()), (10, Some(Loss { synced: 4, hole: Some(3) })));
+}
+
+#[derive(Default)]
+struct Missing(Mutex<Vec<MissingLog>>);
+
+impl Loader for Missing {
+    fn begin(&self, partition: &TopicPartition, topic_id: TopicId) -> Box<dyn PartitionLoader> {
+        Collect::default().begin(partition, topic_id)
+    }
+
+    fn missing(&self, log: MissingLog) {
+        self.0.lock().push(log);
+    }
+}
+
+#[test]
+fn reports_a_removed_directory_until_it_is_forgotten() {
+    let files = closed();
+    fs::remove_dir_all(files.path().join("topic-0")).expect("removes");
+    let load = || {
+        let (dir, missing) = (files.open(DirOptions::default()), Missing::default());
+        dir.load(&missing).expect("loads");
+        (dir, missing.0.into_inner())
+    };
+    let expected = [MissingLog { partition: partition(), topic_id: topic_id(), synced: 10 }];
+    assert_eq!(load().1, expected);
+    let (dir, missing) = load();
+    assert_eq!(missing, expected);
+    dir.forget_missing(&partition()).expect("forgets");
+    drop(dir);
+    assert_eq!(load().1, []);
+}
