@@ -43,6 +43,8 @@ pub enum Command {
     /// Elects leaders for leaderless partitions that allow unclean elections. Sent by the controller itself,
     /// periodically.
     ElectLeaderless,
+    /// Elects the most complete log where brokers have reported their logs. Sent by the controller itself.
+    Recover,
     /// Registers a broker that starts.
     RegisterBroker(BrokerRegistrationRequest),
     /// Removes a broker from the cluster, on an operator's request.
@@ -116,6 +118,7 @@ impl Command {
                 | Self::BrokerLost { .. }
                 | Self::Balance
                 | Self::ElectLeaderless
+                | Self::Recover
                 | Self::RemoveExpiredTokens
                 | Self::RegisterBroker(_)
                 | Self::UnregisterBroker(_)

@@ -9,14 +9,20 @@ use ottla_protocol::messages::{
 };
 use ottla_types::{ApiError, ErrorCode};
 
-use crate::{DecisionBuilder, brokers::Timer, leadership::Election, partitions::topics_with, text};
+use crate::{
+    DecisionBuilder,
+    brokers::Timer,
+    leadership::{Change, Election},
+    partitions::topics_with,
+    text,
+};
 
 // Election types of the request (KIP-460).
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 /// Maximum elections in one periodic decision. The rest follows in further decisions, so that requests are
 /// decided in between.
-const MAX_ELECTIONS_PER_DECISION: usize = 1_000;
+pub(crate) const MAX_ELECTIONS_PER_DECISION: usize = 1_000;
 
 impl DecisionBuilder<'_, '_> {
     /// Elects leaders on an operator's request: in the partitions named, or in all.
@@ -100,7 +106,11 @@ impl DecisionBuilder<'_, '_> {
             let why = "Leader election not needed for topic partition.";
             return Err(ApiError::new(ErrorCode::ELECTION_NOT_NEEDED, why));
         }
-        if self.change(topic, index, |change| change.election = election).is_some() {
+        let most_complete =
+            (election == Election::Unclean).then(|| self.best_replica(topic, index)).flatten();
+        let intent =
+            |change: &mut Change<'_>| (change.election, change.most_complete) = (election, most_complete);
+        if self.change(topic, index, intent).is_some() {
             return Ok(());
         }
         Err(if election == Election::Preferred {

@@ -55,6 +55,10 @@ pub(crate) struct Change<'a> {
     new_dir: &'a dyn Fn(NodeId) -> Uuid,
     /// Rule for the election, if the change needs an election.
     pub(crate) election: Election,
+    /// True if the last known leader must not lead just because it led last. Another log may be more complete.
+    pub(crate) waits_for_reports: bool,
+    /// Active replica with the most complete log. It leads if no replica is known to have all records.
+    pub(crate) most_complete: Option<NodeId>,
     /// Requested in-sync set.
     pub(crate) isr: Vec<NodeId>,
     /// Requested replicas, preferred leader first.
@@ -85,6 +89,8 @@ impl<'a> Change<'a> {
             may_lead,
             new_dir,
             election: rules.election(),
+            waits_for_reports: false,
+            most_complete: None,
             isr: old.isr.clone(),
             replicas: old.replicas.clone(),
             adding: old.adding_replicas.clone(),
@@ -206,11 +212,15 @@ impl<'a> Change<'a> {
         first.or_else(|| self.replicas.iter().copied().find(|node| valid(node)))
     }
 
-    /// Returns a leader that may lack records. If no replica is in sync or eligible, this is the last known
-    /// leader. Any other replica needs an unclean election.
+    /// Returns a leader that may lack records: the replica with the most complete log. Without reports about
+    /// logs, it is the last known leader, as in Kafka. Any other replica needs an unclean election.
     fn unclean_leader(&self, elr: &[NodeId]) -> Option<NodeId> {
-        let fit = |node: &NodeId| (self.may_lead)(*node);
+        if self.most_complete.is_some() {
+            return self.most_complete;
+        }
+        let (fit, any) = (|node: &NodeId| (self.may_lead)(*node), self.election == Election::Unclean);
         if self.rules.elr_enabled
+            && (any || !self.waits_for_reports)
             && self.isr.is_empty()
             && elr.is_empty()
             && let [last] = self.old.last_known_elr[..]
@@ -219,7 +229,6 @@ impl<'a> Change<'a> {
         {
             return Some(last);
         }
-        let any = self.election == Election::Unclean;
         any.then(|| self.replicas.iter().copied().find(fit)).flatten()
     }
 

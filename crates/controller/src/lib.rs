@@ -18,6 +18,7 @@
 //! | `partitions` | all partitions that one event changes |
 //! | `alter_partition` | in-sync sets that leaders report |
 //! | `elections` | elections that operators request, and periodic ones |
+//! | `recovery` | elections of the most complete log, if no replica is known to have all records |
 //! | `reassign` | replicas that move between brokers |
 //! | `directories` | log dirs of replicas |
 //! | `acls` | access control lists |
@@ -44,6 +45,7 @@ mod placement;
 mod producer_ids;
 mod quotas;
 mod reassign;
+mod recovery;
 mod releases;
 mod scram;
 mod settings;
@@ -228,6 +230,10 @@ impl DecisionBuilder<'_, '_> {
             }
             Command::ElectLeaderless => {
                 self.elect_leaderless();
+                return None;
+            }
+            Command::Recover => {
+                self.recover();
                 return None;
             }
             Command::RemoveExpiredTokens => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_config::Layers;
 use ottla_metadata::{Image, Partition, Topic};
-use ottla_types::{NodeId, TopicId};
+use ottla_types::{NodeId, TopicId, TopicPartitionId};
 
 use crate::{
     DecisionBuilder, State,
@@ -23,8 +23,9 @@ pub(crate) struct Affected<'a> {
     pub(crate) which: &'a dyn Fn(&Partition) -> bool,
     /// Broker that leaves all in-sync sets and may not lead.
     pub(crate) without: Option<NodeId>,
-    /// True if `without` may have lost records. Then this broker also leaves the eligible leader replicas.
-    pub(crate) unclean: bool,
+    /// True if `without` may have lost records of the partition. Then this broker also leaves the eligible
+    /// leader replicas.
+    pub(crate) unclean: &'a dyn Fn(&Partition) -> bool,
     /// Broker that this decision unfences. The image still shows this broker as fenced.
     pub(crate) back: Option<NodeId>,
     /// Maximum number of partitions to change in this decision.
@@ -34,7 +35,7 @@ pub(crate) struct Affected<'a> {
 impl<'a> Affected<'a> {
     /// Selects partitions. No broker fails or returns.
     pub(crate) fn which(which: &'a dyn Fn(&Partition) -> bool) -> Self {
-        Self { which, without: None, unclean: false, back: None, limit: usize::MAX }
+        Self { which, without: None, unclean: &|_| false, back: None, limit: usize::MAX }
     }
 }
 
@@ -85,7 +86,7 @@ impl State {
 }
 
 /// True if the log dir that holds a broker's replica is online, or not known yet.
-fn dir_online(image: &Image, partition: &Partition, node: NodeId) -> bool {
+pub(crate) fn dir_online(image: &Image, partition: &Partition, node: NodeId) -> bool {
     let dir = partition.directory_of(node);
     dir.is_none_or(|dir| image.broker(node).is_some_and(|broker| broker.has_online_dir(dir)))
 }
@@ -134,9 +135,16 @@ impl DecisionBuilder<'_, '_> {
         let state = self.state;
         let old = self.partition(topic, index)?;
         let rules = self.rules(topic);
-        let may_lead = |node| may(node) && state.is_active(node) && dir_online(&state.image, &old, node);
+        let (reports, id) = (&self.soft.recovery, TopicPartitionId { topic: topic.id, partition: index });
+        let may_lead = |node| {
+            may(node)
+                && state.is_active(node)
+                && dir_online(&state.image, &old, node)
+                && !reports.has_lost(node, id, &old)
+        };
         let new_dir = |node| state.new_dir(node);
         let mut change = Change::new(&old, rules, &may_lead, &new_dir);
+        change.waits_for_reports = reports.is_awaited(&old);
         intent(&mut change);
         let record = change.record(topic.id, index)?;
         let mut after = Partition::clone(&old);
@@ -162,10 +170,17 @@ impl DecisionBuilder<'_, '_> {
                 if made == affected.limit {
                     return true;
                 }
-                let may_lead = |node| up(node) && dir_online(&state.image, partition, node);
+                let (reports, id) =
+                    (&self.soft.recovery, TopicPartitionId { topic: topic.id, partition: index });
+                let may_lead = |node| {
+                    up(node)
+                        && dir_online(&state.image, partition, node)
+                        && !reports.has_lost(node, id, partition)
+                };
                 let mut change = Change::new(partition, rules, &may_lead, &new_dir);
+                change.waits_for_reports = reports.is_awaited(partition);
                 change.isr.retain(|node| Some(*node) != affected.without);
-                change.unclean = affected.without.filter(|_| affected.unclean);
+                change.unclean = affected.without.filter(|_| (affected.unclean)(partition));
                 if let Some(record) = change.record(topic.id, index) {
                     made += 1;
                     self.facts.push(state.fact(record));

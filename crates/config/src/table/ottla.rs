@@ -16,4 +16,6 @@ keys! { OTTLA: Broker;
         "Lets the kernel encrypt responses to consumers and followers if it can (kTLS), so that Fetch uses sendfile with TLS 1.3."
     done "ottla.tail.cache.bytes": Long = "33554432", AtLeast(0), Medium, ReadOnly;
         "Maximum memory per log directory for the newest records, which are served from it; grows only as readers need it."
+    done "ottla.unclean.recovery.timeout.ms": Long = "300000", AtLeast(0), Medium, ReadOnly;
+        "Time that the controller waits for absent replicas after a crash of all others, before it elects the most complete log."
 }

@@ -33,6 +33,7 @@ impl DecisionBuilder<'_, '_> {
             self.ctx.now,
             self.state,
         );
+        self.note_reports(&broker, request);
         response.is_caught_up = request.current_metadata_offset >= broker.epoch;
         let next = self.next_state(&broker, request, response.is_caught_up);
         match next {

@@ -1,6 +1,6 @@
 //! BrokerRegistration: a broker starts (KIP-631, KIP-858).
 
-use ottla_metadata::{BrokerRegistration, Image, feature};
+use ottla_metadata::{BrokerRegistration, Image, Partition, feature};
 use ottla_protocol::{
     messages::{BrokerRegistrationRequest, BrokerRegistrationResponse},
     persisted::metadata::{
@@ -8,7 +8,7 @@ use ottla_protocol::{
         register_broker_record::{BrokerEndpoint, BrokerFeature},
     },
 };
-use ottla_types::{ApiError, ErrorCode, NodeId};
+use ottla_types::{ApiError, ErrorCode};
 
 use crate::{DecisionBuilder, directories::is_reserved, partitions::Affected, releases::levels};
 
@@ -87,7 +87,7 @@ impl DecisionBuilder<'_, '_> {
         check_features(self.image(), request).map_err(|error| error.code)?;
         if same.is_none() {
             let previous = existing.as_ref().map(|old| old.epoch);
-            self.remove_old_process(id, previous == Some(request.previous_broker_epoch));
+            self.remove_old_process(request, previous == Some(request.previous_broker_epoch));
         }
         let epoch = match &same {
             Some(old) => old.epoch,
@@ -118,13 +118,23 @@ impl DecisionBuilder<'_, '_> {
 
     /// Removes the previous process of this broker from all partitions that it led or was in sync with. After
     /// an unclean shutdown, the broker may have lost records. So it also leaves the eligible leader replicas
-    /// (KIP-966).
-    fn remove_old_process(&mut self, id: NodeId, clean: bool) {
-        let unclean = !clean && self.state.elr_enabled();
-        let within = |partition: &ottla_metadata::Partition| {
-            partition.is_in_sync(id) || partition.leader == id || (unclean && partition.elr.contains(&id))
+    /// (KIP-966). So do its replicas in log dirs that it no longer has, because they come back empty.
+    fn remove_old_process(&mut self, request: &BrokerRegistrationRequest, clean: bool) {
+        let (id, dirs, elr_enabled) = (request.broker_id.0, &request.log_dirs, self.state.elr_enabled());
+        let is_gone = |dir| !is_reserved(dir) && !dirs.contains(&dir);
+        let unclean = |partition: &Partition| {
+            elr_enabled && (!clean || partition.directory_of(id).is_some_and(is_gone))
         };
-        self.change_partitions(&Affected { without: Some(id), unclean, ..Affected::which(&within) });
+        let within = |partition: &Partition| {
+            partition.is_in_sync(id)
+                || partition.leader == id
+                || (partition.elr.contains(&id) && unclean(partition))
+        };
+        self.change_partitions(&Affected {
+            without: Some(id),
+            unclean: &unclean,
+            ..Affected::which(&within)
+        });
     }
 
     /// Returns the registration record. The broker epoch is the offset of the first registration of this

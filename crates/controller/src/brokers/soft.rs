@@ -6,7 +6,7 @@ use ottla_machine::TimerQueue;
 use ottla_security::quotas::Mutations;
 use ottla_types::{Millis, NodeId, Offset};
 
-use crate::{Command, State};
+use crate::{Command, State, recovery::Recovery};
 
 /// State of one broker's session.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +28,8 @@ pub(crate) enum Timer {
     Balance,
     /// Next check of leaderless partitions.
     Leaderless,
+    /// Next election of the most complete logs.
+    Recover,
     /// Next removal of expired delegation tokens.
     ExpiredTokens,
 }
@@ -39,6 +41,8 @@ pub struct SoftState {
     now: Millis,
     sessions: BTreeMap<NodeId, Session>,
     pub(crate) timers: TimerQueue<Timer>,
+    /// Reports of brokers about their logs without a leader.
+    pub(crate) recovery: Recovery,
     /// Budgets of clients for new and deleted partitions (KIP-599).
     pub(crate) mutations: Mutations,
     /// Ids of delegation tokens by their index keys. `None` before the first search.
@@ -52,6 +56,7 @@ impl SoftState {
             now,
             sessions: BTreeMap::new(),
             timers: TimerQueue::default(),
+            recovery: Recovery::default(),
             mutations: Mutations::default(),
             tokens: None,
         };
@@ -82,6 +87,7 @@ impl SoftState {
                 Timer::SessionTimeout(_) => {}
                 Timer::Balance => commands.push(Command::Balance),
                 Timer::Leaderless => commands.push(Command::ElectLeaderless),
+                Timer::Recover => commands.push(Command::Recover),
                 Timer::ExpiredTokens => commands.push(Command::RemoveExpiredTokens),
             }
         }
@@ -109,7 +115,10 @@ impl SoftState {
         match self.sessions.get_mut(&id) {
             // A retry of the same registration keeps the session's state.
             Some(known) if known.epoch == epoch => {}
-            _ => drop(self.sessions.insert(id, session)),
+            _ => {
+                self.sessions.insert(id, session);
+                self.recovery.forget(id);
+            }
         }
         self.renew(id, now, state);
     }
@@ -157,5 +166,6 @@ impl SoftState {
     pub(crate) fn forget(&mut self, id: NodeId) {
         self.timers.cancel(&Timer::SessionTimeout(id));
         self.sessions.remove(&id);
+        self.recovery.forget(id);
     }
 }

@@ -3,15 +3,17 @@
 
 use std::{error::Error, fmt::Write, sync::Arc};
 
+use bytes::Bytes;
 use goldenscript::{ArgumentConsumer, Command as Line};
 use ottla_controller::{
     Command, Controller, Settings, SoftState, State, bootstrap_features, supported_features,
 };
 use ottla_machine::{Ctx, Machine, Token};
 use ottla_metadata::Fact;
+use ottla_partition::recovery::{LogReport, REPORTS_TAG, encode_reports};
 use ottla_protocol::{StrBytes, messages::*, persisted::metadata::BeginTransactionRecord};
 use ottla_security::quotas::Requester;
-use ottla_types::Millis;
+use ottla_types::{Millis, TopicPartitionId};
 use uuid::Uuid;
 
 use crate::support::{format_answer, format_record, parse_command};
@@ -143,9 +145,11 @@ impl Runner {
         let offset = key(args, "offset")?.unwrap_or(self.state.image.position.offset);
         let offline = args.take_key("offline").map(uuids).unwrap_or_default();
         let cordoned = args.take_key("cordoned").map(uuids);
+        let reports = self.reports(args)?;
         let wants: Vec<&str> = std::iter::from_fn(|| args.next_pos()).collect();
+        let unknown_tagged_fields = reports.map(|bytes| (REPORTS_TAG, bytes)).into_iter().collect();
         Ok(Command::BrokerHeartbeat(
-            BrokerHeartbeatRequest::default()
+            BrokerHeartbeatRequest { unknown_tagged_fields, ..Default::default() }
                 .with_broker_id(BrokerId(id))
                 .with_broker_epoch(epoch)
                 .with_current_metadata_offset(offset)
@@ -154,6 +158,29 @@ impl Runner {
                 .with_want_fence(wants.contains(&"fence"))
                 .with_want_shut_down(wants.contains(&"shutdown")),
         ))
+    }
+
+    /// Reads `log=END` and `lost=SYNCED`: a report about each partition without a leader. A heartbeat without `log`
+    /// is one of Kafka.
+    fn reports(&self, args: &mut ArgumentConsumer<'_>) -> Result<Option<Bytes>, Box<dyn Error>> {
+        let (Some(end), lost) = (key(args, "log")?, key(args, "lost")?) else { return Ok(None) };
+        let mut reports = Vec::new();
+        for topic in self.state.image.topics.iter() {
+            for (partition, state) in topic.iter().filter(|(_, state)| !state.has_leader()) {
+                let (leader_epoch, epochs) = (state.leader_epoch, vec![(0, 0)]);
+                let log = LogReport {
+                    leader_epoch,
+                    start: 0,
+                    end,
+                    epochs,
+                    lost,
+                    unclean: true,
+                    syncs_always: false,
+                };
+                reports.push((TopicPartitionId { topic: topic.id, partition }, log));
+            }
+        }
+        Ok(Some(encode_reports(&reports)))
     }
 
     fn create(&self, args: &mut ArgumentConsumer<'_>) -> Result<Command, Box<dyn Error>> {

@@ -1,0 +1,131 @@
+//! Unclean recovery: elects the most complete log if no available replica is known to have all committed records
+//! (KIP-966, docs/adr/0024).
+//!
+//! Brokers report their logs without a leader in each heartbeat. So the reports are soft state, and a new
+//! controller has them after one heartbeat interval.
+
+mod choice;
+
+use std::collections::BTreeMap;
+
+use ottla_metadata::{BrokerRegistration, Partition, Topic};
+use ottla_partition::recovery::{LogReport, REPORTS_TAG, decode_reports};
+use ottla_protocol::messages::BrokerHeartbeatRequest;
+use ottla_types::{LeaderEpoch, Millis, NodeId, TopicPartitionId};
+
+use self::choice::{Ballot, Presence};
+use crate::{
+    DecisionBuilder,
+    brokers::Timer,
+    elections::MAX_ELECTIONS_PER_DECISION,
+    partitions::{dir_online, topics_with},
+};
+
+/// Configuration key of the longest wait for absent replicas.
+const TIMEOUT: &str = "ottla.unclean.recovery.timeout.ms";
+
+/// Reports of one broker. `None` for a broker that cannot report, such as Kafka.
+type Reports = Option<BTreeMap<TopicPartitionId, LogReport>>;
+
+/// Soft state of unclean recoveries.
+#[derive(Debug, Default)]
+pub(crate) struct Recovery {
+    /// Reports in the last heartbeat of each broker's current process.
+    reports: BTreeMap<NodeId, Reports>,
+    /// Leader epoch of each partition that waits for absent replicas, and the begin of the wait.
+    waiting: BTreeMap<TopicPartitionId, (LeaderEpoch, Millis)>,
+}
+
+impl Recovery {
+    /// Forgets the reports of a process that has ended.
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        self.reports.remove(&node);
+    }
+
+    /// Returns a broker's report, unless the partition has had a leader since.
+    fn report(&self, node: NodeId, id: TopicPartitionId, partition: &Partition) -> Option<&LogReport> {
+        let report = self.reports.get(&node)?.as_ref()?.get(&id)?;
+        (report.leader_epoch == partition.leader_epoch).then_some(report)
+    }
+
+    fn cannot_report(&self, node: NodeId) -> bool {
+        matches!(self.reports.get(&node), Some(None))
+    }
+
+    /// True if a replica has reported lost records, and there are other replicas that may have them.
+    pub(crate) fn has_lost(&self, node: NodeId, id: TopicPartitionId, partition: &Partition) -> bool {
+        let report = self.report(node, id, partition);
+        partition.replicas.len() > 1 && report.is_some_and(|report| report.lost.is_some())
+    }
+
+    /// True if the log of the last known leader can be compared with other logs.
+    pub(crate) fn is_awaited(&self, partition: &Partition) -> bool {
+        partition.replicas.len() > 1 && partition.last_known_elr.iter().all(|last| !self.cannot_report(*last))
+    }
+}
+
+impl DecisionBuilder<'_, '_> {
+    /// Stores the reports of a heartbeat, and plans a recovery if they can lead to an election.
+    pub(crate) fn note_reports(&mut self, broker: &BrokerRegistration, request: &BrokerHeartbeatRequest) {
+        let field = request.unknown_tagged_fields.get(&REPORTS_TAG);
+        let reports: Reports = field.map(|bytes| decode_reports(bytes).into_iter().flatten().collect());
+        let has_reports = reports.as_ref().is_some_and(|reports| !reports.is_empty());
+        let is_first = self.soft.recovery.reports.insert(broker.id, reports).is_none();
+        // A new controller learns only now whether a last known leader can report.
+        if has_reports || (is_first && !broker.fenced && field.is_none()) {
+            self.soft.timers.set(Timer::Recover, self.ctx.now);
+        }
+    }
+
+    /// Elects leaders in all partitions that need not wait any longer for reports.
+    pub(crate) fn recover(&mut self) {
+        let (state, now) = (self.state, self.ctx.now);
+        let timeout_ms = state.layers().number(TIMEOUT);
+        let leaderless = |partition: &Partition| !partition.has_leader() && partition.replicas.len() > 1;
+        let before = std::mem::take(&mut self.soft.recovery.waiting);
+        for topic in topics_with(&state.image, &leaderless) {
+            let rules = self.rules(topic);
+            for (index, partition) in topic.iter().filter(|(_, partition)| leaderless(partition)) {
+                let id = TopicPartitionId { topic: topic.id, partition: index };
+                let since = before.get(&id).filter(|(epoch, _)| *epoch == partition.leader_epoch);
+                let since = since.map_or(now, |(_, since)| *since);
+                let ballot = self.ballot(id, partition);
+                let has_reports = ballot.has_reports();
+                let leader = match rules.unclean_election {
+                    true => ballot.best(),
+                    false => ballot.winner(now.since(since) >= timeout_ms, rules.min_isr),
+                };
+                if self.facts.len() >= MAX_ELECTIONS_PER_DECISION {
+                    self.soft.timers.set(Timer::Recover, now);
+                } else if self.change(topic, index, |change| change.most_complete = leader).is_some() {
+                    continue;
+                }
+                if has_reports {
+                    self.soft.recovery.waiting.insert(id, (partition.leader_epoch, since));
+                }
+            }
+        }
+    }
+
+    /// Returns the best of the available replicas, for an operator's unclean election. `None` without reports.
+    pub(crate) fn best_replica(&self, topic: &Topic, index: i32) -> Option<NodeId> {
+        let id = TopicPartitionId { topic: topic.id, partition: index };
+        self.ballot(id, &*self.partition(topic, index)?).best()
+    }
+
+    fn ballot<'a>(&'a self, id: TopicPartitionId, partition: &'a Partition) -> Ballot<'a> {
+        let recovery = &self.soft.recovery;
+        let presence = |node| match recovery.report(node, id, partition) {
+            _ if !self.state.is_active(node) || !dir_online(self.image(), partition, node) => {
+                Presence::Absent
+            }
+            Some(report) => Presence::Reported(report),
+            None if recovery.cannot_report(node) => Presence::Silent,
+            None => Presence::Absent,
+        };
+        Ballot {
+            partition,
+            replicas: partition.replicas.iter().map(|node| (*node, presence(*node))).collect(),
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Chooses the leader of one partition from the reports about its logs.
+
+use std::cmp::Reverse;
+
+use ottla_metadata::Partition;
+use ottla_partition::recovery::LogReport;
+use ottla_types::NodeId;
+
+/// Knowledge about one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Presence<'a> {
+    /// The replica is not available, or has not reported yet.
+    Absent,
+    /// The replica is available, but its broker cannot report. It is a Kafka broker.
+    Silent,
+    /// The replica is available and has this log.
+    Reported(&'a LogReport),
+}
+
+/// A partition without a leader, and its replicas in the order of preference.
+pub(super) struct Ballot<'a> {
+    pub(super) partition: &'a Partition,
+    pub(super) replicas: Vec<(NodeId, Presence<'a>)>,
+}
+
+impl<'a> Ballot<'a> {
+    fn reports(&self) -> impl Iterator<Item = (NodeId, &'a LogReport)> {
+        self.replicas.iter().filter_map(|(node, presence)| match presence {
+            Presence::Reported(report) => Some((*node, *report)),
+            Presence::Absent | Presence::Silent => None,
+        })
+    }
+
+    fn nodes(&self, wanted: Presence<'a>) -> impl Iterator<Item = NodeId> {
+        self.replicas.iter().filter(move |(_, presence)| *presence == wanted).map(|(node, _)| *node)
+    }
+
+    pub(super) fn has_reports(&self) -> bool {
+        self.reports().next().is_some()
+    }
+
+    /// Returns the leader of an automatic election; `None` if the partition must wait for absent replicas.
+    ///
+    /// After the timeout, the wait goes on if an absent replica is known to be better. That is so if reported logs
+    /// lack records that they had synced. It is also so for an absent eligible replica, unless so many replicas
+    /// have crashed that no setting promises their unsynced records.
+    pub(super) fn winner(&self, timed_out: bool, min_isr: usize) -> Option<NodeId> {
+        if self.nodes(Presence::Absent).next().is_none() {
+            return self.best();
+        }
+        let (node, log) = self.most_complete()?;
+        let is_eligible = |node| self.partition.is_in_sync(node) || self.partition.elr.contains(&node);
+        let crashed = self.reports().filter(|(_, report)| report.unclean).count();
+        let may_give_up = !self.nodes(Presence::Absent).any(is_eligible) || crashed >= min_isr.max(2);
+        (timed_out && may_give_up && !self.is_short(log)).then_some(node)
+    }
+
+    /// Returns the best available replica; `None` if none has reported. An unknown log is better than one that
+    /// is known to lack records.
+    pub(super) fn best(&self) -> Option<NodeId> {
+        let (node, log) = self.most_complete()?;
+        self.nodes(Presence::Silent).next().filter(|_| self.is_short(log)).or(Some(node))
+    }
+
+    /// True if `log` lacks records that a replica had synced. A log that is gone without a trace says nothing
+    /// about other logs.
+    fn is_short(&self, log: &LogReport) -> bool {
+        let synced =
+            self.reports().filter_map(|(_, report)| report.lost).filter(|synced| *synced != i64::MAX);
+        log.lost.is_some() || synced.max().is_some_and(|synced| log.end < synced)
+    }
+
+    /// Returns the log with the newest last record.
+    fn most_complete(&self) -> Option<(NodeId, &'a LogReport)> {
+        let last = self.partition.last_known_elr.first().copied();
+        // Only committed records are deleted, so a log that ends before another one's start is outdated.
+        let start = self.reports().map(|(_, report)| report.start).max()?;
+        // A last leader that has synced everything has all acknowledged records. A log that differs from it has
+        // records of a replaced leader, even if their epoch is newer.
+        let whole = self.reports().find(|(node, report)| {
+            Some(*node) == last && report.syncs_always && report.lost.is_none() && report.end >= start
+        });
+        let rank = |(place, (node, log)): &(usize, (NodeId, &LogReport))| {
+            let is_valid = log.end >= start && whole.is_none_or(|(_, whole)| log.contains(whole));
+            (is_valid, log.last_epoch(), log.end, log.lost.is_none(), Some(*node) == last, Reverse(*place))
+        };
+        self.reports().enumerate().max_by_key(rank).map(|(_, best)| best)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::LeaderRecoveryState;
+    use ottla_types::{LeaderEpoch, NO_LEADER, Offset};
+
+    use super::{
+        Presence::{Absent, Reported, Silent},
+        *,
+    };
+
+    fn log(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
+        let epochs = epochs.to_vec();
+        LogReport { leader_epoch: 9, start: 0, end, epochs, lost: None, unclean: true, syncs_always: false }
+    }
+
+    /// Returns the automatic leader before and after the timeout, and the operator's. Broker 3 has led last.
+    fn leaders(elr: &[NodeId], replicas: [Presence<'_>; 3]) -> [Option<NodeId>; 3] {
+        let partition = Partition {
+            replicas: vec![1, 2, 3],
+            directories: Vec::new(),
+            isr: Vec::new(),
+            removing_replicas: Vec::new(),
+            adding_replicas: Vec::new(),
+            elr: elr.to_vec(),
+            last_known_elr: vec![3],
+            leader: NO_LEADER,
+            leader_recovery_state: LeaderRecoveryState::Recovered,
+            leader_epoch: 9,
+            partition_epoch: 9,
+        };
+        let ballot = Ballot { partition: &partition, replicas: (1..).zip(replicas).collect() };
+        [ballot.winner(false, 1), ballot.winner(true, 1), ballot.best()]
+    }
+
+    fn winner(logs: [&LogReport; 3]) -> Option<NodeId> {
+        leaders(&[], logs.map(Reported))[0]
+    }
+
+    #[test]
+    fn elects_the_newest_log_when_all_have_reported() {
+        let (empty, short, long) = (log(&[], 0), log(&[(1, 0)], 5), log(&[(1, 0)], 100));
+        assert_eq!(winner([&short, &long, &empty]), Some(2));
+        assert_eq!(winner([&log(&[(1, 0), (2, 5)], 6), &long, &empty]), Some(1), "the epoch counts first");
+        assert_eq!(winner([&long, &long, &long]), Some(3), "the last leader wins a tie");
+        assert_eq!(winner([&long, &long, &empty]), Some(1), "then the preferred one");
+        let deleted = LogReport { start: 200, ..log(&[], 200) };
+        assert_eq!(winner([&long, &deleted, &short]), Some(2), "the others are outdated");
+    }
+
+    #[test]
+    fn keeps_records_of_last_leader_when_it_syncs_always() {
+        let last = LogReport { syncs_always: true, ..log(&[(1, 0)], 12) };
+        let (replaced, further) = (log(&[(1, 0), (2, 10)], 30), log(&[(1, 0)], 14));
+        assert_eq!(winner([&replaced, &further, &last]), Some(2));
+    }
+
+    #[test]
+    fn waits_for_an_absent_replica_until_the_timeout() {
+        let (short, long) = (log(&[(1, 0)], 5), log(&[(1, 0)], 100));
+        assert_eq!(leaders(&[3], [Reported(&short), Reported(&long), Absent]), [None, Some(2), Some(2)]);
+        assert_eq!(leaders(&[], [Reported(&short), Absent, Absent]), [None, Some(1), Some(1)]);
+        assert_eq!(leaders(&[], [Absent, Silent, Absent]), [None; 3]);
+    }
+
+    #[test]
+    fn waits_for_an_operator_when_an_absent_log_is_better() {
+        let (crashed, lagging) = (log(&[(1, 0)], 5), LogReport { unclean: false, ..log(&[(1, 0)], 9) });
+        assert_eq!(leaders(&[3], [Reported(&crashed), Reported(&lagging), Absent]), [None, None, Some(2)]);
+        let damaged = LogReport { lost: Some(50), ..crashed };
+        assert_eq!(leaders(&[], [Reported(&damaged), Reported(&lagging), Absent]), [None, None, Some(2)]);
+    }
+
+    #[test]
+    fn prefers_a_kafka_broker_only_to_a_damaged_log() {
+        let whole = log(&[(1, 0)], 5);
+        assert_eq!(leaders(&[], [Silent, Reported(&whole), Silent]), [Some(2); 3]);
+        let damaged = LogReport { lost: Some(50), ..whole };
+        assert_eq!(leaders(&[], [Silent, Reported(&damaged), Silent]), [Some(1); 3]);
+    }
+}
