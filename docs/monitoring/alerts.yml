@@ -31,6 +31,10 @@ groups:
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         annotations:
           summary: "{{ $value }} log directories of {{ $labels.instance }} have failed"
+      - alert: ReplicasHaveLostRecords
+        expr: ottla_replicas_with_lost_records > 0
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} lack records that they had on disk. Check the disk"
       - alert: ConsumerGroupLags
         expr: sum by (job, consumergroup, topic) (kafka_consumergroup_lag) > 100000
         for: 10m

@@ -10,7 +10,7 @@ use ottla_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerId, BrokerRegistrationRequest,
     broker_registration_request::{Feature, Listener},
 };
-use ottla_replica::ReplicaManager;
+use ottla_replica::{REPORTS_TAG, ReplicaManager, encode_reports};
 use ottla_storage::LogDir;
 use ottla_types::{ErrorCode, NodeId};
 use tokio::time::{Instant, sleep, timeout};
@@ -161,11 +161,11 @@ pub fn request(
             .with_max_supported_version(feature.max)
     });
     // The previous epoch is known only after a clean shutdown, and only if all log dirs have the same one
-    // (KIP-966).
+    // (KIP-966). It promises that no record is missing.
+    let is_whole = replicas.failed_dirs() == 0 && !replicas.started_with_loss();
     let mut epochs = dirs.iter().map(LogDir::previous_broker_epoch);
     let first = epochs.next().flatten();
-    let previous =
-        first.filter(|first| epochs.all(|epoch| epoch == Some(*first)) && replicas.failed_dirs() == 0);
+    let previous = first.filter(|first| epochs.all(|epoch| epoch == Some(*first)) && is_whole);
     BrokerRegistrationRequest::default()
         .with_broker_id(BrokerId(config.node_id))
         .with_cluster_id(text(cluster_id))
@@ -256,7 +256,7 @@ impl Registration {
         // Controllers of older releases do not know these fields.
         let offline = if level >= directory::LEVEL { replicas.offline_dir_ids() } else { Vec::new() };
         let cordoned = (level >= CORDONED).then(|| replicas.cordoned_dir_ids());
-        let request = BrokerHeartbeatRequest::default()
+        let mut request = BrokerHeartbeatRequest::default()
             .with_broker_id(BrokerId(self.node_id))
             .with_broker_epoch(self.epoch)
             .with_current_metadata_offset(image.position.offset)
@@ -264,6 +264,8 @@ impl Registration {
             .with_cordoned_log_dirs(cordoned)
             .with_want_shut_down(shut_down);
         drop(image);
+        // The field is sent even without reports, so that the controller knows that it can wait for them.
+        request.unknown_tagged_fields.insert(REPORTS_TAG, encode_reports(&replicas.log_reports()));
         match controller.heartbeat(request).await {
             Ok(answer) => match ErrorCode(answer.error_code) {
                 ErrorCode::NONE => Ok(answer),
@@ -278,8 +280,8 @@ impl Registration {
         }
     }
 
-    /// Sends heartbeats until the future is dropped. A failed log dir is reported at once. Returns the reason
-    /// if this process has to end because of its log dirs.
+    /// Sends heartbeats until the future is dropped. A failed log dir and a log without a leader are reported at
+    /// once. Returns the reason if this process has to end because of its log dirs.
     pub async fn keep_alive(self, interval: Duration, mut dirs: DirWatch) -> String {
         let mut wait = interval;
         let mut logged = String::new();
@@ -287,6 +289,7 @@ impl Registration {
             tokio::select! {
                 () = sleep(wait) => {}
                 () = dirs.failed() => {}
+                () = self.links.replicas.new_log_report() => {}
             }
             if let Some(why) = dirs.fatal(Instant::now()) {
                 return why;

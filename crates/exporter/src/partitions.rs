@@ -19,6 +19,7 @@ struct Held {
     size: u64,
     segments: usize,
     min_isr: usize,
+    has_lost_records: bool,
 }
 
 /// Name of a metric, its help, and its value.
@@ -96,6 +97,7 @@ impl Held {
             size: replica.size(),
             segments: replica.segment_count(),
             min_isr: replica.settings().min_insync_replicas,
+            has_lost_records: replica.has_lost_records(),
         }
     }
 
@@ -163,6 +165,8 @@ pub(crate) fn write(text: &mut Text, replicas: &ReplicaManager, metrics: &Metric
         .sample(&Labels::new(&[("clientId", &"Replica")]), replicas.max_lag());
     text.gauge("kafka_log_logmanager_offlinelogdirectorycount", "Log directories that have failed")
         .value(replicas.failed_dirs());
+    text.gauge("ottla_replicas_with_lost_records", "Replicas that lack records which they had on disk")
+        .value(held.iter().filter(|held| held.has_lost_records).count());
     if detail >= Detail::Partition {
         write_each(text, OF_REPLICAS, held.iter());
         write_each(text, OF_LEADERS, held.iter().filter(|held| held.view.is_leader));

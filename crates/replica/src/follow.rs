@@ -107,15 +107,6 @@ fn parse(records: &Bytes, epoch: LeaderEpoch) -> Result<Batches, Refusal> {
     Ok(parsed)
 }
 
-fn position(owned: &Owned) -> Position {
-    let partition = &owned.partition;
-    Position {
-        log_start: partition.log_start(),
-        log_end: partition.log_end(),
-        last_epoch: partition.epochs().latest().map_or(-1, |(epoch, _)| epoch),
-    }
-}
-
 fn follows(owned: &Owned, leader: LeaderRef) -> bool {
     owned.log.is_some()
         && owned.partition.role() == Role::Follower { leader: leader.node, leader_epoch: leader.epoch }
@@ -124,7 +115,7 @@ fn follows(owned: &Owned, leader: LeaderRef) -> bool {
 impl Replica {
     /// Returns the start and end of the log.
     pub(crate) fn position(&self) -> Position {
-        self.with(|owned| position(owned))
+        self.with(|owned| owned.partition.position())
     }
 
     /// Appends a leader's batches unchanged, in one write. Takes over the leader's high watermark and log
@@ -142,10 +133,18 @@ impl Replica {
         }
         let (now, wall) = (self.clock.ticks(), self.clock.wall());
         let (result, wakeup, bytes) = self.with(|owned| {
-            if !follows(owned, sent.leader) || owned.partition.log_end() != sent.offset {
+            if !follows(owned, sent.leader) || owned.partition.position().log_end != sent.offset {
                 return Err(FollowError::OutOfDate);
             }
             let mut effects = Effects::default();
+            owned.partition.on(now, Event::LeaderAnswered, &mut effects);
+            if effects.truncate_to.is_some() {
+                self.perform(owned, &mut effects);
+                effects.truncate_to = None;
+                if owned.partition.log_end() != sent.offset {
+                    return Err(FollowError::OutOfDate);
+                }
+            }
             let written = self.write_batches(owned, &parsed, sent, &mut effects);
             // After an error, the log may still have the first batches.
             let end = owned.log.as_ref().map_or(0, Log::log_end);
@@ -162,14 +161,14 @@ impl Replica {
             if written.is_ok() {
                 let (high_watermark, log_start) = (sent.high_watermark, sent.log_start);
                 owned.partition.on(now, Event::LeaderProgress { high_watermark, log_start }, &mut effects);
-                // The only possible effect is another log start.
+                // The possible effects are another log start, and the end of a loss.
                 self.perform(owned, &mut effects);
             }
             let wakeup = self.publish(owned, &effects);
             if bytes > 0 {
                 self.sync_if_due(owned, &self.settings.load(), owned.partition.log_end() - before, now);
             }
-            Ok((written.map(|()| position(owned)), wakeup, bytes))
+            Ok((written.map(|()| owned.partition.position()), wakeup, bytes))
         })?;
         self.wake(wakeup);
         self.agenda.appended(bytes);
@@ -189,7 +188,7 @@ impl Replica {
             let mut effects = Effects::default();
             owned.partition.on(self.clock.ticks(), event, &mut effects);
             self.perform(owned, &mut effects);
-            Ok((position(owned), self.publish(owned, &effects)))
+            Ok((owned.partition.position(), self.publish(owned, &effects)))
         })?;
         self.wake(wakeup);
         if self.is_offline() { Err(FollowError::Offline) } else { Ok(position) }

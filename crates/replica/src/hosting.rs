@@ -47,6 +47,8 @@ struct Changes {
     following: Vec<(Arc<Replica>, Following)>,
     /// Leaders that propose an in-sync set.
     proposing: Vec<TopicPartitionId>,
+    /// Replicated partitions that have no leader.
+    leaderless: Vec<TopicPartitionId>,
 }
 
 /// Applies images, one at a time.
@@ -148,8 +150,9 @@ impl Hosting {
     }
 
     fn report_changes(&mut self) {
-        let Changes { leadership, following, proposing } = std::mem::take(&mut self.changes);
+        let Changes { leadership, following, proposing, leaderless } = std::mem::take(&mut self.changes);
         proposing.into_iter().for_each(|id| self.parts.in_sync.propose(id));
+        self.parts.leaderless.add(leaderless);
         self.parts.replication.follow(following);
         for change in &leadership {
             self.listeners.iter().for_each(|listener| listener(change));
@@ -326,6 +329,9 @@ impl Hosting {
         if leads && assigned.replicas.len() > 1 {
             in_sync.add_leader(replica);
         }
+        if !assigned.has_leader() && assigned.replicas.len() > 1 {
+            self.changes.leaderless.push(replica.id());
+        }
         if (leads, assigned.leader, leader_epoch) != (before.is_leader, before.leader, before.leader_epoch) {
             let leader = if leads { NO_LEADER } else { assigned.leader };
             self.changes.following.push((Arc::clone(replica), Following { leader, leader_epoch }));
@@ -357,12 +363,14 @@ impl Hosting {
     /// Stops applying images. Returns the logs without a replica, and the broker epoch for the clean shutdown
     /// files.
     ///
-    /// The epoch tells the next start that no replica was lost. It is -1 if a damaged replica is still in
-    /// sync or in the ELR. Once an operator has moved its log away, the replica is recreated empty, and must
+    /// The epoch tells the next start that no replica was lost. It is -1 if a replica lacks lost records, or if a
+    /// damaged replica is still in sync or in the ELR. Once an operator has moved its log away, the replica is recreated empty, and must
     /// not be elected. With -1, no replica of this broker is eligible.
     pub(crate) fn close(&mut self, broker_epoch: i64) -> (i64, Vec<(Arc<Dir>, Log)>) {
         self.closed = true;
-        let Logs { found, futures, damaged } = std::mem::take(&mut self.logs);
+        let mut has_loss = self.logs.has_loss();
+        self.parts.registry.each(|replica| has_loss |= replica.has_lost_records());
+        let Logs { found, futures, damaged, .. } = std::mem::take(&mut self.logs);
         let (image, node) = (self.parts.registry.image(), self.parts.registry.node);
         let counts = |name: &TopicPartition| {
             let partition = image.partition(&name.topic, name.partition);
@@ -371,7 +379,7 @@ impl Hosting {
         // The broker epoch is the offset of the registration in the metadata log. An older image may lack the
         // partition.
         let is_old = image.position.offset < broker_epoch;
-        let lost = !damaged.is_empty() && (is_old || damaged.iter().any(counts));
+        let lost = has_loss || (!damaged.is_empty() && (is_old || damaged.iter().any(counts)));
         let found = found.into_values().map(|(dir, found)| (dir, found.log));
         (if lost { -1 } else { broker_epoch }, found.chain(futures.into_values()).collect())
     }

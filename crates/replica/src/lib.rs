@@ -14,6 +14,8 @@
 //! | `dirs`, `moves`, `assignments` | choose log dirs, move logs between them, report them to the controller |
 //! | `in_sync` | proposes in-sync sets to the controller |
 //! | `fetcher` | follows leaders |
+//! | `leaderless` | reports logs without a leader to the controller |
+//! | `flusher` | syncs logs in the background |
 //! | `cleaner` | compacts logs |
 //! | `retention`, `deletion` | delete old segments, and records on request |
 //! | `upkeep` | runs periodic jobs |
@@ -32,11 +34,13 @@ mod describe;
 mod dirs;
 mod disk_space;
 mod fetcher;
+mod flusher;
 mod follow;
 mod followed;
 mod future;
 mod hosting;
 mod in_sync;
+mod leaderless;
 mod load;
 mod manager;
 mod moves;
@@ -71,6 +75,7 @@ pub use options::ReplicaOptions;
 pub use ottla_partition::{
     AbortedTransaction, EpochEnd, FetchPosition, FollowerFetch, IsrAnswer, IsrProposal, Marker, Origin,
     ProducerState, RemoteReplica, TransactionEnd, View,
+    recovery::{REPORTS_TAG, encode_reports},
 };
 pub use poll::LongPoll;
 pub use read::{Fetched, ReadAs, ReadRequest};

@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use ottla_partition::{BatchInfo, Marker, Partition, ProducerTable, TransactionEnd};
 use ottla_records::{Batch, BatchHeader};
-use ottla_storage::{Fault, Loader, Log, LogConfig, LogDir, PartitionLoader};
+use ottla_storage::{Fault, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader};
 use ottla_types::{Clock, Millis, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
@@ -28,12 +28,19 @@ pub(crate) struct Logs {
     pub(crate) futures: HashMap<TopicPartition, (Arc<Dir>, Log)>,
     /// Partitions whose logs cannot be opened.
     pub(crate) damaged: HashSet<TopicPartition>,
+    /// Logs that had records, and that no dir has any more.
+    pub(crate) missing: HashMap<TopicPartition, (Arc<Dir>, MissingLog)>,
 }
 
 impl Logs {
     /// True if the partition has a log, also if it is damaged or a copy.
     pub(crate) fn has(&self, name: &TopicPartition) -> bool {
         self.found.contains_key(name) || self.futures.contains_key(name) || self.damaged.contains(name)
+    }
+
+    /// True if records are gone that were on disk.
+    pub(crate) fn has_loss(&self) -> bool {
+        !self.missing.is_empty() || self.found.values().any(|(_, found)| found.log.loss().is_some())
     }
 }
 
@@ -45,7 +52,7 @@ pub(crate) fn load(
     clock: &dyn Clock,
 ) -> Result<(Vec<Arc<Dir>>, Logs), Fault> {
     let (mut dirs, mut logs, mut places) = (Vec::new(), Logs::default(), HashMap::new());
-    let (count, mut failed) = (storages.len(), 0);
+    let (count, mut failed, mut missing) = (storages.len(), 0, Vec::new());
     for (number, storage) in storages.into_iter().enumerate() {
         let dir = Arc::new(Dir::open(number, storage, options, alarm)?);
         dirs.push(Arc::clone(&dir));
@@ -55,6 +62,7 @@ pub(crate) fn load(
             found: Arc::default(),
             futures: Arc::default(),
             damaged: Mutex::default(),
+            missing: Mutex::default(),
         };
         if let Err(fault) = dir.storage.load(&finder) {
             failed += 1;
@@ -72,6 +80,7 @@ pub(crate) fn load(
             }
         }
         logs.damaged.extend(damaged);
+        missing.extend(finder.missing.into_inner().into_iter().map(|log| (Arc::clone(&dir), log)));
         let named = found.into_iter().map(|found| (found.log.partition().clone(), (Arc::clone(&dir), found)));
         logs.found.extend(named);
         for Found { log, .. } in std::mem::take(&mut *finder.futures.lock()) {
@@ -84,6 +93,14 @@ pub(crate) fn load(
             }
         }
     }
+    for (dir, log) in missing {
+        if logs.found.contains_key(&log.partition) || logs.damaged.contains(&log.partition) {
+            // The log has moved to another dir.
+            dir.check(dir.storage.forget_missing(&log.partition));
+        } else {
+            logs.missing.insert(log.partition.clone(), (dir, log));
+        }
+    }
     Ok((dirs, logs))
 }
 
@@ -94,6 +111,7 @@ struct Finder {
     found: Arc<Mutex<Vec<Found>>>,
     futures: Arc<Mutex<Vec<Found>>>,
     damaged: Mutex<Vec<TopicPartition>>,
+    missing: Mutex<Vec<MissingLog>>,
 }
 
 impl Finder {
@@ -114,6 +132,10 @@ impl Loader for Finder {
 
     fn begin_future(&self, _: &TopicPartition, _: TopicId) -> Option<Box<dyn PartitionLoader>> {
         Some(self.load_into(&self.futures))
+    }
+
+    fn missing(&self, log: MissingLog) {
+        self.missing.lock().push(log);
     }
 
     fn failed(&self, partition: &TopicPartition, fault: Fault) -> Result<(), Fault> {

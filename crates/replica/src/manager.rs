@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_config::BrokerConfig;
 use ottla_metadata::Image;
 use ottla_metrics::Traffic;
-use ottla_partition::{Event, FollowerFetch, IsrAnswer, IsrProposal};
+use ottla_partition::{Event, FollowerFetch, IsrAnswer, IsrProposal, recovery::LogReport};
 use ottla_storage::{Fault, Log, LogDir};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId,
@@ -21,6 +21,7 @@ use crate::{
     cleaner::{Cleaner, CleanerStatus},
     deletion,
     describe::describe,
+    flusher,
     hosting::Hosting,
     load,
     parts::Parts,
@@ -38,6 +39,9 @@ pub struct ReplicaManager {
     hosting: Arc<Mutex<Hosting>>,
     upkeep: Arc<Upkeep>,
     upkeep_thread: Worker,
+    flusher: Worker,
+    /// True if the start has found that records are missing which were on disk.
+    started_with_loss: bool,
     cleaner: Arc<Cleaner>,
 }
 
@@ -58,6 +62,7 @@ impl ReplicaManager {
         let (dirs, logs) = load::load(dirs, &options, &upkeep_thread.alarm, &*clock)?;
         let path = dirs.first().map(|dir| dir.path().to_path_buf()).unwrap_or_default();
         let parts = Parts::new(&options, dirs, clock, Arc::clone(&upkeep_thread.alarm));
+        let started_with_loss = logs.has_loss();
         let hosting = Arc::new(Mutex::new(Hosting::new(parts.clone(), logs)));
         let upkeep = Arc::new(Upkeep::new(&options, parts.clone(), Arc::clone(&hosting)));
         let op = "start the upkeep thread for";
@@ -65,14 +70,17 @@ impl ReplicaManager {
         let cleaner = Arc::new(Cleaner::new(Arc::clone(&parts.registry), Arc::clone(&parts.dirs)));
         let op = "start the log cleaner for";
         cleaner.start().map_err(|source| Fault::Io { op, path: path.clone(), source })?;
+        let (op, flusher) = ("start the log flusher for", Worker::default());
+        let started = flusher::start(&flusher, Arc::clone(&parts.registry));
+        started.map_err(|source| Fault::Io { op, path: path.clone(), source })?;
         let op = "start log retention for";
         parts.retention.start().map_err(|source| Fault::Io { op, path, source })?;
-        Ok(Arc::new(Self { parts, hosting, upkeep, upkeep_thread, cleaner }))
+        Ok(Arc::new(Self { parts, hosting, upkeep, upkeep_thread, flusher, started_with_loss, cleaner }))
     }
 
     /// Closes all logs and marks the dirs as clean. Pending syncs are completed first. Later requests find no
     /// leader. Stores `broker_epoch`, which proves to the controller that no records were lost (KIP-966).
-    /// Stores -1 instead if a damaged replica is in the ISR or ELR.
+    /// Stores -1 instead if a replica has lost records, or if a damaged one is in the ISR or ELR.
     ///
     /// # Errors
     /// The first fault. The other logs and dirs are still closed.
@@ -98,9 +106,28 @@ impl ReplicaManager {
         self.parts.assignments.stop();
         self.parts.moves.stop();
         self.upkeep_thread.stop();
+        self.flusher.stop();
         self.cleaner.stop();
         self.parts.retention.stop();
         self.parts.dirs.opened().iter().for_each(|dir| dir.syncer.stop());
+    }
+
+    /// True if the start has found that synced records are missing. The broker must then register as after a
+    /// crash, so that its replicas are not eligible to lead (KIP-966).
+    #[must_use]
+    pub fn started_with_loss(&self) -> bool {
+        self.started_with_loss
+    }
+
+    /// Returns reports about the logs of replicated partitions without a leader, for the next heartbeat.
+    #[must_use]
+    pub fn log_reports(&self) -> Vec<(TopicPartitionId, LogReport)> {
+        self.parts.leaderless.reports()
+    }
+
+    /// Waits until [`log_reports`](Self::log_reports) has a new report. Only one task may wait.
+    pub async fn new_log_report(&self) {
+        self.parts.leaderless.added().await;
     }
 
     /// Returns the state of the log cleaner.
@@ -393,6 +420,11 @@ impl ReplicaManager {
     pub fn compact_logs(&self) {
         let now = self.parts.registry.clock.monotonic();
         while self.cleaner.clean_dirtiest(&Alarm::default(), now) {}
+    }
+
+    /// Syncs the logs that are due, as the flusher's thread does.
+    pub fn flush_logs(&self) {
+        flusher::flush(&self.parts.registry, &|| false);
     }
 
     /// Writes all checkpoints now, also Kafka's files.

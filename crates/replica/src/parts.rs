@@ -11,6 +11,7 @@ use crate::{
     dirs::{Dir, Dirs},
     fetcher::Replication,
     in_sync::InSync,
+    leaderless::Leaderless,
     moves::Moves,
     registry::Registry,
     retention::Retention,
@@ -30,6 +31,8 @@ pub(crate) struct Parts {
     pub(crate) throttles: Arc<Throttles>,
     /// Proposals of in-sync sets.
     pub(crate) in_sync: Arc<InSync>,
+    /// Reports of logs without a leader.
+    pub(crate) leaderless: Arc<Leaderless>,
     /// Reports of log dirs to the controller.
     pub(crate) assignments: Arc<Assignments>,
     /// Moves of replicas between log dirs.
@@ -54,6 +57,7 @@ impl Parts {
             dirs: Arc::new(Dirs::new(dirs, options.offline_dirs.clone())),
             agenda: Arc::new(Agenda::new(alarm, options.checkpoint_bytes)),
             in_sync: Arc::new(InSync::new(Arc::clone(&registry), Arc::clone(&options.metrics))),
+            leaderless: Arc::new(Leaderless::new(Arc::clone(&registry))),
             moves: Arc::new(Moves::new(Arc::clone(&registry), Arc::clone(&assignments))),
             retention: Arc::new(Retention::new(Arc::clone(&registry))),
             replication: Arc::new(Replication::new(Arc::clone(&registry), Arc::clone(&throttles))),

@@ -23,7 +23,12 @@ use parking_lot::Mutex;
 use self::waiting::Waiters;
 pub(crate) use self::waiting::Wakeup;
 use crate::{
-    agenda::Agenda, deletion::WaitingDeletions, dirs::Dir, future::FutureLog, load, ticket::Pending,
+    agenda::Agenda,
+    deletion::WaitingDeletions,
+    dirs::Dir,
+    future::FutureLog,
+    load,
+    ticket::{Pending, Ticket},
 };
 
 /// State behind the replica's lock.
@@ -154,6 +159,12 @@ impl Replica {
         self.place().dir.is_offline()
     }
 
+    /// True if the replica has lost records that were on disk, and has not fetched them again yet.
+    #[must_use]
+    pub fn has_lost_records(&self) -> bool {
+        self.with(|owned| owned.partition.loss().is_some())
+    }
+
     /// True if this broker still holds the replica and can read its log.
     pub(crate) fn is_in_service(&self) -> bool {
         !self.removed.load(Ordering::Acquire) && !self.is_offline()
@@ -200,6 +211,18 @@ impl Replica {
         self.with(|owned| owned.unsynced_records = 0);
         let place = self.place();
         place.dir.check(place.reader.sync_up_to(place.reader.log_end()));
+    }
+
+    /// Asks the dir's sync threads to sync all records of the log.
+    pub(crate) fn sync_ticket(&self) -> Ticket {
+        let place = self.place();
+        let end = place.reader.log_end();
+        if place.reader.recovery_point() >= end {
+            return Ticket::DONE;
+        }
+        let pending = Pending::new(1);
+        place.dir.syncer.sync(Arc::clone(&place.reader), end, Arc::clone(&pending));
+        Ticket(Some(pending))
     }
 
     /// Stores the high watermark for Kafka's checkpoint files. False if it has not changed.

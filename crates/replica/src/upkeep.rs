@@ -74,6 +74,7 @@ impl Upkeep {
         self.check_disk_space();
         self.hosting.lock().create_refused();
         in_sync.check_lag(now);
+        self.parts.leaderless.warn_if_due(now);
         let (checkpoint, high_watermarks, producers) = {
             let mut timers = self.timers.lock();
             if agenda.needs_checkpoint() {

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_config::AcksAllFsync;
 use ottla_partition::{
     Event,
     fetcher::{Core, Step, Verdict},
@@ -22,7 +23,7 @@ use super::{
     message::{self, FetchedPartition},
 };
 use crate::{
-    FrameRef, Replica,
+    FrameRef, Replica, Ticket,
     follow::{FollowError, FromLeader, LeaderRef},
     registry::Registry,
     throttle::Throttles,
@@ -45,9 +46,12 @@ pub(super) struct Task {
 
 impl Task {
     pub(super) fn new(leader: NodeId, registry: &Arc<Registry>, throttles: Arc<Throttles>) -> Self {
+        let config = registry.config();
+        let always = config.dirs.acks_all_fsync == AcksAllFsync::Always;
+        let core = Core::new(config.replica_fetch.backoff_ms.into()).syncing(always);
         Self {
             leader,
-            core: Mutex::new(Core::new(registry.config().replica_fetch.backoff_ms.into())),
+            core: Mutex::new(core),
             registry: Arc::downgrade(registry),
             clock: Arc::clone(&registry.clock),
             throttles,
@@ -100,6 +104,12 @@ impl Task {
                     drop(registry);
                     self.locate(&*link, &lost).await;
                 }
+                Step::Sync(keys) => {
+                    let begin = |key| Some((key, registry.by_id(key)?.sync_ticket()));
+                    let tickets = keys.into_iter().filter_map(begin).collect();
+                    drop(registry);
+                    self.await_syncs(tickets).await;
+                }
                 Step::Fetch(request) => {
                     let request = message::fetch(&registry, broker_epoch, &request);
                     drop(registry);
@@ -126,6 +136,15 @@ impl Task {
             // The caller asks the core again in both cases.
             Some(ms) => drop(tokio::time::timeout(millis(ms), changed).await),
             None => changed.await,
+        }
+    }
+
+    async fn await_syncs(&self, tickets: Vec<(TopicPartitionId, Ticket)>) {
+        // The last ticket is done last, so the task wakes about once.
+        for (key, ticket) in tickets.iter().rev() {
+            if ticket.done().await != ErrorCode::NONE {
+                self.core.lock().sync_failed(key, self.clock.ticks());
+            }
         }
     }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use ottla_config::TopicConfig;
 use ottla_metadata::{Partition as Assigned, Topic, directory};
 use ottla_metrics::Traffic;
-use ottla_partition::{LeaderEpochs, Partition};
+use ottla_partition::{LeaderEpochs, Partition, recovery::Loss};
 use ottla_storage::Log;
-use ottla_types::{TopicId, TopicPartition, TopicPartitionId};
+use ottla_types::{Offset, TopicId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
 
 use super::Hosting;
@@ -44,9 +44,11 @@ impl Hosting {
         };
         let (dir, Found { mut log, producers }) = match found {
             Some(found) => found,
-            None => self.create_log(name, topic.id, assigned_dir, settings)?,
+            None => self.create_log(name.clone(), topic.id, assigned_dir, settings)?,
         };
         log.update_config(log_config(settings, number));
+        let loss = self.loss_of(&name, &log, assigned_dir);
+        dir.check(log.set_loss(loss));
         let future = self.take_future(&dir, &log);
         let partition = Partition::new(
             registry.node,
@@ -55,7 +57,8 @@ impl Hosting {
             log.checkpointed_high_watermark().unwrap_or(log.log_start()),
             LeaderEpochs::new(log.epochs()),
             producers,
-        );
+        )
+        .after_restart(self.first && !dir.storage.was_clean(), loss);
         let (settings, clock) = (Arc::clone(settings), Arc::clone(&registry.clock));
         let topic = (topic.id, Arc::clone(traffic));
         let replica = Replica::new(topic, dir, log, partition, settings, clock, agenda);
@@ -63,6 +66,29 @@ impl Hosting {
             moves.begin(&replica, future);
         }
         Some(replica)
+    }
+
+    /// Returns the loss of a replica's log. An empty log has one if it replaces a log that is gone.
+    fn loss_of(&mut self, name: &TopicPartition, log: &Log, assigned_dir: Uuid) -> Option<Loss> {
+        let missing = self.logs.missing.remove(name).and_then(|(dir, missing)| {
+            dir.check(dir.storage.forget_missing(name));
+            let is_meant = missing.topic_id.is_zero() || missing.topic_id == log.topic_id();
+            (is_meant && log.log_end() < missing.synced).then_some(missing.synced)
+        });
+        let is_known = |id| self.parts.dirs.opened().iter().any(|dir| dir.id().is_none_or(|own| own == id));
+        let has_dir =
+            [directory::UNASSIGNED, directory::MIGRATING].contains(&assigned_dir) || is_known(assigned_dir);
+        let (synced, what) = match missing {
+            Some(synced) => (synced, "its directory is gone"),
+            None if !has_dir && log.log_end() == 0 && log.loss().is_none() => {
+                (Offset::MAX, "its log or its whole log dir is gone")
+            }
+            None => return log.loss(),
+        };
+        tracing::error!(
+            "{name} has lost records: {what}. The replica fetches them from another one if it can. Check the disk"
+        );
+        Some(Loss { synced, hole: log.loss().and_then(|loss| loss.hole) })
     }
 
     fn create_log(
@@ -130,7 +156,8 @@ impl Hosting {
     /// log.
     fn take_future(&mut self, dir: &Arc<Dir>, log: &Log) -> Option<Arc<FutureLog>> {
         let (to, mut copy) = self.logs.futures.remove(log.partition())?;
-        if Arc::ptr_eq(dir, &to) || copy.topic_id() != log.topic_id() {
+        if Arc::ptr_eq(dir, &to) || copy.topic_id() != log.topic_id() || copy.loss().or(log.loss()).is_some()
+        {
             to.remove(copy);
             return None;
         }
@@ -146,6 +173,11 @@ impl Hosting {
             put_aside(&dir, found.log, "the cluster does not place this partition on this broker");
         }
         let (image, node) = (self.parts.registry.image(), self.parts.registry.node);
+        self.logs.missing.retain(|name, (dir, _)| {
+            let is_assigned =
+                image.partition(&name.topic, name.partition).is_some_and(|one| one.is_replica(node));
+            is_assigned || dir.check(dir.storage.forget_missing(name)).is_none()
+        });
         for (name, (dir, log)) in std::mem::take(&mut self.logs.futures) {
             let topic = image.topic_by_id(log.topic_id()).filter(|topic| topic.name == name.topic);
             let assigned = topic.and_then(|topic| topic.partition(name.partition));

@@ -3,7 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use ottla_config::AcksAllFsync;
-use ottla_partition::{Effects, Event, Role, View};
+use ottla_partition::{Effects, Event, Partition, Role, View};
 use ottla_storage::Log;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER};
 use parking_lot::MutexGuard;
@@ -84,8 +84,10 @@ impl Replica {
         let (future, place) = (owned.future.as_deref(), self.place());
         if let Some(end) = effects.truncate_to {
             let (before, high_watermark) = (owned.partition.log_end(), owned.partition.high_watermark());
-            tracing::info!("{}: truncated from {before} to {end}: the leader's history differs", self.name);
-            if end < high_watermark {
+            let has_hole = owned.partition.loss().is_some_and(|loss| loss.hole.is_some());
+            let why = if has_hole { "later records follow a hole" } else { "the leader's history differs" };
+            tracing::info!("{}: truncated from {before} to {end}: {why}", self.name);
+            if end < high_watermark && !has_hole {
                 tracing::warn!("{}: truncated below the high watermark {high_watermark}", self.name);
             }
             if place.dir.check(log.truncate_to(end)).is_some() {
@@ -118,6 +120,22 @@ impl Replica {
             if place.dir.check(log.advance_log_start(to, &producers)).is_some() {
                 owned.partition.on(Millis(0), Event::LogStartMoved { to }, effects);
             }
+        }
+        if std::mem::take(&mut effects.store_loss) {
+            place.dir.check(log.set_loss(owned.partition.loss()));
+            self.report_end_of_loss(&owned.partition);
+        }
+    }
+
+    fn report_end_of_loss(&self, partition: &Partition) {
+        match (partition.loss(), partition.role()) {
+            (Some(_), _) => {}
+            (None, Role::Leader(_)) => tracing::warn!(
+                "{} leads without its lost records, because no available replica has more. Its log ends at offset {}",
+                self.name,
+                partition.log_end()
+            ),
+            (None, Role::Follower { .. }) => tracing::info!("{} has fetched its lost records", self.name),
         }
     }
 

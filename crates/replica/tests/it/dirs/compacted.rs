@@ -60,7 +60,7 @@ fn committed_keys(manager: &ReplicaManager) -> BTreeMap<u8, bool> {
             return keys;
         }
         let aborted = fetched.aborted.expect("a list");
-        for batch in ottla_records::batches(support::bytes_of(&fetched.records)) {
+        for batch in ottla_records::batches(crate::support::bytes_of(&fetched.records)) {
             let batch = batch.expect("whole batches");
             let header = &batch.header;
             from = header.next_offset();
