@@ -180,9 +180,11 @@ impl Transactions {
     fn on_time(&mut self, ctx: &Ctx<'_>, id: &Arc<str>) -> Decided {
         let Some(transaction) = self.by_id.get(id) else { return Decision::nothing() };
         let wall_ms = ctx.wall.0;
-        let due_ms = transaction.due_ms(self.config.id_expiration_ms);
-        if due_ms.is_none_or(|due_ms| due_ms > wall_ms) {
-            self.check_in_time(ctx, id, due_ms);
+        let due = self.due_at(ctx, id, transaction);
+        if due.is_none_or(|due| due > ctx.now) {
+            if let Some(due) = due {
+                self.wake_at(id, due);
+            }
             return Decision::nothing();
         }
         let records = match transaction.state {
@@ -214,16 +216,41 @@ impl Transactions {
         let is_written = next.state.is_prepared() && next.partitions.is_empty();
         let completed = is_written.then(|| next.complete(ctx.wall.0));
         let last = completed.as_ref().unwrap_or(&next);
-        self.check_in_time(ctx, id, last.due_ms(self.config.id_expiration_ms));
+        if self.by_id.get(id).is_none_or(|before| before.state != State::Ongoing) {
+            self.start_timeout(ctx, id, last);
+        }
+        self.check_in_time(ctx, id, last);
         let is_flexible = self.version >= 1;
         let record = |value| Record::Transaction { transactional_id: id.clone(), value, is_flexible };
         std::iter::once(next).chain(completed).map(record).collect()
     }
 
+    /// Notes when an ongoing transaction times out. A start in the future counts as now: the wall clock has
+    /// stepped back since, or the previous coordinator's clock is ahead.
+    pub(crate) fn start_timeout(&mut self, ctx: &Ctx<'_>, id: &Arc<str>, transaction: &Transaction) {
+        if transaction.state == State::Ongoing
+            && let Some(due_ms) = transaction.due_ms(self.config.id_expiration_ms)
+        {
+            let left = due_ms.saturating_sub(ctx.wall.0.max(transaction.started_ms));
+            self.timeouts.insert(id.clone(), ctx.now.plus(left.max(0)));
+        }
+    }
+
+    /// Returns the time of the next timeout or expiry, on the monotonic clock. Only the expiry of an id follows
+    /// the wall clock.
+    fn due_at(&self, ctx: &Ctx<'_>, id: &str, transaction: &Transaction) -> Option<Millis> {
+        let due_ms = transaction.due_ms(self.config.id_expiration_ms)?;
+        match transaction.state {
+            State::Ongoing => self.timeouts.get(id).copied(),
+            State::PrepareCommit | State::PrepareAbort => Some(ctx.now),
+            _ => Some(ctx.now.plus(due_ms.saturating_sub(ctx.wall.0).max(0))),
+        }
+    }
+
     /// Sets the timer for the next timeout or expiry.
-    pub(crate) fn check_in_time(&mut self, ctx: &Ctx<'_>, id: &Arc<str>, due_ms: Option<i64>) {
-        if let Some(due_ms) = due_ms {
-            self.wake_at(id, ctx.now.plus(due_ms.saturating_sub(ctx.wall.0).max(0)));
+    pub(crate) fn check_in_time(&mut self, ctx: &Ctx<'_>, id: &Arc<str>, transaction: &Transaction) {
+        if let Some(due) = self.due_at(ctx, id, transaction) {
+            self.wake_at(id, due.max(ctx.now));
         }
     }
 

@@ -57,6 +57,9 @@ pub struct Transactions {
     /// Time of the next timeout or expiry of each transactional id. A timer may fire too early, but not too
     /// late.
     pub(crate) timers: TimerQueue<Arc<str>>,
+    /// Time at which the last transaction of each id times out, on the monotonic clock. Steps of the wall clock
+    /// do not move it.
+    pub(crate) timeouts: HashMap<Arc<str>, Millis>,
     /// Markers of transactions that were prepared. The driver takes them when the record is durable.
     markers: Vec<Markers>,
     /// Log lines for operators. The driver takes them after every decision.
@@ -74,6 +77,7 @@ impl Transactions {
             by_id: HashMap::new(),
             waiting: HashMap::new(),
             timers: TimerQueue::default(),
+            timeouts: HashMap::new(),
             markers: Vec::new(),
             notes: Vec::new(),
         }
@@ -138,6 +142,7 @@ impl Core for Transactions {
                 }
                 Record::Tombstone { transactional_id } => {
                     self.by_id.remove(transactional_id);
+                    self.timeouts.remove(transactional_id);
                     self.timers.cancel(transactional_id);
                 }
             }
@@ -183,7 +188,8 @@ impl Coordinator for Transactions {
         // Sorted, so that markers have the same order in every run of a simulation.
         transactions.sort_by(|(a, _), (b, _)| a.cmp(b));
         for (id, transaction) in transactions {
-            self.check_in_time(ctx, &id, transaction.due_ms(self.config.id_expiration_ms));
+            self.start_timeout(ctx, &id, &transaction);
+            self.check_in_time(ctx, &id, &transaction);
             self.write_markers(&id, &transaction);
             self.by_id.insert(id, transaction);
         }

@@ -25,6 +25,8 @@ pub(crate) struct Conversation {
     transactions: Option<Transactions>,
     log: Vec<Record>,
     now: i64,
+    /// Sum of all steps of the wall clock, in milliseconds.
+    stepped: i64,
     tokens: BTreeMap<u64, String>,
     refuse: Option<ErrorCode>,
 }
@@ -40,6 +42,7 @@ impl Default for Conversation {
             transactions: None,
             log: Vec::new(),
             now: 0,
+            stepped: 0,
             tokens: BTreeMap::new(),
             refuse: None,
         }
@@ -73,6 +76,10 @@ impl goldenscript::Runner for Conversation {
             "tick" => {
                 let ms: i64 = required(args.next_pos(), "MS")?.parse()?;
                 self.tick(ms)
+            }
+            "step-clock" => {
+                self.stepped += number(&mut args, "forward", 0_i64)? - number(&mut args, "back", 0_i64)?;
+                String::new()
             }
             "record" => {
                 let record = self.record(&mut args)?;
@@ -206,9 +213,9 @@ impl Conversation {
     }
 
     fn with_ctx<R>(&mut self, work: impl FnOnce(&mut Transactions, &mut Ctx<'_>) -> R) -> R {
-        let now = self.now;
+        let (now, wall) = (self.now, Millis(EPOCH_MS + self.now + self.stepped));
         let mut rng = || unreachable!("transactions need no random numbers");
-        work(self.core(), &mut Ctx { now: Millis(now), wall: Millis(EPOCH_MS + now), rng: &mut rng })
+        work(self.core(), &mut Ctx { now: Millis(now), wall, rng: &mut rng })
     }
 
     fn decide(&mut self, token: Token, command: Command) -> String {
