@@ -3,7 +3,7 @@
 //! The damaged store is renamed, and a new one is created. The broker keeps running, because the store can be
 //! rebuilt. Indexes, producers and recovery points come from the segments, as for a directory that Kafka
 //! wrote. Log start offsets come from Kafka's `log-start-offset-checkpoint`. Raft's log is lost with the
-//! store; the quorum decides whether the node may continue (docs/adr/0009).
+//! store; a voter gets it back from its metadata log or from the other voters (ADR 0009 and 0025).
 
 use std::{
     fs, io,
@@ -23,14 +23,11 @@ pub(crate) fn open_or_replace(dir: &Path, wall: i64) -> Result<Store, Fault> {
     let path = dir.join(names::STORE);
     let why = match find_damage(&path)? {
         Some(why) => why,
-        None => match Store::open(&path) {
+        None => match open_intact(&path) {
             Err(Fault::Store { source, .. }) if is_damage(&source) => source.to_string(),
             Err(fault) => return Err(fault),
-            // RocksDB does not check its tables when it opens.
-            Ok(store) => match store.lost_table()? {
-                Some(table) => format!("{} is missing or cut", table.display()),
-                None => return Ok(store),
-            },
+            Ok(Ok(store)) => return Ok(store),
+            Ok(Err(table)) => format!("{} is missing or cut", table.display()),
         },
     };
     let to = dir.join(names::damaged_store(wall));
@@ -44,6 +41,15 @@ pub(crate) fn open_or_replace(dir: &Path, wall: i64) -> Result<Store, Fault> {
         names::LOG_STARTS
     );
     Store::open(&path)
+}
+
+/// Opens a store and checks its tables, which RocksDB does not do. Returns a table that is missing or cut.
+fn open_intact(path: &Path) -> Result<Result<Store, PathBuf>, Fault> {
+    let store = Store::open(path)?;
+    match store.lost_table()? {
+        Some(table) => Ok(Err(table)),
+        None => store.verify().map(|()| Ok(store)),
+    }
 }
 
 /// Marks the store as damaged, so that the next start replaces it.

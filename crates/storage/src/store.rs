@@ -4,6 +4,9 @@
 //! thread, no statistics and no info log. Writes go through RocksDB's write-ahead log, so they survive a kill
 //! of the process. [`Changes::commit_synced`] makes them survive a power cut, too.
 //!
+//! Opening writes the write-ahead log's contents to a table, and syncs it. RocksDB would never sync the log of
+//! an earlier run. After a kill or a failed sync, its end may be in the page cache only.
+//!
 //! After a write to a full disk, RocksDB refuses all writes until it is opened again. The next commit that
 //! finds enough space opens RocksDB again.
 
@@ -33,6 +36,9 @@ const MEMTABLE: usize = 2 << 20;
 
 /// Minimum free disk space for opening RocksDB again, in bytes.
 const ROOM_TO_OPEN: u64 = 2 * MEMTABLE as u64;
+
+/// Bytes of indexes that [`Store::verify`] reads. Damage beyond them is found when they are needed.
+const VERIFIED_INDEX_BYTES: usize = 32 << 20;
 
 /// Table format of all stores: the newest one that RocksDB 7 can read. Every build must be able to open the
 /// stores of other builds, because raft's log is in them.
@@ -152,13 +158,25 @@ impl Store {
 
     /// Returns a table that belongs to the store but is missing or incomplete.
     pub(crate) fn lost_table(&self) -> Result<Option<PathBuf>, Fault> {
-        let tables = self.with(DB::live_files)?;
-        let paths = tables
-            .into_iter()
-            .map(|table| (self.inner.path.join(table.name.trim_start_matches('/')), table.size as u64));
-        let mut lost =
-            paths.filter(|(path, size)| !std::fs::metadata(path).is_ok_and(|file| file.len() == *size));
-        Ok(lost.next().map(|(path, _)| path))
+        let path = |name: &str| self.inner.path.join(name.trim_start_matches('/'));
+        let mut lost = self.with(DB::live_files)?;
+        lost.retain(|table| {
+            !std::fs::metadata(path(&table.name)).is_ok_and(|file| file.len() == table.size as u64)
+        });
+        // A compaction may have deleted a table meanwhile. Such a table is no longer live.
+        let mut live = self.with(DB::live_files)?.into_iter();
+        Ok(live.find(|table| lost.iter().any(|lost| lost.name == table.name)).map(|table| path(&table.name)))
+    }
+
+    /// Reads raft's keys and the first indexes, so that RocksDB verifies their checksums.
+    pub(crate) fn verify(&self) -> Result<(), Fault> {
+        for (family, mut budget) in [(Family::Raft, usize::MAX), (Family::Index, VERIFIED_INDEX_BYTES)] {
+            self.scan(family, &[], &[u8::MAX], |key, value| {
+                budget = budget.saturating_sub(key.len() + value.len());
+                if budget == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            })?;
+        }
+        Ok(())
     }
 
     /// Waits for the end of RocksDB's background work. Call it before the process ends.
@@ -226,8 +244,28 @@ fn is_full(message: &str) -> bool {
 
 fn open_database(path: &Path, options: &Options) -> Result<DB, rocksdb::Error> {
     let cache = Cache::new_lru_cache(BLOCK_CACHE);
-    let families = ["default", "raft"].map(|name| ColumnFamilyDescriptor::new(name, family_options(&cache)));
-    DB::open_cf_descriptors(options, path, families)
+    let open = |options: &Options| {
+        let families =
+            ["default", "raft"].map(|name| ColumnFamilyDescriptor::new(name, family_options(&cache)));
+        DB::open_cf_descriptors(options, path, families)
+    };
+    match open(options) {
+        // The tables do not fit. The node must start anyway, because only then can it delete records.
+        Err(error) if is_full(error.as_ref()) && sync_write_ahead_logs(path).is_ok() => {
+            open(&options.clone().get_options_from_string("avoid_flush_during_recovery=true")?)
+        }
+        opened => opened,
+    }
+}
+
+fn sync_write_ahead_logs(path: &Path) -> io::Result<()> {
+    for entry in std::fs::read_dir(path)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|kind| kind == "log") {
+            std::fs::File::open(path)?.sync_data()?;
+        }
+    }
+    Ok(())
 }
 
 fn column(db: &DB, family: Family) -> &ColumnFamily {
@@ -329,10 +367,8 @@ fn db_options() -> Result<Options, rocksdb::Error> {
     options.set_db_write_buffer_size(2 * MEMTABLE);
     options.set_enable_write_thread_adaptive_yield(false);
     options.set_allow_concurrent_memtable_write(false);
-    // The rocksdb crate has no typed setters for these two options. Without the first option, every start
-    // would write and sync a table.
-    let mut options = options.get_options_from_string("avoid_flush_during_recovery=true")?;
-    // RocksDB 7 does not know the second option, and writes a file with the store's id.
+    // The rocksdb crate has no typed setter for this option. RocksDB 7 does not know it, and writes a file with
+    // the store's id.
     Ok(options.get_options_from_string("write_identity_file=false").unwrap_or(options))
 }
 
@@ -384,6 +420,25 @@ mod tests {
             changes.commit_synced().expect("commits");
             assert_eq!(syncs(), before + u64::from(round), "did not sync before the write returned");
         }
+    }
+
+    /// A write that the last run did not sync must not depend on that run's log any more.
+    #[test]
+    fn moves_recovered_writes_to_tables_when_opened() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let store = Store::open(dir.path()).expect("opens");
+        let mut changes = store.changes();
+        changes.put(Family::Raft, b"h", b"vote");
+        changes.commit().expect("commits");
+        drop(store);
+        let files = std::fs::read_dir(dir.path()).expect("lists").map(|entry| entry.expect("lists").path());
+        let logs: Vec<_> = files.filter(|path| path.extension().is_some_and(|kind| kind == "log")).collect();
+        assert!(!logs.is_empty());
+        drop(Store::open(dir.path()).expect("opens again"));
+        // A power cut takes the pages that were never synced.
+        logs.iter().for_each(|log| std::fs::write(log, b"").expect("writes"));
+        let store = Store::open(dir.path()).expect("opens after the cut");
+        assert_eq!(store.get(Family::Raft, b"h").expect("reads"), Some(b"vote".to_vec()));
     }
 
     #[test]

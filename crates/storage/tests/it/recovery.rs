@@ -607,6 +607,41 @@ fn replaces_a_store_with_a_lost_table() {
 }
 
 #[test]
+fn replaces_a_store_when_a_table_has_a_flipped_bit() {
+    for family in [ottla_storage::Family::Raft, ottla_storage::Family::Index] {
+        let files = TestDir::new();
+        let (dir, mut log) = create(&files);
+        log.append(&[simple(0, 9)]).expect("appends");
+        let mut changes = dir.store().changes();
+        changes.put(family, b"x", &[7; 64 << 10]);
+        changes.commit_synced().expect("writes");
+        drop((log, dir));
+        // The next start writes the tables.
+        drop(files.reopen(options(), &LogConfig::default()));
+        let entries = fs::read_dir(files.path().join(support::STORE)).expect("lists");
+        let tables = entries.map(|entry| entry.expect("lists").path());
+        let tables = tables.filter(|path| path.extension().is_some_and(|kind| kind == "sst"));
+        let table = tables.max_by_key(|path| fs::metadata(path).expect("exists").len()).expect("a table");
+        let file = fs::File::options().write(true).open(table).expect("opens");
+        file.write_all_at(&[6], 32 << 10).expect("writes");
+        let (_dir, log, _) = files.reopen(options(), &LogConfig::default());
+        assert_eq!((log.log_end(), set_aside(files.path())), (1, 1), "{family:?}");
+    }
+}
+
+/// Each start adds a table, so some starts begin with a compaction.
+#[test]
+fn keeps_a_store_when_a_compaction_deletes_tables() {
+    let files = TestDir::new();
+    drop(create(&files));
+    for _ in 0..40 {
+        let (dir, _, _) = files.reopen(options(), &LogConfig::default());
+        dir.checkpoint().expect("checkpoints");
+    }
+    assert_eq!(set_aside(files.path()), 0);
+}
+
+#[test]
 fn keeps_a_store_when_the_system_refuses_to_open_it() {
     let (original, _) = killed();
     let store = original.path().join(support::STORE);
