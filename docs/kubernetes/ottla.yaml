@@ -46,7 +46,7 @@ metadata:
 spec:
   serviceName: ottla
   replicas: 3
-  # A controller needs the others to start.
+  # The first start needs all controllers. So does the return of a pod with a new volume.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: ottla}

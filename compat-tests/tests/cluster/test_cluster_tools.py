@@ -466,13 +466,12 @@ def test_controller_rejoins_with_a_new_disk(new_cluster, tools):
     gone.kill()
     shutil.rmtree(gone.data)
     if settings.TARGET == "ottla":
-        # Kafka's controller follows as an observer. Ottla's gets an error with the remedy.
+        # Kafka's controller follows as an observer. Ottla's gets its vote back, even with the static configuration.
         gone.begin()
-        until("the refusal", lambda: "has another directory id (VOTER_NOT_FOUND)" in gone.log)
-        others = [n for n in cluster.controllers if n is not gone]
-        assert any(
-            f"Controller {gone.number} at 127.0.0.1 was refused: the voter with this node.id has directory id" in n.log
-            for n in others
+        gone.wait_started()
+        until(
+            "the voter to return by itself",
+            lambda: voters(cluster, tools) == {n.number: directory_id(n) for n in cluster.controllers},
         )
         gone.kill()
         shutil.rmtree(gone.data)

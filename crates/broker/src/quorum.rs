@@ -44,6 +44,9 @@ pub(crate) fn start(
     let config = &loaded.broker;
     let stopping = log.stopping();
     let dir = dirs.metadata.path().join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
+    if log.end() > 0 {
+        ottla_raft::set_aside_damaged_bootstrap(&dir)?;
+    }
     let first = initial_voters::first_records(&dir)?;
     let settings = Settings {
         node_id: config.node_id,

@@ -15,18 +15,30 @@ impl Membership {
     /// # Errors
     /// If the snapshot cannot be read.
     pub fn bootstrap(dir: &Path) -> Result<Option<Self>, Fault> {
-        let bytes = match checkpoint::bytes(dir, SnapshotId::BOOTSTRAP) {
-            Ok(bytes) => bytes,
+        let batches = match checkpoint::read(dir, SnapshotId::BOOTSTRAP) {
+            Ok(batches) => batches,
             Err(Fault::File { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
                 return Ok(None);
             }
             Err(fault) => return Err(fault),
         };
         let mut found = Self::default();
-        for batch in checkpoint::parse(bytes)? {
+        for batch in batches {
             found.learn(&batch).map_err(|why| Fault::InvalidRecords { offset: 0, why })?;
         }
         Ok(Some(found).filter(|found| !found.voters.is_empty()))
+    }
+}
+
+/// Renames the bootstrap snapshot if it is damaged. Call this only if the metadata log has records: the log
+/// then has all that the snapshot had.
+///
+/// # Errors
+/// If the file cannot be renamed.
+pub fn set_aside_damaged_bootstrap(dir: &Path) -> Result<(), Fault> {
+    match checkpoint::read(dir, SnapshotId::BOOTSTRAP) {
+        Err(Fault::DamagedSnapshot { why, .. }) => checkpoint::set_aside(dir, SnapshotId::BOOTSTRAP, &why),
+        _ => Ok(()),
     }
 }
 

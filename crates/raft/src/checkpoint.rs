@@ -73,9 +73,26 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<SnapshotId>, Fault> {
 /// Reads a snapshot and checks its batches.
 ///
 /// # Errors
-/// If the file cannot be read or is damaged.
+/// [`Fault::DamagedSnapshot`], or [`Fault::File`] if the file cannot be read.
 pub fn read(dir: &Path, id: SnapshotId) -> Result<Vec<Batch>, Fault> {
-    parse(bytes(dir, id)?)
+    split(bytes(dir, id)?).map_err(|why| Fault::DamagedSnapshot { path: id.path(dir), why })
+}
+
+/// Renames a damaged snapshot, so that neither this node nor others read it again. Logs the reason `why`.
+///
+/// # Errors
+/// If the file cannot be renamed.
+pub fn set_aside(dir: &Path, id: SnapshotId, why: &str) -> Result<(), Fault> {
+    let path = id.path(dir);
+    let to = path.with_extension("checkpoint.damaged");
+    fs::rename(&path, &to).map_err(fault(&path))?;
+    tracing::warn!(
+        "The metadata snapshot {} is damaged ({why}). It was renamed to {} and may be deleted. This node gets \
+         the records from an older snapshot, its logs or the active controller",
+        path.display(),
+        to.display()
+    );
+    Ok(())
 }
 
 /// Reads the bytes of a snapshot.
@@ -99,16 +116,24 @@ pub(crate) fn remove(dir: &Path, id: SnapshotId) -> Result<(), Fault> {
 /// Splits a snapshot into its batches and checks each.
 ///
 /// # Errors
-/// If a batch is damaged.
+/// If a batch is damaged, or the end is missing.
 pub fn parse(bytes: Bytes) -> Result<Vec<Batch>, Fault> {
-    batches(bytes)
-        .map(|batch| {
-            let bad = |why: &dyn std::fmt::Display| Fault::InvalidRecords { offset: 0, why: why.to_string() };
-            let batch = batch.map_err(|e| bad(&e))?;
-            batch.verify_crc().map_err(|e| bad(&e))?;
-            Ok(batch)
-        })
-        .collect()
+    split(bytes).map_err(|why| Fault::InvalidRecords { offset: 0, why })
+}
+
+/// Like [`parse`], but returns only the reason of an error.
+pub(crate) fn split(bytes: Bytes) -> Result<Vec<Batch>, String> {
+    let mut checked = Vec::new();
+    for batch in batches(bytes) {
+        let batch = batch.map_err(|error| error.to_string())?;
+        batch.verify_crc().map_err(|error| error.to_string())?;
+        checked.push(batch);
+    }
+    // A file that was cut between two batches has no other sign of damage.
+    match checked.last().is_some_and(control::is_snapshot_footer) {
+        true => Ok(checked),
+        false => Err("its last batch is missing".into()),
+    }
 }
 
 /// Assembles a snapshot: a header with the voters, batches of metadata records, and a footer. Every batch in

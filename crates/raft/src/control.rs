@@ -121,6 +121,15 @@ pub(crate) fn last_contained(batch: &Batch) -> Option<Millis> {
     (kind == ControlType::SnapshotHeader).then_some(Millis(header.last_contained_log_timestamp))
 }
 
+/// True if a batch is the last one of a snapshot.
+pub(crate) fn is_snapshot_footer(batch: &Batch) -> bool {
+    let kind = || {
+        let mut records = batch.records().ok()?;
+        ControlType::from_key(records.try_next().ok()??.key?).ok()?
+    };
+    batch.header.is_control() && kind() == Some(ControlType::SnapshotFooter)
+}
+
 /// Returns the last batch of a snapshot.
 pub(crate) fn snapshot_footer(offset: Offset, at: Millis) -> Bytes {
     let footer = SnapshotFooterRecord { version: 0, ..Default::default() };

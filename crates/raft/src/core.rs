@@ -25,6 +25,8 @@ mod decide;
 mod guard;
 mod leadership;
 mod ready;
+mod rejoin;
+mod replace;
 mod snapshots;
 mod time;
 mod upgrade;
@@ -80,6 +82,10 @@ pub struct Core<M: Machine> {
     /// Points at which raft's log may be compacted.
     compaction_points: recover::CompactionPoints,
     contacts: HashMap<u64, view::Contact>,
+    /// `Some` while this member must not count as a voter.
+    rejoining: Option<rejoin::Rejoining>,
+    /// Questions and reports for members that rejoin. The next round sends them.
+    survey_messages: Vec<Message>,
     /// True once this member is about to stop. It must not lead any more.
     leaving: bool,
     noted_leader: (Option<NodeId>, LeaderEpoch),
@@ -98,7 +104,7 @@ impl<M: Machine> Core<M> {
     /// Opens a member and recovers its state from disk.
     ///
     /// # Errors
-    /// If the disk cannot be read, or if the metadata log and raft's log contradict each other.
+    /// If the disk cannot be read, or if a single voter has lost records.
     pub fn open(
         options: Options,
         codec: Codec<M>,
@@ -121,27 +127,31 @@ impl<M: Machine> Core<M> {
             ..Config::default()
         };
         let applied_term = raft::Storage::term(&found.store, found.applied)?;
+        let rejoining = found.store.lost_term().map(|_| rejoin::Rejoining::new(raft_id, ctx));
+        let replayed = found.replayed;
         let raw = RawNode::new(&config, found.store, &logger())?;
         let mut core = Self {
             codec,
             raw,
-            machine: Replicated::new(found.state),
+            machine: Replicated::new(replayed.state),
             log: found.log,
             files: found.files,
             raft_id,
-            quorum: found.quorum,
+            quorum: replayed.quorum,
             waiting: BTreeSet::new(),
             answers: VecDeque::new(),
             changes: voters::VoterChanges::default(),
             opened_term: 0,
             applied: (found.applied, applied_term),
-            last_epoch: found.position.0,
-            last_timestamp: found.position.1,
+            last_epoch: replayed.epoch,
+            last_timestamp: replayed.timestamp,
             timers: time::Timers::new(options.election_ms, ctx),
-            snapshots: snapshots::SnapshotState::new(found.snapshot, found.bytes, ctx.now),
+            snapshots: snapshots::SnapshotState::new(replayed.snapshot, replayed.bytes, ctx.now),
             ends: VecDeque::new(),
             compaction_points: found.compaction_points,
             contacts: HashMap::new(),
+            rejoining,
+            survey_messages: Vec::new(),
             leaving: false,
             noted_leader: (None, 0),
             last_refusal: None,
@@ -201,15 +211,12 @@ impl<M: Machine> Core<M> {
 
     fn is_sole_voter(&self) -> bool {
         let conf = self.conf();
-        conf.voters == [self.raft_id] && conf.voters_outgoing.is_empty()
+        conf.voters == [self.raft_id] && conf.voters_outgoing.is_empty() && !self.is_rejoining()
     }
 
-    /// True if this member needs no timers: it is a single voter without learners, or no leader has added it
-    /// yet.
+    /// True if this member needs no timers: it is a single voter without learners.
     fn is_quiet(&self) -> bool {
-        let conf = self.conf();
-        let alone = self.is_sole_voter() && conf.learners.is_empty();
-        alone || (conf.voters.is_empty() && self.raw.raft.leader_id == raft::INVALID_ID)
+        self.is_sole_voter() && self.conf().learners.is_empty()
     }
 
     /// Handles a message from another member. An invalid message is dropped, as if the network had lost it.
@@ -223,6 +230,7 @@ impl<M: Machine> Core<M> {
             }
             return;
         }
+        let Some(message) = self.screen(message, ctx) else { return };
         let from = message.from;
         if let Err(error) = self.raw.step(message) {
             tracing::debug!("raft-rs rejected a message: {error}");
@@ -282,6 +290,9 @@ impl<M: Machine> Core<M> {
     /// # Errors
     /// If the disk fails or holds unreadable data. The core must not be used after that.
     pub fn process(&mut self, ctx: &mut Ctx<'_>, out: &mut Sink<'_, M>) -> Result<(), Fault> {
+        if self.is_rejoining() {
+            self.raw.mut_store().set_rejoining(true)?;
+        }
         loop {
             self.tick(ctx);
             self.update_leadership(ctx)?;
@@ -299,6 +310,9 @@ impl<M: Machine> Core<M> {
                 break;
             }
         }
+        self.update_rejoining()?;
+        let messages = std::mem::take(&mut self.survey_messages);
+        self.transmit(messages, out);
         self.note_leader();
         self.maintain_logs(ctx)
     }

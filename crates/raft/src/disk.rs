@@ -61,6 +61,10 @@ pub trait Files: Send + 'static {
     fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault>;
     /// Deletes a snapshot.
     fn remove(&mut self, id: SnapshotId) -> Result<(), Fault>;
+    /// Takes a damaged snapshot out of use, and logs the reason `why`.
+    fn set_aside(&mut self, id: SnapshotId, why: &str) -> Result<(), Fault>;
+    /// Returns the path of a snapshot, for messages.
+    fn path(&self, id: SnapshotId) -> PathBuf;
     /// Records the leader, for a Kafka controller that takes over the directory.
     fn note_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) -> Result<(), Fault>;
     /// Returns the recorded leader epoch.
@@ -160,6 +164,14 @@ impl Files for DirFiles {
 
     fn remove(&mut self, id: SnapshotId) -> Result<(), Fault> {
         checkpoint::remove(&self.0, id)
+    }
+
+    fn set_aside(&mut self, id: SnapshotId, why: &str) -> Result<(), Fault> {
+        checkpoint::set_aside(&self.0, id, why)
+    }
+
+    fn path(&self, id: SnapshotId) -> PathBuf {
+        id.path(&self.0)
     }
 
     fn note_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) -> Result<(), Fault> {

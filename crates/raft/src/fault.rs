@@ -38,45 +38,35 @@ pub enum Fault {
         /// Reason in words.
         why: String,
     },
-    /// The metadata log ends before raft's log begins.
+    /// No snapshot or log has a part of the metadata.
     #[error(
-        "the metadata log ends at offset {log_end} but raft's log begins at offset {raft_start}: the \
-         records in between are lost; restore the metadata directory from another controller"
+        "{}: restore the metadata directory from a copy, or add a metadata snapshot (a .checkpoint file) that \
+         ends after these records",
+        self.problem()
     )]
     Gap {
-        /// End offset of the Kafka-format log.
-        log_end: Offset,
-        /// First offset that raft's log can supply.
-        raft_start: Offset,
+        /// First missing offset.
+        from: Offset,
+        /// First offset after the missing records.
+        to: Offset,
     },
-    /// A metadata log exists and raft's store is empty, but there are several voters. Either the log is
-    /// Kafka's, or the store was lost (ADR 0009).
+    /// A snapshot is damaged.
     #[error(
-        "the metadata log ends at offset {log_end}, but raft's store is empty: only a quorum with one voter \
-         can start from this log. If a Kafka controller used the directory, follow \"Move from Kafka\" in \
-         docs/operations.md. If the store was damaged and moved aside, remove this node from the voters, \
-         delete __cluster_metadata-* in its metadata directory, and add the node again"
+        "{}. No other snapshot or log has its records. Restore this file from a copy, or copy a newer \
+         .checkpoint file from the __cluster_metadata-0 of another node",
+        self.problem()
     )]
-    NoRaftState {
-        /// End offset of the metadata log.
-        log_end: Offset,
-    },
-    /// A Kafka controller has written to the metadata log, and there are several voters.
-    #[error(
-        "a Kafka controller has written to the metadata log since Ottla last used this directory. The log \
-         ends at offset {log_end}. Only a quorum with one voter can start from this log. Remove this node \
-         from the voters, delete __cluster_metadata-* in its metadata directory, and add the node again. Or \
-         start this node alone, then add the others with kafka-metadata-quorum add-controller"
-    )]
-    WrittenByKafka {
-        /// End offset of the metadata log.
-        log_end: Offset,
+    DamagedSnapshot {
+        /// Path of the file.
+        path: PathBuf,
+        /// Reason in words.
+        why: String,
     },
     /// The metadata log is damaged, and raft's log no longer has that part.
     #[error(
-        "the metadata log is damaged at offset {offset} ({why}), and raft's log does not reach back to it: \
-         restore the metadata directory from a copy, or add a metadata snapshot (a .checkpoint file) that \
-         ends after this offset"
+        "{}, and raft's log does not reach back to it: restore the metadata directory from a copy, or add a \
+         metadata snapshot (a .checkpoint file) that ends after this offset",
+        self.problem()
     )]
     Damaged {
         /// First unreadable offset.
@@ -85,12 +75,28 @@ pub enum Fault {
         why: String,
     },
     /// The metadata log and raft's log have different batches at the same offset.
-    #[error(
-        "the metadata log differs from raft's log at offset {offset}: one of them is damaged; restore the metadata \
-         directory from a copy"
-    )]
+    #[error("{}: one of them is damaged; restore the metadata directory from a copy", self.problem())]
     Contradiction {
         /// Base offset of the batch.
         offset: Offset,
     },
+}
+
+impl Fault {
+    /// Returns the message without the remedy, for a member that repairs the damage by itself.
+    pub(crate) fn problem(&self) -> String {
+        match self {
+            Self::Gap { from, to } => format!("the metadata records from offset {from} up to {to} are lost"),
+            Self::DamagedSnapshot { path, why } => {
+                format!("the metadata snapshot {} is damaged ({why})", path.display())
+            }
+            Self::Damaged { offset, why } => {
+                format!("the metadata log is damaged at offset {offset} ({why})")
+            }
+            Self::Contradiction { offset } => {
+                format!("the metadata log differs from raft's log at offset {offset}")
+            }
+            other => other.to_string(),
+        }
+    }
 }

@@ -28,9 +28,6 @@ pub enum RejectedSender {
     /// Another process uses the same node id. Static voters have no other identity, so two such processes
     /// could elect two leaders.
     DuplicateNodeId,
-    /// The log has this other directory for the sender's node id. The sender's disk was replaced, so it does
-    /// not know how it voted before (KIP-853).
-    OtherDirectory(Uuid),
 }
 
 pub(crate) type Reply<M> = oneshot::Sender<Result<<M as Machine>::Answer, SubmitError>>;
@@ -166,15 +163,12 @@ impl<M: Machine> Handle<M> {
         messages: Vec<Message>,
     ) -> Result<(), RejectedSender> {
         let plain = raft_id(sender.id, Uuid::nil());
-        let voter = self.other_voter(&sender);
-        if let Some(directory) = voter
-            && sender_raft_id.or_else(|| Some(messages.first()?.from)) == Some(plain)
-        {
-            return Err(RejectedSender::OtherDirectory(directory));
-        }
+        // A node with `controller.quorum.voters` has the plain raft id, whatever its directory is.
+        let is_plain = sender_raft_id.or_else(|| Some(messages.first()?.from)) == Some(plain);
+        let voter = self.other_voter(&sender).filter(|_| !is_plain);
         let mut connections = self.shared.connections.lock();
         let rival = connections.get(sender.id).is_some_and(|other| other.directory_id != sender.directory_id);
-        if rival && self.status.borrow().kraft_version == 0 {
+        if rival && (is_plain || self.status.borrow().kraft_version == 0) {
             return Err(RejectedSender::DuplicateNodeId);
         }
         // The voter with this node id has another directory. This connection says nothing about that voter.
@@ -353,6 +347,17 @@ mod tests {
         assert_eq!(lost(&queue), 1);
         handle.connection_closed(1);
         assert_eq!(lost(&queue), 0);
+    }
+
+    #[test]
+    fn accepts_static_voter_when_its_old_process_is_gone() {
+        let (mut handle, _queue) = handle();
+        handle.status = watch::channel(Status { kraft_version: 1, ..Status::default() }).1;
+        let plain = Some(raft_id(LEADER, Uuid::nil()));
+        handle.deliver(1, seen(7), plain, Vec::new()).expect("the voter");
+        assert_eq!(handle.deliver(2, seen(8), plain, Vec::new()), Err(RejectedSender::DuplicateNodeId));
+        handle.connection_closed(1);
+        handle.deliver(2, seen(8), plain, Vec::new()).expect("the voter with a new disk");
     }
 
     #[test]

@@ -2,7 +2,8 @@
 //!
 //! A node with a replaced disk does not know how it voted before. With the same raft id, it could vote twice
 //! in one term. So the raft id contains the directory, as in KIP-853's replica key. Static voters have a
-//! *plain* raft id without directory, because their quorum does not know directories.
+//! *plain* raft id without directory, because their quorum does not know directories. They rely on the rules
+//! for rejoining alone (ADR 0025).
 
 use ottla_types::NodeId;
 use uuid::Uuid;

@@ -38,9 +38,10 @@ mod recover;
 mod segment_log;
 mod status;
 mod store;
+mod survey;
 mod wire;
 
-pub use bootstrap::write_bootstrap;
+pub use bootstrap::{set_aside_damaged_bootstrap, write_bootstrap};
 pub use checkpoint::SnapshotId;
 pub use codec::{Codec, Decoded};
 pub use core::{Core, Output, PeerInfo, QuorumView, ReplicaView, Sink, VoterChange};

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard},
 };
 
@@ -270,6 +271,14 @@ impl Files for MemoryDisk {
 
     fn remove(&mut self, id: SnapshotId) -> Result<(), Fault> {
         self.contents().files.remove(&id).map(drop).ok_or_else(|| missing(id))
+    }
+
+    fn set_aside(&mut self, id: SnapshotId, _: &str) -> Result<(), Fault> {
+        self.remove(id)
+    }
+
+    fn path(&self, id: SnapshotId) -> PathBuf {
+        id.path(Path::new(""))
     }
 
     fn note_leader(&mut self, _: NodeId, epoch: LeaderEpoch) -> Result<(), Fault> {

@@ -1,6 +1,6 @@
 //! Kafka's `quorum-state` file, which names the last leader. A Kafka controller needs the file if it takes
-//! over the directory. Ottla stores its own vote in raft's store. When Ottla takes over a directory from
-//! Kafka, it reads only the epoch from this file.
+//! over the directory. Ottla stores its own vote in raft's store. It reads only the epoch from this
+//! file. A store with an earlier term has lost writes, or Kafka has used the directory.
 
 use std::{
     fs::{self, File},
@@ -17,12 +17,12 @@ const NAME: &str = "quorum-state";
 /// Returns the epoch of the last known leader; `None` if the file is missing or has none.
 pub(crate) fn epoch(dir: &Path) -> Result<Option<LeaderEpoch>, Fault> {
     let path = dir.join(NAME);
-    let text = match fs::read_to_string(&path) {
+    let text = match fs::read(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(Fault::File { path, source }),
     };
-    let value: Option<serde_json::Value> = serde_json::from_str(&text).ok();
+    let value: Option<serde_json::Value> = serde_json::from_slice(&text).ok();
     Ok(value.and_then(|value| value.get("leaderEpoch")?.as_i64()).and_then(|epoch| i32::try_from(epoch).ok()))
 }
 

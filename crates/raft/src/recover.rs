@@ -1,67 +1,41 @@
-//! Recovery after a stop or crash: reads the newest checkpoint, then the metadata log, then the entries that
-//! only raft's log has.
+//! Recovery after a stop or crash: reads the newest intact checkpoint, then the metadata log, then the entries
+//! that only raft's log has.
+//!
+//! If these do not fit together, a member with other voters gives up raft's state and rejoins (ADR 0025). A
+//! single voter continues from the metadata log, if that log is complete (ADR 0009).
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ottla_machine::Machine;
 use ottla_records::Batch;
-use ottla_types::{LeaderEpoch, Millis, Offset};
+use ottla_types::Offset;
 use raft::eraftpb::{ConfChange, ConfChangeSingle, ConfChangeV2, Entry, EntryType};
 
 use crate::{
-    Codec, Disk, Fault, Membership, MetadataLog, Options, SnapshotId, checkpoint,
-    disk::{Files, Keys},
-    raft_id,
+    Codec, Disk, Fault, MetadataLog, Options,
+    disk::Files,
     store::{CompactionPoint, RaftStore},
 };
 
+mod new_store;
+mod replay;
+mod snapshot;
+
+pub(crate) use replay::restore;
+use replay::{Header, Replayed};
+use snapshot::Chosen;
+
 /// Result of the recovery.
 pub(crate) struct Recovered<S> {
-    pub(crate) state: S,
+    pub(crate) replayed: Replayed<S>,
     pub(crate) store: RaftStore,
     pub(crate) log: Box<dyn MetadataLog>,
     pub(crate) files: Box<dyn Files>,
     /// Index of the last entry whose batch is in the metadata log.
     pub(crate) applied: u64,
-    /// Epoch and time of the last batch.
-    pub(crate) position: (LeaderEpoch, Millis),
-    /// Newest snapshot on disk.
-    pub(crate) snapshot: Option<SnapshotId>,
-    /// Bytes in the metadata log after that snapshot.
-    pub(crate) bytes: u64,
-    /// Voters as of the end of the metadata log.
-    pub(crate) quorum: Membership,
     /// Points at which raft's log may be compacted.
     pub(crate) compaction_points: CompactionPoints,
-}
-
-/// Applies the records of a batch to a state and to the voters.
-pub(crate) fn replay<M: Machine>(
-    codec: &Codec<M>,
-    state: &mut M::State,
-    quorum: &mut Membership,
-    batch: &Batch,
-    epoch: LeaderEpoch,
-) -> Result<(), Fault> {
-    let bad = |why| Fault::InvalidRecords { offset: batch.header.base_offset, why };
-    let facts = (codec.decode)(batch, epoch).map_err(bad)?;
-    facts.iter().for_each(|fact| M::apply(state, fact));
-    quorum.learn(batch).map_err(bad)
-}
-
-/// Restores a state from the batches of a snapshot.
-pub(crate) fn restore<M: Machine>(
-    codec: &Codec<M>,
-    like: &M::State,
-    quorum: &mut Membership,
-    batches: &[Batch],
-    id: SnapshotId,
-) -> Result<M::State, Fault> {
-    let mut state = (codec.empty)(like);
-    batches.iter().try_for_each(|batch| replay(codec, &mut state, quorum, batch, id.epoch))?;
-    (codec.place)(&mut state, id.end_offset, id.epoch);
-    Ok(state)
 }
 
 /// Recovers a member. `options` has the initial voters, in case raft has never run here.
@@ -71,152 +45,81 @@ pub(crate) fn recover<M: Machine>(
     disk: Disk,
     options: &Options,
 ) -> Result<Recovered<M::State>, Fault> {
-    let Disk { keys, mut log, files, .. } = disk;
-    let raft = RaftStore::open(keys)?;
-    let snapshot = choose_snapshot(raft.as_ref().ok(), &mut *log, &*files)?;
-    let (mut state, mut quorum, mut next) = (initial, options.initial_voters.membership(), 0);
-    if let Some(id) = snapshot {
-        let batches = checkpoint::parse(files.read(id)?)?;
-        state = restore(codec, &state, &mut quorum, &batches, id)?;
-        next = id.end_offset;
+    let Disk { keys, mut log, mut files, .. } = disk;
+    let old = RaftStore::open(keys)?;
+    // Every batch is in raft's log before it reaches the metadata log. If the metadata log is longer, Kafka
+    // has written to it, or the store has lost writes.
+    let raft_end = old.as_ref().ok().map(end_of).transpose()?.flatten().filter(|end| *end >= log.end());
+    let raft = old.as_ref().ok().filter(|_| raft_end.is_some());
+    let mut chosen = Chosen::read(&*files, raft_end)?;
+    let mut replayed = Replayed::begin(codec, (initial, options.initial_voters.membership()), &mut chosen)?;
+    let raft_start = raft.map(|raft| raft.cut().offset);
+    let mut damage = replayed.read_log(codec, (&mut *log, &*files), &chosen, raft_start)?;
+    let raft = raft.filter(|raft| !is_outdated(raft, &replayed));
+    let mut progress = None;
+    if let Some(raft) = raft.filter(|_| damage.is_none()) {
+        let mut points = CompactionPoints::new(raft.cut(), options.max_entries);
+        match last_applied(raft, log.end(), &replayed.headers, &mut points) {
+            Ok(applied) => progress = Some((applied, points)),
+            Err(fault @ Fault::Contradiction { .. }) => damage = Some(fault),
+            Err(fault) => return Err(fault),
+        }
     }
-    if log.start() > next {
-        return Err(Fault::Gap { log_end: next, raft_start: log.start() });
-    }
-    let mut epoch = snapshot.map_or(0, |id| id.epoch);
-    let mut timestamp = Millis(-1);
-    let (mut headers, mut bytes) = (Vec::new(), 0);
-    let mut read = log.read(next, &mut |batch| {
-        check(&batch, next, headers.is_empty())?;
-        next = batch.header.next_offset();
-        epoch = batch.header.partition_leader_epoch;
-        timestamp = Millis(batch.header.max_timestamp);
-        bytes += batch.header.size_in_bytes() as u64;
-        headers.push((batch.header.base_offset, epoch, batch.header.crc));
-        replay(codec, &mut state, &mut quorum, &batch, epoch)
-    });
-    if read.is_ok() && next != log.end() {
-        read = Err(Fault::Damaged { offset: next, why: "the batch is missing".into() });
-    }
-    if let Err(fault) = read {
-        repair_log(fault, raft.as_ref().ok(), &mut *log)?;
-    }
-    let mut raft = match raft {
-        Ok(raft) if !is_outdated(&raft, epoch) => raft,
-        unusable => {
-            let epoch = epoch.max(files.noted_epoch()?.unwrap_or(0)).max(0);
-            create_store(unusable, options, &quorum, u64::from(epoch.unsigned_abs()), log.end())?
+    let is_alone = new_store::is_alone(raft, &replayed.quorum, options);
+    let noted_term = u64::try_from(files.noted_epoch()?.unwrap_or(0)).unwrap_or(0);
+    let (mut store, (applied, compaction_points)) = match (old, progress, damage) {
+        (_, _, Some(fault)) if is_alone => return Err(fault),
+        (Ok(store), Some(progress), _) => (store, progress),
+        (old, _, damage) => {
+            let store = match is_alone {
+                true => new_store::for_single_voter(old, &replayed, noted_term, &mut *log, options)?,
+                false => new_store::for_rejoining(old, &replayed, damage, &mut *log, options)?,
+            };
+            let cut = store.cut();
+            (store, (cut.index, CompactionPoints::new(cut, options.max_entries)))
         }
     };
-    let mut compaction_points = CompactionPoints::new(raft.cut(), options.max_entries);
-    let applied = last_applied(&raft, log.end(), &headers, &mut compaction_points)?;
-    raft.committed_at_least(applied);
-    let position = (epoch, timestamp);
-    Ok(Recovered {
-        state,
-        store: raft,
-        log,
-        files,
-        applied,
-        position,
-        snapshot,
-        bytes,
-        quorum,
-        compaction_points,
-    })
-}
-
-/// True if a Kafka controller has written to the metadata log since Ottla last used it.
-///
-/// Ottla syncs a new term before it writes anything in it, and every batch is in raft's log before it reaches
-/// the metadata log. A later epoch in the metadata log is therefore not Ottla's.
-fn is_outdated(raft: &RaftStore, epoch: LeaderEpoch) -> bool {
-    u64::try_from(epoch).is_ok_and(|epoch| epoch > raft.hard_state().term)
-}
-
-/// Returns the snapshot to start from.
-///
-/// The node may have stopped while it installed a leader's snapshot. If the newest snapshot ends beyond
-/// raft's log, the installation had only begun, and the snapshot is ignored. If the newest snapshot ends
-/// beyond the metadata log only, the reset of that log is missing, and this function does the reset.
-fn choose_snapshot(
-    raft: Option<&RaftStore>,
-    log: &mut dyn MetadataLog,
-    files: &dyn Files,
-) -> Result<Option<SnapshotId>, Fault> {
-    let mut snapshots = files.snapshots()?;
-    if let Some(raft) = raft {
-        let end = end_of(raft)?;
-        snapshots.retain(|id| id.end_offset <= end);
+    if !is_alone && store.lost_term().is_none() && noted_term > store.hard_state().term {
+        tracing::warn!(
+            "Raft's store lacks epoch {noted_term}, which quorum-state names. This controller does not vote \
+             until it has caught up with the other voters"
+        );
+        store.set_rejoining(true)?;
     }
-    let newest = snapshots.last().copied();
-    if let Some(id) = newest.filter(|id| log.end() < id.end_offset) {
-        log.reset(id.end_offset)?;
-    }
-    Ok(newest)
+    chosen.damaged.iter().try_for_each(|(id, why)| files.set_aside(*id, why))?;
+    store.committed_at_least(applied);
+    Ok(Recovered { replayed, store, log, files, applied, compaction_points })
 }
 
-/// Creates raft's state on a disk where raft has never run, or whose raft log (`old`) is outdated.
-///
-/// As in Kafka, voters in the metadata log replace the configured ones.
-fn create_store(
-    old: Result<RaftStore, Box<dyn Keys>>,
-    options: &Options,
-    quorum: &Membership,
-    epoch: u64,
-    log_end: Offset,
-) -> Result<RaftStore, Fault> {
-    let voters: Vec<u64> = quorum.voters.iter().map(|voter| raft_id(voter.id, voter.directory_id)).collect();
-    let plain = raft_id(options.node_id, uuid::Uuid::nil());
-    let raft_id =
-        if voters.contains(&plain) { plain } else { raft_id(options.node_id, options.directory_id) };
-    // Other voters may lack records that only this node has. Raft would treat the different logs as equal.
-    if log_end > 0 && voters != [raft_id] {
-        return Err(match old {
-            Ok(_) => Fault::WrittenByKafka { log_end },
-            Err(_) => Fault::NoRaftState { log_end },
-        });
+/// True if raft's state does not belong to the metadata log, or has no value.
+fn is_outdated<S>(raft: &RaftStore, replayed: &Replayed<S>) -> bool {
+    if raft.lost_term().is_some() && raft.last() <= 1 {
+        // No leader has reached this member yet. The operator may still change `controller.quorum.voters`.
+        return replayed.quorum.kraft_version == 0;
     }
-    let keys = old.map_or_else(Ok, RaftStore::clear)?;
-    RaftStore::create(keys, raft_id, voters, epoch, log_end)
+    // Ottla syncs a new term before it writes anything in it. A later epoch in the metadata log is Kafka's.
+    u64::try_from(replayed.epoch).is_ok_and(|epoch| epoch > raft.hard_state().term)
 }
 
-/// Checks that a batch is intact and continues the log. `next` is the offset after the previous batch.
-fn check(batch: &Batch, next: Offset, first: bool) -> Result<(), Fault> {
-    let damaged = |why| Fault::Damaged { offset: next, why };
-    batch.verify_crc().map_err(|error| damaged(error.to_string()))?;
-    // Only the first batch may begin earlier, because a snapshot can end within a batch. The checksum does
-    // not cover offsets, so they are checked here.
-    let base = batch.header.base_offset;
-    if base > next || (base < next && !first) || batch.header.next_offset() <= next {
-        return Err(damaged(format!("the batch there has offset {base}")));
-    }
-    Ok(())
-}
-
-/// Truncates a metadata log at the first damaged batch, if raft's log has this batch and all later ones.
-fn repair_log(fault: Fault, raft: Option<&RaftStore>, log: &mut dyn MetadataLog) -> Result<(), Fault> {
-    let Fault::Damaged { offset, why } = &fault else { return Err(fault) };
-    let Some(raft) = raft else { return Err(fault) };
-    if raft.cut().offset > *offset || end_of(raft)? < log.end() {
-        return Err(fault);
-    }
-    tracing::warn!("The metadata log is damaged at offset {offset} ({why}); repairing it from raft's log");
-    log.truncate(*offset)
-}
-
-/// Returns the end offset of the metadata log after all entries of raft's log are applied.
-fn end_of(raft: &RaftStore) -> Result<Offset, Fault> {
+/// Returns the end offset of the metadata log after all entries of raft's log are applied. `None` if entries are
+/// missing in between.
+fn end_of(raft: &RaftStore) -> Result<Option<Offset>, Fault> {
     let cut = raft.cut();
     let (mut index, mut end) = (cut.index, cut.offset);
     while index < raft.last() {
         let entries = raft.read(index + 1, raft.last() + 1, 1 << 20)?;
-        index = entries.last().ok_or(Fault::BadStore { what: "an entry" })?.index;
-        for entry in &entries {
-            end += batch_of(entry)?.map_or(0, |batch| i64::from(batch.header.last_offset_delta) + 1);
+        if entries.is_empty() {
+            return Ok(None);
+        }
+        for entry in entries {
+            index += 1;
+            if entry.index != index {
+                return Ok(None);
+            }
+            end += batch_of(&entry)?.map_or(0, |batch| i64::from(batch.header.last_offset_delta) + 1);
         }
     }
-    Ok(end)
+    Ok(Some(end))
 }
 
 /// Returns the batch that an entry adds to the metadata log, if any.
@@ -285,13 +188,10 @@ impl CompactionPoints {
 fn last_applied(
     raft: &RaftStore,
     log_end: Offset,
-    headers: &[(Offset, LeaderEpoch, u32)],
+    headers: &[Header],
     compaction_points: &mut CompactionPoints,
 ) -> Result<u64, Fault> {
     let cut = raft.cut();
-    if log_end < cut.offset {
-        return Err(Fault::Gap { log_end, raft_start: cut.offset });
-    }
     let (mut applied, mut offset) = (cut.index, cut.offset);
     while applied < raft.last() && offset < log_end {
         let entries = raft.read(applied + 1, raft.last() + 1, 1 << 20)?;

@@ -9,6 +9,7 @@
 //! | `d` | index of the entry that changed `c` last |
 //! | `t` | start of the log: index and term before the first entry, and the metadata log's offset there |
 //! | `n` | raft id that this member was created with |
+//! | `r` | only while this member rejoins (ADR 0025): last term of the log that it lost, or 0 |
 
 use std::{collections::VecDeque, ops::ControlFlow};
 
@@ -29,6 +30,7 @@ const CONF_STATE: &[u8] = b"c";
 const CONF_INDEX: &[u8] = b"d";
 const CUT: &[u8] = b"t";
 const RAFT_ID: &[u8] = b"n";
+const REJOINING: &[u8] = b"r";
 
 /// Maximum number and bytes of cached entries. Raft reads each entry again when the entry is committed, soon
 /// after the write.
@@ -70,6 +72,19 @@ impl CompactionPoint {
     }
 }
 
+/// First state of a store.
+pub(crate) struct Beginning {
+    pub(crate) raft_id: u64,
+    /// Without voters, the member waits for a leader's snapshot.
+    pub(crate) voters: Vec<u64>,
+    /// Terms start after this one.
+    pub(crate) term: u64,
+    /// End offset of the metadata log.
+    pub(crate) offset: Offset,
+    /// See [`RaftStore::lost_term`].
+    pub(crate) lost_term: Option<u64>,
+}
+
 /// Storage of raft-rs. Serves recent entries from memory. Each round writes once.
 pub(crate) struct RaftStore {
     keys: Box<dyn Keys>,
@@ -79,6 +94,7 @@ pub(crate) struct RaftStore {
     conf_index: u64,
     cut: CompactionPoint,
     raft_id: Option<u64>,
+    lost_term: Option<u64>,
     last: u64,
     cache: VecDeque<Entry>,
     cache_bytes: usize,
@@ -104,13 +120,13 @@ fn number(bytes: Option<Vec<u8>>, what: &'static str) -> Result<Option<u64>, Fau
 }
 
 impl RaftStore {
-    /// Opens an existing store. Returns the keys unchanged if raft has never run on them.
+    /// Opens an existing store. Returns the keys unchanged if raft has never run on them, or its first keys
+    /// are lost.
     pub(crate) fn open(keys: Box<dyn Keys>) -> Result<Result<Self, Box<dyn Keys>>, Fault> {
         let Some(cut) = keys.get(CUT)? else { return Ok(Err(keys)) };
         let cut = CompactionPoint::decode(&cut)?;
         let hard_state = decoded(keys.get(HARD_STATE)?, "the hard state")?.unwrap_or_default();
-        let conf_state =
-            decoded(keys.get(CONF_STATE)?, "the members")?.ok_or(Fault::BadStore { what: "the members" })?;
+        let Some(conf_state) = decoded(keys.get(CONF_STATE)?, "the members")? else { return Ok(Err(keys)) };
         let raft_id = number(keys.get(RAFT_ID)?, "this member's raft id")?;
         // Stores written by older versions lack this key.
         let conf_index =
@@ -122,45 +138,60 @@ impl RaftStore {
             }
             None => cut.index,
         };
-        Ok(Ok(Self { raft_id, ..Self::with(keys, hard_state, (conf_state, conf_index), cut, last) }))
+        let lost_term = number(keys.get(REJOINING)?, "the term of the lost log")?;
+        Ok(Ok(Self {
+            raft_id,
+            lost_term,
+            ..Self::with(keys, hard_state, (conf_state, conf_index), cut, last)
+        }))
     }
 
-    /// Creates raft's state on empty keys. Terms start after `term`, and the first batch gets `offset` in the
-    /// metadata log. Without voters, the member waits until a leader adds it.
-    pub(crate) fn create(
-        mut keys: Box<dyn Keys>,
-        raft_id: u64,
-        voters: Vec<u64>,
-        term: u64,
-        offset: Offset,
-    ) -> Result<Self, Fault> {
+    /// Creates raft's state. The same write deletes the `old` state, or the remains of one.
+    pub(crate) fn create(old: Result<Self, Box<dyn Keys>>, beginning: Beginning) -> Result<Self, Fault> {
+        let Beginning { raft_id, voters, term, offset, lost_term } = beginning;
         // Index 1 stands for all records before raft started. A new member lacks this entry, so the leader
         // sends it a snapshot.
         let cut = if voters.is_empty() {
-            CompactionPoint { index: 0, term: 0, offset: 0 }
+            CompactionPoint { index: 0, term: 0, offset }
         } else {
             CompactionPoint { index: 1, term, offset }
         };
         let conf_state = ConfState { voters, ..ConfState::default() };
         let hard_state = HardState { term: cut.term, vote: 0, commit: cut.index };
-        let changes = vec![
+        let mut changes = vec![
+            Change::DeleteRange(Vec::new(), vec![u8::MAX; 16]),
             put(CUT, cut.encode().to_vec()),
             put(RAFT_ID, raft_id.to_be_bytes().to_vec()),
             put(CONF_STATE, conf_state.encode_to_vec()),
             put(CONF_INDEX, cut.index.to_be_bytes().to_vec()),
             put(HARD_STATE, hard_state.encode_to_vec()),
         ];
-        // Needs no sync. Nothing depends on this write before the first vote or entry, and their write syncs
-        // this one, too.
-        keys.write(changes, false)?;
+        changes.extend(lost_term.map(|term| put(REJOINING, term.to_be_bytes().to_vec())));
+        // An empty disk needs no sync. Nothing depends on this write before the first vote or entry, and their
+        // write syncs this one, too.
+        let sync = old.is_ok() || lost_term.is_some_and(|term| term > 0);
+        let mut keys = old.map_or_else(|keys| keys, |old| old.keys);
+        keys.write(changes, sync)?;
         let store = Self::with(keys, hard_state, (conf_state, cut.index), cut, cut.index);
-        Ok(Self { raft_id: Some(raft_id), ..store })
+        Ok(Self { raft_id: Some(raft_id), lost_term, ..store })
     }
 
-    /// Deletes all raft state durably and returns the keys.
-    pub(crate) fn clear(mut self) -> Result<Box<dyn Keys>, Fault> {
-        self.keys.write(vec![Change::DeleteRange(Vec::new(), vec![u8::MAX; 16])], true)?;
-        Ok(self.keys)
+    /// Returns `Some` while this member rejoins. The value is the last term of the log that it lost, or 0.
+    pub(crate) fn lost_term(&self) -> Option<u64> {
+        self.lost_term
+    }
+
+    /// Records durably whether this member rejoins. Writes nothing if that is recorded already.
+    pub(crate) fn set_rejoining(&mut self, is_rejoining: bool) -> Result<(), Fault> {
+        if is_rejoining == self.lost_term.is_some() {
+            return Ok(());
+        }
+        self.lost_term = is_rejoining.then_some(0);
+        let change = match self.lost_term {
+            Some(term) => put(REJOINING, term.to_be_bytes().to_vec()),
+            None => Change::DeleteRange(REJOINING.to_vec(), [REJOINING, &[0]].concat()),
+        };
+        self.keys.write(vec![change], true)
     }
 
     fn with(
@@ -177,6 +208,7 @@ impl RaftStore {
             conf_index,
             cut,
             raft_id: None,
+            lost_term: None,
             last,
             cache: VecDeque::new(),
             cache_bytes: 0,
@@ -440,7 +472,8 @@ mod tests {
     fn refuses_numbers_of_wrong_length() {
         let founded = || {
             let mut disk = MemoryDisk::default();
-            RaftStore::create(Box::new(disk.clone()), 7, vec![7, 8], 3, 0).expect("memory");
+            let beginning = Beginning { raft_id: 7, voters: vec![7, 8], term: 3, offset: 0, lost_term: None };
+            RaftStore::create(Err(Box::new(disk.clone())), beginning).expect("memory");
             let opened = RaftStore::open(Box::new(disk.clone())).expect("whole").ok().expect("created");
             assert_eq!((opened.raft_id(), opened.conf_index()), (Some(7), 1));
             move |key: &[u8], value: &[u8]| {
@@ -448,7 +481,7 @@ mod tests {
                 RaftStore::open(Box::new(disk.clone())).err()
             }
         };
-        for key in [RAFT_ID, CONF_INDEX] {
+        for key in [RAFT_ID, CONF_INDEX, REJOINING] {
             for wrong in [&b""[..], &[0; 7], &[0; 9]] {
                 assert!(matches!(founded()(key, wrong), Some(Fault::BadStore { .. })), "{key:?} {wrong:?}");
             }

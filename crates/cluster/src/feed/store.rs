@@ -57,27 +57,20 @@ const SNAPSHOT_BATCH: usize = 1000;
 const SYNC_BYTES: usize = 1 << 20;
 
 impl Store {
-    /// Loads the latest snapshot into the image. Later records of the log are applied after
+    /// Loads the newest intact snapshot into the image. Later records of the log are applied after
     /// a controller has sent the high watermark.
     pub(super) fn open(log: SegmentLog, snapshot_bytes: u64, errors: Arc<Counter>) -> Result<Self> {
         let dir = log.path();
-        let snapshot = checkpoint::newest(&dir)?;
         let applied = Applied { errors, ..Applied::default() };
-        let mut store = Self { applied, snapshot, snapshot_bytes, since_snapshot: 0, unsynced: 0, dir, log };
-        if let Some(id) = snapshot {
-            if store.log.end() < id.end_offset {
-                store.log.reset(id.end_offset)?;
-            }
-            store
-                .load(id)
-                .with_context(|| format!("Reading the snapshot {}", id.path(&store.dir).display()))?;
-        }
+        let mut store =
+            Self { applied, snapshot: None, snapshot_bytes, since_snapshot: 0, unsynced: 0, dir, log };
+        store.load_snapshot()?;
         if store.log.start() > store.applied.next {
             warn!(
                 "The metadata log starts at offset {} without a snapshot. This node fetches the log again",
                 store.log.start()
             );
-            store.log.reset(0)?;
+            store.log.reset(store.applied.next)?;
         }
         store.truncate_damage()?;
         Ok(store)
@@ -264,8 +257,25 @@ impl Store {
         Ok(Ok(()))
     }
 
-    fn load(&mut self, id: SnapshotId) -> Result<()> {
-        self.applied = self.applied.restored(&checkpoint::read(&self.dir, id)?, id)?;
+    /// Loads the newest intact snapshot, if there is one. Renames the damaged ones.
+    fn load_snapshot(&mut self) -> Result<()> {
+        while let Some(id) = checkpoint::newest(&self.dir)? {
+            let batches = match checkpoint::read(&self.dir, id) {
+                Err(Fault::DamagedSnapshot { why, .. }) => {
+                    checkpoint::set_aside(&self.dir, id, &why)?;
+                    continue;
+                }
+                read => read?,
+            };
+            let applied = self.applied.restored(&batches, id);
+            self.applied =
+                applied.with_context(|| format!("Reading the snapshot {}", id.path(&self.dir).display()))?;
+            self.snapshot = Some(id);
+            if self.log.end() < id.end_offset {
+                self.log.reset(id.end_offset)?;
+            }
+            break;
+        }
         Ok(())
     }
 

@@ -99,6 +99,28 @@ fn restarts_from_its_own_snapshot() {
 }
 
 #[test]
+fn fetches_everything_again_when_its_snapshot_is_damaged() {
+    let damages: [fn(&mut Vec<u8>); 3] = [|bytes| bytes[70] ^= 1, |bytes| bytes.truncate(100), Vec::clear];
+    for damage in damages {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut store = open(dir.path(), 10);
+        store.append(batch(0, 1, "a")).expect("the disk works").expect("appended");
+        store.apply_to(1).expect("applied");
+        let path = SnapshotId { end_offset: 1, epoch: 1 }.path(&store.log.path());
+        drop(store);
+        let mut bytes = std::fs::read(&path).expect("its snapshot");
+        damage(&mut bytes);
+        std::fs::write(&path, bytes).expect("written");
+        let mut store = open(dir.path(), u64::MAX);
+        assert_eq!(store.end(), LogEnd { offset: 0, epoch: 0 });
+        assert!(!path.exists() && path.with_extension("checkpoint.damaged").exists());
+        store.append(batch(0, 1, "a")).expect("the disk works").expect("appended");
+        store.apply_to(1).expect("applied");
+        assert_eq!(topics(&store), ["a"]);
+    }
+}
+
+#[test]
 fn deletes_segments_before_its_own_snapshot() {
     let dir = tempfile::tempdir().expect("a directory");
     let open = || {

@@ -242,12 +242,6 @@ fn explain(code: ErrorCode) -> String {
         ErrorCode::INVALID_VOTER_KEY => {
             format!("another process with this node.id is a member of the quorum ({code})")
         }
-        ErrorCode::VOTER_NOT_FOUND => format!(
-            "the voter with this node.id has another directory id ({code}). If its disk was replaced, start this node on an \
-             empty disk with controller.quorum.bootstrap.servers instead of controller.quorum.voters. Then let it replace the \
-             voter: with controller.quorum.auto.join.enable=true, or with kafka-metadata-quorum.sh remove-controller and \
-             add-controller"
-        ),
         code => code.to_string(),
     }
 }

@@ -4,10 +4,11 @@
 use ottla_machine::Machine;
 use raft::eraftpb::{ConfState, Entry, Message, MessageType};
 
-use super::{Core, snapshots::parse_snapshot};
+use super::{Core, rejoin::UNCOUNTED, snapshots::parse_snapshot};
 use crate::{
     Membership, checkpoint,
     recover::{batch_of, conf_change, restore},
+    survey::MAX_MEMBERS,
 };
 
 /// Upper bound for log indexes. No real log has so many entries.
@@ -29,8 +30,9 @@ impl<M: Machine> Core<M> {
         let kind = MessageType::from_i32(message.msg_type).ok_or("unknown message type")?;
         ensure(message.to == self.raft_id, "addressed to another member")?;
         ensure(message.from != self.raft_id && crate::node_of(message.from).is_some(), "invalid sender id")?;
+        let is_survey = matches!(kind, MessageType::MsgReadIndex | MessageType::MsgReadIndexResp);
         ensure(
-            message.term > 0 && message.term < i32::MAX.unsigned_abs().into(),
+            (message.term > 0 || is_survey) && message.term < i32::MAX.unsigned_abs().into(),
             "term is not a valid leader epoch",
         )?;
         ensure(message.term <= self.raw.raft.term + MAX_TERM_AHEAD, "term is implausibly high")?;
@@ -40,7 +42,7 @@ impl<M: Machine> Core<M> {
         ensure(message.request_snapshot == 0, "unexpected snapshot request")?;
         match kind {
             MessageType::MsgAppend => self.check_append(message),
-            MessageType::MsgHeartbeat => self.check_heartbeat(message),
+            MessageType::MsgHeartbeat => self.check_leader(message),
             MessageType::MsgSnapshot => self.check_snapshot(message),
             MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse => {
                 self.check_response(message)
@@ -51,6 +53,11 @@ impl<M: Machine> Core<M> {
             | MessageType::MsgRequestPreVoteResponse => {
                 ensure(message.entries.is_empty(), "vote message with log entries")?;
                 ensure(message.context.len() <= 64, "vote message with a context over 64 bytes")
+            }
+            MessageType::MsgReadIndex | MessageType::MsgReadIndexResp => {
+                let members = message.get_snapshot().get_metadata().get_conf_state();
+                ensure(members.voters.len() <= MAX_MEMBERS, "report with too many voters")?;
+                ensure(message.context.len() == 8, "question or report without its random number")
             }
             MessageType::MsgTimeoutNow => {
                 ensure(message.term >= self.raw.raft.term, "term is older than this member's")?;
@@ -107,16 +114,6 @@ impl<M: Machine> Core<M> {
         (self.codec.decode)(&batch, super::epoch_of(entry.term)).map(drop)
     }
 
-    /// Checks a heartbeat. raft-rs panics if the leader has committed more entries than this member has.
-    fn check_heartbeat(&self, message: &Message) -> Verdict {
-        self.check_leader(message)?;
-        ensure(
-            message.commit <= self.last_index(),
-            "the leader committed entries that this member has lost. If its disk was replaced or restored from an \
-             older copy, remove this member from the quorum and add it again",
-        )
-    }
-
     /// Checks a snapshot by decoding it completely, because installing it replaces the whole state.
     fn check_snapshot(&self, message: &Message) -> Verdict {
         self.check_leader(message)?;
@@ -147,7 +144,7 @@ impl<M: Machine> Core<M> {
             "follower reports entries that were never sent",
         )?;
         ensure(message.commit <= last, "follower reports a commit index beyond the log")?;
-        ensure(message.context.is_empty(), "unexpected context")
+        ensure(message.context.is_empty() || message.context == UNCOUNTED, "unexpected context")
     }
 }
 
@@ -159,7 +156,7 @@ fn check_conf_state(conf: &ConfState) -> Verdict {
         "membership change is incomplete",
     )?;
     let mut members: Vec<u64> = conf.voters.iter().chain(&conf.learners).copied().collect();
-    ensure(members.len() <= 1000 && !members.contains(&0), "invalid or too many members")?;
+    ensure(members.len() <= MAX_MEMBERS && !members.contains(&0), "invalid or too many members")?;
     members.sort_unstable();
     ensure(members.windows(2).all(|pair| pair[0] != pair[1]), "duplicate member")
 }

@@ -4,10 +4,10 @@ use ottla_machine::Machine;
 use ottla_types::Millis;
 use raft::{
     StateRole,
-    eraftpb::{Entry, HardState, Snapshot},
+    eraftpb::{Entry, HardState, Message, Snapshot},
 };
 
-use super::{Core, Output, Sink, epoch_of, snapshots::parse_snapshot};
+use super::{Core, Output, Sink, epoch_of, rejoin::mark_uncounted, snapshots::parse_snapshot};
 use crate::{
     Fault, checkpoint,
     recover::{CompactionPoints, batch_of, conf_change, restore},
@@ -23,7 +23,7 @@ impl<M: Machine> Core<M> {
     pub(super) fn ready(&mut self, now: Millis, out: &mut Sink<'_, M>) -> Result<(), Fault> {
         let mut ready = self.raw.ready();
         // A leader may send these before its own write is synced.
-        transmit(ready.take_messages(), out);
+        self.transmit(ready.take_messages(), out);
         if !ready.snapshot().is_empty() {
             let hard_state = ready.hs().cloned().unwrap_or_else(|| self.raw.store().hard_state().clone());
             self.install(ready.snapshot(), hard_state, out)?;
@@ -33,9 +33,9 @@ impl<M: Machine> Core<M> {
         let (entries, sync) = (ready.take_entries(), ready.must_sync());
         let hard_state = ready.hs().cloned();
         self.raw.mut_store().persist(entries, hard_state.as_ref(), sync)?;
-        transmit(ready.take_persisted_messages(), out);
+        self.transmit(ready.take_persisted_messages(), out);
         let mut light = self.raw.advance(ready);
-        transmit(light.take_messages(), out);
+        self.transmit(light.take_messages(), out);
         if let Some(commit) = light.commit_index() {
             self.raw.mut_store().committed_at_least(commit);
         }
@@ -138,10 +138,13 @@ impl<M: Machine> Core<M> {
         out(Output::Committed(self.machine.committed()));
         Ok(())
     }
-}
 
-fn transmit<M: Machine>(messages: Vec<raft::eraftpb::Message>, out: &mut Sink<'_, M>) {
-    if !messages.is_empty() {
-        out(Output::Send(messages));
+    pub(super) fn transmit(&self, mut messages: Vec<Message>, out: &mut Sink<'_, M>) {
+        if self.is_rejoining() {
+            mark_uncounted(&mut messages);
+        }
+        if !messages.is_empty() {
+            out(Output::Send(messages));
+        }
     }
 }

@@ -81,7 +81,11 @@ impl<M: Machine> Core<M> {
         let lost = ctx.now.since(self.timers.next_tick) - MAX_CATCH_UP_TICKS * tick_ms;
         self.timers.next_tick = self.timers.next_tick.plus(lost.max(0));
         while ctx.now >= self.timers.next_tick {
-            if !self.leaving || self.leads() {
+            if self.is_rejoining() {
+                // A tick of raft-rs could start an election.
+                self.raw.raft.election_elapsed += 1;
+                self.ask_for_reports(ctx.now);
+            } else if !self.leaving || self.leads() {
                 self.raw.tick();
                 self.reseed_jitter(ctx);
             }
@@ -92,15 +96,20 @@ impl<M: Machine> Core<M> {
         self.reseed_jitter(ctx);
     }
 
+    fn may_campaign(&self) -> bool {
+        self.raw.raft.promotable() && !self.is_rejoining()
+    }
+
     /// Forgets a leader that has been silent for two election timeouts. Only for members without a vote,
     /// which hold no elections.
     ///
     /// The next leader may not know the address of such a member. The member announces itself only while it
     /// knows no leader.
     fn forget_silent_leader(&mut self) {
+        let may_campaign = self.may_campaign();
         let raft = &mut self.raw.raft;
         let silent = raft.election_elapsed > 2 * ELECTION_TICKS;
-        if raft.promotable() || raft.leader_id == raft::INVALID_ID || !silent {
+        if may_campaign || raft.leader_id == raft::INVALID_ID || !silent {
             return;
         }
         tracing::info!(
@@ -139,7 +148,7 @@ impl<M: Machine> Core<M> {
         );
         let term = self.raw.raft.term;
         self.raw.raft.become_follower(term, raft::INVALID_ID);
-        if !self.raw.raft.promotable() {
+        if !self.may_campaign() {
             return;
         }
         let wait = i64::try_from((ctx.rng)() % EARLY_CAMPAIGN_MS).expect("a short time");
@@ -164,7 +173,7 @@ impl<M: Machine> Core<M> {
     /// Campaigns early after the leader was lost. Stops once a leader is known.
     fn campaign_early(&mut self, ctx: &mut Ctx<'_>) {
         let Some((at, tries)) = self.timers.early_campaign else { return };
-        if self.raw.raft.leader_id != raft::INVALID_ID || self.leaving {
+        if self.raw.raft.leader_id != raft::INVALID_ID || self.leaving || self.is_rejoining() {
             self.timers.early_campaign = None;
             return;
         }

@@ -205,7 +205,9 @@ impl<M: Machine> Core<M> {
     fn begin_remove(&mut self, id: NodeId, directory: Uuid, ctx: &Ctx<'_>) -> Result<Stage, ApiError> {
         self.can_change("removing")?;
         let known = self.quorum.voter(id).is_some_and(|voter| voter.directory_id == directory);
-        if !known || self.quorum.voters.len() < 2 {
+        let raft_id = self.raft_id_of(id, directory);
+        // During a replacement, the log names a voter that has no vote yet.
+        if !known || self.quorum.voters.len() < 2 || self.conf().voters == [raft_id] {
             let keys: Vec<_> =
                 self.quorum.voters.iter().map(|voter| key(voter.id, voter.directory_id)).collect();
             return refused(
@@ -217,7 +219,6 @@ impl<M: Machine> Core<M> {
                 ),
             );
         }
-        let raft_id = self.raft_id_of(id, directory);
         let left: Vec<Voter> = self.quorum.voters.iter().filter(|voter| voter.id != id).cloned().collect();
         self.propose_member(ConfChangeType::AddLearnerNode, raft_id, Some(control::voters(&left, ctx.wall)))
     }
@@ -263,7 +264,7 @@ impl<M: Machine> Core<M> {
 
     /// Proposes a change of one member. The new voters record is part of the same entry, so that raft and the
     /// metadata log always agree.
-    fn propose_member(
+    pub(super) fn propose_member(
         &mut self,
         kind: ConfChangeType,
         raft_id: u64,
@@ -362,15 +363,7 @@ impl<M: Machine> Core<M> {
             let _ = self.propose_member(ConfChangeType::AddLearnerNode, raft_id, None);
             return;
         }
-        let last = self.raw.raft.raft_log.last_index();
-        // Raft counts a new member as active before any message has come from it.
-        let heard = self.contacts.get(&raft_id).is_some_and(view::Contact::has_sent);
-        let progress = self.raw.raft.prs().get(raft_id);
-        let follows = heard
-            && progress.is_some_and(|progress| {
-                progress.recent_active && progress.matched > 0 && progress.matched + MAX_LAG_ENTRIES >= last
-            });
-        if !follows {
+        if !self.has_caught_up(raft_id) {
             return;
         }
         let mut voters = self.quorum.voters.clone();
@@ -387,6 +380,18 @@ impl<M: Machine> Core<M> {
         }
     }
 
+    /// True if a member is active and has almost all entries.
+    pub(super) fn has_caught_up(&self, raft_id: u64) -> bool {
+        let last = self.raw.raft.raft_log.last_index();
+        // Raft counts a new member as active before any message has come from it.
+        let heard = self.contacts.get(&raft_id).is_some_and(view::Contact::has_sent);
+        let progress = self.raw.raft.prs().get(raft_id);
+        heard
+            && progress.is_some_and(|progress| {
+                progress.recent_active && progress.matched > 0 && progress.matched + MAX_LAG_ENTRIES >= last
+            })
+    }
+
     /// Resigns after this leader was removed from the voters. Asks the voter with the longest log to campaign
     /// at once.
     fn resign_after_removal(&mut self) {
@@ -401,10 +406,10 @@ impl<M: Machine> Core<M> {
         self.raw.raft.become_follower(term, raft::INVALID_ID);
     }
 
-    /// Maintains the members without a request: records changed endpoints of voters, and removes learners
-    /// that are gone.
+    /// Maintains the members without a request: replaces voters that have a new disk, records changed
+    /// endpoints, and removes learners that are gone.
     fn maintain_members(&mut self, ctx: &mut Ctx<'_>) {
-        if self.quorum.kraft_version == 0 || self.raw.raft.has_pending_conf() {
+        if self.quorum.kraft_version == 0 || self.raw.raft.has_pending_conf() || self.replace_voter(ctx) {
             return;
         }
         if let Some(voter) = self.moved_voter() {
@@ -463,7 +468,7 @@ impl<M: Machine> Core<M> {
         let reported = sender_raft_id.filter(|raft_id| raft_ids.contains(raft_id));
         let raft_id = reported.unwrap_or_else(|| self.raft_id_of(seen.id, seen.directory_id));
         let another = |voter: &Voter| !voter.directory_id.is_nil() && voter.directory_id != seen.directory_id;
-        if raft_id == raft_ids[0] && self.quorum.voter(seen.id).is_some_and(another) {
+        if reported.is_none() && raft_id == raft_ids[0] && self.quorum.voter(seen.id).is_some_and(another) {
             // This node has a voter's node id but another directory. Its endpoints are not the voter's.
             return;
         }

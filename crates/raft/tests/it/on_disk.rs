@@ -145,6 +145,52 @@ fn deletes_segments_when_snapshots_cover_them() {
     }
 }
 
+#[test]
+fn restores_lost_files_from_rafts_log() {
+    fn middle(dir: &Path) -> std::path::PathBuf {
+        let bases = segments(dir);
+        assert!(bases.len() > 3, "{bases:?}");
+        dir.join(format!("__cluster_metadata-0/{:020}.log", bases[bases.len() - 3]))
+    }
+    let losses: [fn(&Path); 3] = [
+        |dir| std::fs::remove_file(middle(dir)).expect("removed"),
+        |dir| std::fs::write(middle(dir), b"").expect("emptied"),
+        |dir| {
+            let log = dir.join("__cluster_metadata-0");
+            let snapshot = checkpoint::newest(&log).expect("listed").expect("a snapshot");
+            std::fs::write(snapshot.path(&log), b"garbage").expect("written");
+        },
+    ];
+    for (number, lose) in losses.into_iter().enumerate() {
+        let temporary = tempfile::tempdir().expect("a directory");
+        let dir = temporary.path();
+        format(dir);
+        let mut epoch = 0;
+        for round in 0..3 {
+            let logs = LogDir::open(dir, DirOptions::default(), Arc::new(SystemClock::new())).expect("opens");
+            let config = LogConfig { segment_bytes: 500, ..LogConfig::default() };
+            let log = SegmentLog::open(&logs, config).expect("a metadata log");
+            let setup = Setup { dir: log.path(), ..Setup::alone(dir) };
+            let node = setup.start_on(logs.store().clone(), log, |_| {});
+            epoch = node.join(epoch - 1);
+            for topic in 0..20 {
+                node.create(&format!("topic-{round}-{topic}"), 1);
+                // The second snapshot replaces the first one, and the log before it.
+                if round == 0 && topic < 2 {
+                    node.running.handle.snapshot().expect("queued");
+                }
+            }
+            assert_eq!(node.image().topics.len(), 20 * (round + 1), "loss {number}");
+            node.running.stop();
+            logs.checkpoint().expect("written");
+            drop(logs);
+            if round == 0 {
+                lose(dir);
+            }
+        }
+    }
+}
+
 /// ADR 0009: if its store is damaged, a single voter continues from the metadata log in a later term.
 #[test]
 fn single_voter_continues_when_store_is_damaged() {
@@ -175,6 +221,32 @@ fn single_voter_continues_when_store_is_damaged() {
     assert_eq!(node.image().topics.len(), 4);
     node.running.stop();
     drop(logs);
+}
+
+/// RocksDB takes a write-ahead log that lacks its second half for the trace of a crash.
+#[test]
+fn single_voter_continues_when_store_has_lost_writes() {
+    for kept_percent in [0, 30, 50, 90] {
+        let temporary = tempfile::tempdir().expect("a directory");
+        let dir = temporary.path();
+        format(dir);
+        let (logs, node) = start(dir);
+        let epoch = node.join(-1);
+        (0..20).for_each(|number| node.create(&format!("topic-{number}"), 1));
+        node.running.stop();
+        drop(logs);
+        for file in std::fs::read_dir(dir.join("__cluster_metadata-2147483647")).expect("listed").flatten() {
+            if file.path().extension().is_some_and(|kind| kind == "log") {
+                let bytes = std::fs::read(file.path()).expect("read");
+                std::fs::write(file.path(), &bytes[..bytes.len() * kept_percent / 100]).expect("written");
+            }
+        }
+        let (_logs, node) = start(dir);
+        node.join(epoch - 1);
+        assert_eq!(node.image().topics.len(), 20, "{kept_percent} %");
+        assert_eq!(node.running.handle.status().borrow().epoch, 2, "a term was used twice");
+        node.running.stop();
+    }
 }
 
 #[test]
@@ -273,15 +345,16 @@ fn only_single_voter_continues_after_kafka_led() {
     node.expect("starts").running.stop();
     drop(logs);
     append_as_kafka(several.path(), Some(batch), EPOCH);
-    let (_logs, refused) = restart();
-    let fault = refused.err().expect("other voters may have other records");
-    assert!(matches!(fault, Fault::WrittenByKafka { .. }), "{fault}");
-    assert!(fault.to_string().contains("Only a quorum with one voter can start"), "{fault}");
+    let (_logs, node) = restart();
+    let node = node.expect("waits for the other voters");
+    let status = node.running.handle.status().borrow().clone();
+    assert_eq!((status.leader, status.is_active), (None, false), "other voters may have other records");
+    node.running.stop();
 }
 
 /// As in Kafka, voters in the log replace those of `controller.quorum.voters`.
 #[test]
-fn starts_without_store_only_when_alone_in_log() {
+fn leads_without_store_only_when_alone_in_log() {
     let voter = |id: &NodeId| Voter {
         id: *id,
         directory_id: Uuid::from_u128(u128::from(id.unsigned_abs())),
@@ -300,8 +373,9 @@ fn starts_without_store_only_when_alone_in_log() {
     for configured in [InitialVoters::Static(vec![voter(&1)]), InitialVoters::Join] {
         assert_eq!(start(configured.clone(), &[1]).expect("starts").leader(), Some(1));
         for voters in [&[1, 2][..], &[2]] {
-            let fault = start(configured.clone(), voters).err().expect("other voters may have other records");
-            assert!(matches!(fault, Fault::NoRaftState { .. }), "{fault}");
+            let core = start(configured.clone(), voters).expect("starts");
+            assert!(core.is_rejoining() && core.leader().is_none(), "other voters may have other records");
+            assert!(core.log().end() > 0, "the log may be the last copy");
         }
     }
 }

@@ -98,26 +98,15 @@ impl Handler for OttlaRaft {
             }
             let directory = sender.directory_id;
             let sender_raft_id = Some(request.sender_raft_id).filter(|id| *id != 0);
-            if let Err(rejected) = self.quorum.deliver(ctx.connection, sender, sender_raft_id, messages) {
-                let (why, refusal) = match rejected {
-                    RejectedSender::DuplicateNodeId => (
-                        format!(
-                            "another process with this node.id is a member of the quorum (its directory id is not \
-                             {directory})"
-                        ),
-                        ErrorCode::INVALID_VOTER_KEY,
-                    ),
-                    RejectedSender::OtherDirectory(voter) => (
-                        format!("the voter with this node.id has directory id {voter}, not {directory}"),
-                        ErrorCode::VOTER_NOT_FOUND,
-                    ),
-                };
+            let delivered = self.quorum.deliver(ctx.connection, sender, sender_raft_id, messages);
+            if delivered == Err(RejectedSender::DuplicateNodeId) {
                 self.warnings.warn(format!(
-                    "Controller {} at {} was refused: {why}",
+                    "Controller {} at {} was refused: another process with this node.id is a member of the quorum \
+                     (its directory id is not {directory})",
                     request.from,
                     ctx.peer.ip()
                 ));
-                code = refusal;
+                code = ErrorCode::INVALID_VOTER_KEY;
             }
         }
         Reply::Now(OttlaRaftResponse { error_code: code.0, ..OttlaRaftResponse::default() })
@@ -148,7 +137,6 @@ mod tests {
             (request("here", 1, 1, 5), ErrorCode::INVALID_REQUEST),
             (request("here", 2, 3, 5), ErrorCode::INVALID_REQUEST),
             (request("here", 2, 1, 9), ErrorCode::INVALID_VOTER_KEY),
-            (request("here", 2, 1, 8), ErrorCode::VOTER_NOT_FOUND),
         ] {
             assert_eq!(ErrorCode(ask(&node, 0, request).await.error_code), code);
         }

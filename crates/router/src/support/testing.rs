@@ -74,10 +74,9 @@ impl Quorum for FakeQuorum {
         _: Option<u64>,
         _: Vec<Message>,
     ) -> Result<(), RejectedSender> {
-        // Directory 9 belongs to a second process with the same node id. Directory 8 differs from the voter's directory.
+        // Directory 9 belongs to a second process with the same node id.
         match sender.directory_id.as_u128() {
             9 => Err(RejectedSender::DuplicateNodeId),
-            8 => Err(RejectedSender::OtherDirectory(Uuid::from_u128(5))),
             _ => Ok(()),
         }
     }

@@ -20,10 +20,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// True if a controller refused this node. Other codes need no warning: a node may reach itself, for example.
 fn is_refusal(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::INCONSISTENT_CLUSTER_ID | ErrorCode::INVALID_VOTER_KEY | ErrorCode::VOTER_NOT_FOUND
-    )
+    matches!(code, ErrorCode::INCONSISTENT_CLUSTER_ID | ErrorCode::INVALID_VOTER_KEY)
 }
 
 /// Warns if there is no leader for long, and names the controllers that do not answer.

@@ -39,6 +39,7 @@ pub struct World {
     pub answers: BTreeMap<u64, Result<Answer, SubmitError>>,
     pub changed: BTreeMap<u64, Result<(), ApiError>>,
     pub max_entries: u64,
+    pub retention_bytes: i64,
     next: u64,
     seed: u64,
 }
@@ -79,6 +80,7 @@ impl World {
             answers: BTreeMap::new(),
             changed: BTreeMap::new(),
             max_entries: 1000,
+            retention_bytes: -1,
             next: 0,
             seed,
         }
@@ -97,19 +99,25 @@ impl World {
     }
 
     pub fn start(&mut self, id: NodeId) {
+        self.try_start(id).expect("recovers");
+    }
+
+    pub fn try_start(&mut self, id: NodeId) -> Result<(), Fault> {
         let (now, max_entries) = (self.now, self.max_entries);
         let member = self.members.get_mut(&id).expect("a member");
         let options = Options {
             endpoints: voter(id).endpoints,
             max_entries,
+            retention_bytes: self.retention_bytes,
             ..Options::new(id, member.directory, member.initial_voters.clone())
         };
         let mut rng = || next(&mut self.seed);
         let mut ctx = Ctx { now: Millis(now), wall: Millis(now), rng: &mut rng };
         let initial = State::new(support::settings(id));
         let core = Core::open(options, support::codec(), initial, member.disk.open(), &mut ctx);
-        member.core = Some(core.expect("recovers"));
+        member.core = Some(core?);
         member.places.clear();
+        Ok(())
     }
 
     /// Stops a member. With `power`, its disk also loses unsynced data.
@@ -333,6 +341,11 @@ impl World {
                 assert!(*before == bytes, "node {id} differs at offset {}", batch.header.base_offset);
             }
         }
+    }
+
+    /// True if a member runs and does not count as a voter yet.
+    pub fn rejoins(&self, id: NodeId) -> bool {
+        self.members[&id].core.as_ref().is_some_and(Core::is_rejoining)
     }
 
     pub fn topics(&self, id: NodeId) -> usize {

@@ -1,0 +1,245 @@
+//! Return of a member whose raft state is new or incomplete (ADR 0025).
+//!
+//! Such a member follows a leader, but it does not campaign, and its confirmations do not count. It asks the
+//! other voters how far they are ([`Survey`]). It has rejoined when its log is as up to date as all of theirs.
+//!
+//! Questions and reports are messages of the types `MsgReadIndex` and `MsgReadIndexResp`. They never reach
+//! raft-rs.
+
+use ottla_machine::{Ctx, Machine};
+use ottla_types::Millis;
+use raft::{
+    INVALID_ID, ProgressState,
+    eraftpb::{Message, MessageType},
+};
+
+use super::Core;
+use crate::{
+    Fault, node_of,
+    survey::{Position, Report, Survey},
+};
+
+/// Context of a response that must not count towards a commit.
+pub(super) const UNCOUNTED: &[u8] = b"rejoins";
+/// Time in milliseconds before the first warning about a member that cannot rejoin.
+const FIRST_WARNING_MS: i64 = 5_000;
+/// Time in milliseconds between two such warnings.
+const WARNING_INTERVAL_MS: i64 = 30_000;
+
+/// State of a member that has not rejoined yet.
+pub(super) struct Rejoining {
+    survey: Survey,
+    /// Random number that each report repeats. Reports from before the loss have another one.
+    nonce: [u8; 8],
+    next_warning: Millis,
+}
+
+impl Rejoining {
+    pub(super) fn new(raft_id: u64, ctx: &mut Ctx<'_>) -> Self {
+        let nonce = (ctx.rng)().to_be_bytes();
+        Self { survey: Survey::new(raft_id), nonce, next_warning: ctx.now.plus(FIRST_WARNING_MS) }
+    }
+}
+
+/// Marks the responses to a leader, so that the leader does not count them.
+pub(super) fn mark_uncounted(messages: &mut [Message]) {
+    for message in messages {
+        if matches!(message.msg_type(), MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse) {
+            message.context = UNCOUNTED.to_vec();
+        }
+    }
+}
+
+impl<M: Machine> Core<M> {
+    /// True while this member does not count as a voter, because its raft state is new or was incomplete.
+    pub fn is_rejoining(&self) -> bool {
+        self.rejoining.is_some()
+    }
+
+    /// Applies the rules of rejoining to a valid message. Returns the message if raft-rs may see it.
+    pub(super) fn screen(&mut self, mut message: Message, ctx: &mut Ctx<'_>) -> Option<Message> {
+        if self.rejoining.is_none() && self.proves_loss(&message) {
+            tracing::warn!(
+                "This controller has lost entries that it had confirmed to the leader. It does not vote until \
+                 it has them again"
+            );
+            self.rejoining = Some(Rejoining::new(self.raft_id, ctx));
+        }
+        if let Some(rejoining) = &mut self.rejoining {
+            rejoining.survey.heard(message.from);
+        }
+        match message.msg_type() {
+            MessageType::MsgReadIndex => self.report(message),
+            MessageType::MsgReadIndexResp => self.record_report(&message),
+            MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse
+                if message.context == UNCOUNTED =>
+            {
+                message.context.clear();
+                self.record_contact(message.from, ctx);
+                return self.follow_uncounted(message);
+            }
+            _ if self.rejoining.is_none() => return Some(message),
+            MessageType::MsgTimeoutNow => {}
+            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
+                // Such a candidate has every entry that this member may have confirmed.
+                let candidate = Position { term: message.log_term, index: message.index };
+                return self.goal().is_some_and(|goal| candidate >= goal).then_some(message);
+            }
+            // The commit index of a heartbeat rests on confirmations from before the loss.
+            MessageType::MsgHeartbeat => return Some(Message { commit: 0, ..message }),
+            _ => return Some(message),
+        }
+        None
+    }
+
+    /// True if the leader knows of confirmed entries that this member lacks. raft-rs would panic.
+    fn proves_loss(&self, message: &Message) -> bool {
+        let raft = &self.raw.raft;
+        message.msg_type() == MessageType::MsgHeartbeat
+            && message.term >= raft.term
+            && message.commit > raft.raft_log.last_index()
+    }
+
+    /// Returns the end of raft's log. A member without one reports the last term of its metadata log, so that
+    /// empty voters cannot start a new cluster beside it.
+    fn position(&self) -> Position {
+        let log = &self.raw.raft.raft_log;
+        match log.last_index() {
+            0 => Position { term: self.raw.store().lost_term().unwrap_or(0), index: 0 },
+            index => Position { term: log.last_term(), index },
+        }
+    }
+
+    /// Returns the position that this member's log must reach; `None` while reports are missing.
+    fn goal(&self) -> Option<Position> {
+        let goal = self.rejoining.as_ref()?.survey.goal(&self.conf().voters)?;
+        Some(goal.max(self.position()))
+    }
+
+    /// Asks the voters and the leader for their reports. Warns if this member has waited for long.
+    pub(super) fn ask_for_reports(&mut self, now: Millis) {
+        let Some(rejoining) = &mut self.rejoining else { return };
+        let voters = &self.raw.store().conf_state().voters;
+        if now >= rejoining.next_warning {
+            rejoining.next_warning = now.plus(WARNING_INTERVAL_MS);
+            warn_of_wait(&rejoining.survey.missing(voters), self.raw.store().lost_term());
+        }
+        let mut recipients = rejoining.survey.recipients(voters);
+        recipients.extend(Some(self.raw.raft.leader_id).filter(|id| *id != INVALID_ID));
+        self.survey_messages.extend(recipients.into_iter().map(|to| Message {
+            msg_type: MessageType::MsgReadIndex.into(),
+            from: self.raft_id,
+            to,
+            context: rejoining.nonce.to_vec(),
+            ..Message::default()
+        }));
+    }
+
+    /// Answers the question of a member that rejoins.
+    fn report(&mut self, question: Message) {
+        let Position { term: log_term, index } = self.position();
+        let mut report = Message {
+            msg_type: MessageType::MsgReadIndexResp.into(),
+            from: self.raft_id,
+            to: question.from,
+            term: self.raw.raft.term,
+            log_term,
+            index,
+            reject: !self.leads() || self.raw.raft.has_pending_conf(),
+            context: question.context,
+            ..Message::default()
+        };
+        report.mut_snapshot().mut_metadata().set_conf_state(self.conf().clone());
+        self.survey_messages.push(report);
+    }
+
+    fn record_report(&mut self, message: &Message) {
+        let Some(rejoining) = self.rejoining.as_mut().filter(|own| message.context == own.nonce) else {
+            return;
+        };
+        let raft = &mut self.raw.raft;
+        let report = Report {
+            position: Position { term: message.log_term, index: message.index },
+            voters: message.get_snapshot().get_metadata().get_conf_state().voters.clone(),
+            is_final: !message.reject && message.term >= raft.term,
+        };
+        if !rejoining.survey.record(message.from, report) || message.term < raft.term.max(1) {
+            return;
+        }
+        if message.term > raft.term {
+            raft.become_follower(message.term, INVALID_ID);
+        }
+        // This member may have voted in that term. A vote for itself keeps it from voting again.
+        if raft.vote == INVALID_ID {
+            raft.vote = self.raft_id;
+        }
+    }
+
+    /// Ends the rejoining when the log has reached the goal. Raft's entries and vote must be on disk.
+    pub(super) fn update_rejoining(&mut self) -> Result<(), Fault> {
+        let log = &self.raw.raft.raft_log;
+        let own = Position { term: log.last_term(), index: log.last_index() };
+        // Entries that are committed but not applied may change the voters.
+        if log.applied < log.committed || self.goal().is_none_or(|goal| own < goal) {
+            return Ok(());
+        }
+        self.raw.mut_store().set_rejoining(false)?;
+        self.rejoining = None;
+        self.raw.raft.election_elapsed = 0;
+        tracing::info!(
+            "[RaftManager id={}] This controller has caught up with the other voters",
+            self.options.node_id
+        );
+        Ok(())
+    }
+
+    /// Handles the response of a member that rejoins. The leader sends it entries, but its progress stays at
+    /// index 0. Returns the response if raft-rs may see it.
+    fn follow_uncounted(&mut self, response: Message) -> Option<Message> {
+        if !self.leads() || response.term != self.raw.raft.term {
+            return Some(response);
+        }
+        let last = self.raw.raft.raft_log.last_index();
+        let progress = self.raw.raft.mut_prs().get_mut(response.from)?;
+        if progress.matched > 0 {
+            // The member's log went backwards. raft-rs would never send the lost entries again.
+            progress.matched = 0;
+            progress.become_probe();
+            progress.next_idx = last + 1;
+        }
+        if response.reject {
+            // The member refuses a snapshot that is older than its metadata log.
+            self.raw.mut_store().drop_snapshot();
+            return Some(response);
+        }
+        if response.msg_type() == MessageType::MsgHeartbeatResponse {
+            return Some(response);
+        }
+        progress.recent_active = true;
+        if response.index >= progress.next_idx {
+            progress.become_probe();
+            progress.next_idx = response.index + 1;
+            self.raw.raft.send_append(response.from);
+        } else if progress.state == ProgressState::Probe {
+            progress.resume();
+        }
+        None
+    }
+}
+
+/// Logs why this member cannot rejoin. `lost_term` is above 0 if it has a metadata log from before.
+fn warn_of_wait(missing: &[u64], lost_term: Option<u64>) {
+    let nodes: Vec<_> = missing.iter().filter_map(|id| node_of(*id)).collect();
+    if !nodes.is_empty() {
+        tracing::warn!(
+            "This controller does not vote yet, because its raft state is new or incomplete. It needs an \
+             answer from every voter. Start these controllers: {nodes:?}"
+        );
+    } else if lost_term.is_some_and(|term| term > 0) {
+        tracing::warn!(
+            "This controller does not vote yet. It waits for the metadata of an active controller. If no \
+             controller has raft's state, because Kafka used the directories or all stores were damaged, \
+             follow \"Move from Kafka\" in docs/operations.md"
+        );
+    }
+}

@@ -1,0 +1,103 @@
+//! Creates raft's state on a disk where raft has never run, or where its state is unusable.
+
+use uuid::Uuid;
+
+use super::replay::Replayed;
+use crate::{
+    Fault, InitialVoters, Membership, MetadataLog, Options,
+    disk::Keys,
+    node_of, raft_id,
+    store::{Beginning, RaftStore},
+};
+
+/// Raft's unusable state, or the keys if there is none.
+type Old = Result<RaftStore, Box<dyn Keys>>;
+
+/// Returns the raft ids of the voters. As in Kafka, voters in the metadata log replace the configured ones.
+fn voters(quorum: &Membership) -> Vec<u64> {
+    quorum.voters.iter().map(|voter| raft_id(voter.id, voter.directory_id)).collect()
+}
+
+/// Returns the raft id of this member among `voters`.
+fn own_id(voters: &[u64], options: &Options) -> u64 {
+    let plain = raft_id(options.node_id, Uuid::nil());
+    if voters.contains(&plain) { plain } else { raft_id(options.node_id, options.directory_id) }
+}
+
+/// True if this member is the only voter. `raft` is its raft state, if that is usable.
+pub(super) fn is_alone(raft: Option<&RaftStore>, quorum: &Membership, options: &Options) -> bool {
+    match raft {
+        Some(raft) => {
+            matches!(raft.conf_state().voters[..], [only] if node_of(only) == Some(options.node_id))
+        }
+        None => voters(quorum) == [own_id(&voters(quorum), options)],
+    }
+}
+
+/// Starts a new quorum from the metadata log, in a later term than the log and `noted_term`.
+pub(super) fn for_single_voter<S>(
+    old: Old,
+    replayed: &Replayed<S>,
+    noted_term: u64,
+    log: &mut dyn MetadataLog,
+    options: &Options,
+) -> Result<RaftStore, Fault> {
+    if replayed.end > 0 {
+        tracing::info!(
+            "The metadata quorum starts from the metadata log, which ends at offset {}",
+            replayed.end
+        );
+        // From now on, this log has the only copy of its records.
+        log.sync()?;
+    }
+    let voters = voters(&replayed.quorum);
+    let term = noted_term.max(u64::try_from(replayed.epoch).unwrap_or(0));
+    let raft_id = own_id(&voters, options);
+    RaftStore::create(old, Beginning { raft_id, voters, term, offset: replayed.end, lost_term: None })
+}
+
+/// Creates the state of a member that must ask the other voters before it votes. An empty disk may be a new
+/// one in an old cluster, so this applies to every first start.
+///
+/// The intact part of the metadata log stays until a leader's snapshot replaces it. It may be the last copy.
+pub(super) fn for_rejoining<S>(
+    old: Old,
+    replayed: &Replayed<S>,
+    damage: Option<Fault>,
+    log: &mut dyn MetadataLog,
+    options: &Options,
+) -> Result<RaftStore, Fault> {
+    let before = old.as_ref().ok();
+    let terms = [
+        u64::from(replayed.end > 0 || damage.is_some()),
+        u64::try_from(replayed.epoch).unwrap_or(0),
+        before.map_or(0, |before| before.cut().term.max(before.lost_term().unwrap_or(0))),
+    ];
+    let lost_term = terms.into_iter().max().filter(|term| *term > 0);
+    let voters = voters(&replayed.quorum);
+    let mut beginning = Beginning {
+        raft_id: own_id(&voters, options),
+        voters,
+        term: 0,
+        offset: replayed.end,
+        lost_term: Some(0),
+    };
+    if lost_term.is_none() {
+        return RaftStore::create(old, beginning);
+    }
+    let why = damage.map_or("raft's store lacks entries of the metadata log".into(), |fault| fault.problem());
+    tracing::warn!(
+        "This controller has lost a part of its state: {why}. It gets the metadata from the active controller, \
+         and does not vote until it has caught up with the other voters"
+    );
+    // The metadata log has no raft ids. The leader's snapshot brings those of the voters.
+    let is_static = matches!(options.initial_voters, InitialVoters::Static(_));
+    let guess = raft_id(options.node_id, if is_static { Uuid::nil() } else { options.directory_id });
+    beginning.raft_id = before.and_then(RaftStore::raft_id).unwrap_or(guess);
+    (beginning.voters, beginning.lost_term) = (Vec::new(), lost_term);
+    // The store comes first. A shortened log without it could name this member as the only voter.
+    let store = RaftStore::create(old, beginning)?;
+    replayed.cut(log)?;
+    log.sync()?;
+    Ok(store)
+}

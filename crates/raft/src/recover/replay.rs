@@ -1,0 +1,144 @@
+//! Rebuilds the committed state from a snapshot and the metadata log.
+
+use ottla_machine::Machine;
+use ottla_records::Batch;
+use ottla_types::{LeaderEpoch, Millis, Offset};
+
+use super::snapshot::Chosen;
+use crate::{Codec, Fault, Membership, MetadataLog, SnapshotId, disk::Files};
+
+/// Base offset, leader epoch and checksum of a batch.
+pub(super) type Header = (Offset, LeaderEpoch, u32);
+
+/// The state after all records that could be read.
+pub(crate) struct Replayed<S> {
+    pub(crate) state: S,
+    /// Voters as of `end`.
+    pub(crate) quorum: Membership,
+    /// Snapshot that the state began with.
+    pub(crate) snapshot: Option<SnapshotId>,
+    /// Bytes in the metadata log after that snapshot.
+    pub(crate) bytes: u64,
+    /// Epoch of the last batch.
+    pub(crate) epoch: LeaderEpoch,
+    /// Time of the last batch.
+    pub(crate) timestamp: Millis,
+    /// First offset that is not in the state.
+    pub(super) end: Offset,
+    pub(super) headers: Vec<Header>,
+}
+
+impl<S> Replayed<S> {
+    /// Starts with the chosen snapshot, or else with `initial` and `quorum`.
+    pub(super) fn begin<M: Machine<State = S>>(
+        codec: &Codec<M>,
+        (mut state, mut quorum): (S, Membership),
+        chosen: &mut Chosen,
+    ) -> Result<Self, Fault> {
+        let snapshot = chosen.intact.as_ref().map(|(id, _)| *id);
+        if let Some((id, batches)) = chosen.intact.take() {
+            state = restore(codec, &state, &mut quorum, &batches, id)?;
+        }
+        let (end, epoch) = snapshot.map_or((0, 0), |id| (id.end_offset, id.epoch));
+        Ok(Self { state, quorum, snapshot, bytes: 0, epoch, timestamp: Millis(-1), end, headers: Vec::new() })
+    }
+
+    /// Applies the metadata log. `raft_start` is the first offset that raft's log can supply. The log is cut
+    /// at damage from there on, because raft applies these entries again.
+    ///
+    /// Returns the damage that raft's log cannot repair. The log is unchanged in this case.
+    pub(super) fn read_log<M: Machine<State = S>>(
+        &mut self,
+        codec: &Codec<M>,
+        (log, files): (&mut dyn MetadataLog, &dyn Files),
+        chosen: &Chosen,
+        raft_start: Option<Offset>,
+    ) -> Result<Option<Fault>, Fault> {
+        if log.end() < self.end {
+            // The node may have stopped after it installed a leader's snapshot, but before this reset.
+            log.reset(self.end)?;
+        }
+        let damage = if log.start() > self.end {
+            Some(Fault::Gap { from: self.end, to: log.start() })
+        } else {
+            match log.read(self.end, &mut |batch| self.apply(codec, &batch)) {
+                Ok(()) if self.end == log.end() => None,
+                Ok(()) => Some(Fault::Damaged { offset: self.end, why: "the batch is missing".into() }),
+                Err(fault @ Fault::Damaged { .. }) => Some(fault),
+                Err(fault) => return Err(fault),
+            }
+        };
+        if raft_start.is_none_or(|start| start > self.end) {
+            let gap = raft_start.map(|to| Fault::Gap { from: self.end, to });
+            return Ok(chosen.damage_after(self.end, files).or(damage).or(gap));
+        }
+        if damage.is_some() {
+            tracing::warn!(
+                "The metadata log is damaged at offset {}; repairing it from raft's log",
+                self.end
+            );
+            self.cut(log)?;
+        }
+        Ok(None)
+    }
+
+    /// Removes the records that are not in the state from the log.
+    pub(super) fn cut(&self, log: &mut dyn MetadataLog) -> Result<(), Fault> {
+        match log.start() > self.end {
+            true => log.reset(self.end),
+            false if log.end() > self.end => log.truncate(self.end),
+            false => Ok(()),
+        }
+    }
+
+    fn apply<M: Machine<State = S>>(&mut self, codec: &Codec<M>, batch: &Batch) -> Result<(), Fault> {
+        check(batch, self.end, self.headers.is_empty())?;
+        let header = &batch.header;
+        (self.end, self.epoch) = (header.next_offset(), header.partition_leader_epoch);
+        self.timestamp = Millis(header.max_timestamp);
+        self.bytes += header.size_in_bytes() as u64;
+        self.headers.push((header.base_offset, self.epoch, header.crc));
+        replay(codec, &mut self.state, &mut self.quorum, batch, self.epoch)
+    }
+}
+
+/// Applies the records of a batch to a state and to the voters.
+fn replay<M: Machine>(
+    codec: &Codec<M>,
+    state: &mut M::State,
+    quorum: &mut Membership,
+    batch: &Batch,
+    epoch: LeaderEpoch,
+) -> Result<(), Fault> {
+    let bad = |why| Fault::InvalidRecords { offset: batch.header.base_offset, why };
+    let facts = (codec.decode)(batch, epoch).map_err(bad)?;
+    facts.iter().for_each(|fact| M::apply(state, fact));
+    quorum.learn(batch).map_err(bad)
+}
+
+/// Restores a state from the batches of a snapshot.
+pub(crate) fn restore<M: Machine>(
+    codec: &Codec<M>,
+    like: &M::State,
+    quorum: &mut Membership,
+    batches: &[Batch],
+    id: SnapshotId,
+) -> Result<M::State, Fault> {
+    let mut state = (codec.empty)(like);
+    batches.iter().try_for_each(|batch| replay(codec, &mut state, quorum, batch, id.epoch))?;
+    (codec.place)(&mut state, id.end_offset, id.epoch);
+    Ok(state)
+}
+
+/// Checks that a batch is intact and continues the log. `next` is the offset after the previous batch.
+fn check(batch: &Batch, next: Offset, first: bool) -> Result<(), Fault> {
+    let damaged = |why| Fault::Damaged { offset: next, why };
+    batch.verify_crc().map_err(|error| damaged(error.to_string()))?;
+    // Only the first batch may begin earlier, because a snapshot can end within a batch. The checksum does
+    // not cover offsets, so they are checked here.
+    let base = batch.header.base_offset;
+    if base > next || (base < next && !first) || batch.header.next_offset() <= next {
+        return Err(damaged(format!("the batch there has offset {base}")));
+    }
+    Ok(())
+}

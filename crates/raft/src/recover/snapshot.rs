@@ -1,0 +1,41 @@
+//! Chooses the snapshot that recovery starts from.
+
+use ottla_records::Batch;
+use ottla_types::Offset;
+
+use crate::{Fault, SnapshotId, checkpoint, disk::Files};
+
+/// The newest intact snapshot, and the damaged ones after it.
+#[derive(Default)]
+pub(super) struct Chosen {
+    pub(super) intact: Option<(SnapshotId, Vec<Batch>)>,
+    /// Damaged snapshots with the reason, newest first.
+    pub(super) damaged: Vec<(SnapshotId, String)>,
+}
+
+impl Chosen {
+    /// Reads snapshots until one is intact. `raft_end` is the offset at which raft's log ends.
+    ///
+    /// The node may have stopped while it installed a leader's snapshot. If a snapshot ends beyond raft's log,
+    /// the installation had only begun, and the snapshot is ignored.
+    pub(super) fn read(files: &dyn Files, raft_end: Option<Offset>) -> Result<Self, Fault> {
+        let mut chosen = Self::default();
+        let snapshots = files.snapshots()?.into_iter().rev();
+        for id in snapshots.filter(|id| raft_end.is_none_or(|end| id.end_offset <= end)) {
+            match checkpoint::split(files.read(id)?) {
+                Ok(batches) => {
+                    chosen.intact = Some((id, batches));
+                    break;
+                }
+                Err(why) => chosen.damaged.push((id, why)),
+            }
+        }
+        Ok(chosen)
+    }
+
+    /// Returns the error about the newest damaged snapshot, if it ends after `offset`.
+    pub(super) fn damage_after(&self, offset: Offset, files: &dyn Files) -> Option<Fault> {
+        let (id, why) = self.damaged.first().filter(|(id, _)| id.end_offset > offset)?;
+        Some(Fault::DamagedSnapshot { path: files.path(*id), why: why.clone() })
+    }
+}

@@ -1,0 +1,144 @@
+//! Decides when a member that lost its raft state may vote again (ADR 0025).
+//!
+//! The member does not know how it voted, or which entries it confirmed. The other voters know enough
+//! together. A candidate that got its vote has that term. A leader that counted its confirmation has that
+//! entry. So the member asks all other voters for their terms and the ends of their logs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of members. A survey ignores further ones, and a message that names more is rejected.
+pub(crate) const MAX_MEMBERS: usize = 1000;
+
+/// End of a raft log. The order is raft's: the greater log is more up to date.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Position {
+    pub(crate) term: u64,
+    pub(crate) index: u64,
+}
+
+/// A member's answer to a survey.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Report {
+    /// End of its log.
+    pub(crate) position: Position,
+    /// Raft ids of the voters that it knows.
+    pub(crate) voters: Vec<u64>,
+    /// True if it leads, and no change of the members is pending.
+    pub(crate) is_final: bool,
+}
+
+/// Reports that a member has collected since it noticed the loss.
+#[derive(Debug)]
+pub(crate) struct Survey {
+    /// Raft id of the member that asks.
+    own: u64,
+    reports: BTreeMap<u64, Report>,
+    /// Members that have sent any message.
+    heard: BTreeSet<u64>,
+    /// True if a leader has reported that this member is no voter.
+    is_observer: bool,
+}
+
+impl Survey {
+    pub(crate) fn new(own: u64) -> Self {
+        Self { own, reports: BTreeMap::new(), heard: BTreeSet::new(), is_observer: false }
+    }
+
+    /// Records that a member has sent a message. A member that knows no voters asks these members.
+    pub(crate) fn heard(&mut self, from: u64) {
+        if self.heard.len() < MAX_MEMBERS {
+            self.heard.insert(from);
+        }
+    }
+
+    /// Records a report. Returns true if it is the first one of this member.
+    pub(crate) fn record(&mut self, from: u64, mut report: Report) -> bool {
+        let before = self.reports.get(&from).map(|before| before.position);
+        if before.is_none() && self.reports.len() >= MAX_MEMBERS {
+            return false;
+        }
+        // Each report covers all that happened before the loss. Later ones must not move the goal away.
+        report.position = report.position.min(before.unwrap_or(report.position));
+        self.is_observer |= report.is_final && !report.voters.contains(&self.own);
+        self.reports.insert(from, report);
+        before.is_none()
+    }
+
+    /// Returns the voters that must report. `known` are the voters that this member knows. They may be
+    /// outdated, so the voters that these know count, too.
+    fn voters(&self, known: &[u64]) -> BTreeSet<u64> {
+        let reports = self.reports.iter().filter(|(from, _)| known.is_empty() || known.contains(from));
+        reports.flat_map(|(_, report)| &report.voters).chain(known).copied().collect()
+    }
+
+    /// Returns the members to ask. Members that have reported are asked again, because voters change.
+    pub(crate) fn recipients(&self, known: &[u64]) -> BTreeSet<u64> {
+        let mut recipients = self.voters(known);
+        if known.is_empty() {
+            recipients.extend(&self.heard);
+        }
+        recipients.remove(&self.own);
+        recipients
+    }
+
+    /// Returns the voters that have not reported.
+    pub(crate) fn missing(&self, known: &[u64]) -> Vec<u64> {
+        let voters = self.voters(known).into_iter();
+        voters.filter(|id| *id != self.own && !self.reports.contains_key(id)).collect()
+    }
+
+    /// Returns a position that covers every entry that this member may have confirmed. `None` while reports
+    /// are missing.
+    pub(crate) fn goal(&self, known: &[u64]) -> Option<Position> {
+        let is_complete = self.is_observer || self.missing(known).is_empty();
+        self.reports.values().map(|report| report.position).max().filter(|_| is_complete)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(term: u64, index: u64, voters: &[u64]) -> Report {
+        Report { position: Position { term, index }, voters: voters.to_vec(), is_final: false }
+    }
+
+    #[test]
+    fn has_no_goal_until_all_voters_have_reported() {
+        let (mut survey, voters) = (Survey::new(1), [1, 2, 3]);
+        assert_eq!(survey.goal(&voters), None);
+        assert!(survey.record(2, report(4, 90, &voters)));
+        assert_eq!((survey.goal(&voters), survey.missing(&voters)), (None, vec![3]));
+        assert!(survey.record(3, report(5, 70, &voters)));
+        assert_eq!(survey.goal(&voters), Some(Position { term: 5, index: 70 }));
+        assert!(!survey.record(3, report(5, 80, &voters)));
+        assert_eq!(survey.goal(&voters), Some(Position { term: 5, index: 70 }));
+    }
+
+    #[test]
+    fn waits_for_voters_that_only_others_know() {
+        let mut survey = Survey::new(1);
+        survey.record(2, report(4, 90, &[1, 2, 4]));
+        assert_eq!((survey.goal(&[1, 2]), survey.missing(&[1, 2])), (None, vec![4]));
+        assert_eq!(survey.missing(&[1, 5]), [5], "the voters of a removed member do not count");
+    }
+
+    #[test]
+    fn asks_senders_when_it_knows_no_voters() {
+        let mut survey = Survey::new(1);
+        survey.heard(2);
+        assert_eq!((survey.goal(&[]), survey.recipients(&[])), (None, [2].into()));
+        survey.record(2, report(4, 90, &[1, 2, 3]));
+        assert_eq!((survey.goal(&[]), survey.recipients(&[])), (None, [2, 3].into()));
+    }
+
+    #[test]
+    fn needs_only_the_leader_when_it_is_no_voter() {
+        let mut survey = Survey::new(1);
+        survey.record(2, Report { is_final: true, ..report(4, 90, &[1, 2, 3]) });
+        survey.record(4, report(4, 80, &[2, 3, 4]));
+        assert_eq!(survey.goal(&[]), None);
+        survey.record(2, Report { is_final: true, ..report(4, 90, &[2, 3, 4]) });
+        assert_eq!(survey.goal(&[]), Some(Position { term: 4, index: 90 }));
+    }
+}
