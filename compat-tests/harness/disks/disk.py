@@ -11,7 +11,7 @@ import shutil
 import struct
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from harness.waiting import until
@@ -92,6 +92,8 @@ class Disk:
         self.image = self.memory / "image"
         self.megabytes, self._mkfs = FILE_SYSTEMS[file_system]
         self._reserved = False
+        #: Restores the settings of the loop device, which outlive the mount.
+        self._refusal = ExitStack()
 
     def create(self) -> None:
         """Formats and mounts the empty file system."""
@@ -139,14 +141,19 @@ class Disk:
         _run("fstrim", self.place)
         # XFS does not wait for its discards. Later ones would make room again.
         device = self.place.stat().st_dev
-        requests = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/inflight")
-        until(f"the discards on {self.place}", lambda: requests.read_text().split() == ["0", "0"])
+        loop = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}")
+        until(f"the discards on {self.place}", lambda: (loop / "inflight").read_text().split() == ["0", "0"])
+        # A loop device reports a partial write as a success. Requests of one block fail as a whole, or not at all.
+        limit = loop / "queue" / "max_sectors_kb"
+        self._refusal.callback(limit.write_text, limit.read_text())
+        limit.write_text("4")
         shrink = lambda: _attempt("mount", "-o", f"remount,size={shutil.disk_usage(self.memory).used}", self.memory)
         until(f"{self.memory} to be full", lambda: shrink().returncode == 0)
 
     def accept_writes(self) -> None:
         """Ends `refuse_writes`. The page cache stays, unless the file system has given up and needs a new mount."""
         _run("mount", "-o", f"remount,size={self.megabytes + 1}m", self.memory)
+        self._refusal.close()
         probe = self.place / "probe"
         try:
             probe.touch()
@@ -157,6 +164,7 @@ class Disk:
 
     def close(self) -> None:
         """Unmounts the disk, which frees its image and its loop device. Only empty directories are removed."""
+        self._refusal.close()
         for place in (self.place, self.memory):
             _unmount(place)
             if place.exists():
