@@ -16,9 +16,9 @@ from harness.wire.raw import batches
 from harness.wire.schema import messages
 
 OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION, TOPIC_ALREADY_EXISTS = 1, 3, 36
-#: Errors after which Kafka's clients repeat a request: no leader or coordinator yet, too few replicas, timeouts,
-#: storage errors, and transactions that are still ending.
-RETRIABLE = {3, 5, 6, 7, 8, 9, 13, 14, 15, 16, 19, 20, 41, 51, 55, 56, 74, 75, 78, 88, 100}
+#: Errors after which the client repeats a request: no leader or coordinator yet, too few replicas, timeouts,
+#: storage errors, and transactions that are still ending. A new topic also gets 39 while its only broker stops.
+RETRIABLE = {3, 5, 6, 7, 8, 9, 13, 14, 15, 16, 19, 20, 39, 41, 51, 55, 56, 74, 75, 78, 88, 100}
 GROUP, TRANSACTION = 0, 1
 #: The first and the longest pause in seconds before a request is repeated.
 BACKOFF, MAX_BACKOFF = 0.01, 0.05
