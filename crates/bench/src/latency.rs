@@ -20,11 +20,10 @@ use rdkafka::{
 
 use crate::{args::Args, partitions::wait_for_ack};
 
-/// The time to warm up both sides. Its records are not counted.
-const WARM_UP: Duration = Duration::from_secs(3);
-
 struct Acks {
     start: Instant,
+    /// The time to warm up both sides. Its records are not counted.
+    warm_up: Duration,
     micros: Mutex<Histogram<u64>>,
 }
 
@@ -34,7 +33,7 @@ impl ProducerContext for Acks {
     type DeliveryOpaque = Box<Duration>;
 
     fn delivery(&self, result: &DeliveryResult<'_>, meant: Box<Duration>) {
-        if result.is_ok() && *meant >= WARM_UP {
+        if result.is_ok() && *meant >= self.warm_up {
             let late = self.start.elapsed().saturating_sub(*meant);
             record(&mut self.micros.lock().expect("no thread panics while it holds the lock"), late);
         }
@@ -53,6 +52,7 @@ pub fn run(args: &Args) -> Result<()> {
     let (topic, size): (String, usize) = (args.text("topic")?.to_owned(), args.number("size")?);
     let (rate, seconds): (u32, u64) = (args.number("rate")?, args.number("seconds")?);
     let partitions: i32 = args.number_or("partitions", 1)?;
+    let warm_up = Duration::from_secs(args.number_or("warm", 3)?);
     wait_for_ack(args, &topic, 0)?;
     let consumer: BaseConsumer = args
         .client()?
@@ -68,14 +68,14 @@ pub fn run(args: &Args) -> Result<()> {
     let mut config = args.client()?;
     config.set("acks", args.text("acks")?).set("linger.ms", "0").set("enable.idempotence", "false");
     let start = Instant::now() + Duration::from_millis(1500);
-    let acks = Acks { start, micros: Mutex::new(histogram()) };
+    let acks = Acks { start, warm_up, micros: Mutex::new(histogram()) };
     let producer: ThreadedProducer<Acks> = config.create_with_context(acks)?;
     let done = Arc::new(AtomicBool::new(false));
     let arrivals = std::thread::spawn({
         let done = done.clone();
-        move || arrivals(&consumer, start, &done)
+        move || arrivals(&consumer, start, warm_up, &done)
     });
-    let total = u64::from(rate) * (seconds + WARM_UP.as_secs());
+    let total = u64::from(rate) * (seconds + warm_up.as_secs());
     for (i, partition) in (0..total).zip((0..partitions).cycle()) {
         let meant = Duration::from_nanos(i * 1_000_000_000 / u64::from(rate));
         let ahead = (start + meant).saturating_duration_since(Instant::now());
@@ -97,7 +97,12 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-fn arrivals(consumer: &BaseConsumer, start: Instant, done: &AtomicBool) -> Result<Histogram<u64>> {
+fn arrivals(
+    consumer: &BaseConsumer,
+    start: Instant,
+    warm_up: Duration,
+    done: &AtomicBool,
+) -> Result<Histogram<u64>> {
     let mut histogram = histogram();
     while !done.load(Ordering::Relaxed) {
         let Some(message) = consumer.poll(Duration::from_millis(200)) else { continue };
@@ -105,7 +110,7 @@ fn arrivals(consumer: &BaseConsumer, start: Instant, done: &AtomicBool) -> Resul
         let now = start.elapsed();
         let Some(stamp) = message.payload().and_then(|payload| payload.first_chunk::<8>()) else { continue };
         let meant = Duration::from_nanos(u64::from_be_bytes(*stamp));
-        if meant >= WARM_UP {
+        if meant >= warm_up {
             record(&mut histogram, now.saturating_sub(meant));
         }
     }
@@ -114,9 +119,6 @@ fn arrivals(consumer: &BaseConsumer, start: Instant, done: &AtomicBool) -> Resul
 
 pub fn quantiles(name: &str, histogram: &Histogram<u64>) -> String {
     let at = |q| histogram.value_at_quantile(q) as f64 / 1000.0;
-    let [p50, p99, p999] = [at(0.5), at(0.99), at(0.999)];
-    format!(
-        "\"{name}_p50\": {p50:.3}, \"{name}_p99\": {p99:.3}, \"{name}_p999\": {p999:.3}, \"{name}_n\": {}",
-        histogram.len()
-    )
+    let named = [("p50", 0.5), ("p99", 0.99), ("p999", 0.999), ("max", 1.0)];
+    named.map(|(label, q)| format!("\"{name}_{label}\": {:.3}", at(q))).join(", ")
 }

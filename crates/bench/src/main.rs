@@ -25,7 +25,7 @@ use args::Args;
 const USAGE: &str = "usage: ottla-bench COMMAND [key=value]... [-- PROGRAM ARGUMENT...]
   produce      brokers topic partitions size count acks producers [linger] [keys]
   consume      brokers topic partitions size count
-  latency      brokers topic size rate seconds acks [partitions]
+  latency      brokers topic size rate seconds acks [partitions] [warm]   does not count the first `warm` seconds
   first-ack    brokers topic -- PROGRAM ARGUMENT...    starts PROGRAM, stops it after the first acknowledged record
   partitions   brokers topic partitions [replication] [topic settings]  creates a topic, waits for an ack on its last partition
   configure    brokers topic [topic settings]          changes the settings of a topic

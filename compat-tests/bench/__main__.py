@@ -1,0 +1,108 @@
+"""Compares Ottla with Apache Kafka or with another Ottla. The same client measures each target in turn.
+
+  scripts/bench                              one node beside Kafka
+  scripts/bench cluster --publish            three nodes; writes the table into docs/benchmarks.md
+  scripts/bench --against OLD --scale 0.2    this checkout beside another binary, with a fifth of the load
+  scripts/bench --rows replication --targets ottla,always,kafka    the price of ottla.acks.all.fsync=always
+  scripts/bench limits                       the limits of the machine
+
+Prints the median and the spread of each row, and the ratios to the last target. The environment can have:
+
+  OTTLA_BIN          a binary to measure, instead of a new build
+  BENCH_SKIP_BUILD   if set, nothing is built or installed
+  BENCH_DIR          the place for data directories (default: TMPDIR)
+  KAFKA_VERSION      another Kafka than 4.4.0
+"""
+
+import argparse
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+from bench import client, publish, table
+from bench.rows import GROUPS, SUITES
+from bench.run import TARGETS, Run, Target, say
+from harness import settings
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        "scripts/bench", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("suite", nargs="?", choices=[*SUITES, "limits"], default="node")
+    parser.add_argument("--rows", type=some_of(GROUPS), help=f"groups of rows instead of a suite: {', '.join(GROUPS)}")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--scale", type=float, default=1, help="multiplies the amounts and durations of loads")
+    others = parser.add_mutually_exclusive_group()
+    others.add_argument("--targets", type=some_of(TARGETS), help=f"of {', '.join(TARGETS)} (default: ottla,kafka)")
+    others.add_argument("--against", type=Path, metavar="BINARY", help="another Ottla, in the place of Kafka")
+    others.add_argument("--publish", action="store_true", help="writes the table and the chart into docs/")
+    args = parser.parse_args()
+    if args.rounds < 1 or args.scale <= 0:
+        parser.error("--rounds and --scale must be above 0")
+    if args.against and not os.access(args.against, os.X_OK):
+        parser.error(f"{args.against} is not a program. Name a binary of Ottla")
+    if args.publish and (args.rows or args.scale != 1 or args.suite == "limits"):
+        parser.error("--publish needs a whole suite of rows. Leave out --rows, --scale and limits")
+    if args.publish and not publish.commit():
+        parser.error("--publish needs a new build of a commit. Commit the code, unset OTTLA_BIN and BENCH_SKIP_BUILD")
+    return args
+
+
+def some_of(known: dict):
+    """Returns a parser of names with commas between them."""
+
+    def names(text: str) -> list[str]:
+        if unknown := set(text.split(",")) - set(known):
+            raise argparse.ArgumentTypeError(f"unknown: {', '.join(sorted(unknown))}. Use some of: {', '.join(known)}")
+        return list(dict.fromkeys(text.split(",")))
+
+    return names
+
+
+def measure(groups: list[str], targets: list[Target], args: argparse.Namespace, seen: table.Values) -> list[str]:
+    """Adds the values of all rounds to `seen`, and returns the failures."""
+    failures = []
+    for number in range(1, args.rounds + 1):
+        for group in groups:
+            # The order changes, because a target can leave work for the disk to the next one.
+            for target in targets if number % 2 else reversed(targets):
+                step = f"round {number}/{args.rounds}: {group}, {target.name}"
+                say(step)
+                try:
+                    GROUPS[group](Run(target, args.scale, number, seen))
+                except (subprocess.SubprocessError, AssertionError) as error:
+                    failures.append(f"{step}: {error}")
+    return failures
+
+
+def main() -> None:
+    args = parse()
+    if not os.environ.get("BENCH_SKIP_BUILD"):
+        if not os.environ.get("OTTLA_BIN"):
+            subprocess.run([settings.CHECKOUT / "scripts/build"], check=True, stdout=sys.stderr)
+        client.build()
+    if args.suite == "limits":
+        sys.exit(subprocess.run([client.PROGRAM, "limits"]).returncode)
+    if args.against:
+        targets = [TARGETS["ottla"], Target("other", binary=args.against.resolve())]
+    else:
+        targets = [TARGETS[name] for name in args.targets or ("ottla", "kafka")]
+    origin, seen = publish.origin(), {}
+    # A stopped run still ends its brokers, and prints its results.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
+    try:
+        failures = measure(args.rows or SUITES[args.suite], targets, args, seen)
+    finally:
+        text = f"{origin}\n\n{table.markdown([target.name for target in targets], seen)}"
+        print(text)
+    if failures:
+        sys.exit("failed:\n" + "\n".join(failures))
+    if args.publish:
+        publish.write(args.suite, origin, text, seen)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,33 @@
+"""The groups of rows. Each is a function that gets a `Run`, starts brokers and records values."""
+
+from bench.rows import cluster, compaction, node, partitions, security, transactions
+
+GROUPS = {
+    "start": node.start,
+    "idle": node.idle,
+    "throughput": node.throughput,
+    "latency": node.latency,
+    "rolls": node.rolls,
+    "partitions": partitions.thousand,
+    "many-partitions": partitions.hundred_thousand,
+    "transactions": transactions.commits,
+    "transactional-ids": transactions.idle_ids,
+    "compaction": compaction.compaction,
+    "cluster": cluster.three_nodes,
+    "replication": cluster.replication,
+    "cluster-partitions": cluster.many_partitions,
+    "tls": security.tls,
+    "idle-tls": security.idle_tls,
+    "kernel-tls": security.kernel_tls,
+    "acls": security.many_acls,
+    "hostile": security.hostile_connections,
+}
+
+#: The groups of each table in docs/benchmarks.md.
+SUITES = {
+    "node": ["start", "idle", "throughput", "latency", "partitions"],
+    "cluster": ["cluster", "cluster-partitions"],
+    "transactions": ["transactions", "transactional-ids"],
+    "compaction": ["compaction"],
+    "security": ["tls", "idle-tls", "acls", "hostile"],
+}

@@ -1,0 +1,191 @@
+"""One run of a group of rows on one target: starts its brokers, scales its loads and records its values."""
+
+import os
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from bench import client, system
+from bench.table import Values
+from harness import settings
+from harness.nodes.broker import Broker
+from harness.nodes.certificates import Authority, key_store, trust_store
+from harness.nodes.cluster import Cluster
+from harness.ports import free_port
+
+KAFKA_VERSION = os.environ.get("KAFKA_VERSION", settings.KAFKA_BROKER_VERSION)
+#: The heap and the flags of Kafka's own start script.
+JVM = {
+    "KAFKA_HEAP_OPTS": "-Xms1G -Xmx1G",
+    "KAFKA_JVM_OPTS": "-server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 "
+    "-XX:+ExplicitGCInvokesConcurrent -Djava.awt.headless=true",
+    "KAFKA_LOG4J": str(settings.ROOT / "kafka/server-log4j2.properties"),
+}
+#: Properties with which the harness shortens the waits of tests. Benchmarks use the defaults.
+_FOR_TESTS = ("group.", "transaction.abort.")
+
+
+@dataclass(frozen=True)
+class Target:
+    """A column of the table. `kind` is `ottla` or `kafka`."""
+
+    name: str
+    kind: str = "ottla"
+    binary: Path = settings.OTTLA_BIN.resolve()
+    properties: dict[str, str] = field(default_factory=dict)
+
+
+TARGETS = {
+    "ottla": Target("ottla"),
+    "always": Target("always", properties={"ottla.acks.all.fsync": "always"}),
+    "kafka": Target("kafka", kind="kafka"),
+}
+
+
+def say(text: str) -> None:
+    print(text, file=sys.stderr, flush=True)
+
+
+class Brokers:
+    """The processes under load. `access` has the arguments with which the client reaches them."""
+
+    def __init__(self, nodes: list[Broker]):
+        self.nodes = nodes
+        self.access = {"brokers": ",".join(node.bootstrap for node in nodes)}
+
+    def cpu(self) -> float:
+        """Returns the CPU seconds of all running nodes."""
+        return sum(system.cpu(node.pid) for node in self.nodes if node.alive())
+
+    def rss(self) -> int:
+        """Returns the resident memory of all running nodes in bytes."""
+        return sum(node.resident for node in self.nodes if node.alive())
+
+    def idle_percent(self, seconds: float) -> float:
+        """Waits, and returns the share of a processor that the nodes used meanwhile."""
+        before = self.cpu()
+        time.sleep(seconds)
+        return (self.cpu() - before) / seconds * 100
+
+    def load(self, command: str, **arguments) -> dict:
+        """Runs a command of the client. Adds the nodes' CPU seconds to its figures, also per GB."""
+        before = self.cpu()
+        result = client.result(client.command(command, self.access | arguments))
+        result["cpu"] = self.cpu() - before
+        if "bytes" in result:
+            result["cpu_per_gb"] = result["cpu"] / result["bytes"] * 1e9
+        return result
+
+
+class Single(Brokers):
+    """A cluster of one node."""
+
+    def __init__(self, broker: Broker):
+        super().__init__([broker])
+        self.broker = broker
+
+    def use_tls(self) -> None:
+        """Adds a listener with TLS before the start. The client then connects to that one."""
+        authority, properties = Authority(self.broker.directory / "certificates"), self.broker.properties
+        self.certificate, self.tls_port = authority.issue("server"), free_port()
+        self.access = {"brokers": f"{self.broker.host}:{self.tls_port}", "ca": authority.certificate}
+        for key in ("listeners", "advertised.listeners"):
+            properties[key] += f",SSL://{self.access['brokers']}"
+        properties["listener.security.protocol.map"] += ",SSL:SSL"
+        properties |= key_store(self.certificate) | trust_store(authority)
+
+    def first_ack(self, topic: str, *options: str, keep: bool = False) -> dict:
+        """Lets the client start the broker, and returns the time until the first acknowledged record."""
+        line = client.command("first-ack", self.access | {"topic": topic, "keep": int(keep)})
+        jvm = JVM if self.broker.target == "kafka" else {}
+        return client.result([*line, "--", *self.broker.command(), *options], env=os.environ | jvm)
+
+    @contextmanager
+    def restarted(self, topic: str) -> Iterator[dict]:
+        """Kills the broker and starts it again. Yields the figures of `first_ack`."""
+        self.broker.kill()
+        result = self.first_ack(topic, keep=True)
+        try:
+            yield result
+        finally:
+            system.kill(result["pid"])
+
+
+@dataclass
+class Run:
+    """The argument of each group of rows."""
+
+    target: Target
+    scale: float
+    round: int
+    seen: Values
+
+    @property
+    def is_kafka(self) -> bool:
+        return self.target.kind == "kafka"
+
+    def scaled(self, amount: float) -> int:
+        """Returns a count or a number of seconds for this run's scale. It is at least 1."""
+        return max(1, round(amount * self.scale))
+
+    def paced(self, rate: int, seconds: int, acks: str = "all") -> dict:
+        """Returns the arguments of the client's command `latency`, for records of 1 KiB."""
+        return dict(size=1024, rate=rate, acks=acks, seconds=self.scaled(seconds), warm=self.scaled(3))
+
+    def record(self, row: str, value: float) -> None:
+        """Adds a value to a row. A group may measure a row several times."""
+        values = self.seen.setdefault(row, {}).setdefault(self.target.name, {})
+        values[self.round, sum(number == self.round for number, _ in values)] = value
+
+    def record_throughput(self, name: str, result: dict) -> None:
+        self.record(f"{name}: CPU-s/GB", result["cpu_per_gb"])
+        self.record(f"{name}: MB/s", result["mb_per_s"])
+
+    def record_latency(self, name: str, result: dict, quantiles=("p50", "p99", "p999")) -> None:
+        for quantile in quantiles:
+            self.record(f"{name} acknowledged {quantile}, ms", result[f"ack_{quantile}"])
+
+    @contextmanager
+    def single(self, properties: dict[str, str] | None = None, tls=False, start=True) -> Iterator[Single]:
+        """Yields one node with a new directory."""
+        with tempfile.TemporaryDirectory(prefix="bench-", dir=system.DIRECTORY) as directory:
+            broker = Broker(directory, self.target.properties | (properties or {}), self.target.kind, KAFKA_VERSION)
+            broker.properties = {k: v for k, v in broker.properties.items() if not k.startswith(_FOR_TESTS)}
+            node = Single(broker)
+            if tls:
+                node.use_tls()
+            broker.write_config()
+            with self._owning([broker]):
+                if start:
+                    broker.start()
+                    node.load("probe", topic="probe", partition=0)
+                yield node
+
+    @contextmanager
+    def three(self) -> Iterator[tuple[Brokers, Cluster]]:
+        """Yields three combined nodes with new directories. Topics have RF 3 and min.insync.replicas 2."""
+        with tempfile.TemporaryDirectory(prefix="bench-", dir=system.DIRECTORY) as directory:
+            cluster = Cluster(directory, "3", self.target.kind, KAFKA_VERSION, self.target.properties)
+            with self._owning(cluster.brokers):
+                cluster.start()
+                yield Brokers(cluster.brokers), cluster
+
+    @contextmanager
+    def _owning(self, nodes: list[Broker]) -> Iterator[None]:
+        """Gives the nodes the target's program, and kills them at the end."""
+        for node in nodes:
+            node.binary, node.jvm = (str(self.target.binary),), JVM
+        try:
+            yield
+        except Exception:
+            for node in nodes:
+                say(node.complaints())
+            raise
+        finally:
+            for node in nodes:
+                if node.alive():
+                    node.kill()

@@ -1,0 +1,52 @@
+"""Reads figures of processes and of the machine from Linux."""
+
+import os
+import platform
+import re
+import select
+import signal
+import subprocess
+import tempfile
+import time
+from pathlib import Path
+
+#: The parent of all data directories.
+DIRECTORY = os.environ.get("BENCH_DIR") or tempfile.gettempdir()
+
+
+def cpu(pid: int) -> float:
+    """Returns the user and system seconds of a process. Ended threads count, too."""
+    # This is the id of the process's CPU clock, as clock_getcpuclockid(3) returns it.
+    return time.clock_gettime(~pid << 3 | 2)
+
+
+def kill(pid: int) -> None:
+    """Kills a process that is not a child of this one, and waits until it has ended."""
+    process = os.pidfd_open(pid)
+    signal.pidfd_send_signal(process, signal.SIGKILL)
+    select.select([process], [], [])
+    os.close(process)
+
+
+def stolen() -> float:
+    """Returns the processor time in seconds that the host gave to other virtual machines."""
+    return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")
+
+
+def drop_caches() -> bool:
+    """Empties the page cache. False without the permission."""
+    os.sync()
+    try:
+        Path("/proc/sys/vm/drop_caches").write_text("1")
+    except OSError:
+        return False
+    return True
+
+
+def machine() -> str:
+    """Returns the processors, the memory, the kernel and the file system."""
+    model = re.search(r"^model name\s*: (.*)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    files = subprocess.check_output(["df", "--output=fstype", DIRECTORY], text=True).split()[-1]
+    processors = f"{len(os.sched_getaffinity(0))} x {model[1] if model else platform.machine()}"
+    return f"{processors}, {memory:.0f} GiB, Linux {'.'.join(platform.release().split('.')[:2])}, {files}"
