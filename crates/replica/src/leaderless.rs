@@ -3,7 +3,6 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_config::AcksAllFsync;
 use ottla_partition::recovery::LogReport;
 use ottla_types::{Millis, TopicPartitionId};
 use parking_lot::Mutex;
@@ -54,10 +53,7 @@ impl Leaderless {
         let mut reports = Vec::new();
         self.waiting.lock().partitions.retain(|id| {
             let replica = self.registry.by_id(*id).filter(|replica| replica.is_in_service());
-            let report = replica.and_then(|replica| {
-                let syncs_always = replica.place().dir.acks_all_fsync == AcksAllFsync::Always;
-                replica.with(|owned| owned.partition.report(syncs_always))
-            });
+            let report = replica.and_then(|replica| replica.with(|owned| owned.partition.report()));
             report.map(|report| reports.push((*id, report))).is_some()
         });
         reports

@@ -75,13 +75,11 @@ impl<'a> Ballot<'a> {
         let last = self.partition.last_known_elr.first().copied();
         // Only committed records are deleted, so a log that ends before another one's start is outdated.
         let start = self.reports().map(|(_, report)| report.start).max()?;
-        // A last leader that has synced everything has all acknowledged records. A log that differs from it has
-        // records of a replaced leader, even if their epoch is newer.
-        let whole = self.reports().find(|(node, report)| {
-            Some(*node) == last && report.syncs_always && report.lost.is_none() && report.end >= start
-        });
+        // The last leader had all committed records, and a crash takes only the end of a log. So a log that differs
+        // from it has records of a replaced leader, even if their epoch is newer.
+        let led = self.reports().find(|(node, report)| Some(*node) == last && report.end >= start);
         let rank = |(place, (node, log)): &(usize, (NodeId, &LogReport))| {
-            let is_valid = log.end >= start && whole.is_none_or(|(_, whole)| log.contains(whole));
+            let is_valid = log.end >= start && led.is_none_or(|(_, led)| log.contains(led));
             (is_valid, log.last_epoch(), log.end, log.lost.is_none(), Some(*node) == last, Reverse(*place))
         };
         self.reports().enumerate().max_by_key(rank).map(|(_, best)| best)
@@ -100,7 +98,7 @@ mod tests {
 
     fn log(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
         let epochs = epochs.to_vec();
-        LogReport { leader_epoch: 9, start: 0, end, epochs, lost: None, unclean: true, syncs_always: false }
+        LogReport { leader_epoch: 9, start: 0, end, epochs, lost: None, unclean: true }
     }
 
     /// Returns the automatic leader before and after the timeout, and the operator's. Broker 3 has led last.
@@ -138,10 +136,13 @@ mod tests {
     }
 
     #[test]
-    fn keeps_records_of_last_leader_when_it_syncs_always() {
-        let last = LogReport { syncs_always: true, ..log(&[(1, 0)], 12) };
+    fn keeps_records_of_last_leader_when_their_epoch_is_old() {
+        // Broker 1 wrote in epoch 2. Broker 3 then led, and committed offsets 10 and 11 of epoch 1.
+        let last = log(&[(1, 0)], 12);
         let (replaced, further) = (log(&[(1, 0), (2, 10)], 30), log(&[(1, 0)], 14));
         assert_eq!(winner([&replaced, &further, &last]), Some(2));
+        let damaged = LogReport { lost: Some(14), ..last };
+        assert_eq!(winner([&replaced, &further, &damaged]), Some(2));
     }
 
     #[test]

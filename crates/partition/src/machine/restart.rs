@@ -42,16 +42,15 @@ impl Partition {
         Position { log_start: self.log_start.min(log_end), log_end, last_epoch: last_epoch.unwrap_or(-1) }
     }
 
-    /// Returns the report for the controller. `None` if the partition has a leader. `syncs_always` is true for
-    /// `ottla.acks.all.fsync=always`.
-    pub fn report(&self, syncs_always: bool) -> Option<LogReport> {
+    /// Returns the report for the controller. `None` if the partition has a leader.
+    pub fn report(&self) -> Option<LogReport> {
         let Role::Follower { leader: NO_LEADER, leader_epoch } = self.role() else { return None };
         let Position { log_start: start, log_end: end, .. } = self.position();
         let entries = self.epochs.entries();
         let with_records = &entries[..entries.partition_point(|(_, first)| *first < end)];
         let epochs = with_records[with_records.len().saturating_sub(LogReport::MAX_EPOCHS)..].to_vec();
         let lost = self.loss().map(|loss| loss.synced);
-        Some(LogReport { leader_epoch, start, end, epochs, lost, unclean: self.unclean, syncs_always })
+        Some(LogReport { leader_epoch, start, end, epochs, lost, unclean: self.unclean })
     }
 
     /// Forgets the hole once the log has no records after it.
@@ -94,7 +93,7 @@ mod tests {
     fn reports_only_records_before_a_hole() {
         let partition = with_hole();
         assert_eq!(partition.position(), Position { log_start: 0, log_end: 10, last_epoch: 1 });
-        let report = partition.report(false).expect("there is no leader");
+        let report = partition.report().expect("there is no leader");
         assert_eq!((report.end, report.epochs, report.lost), (10, vec![(1, 0)], Some(30)));
         assert_eq!(partition.high_watermark(), 10);
     }
@@ -119,6 +118,6 @@ mod tests {
         let progress = |high_watermark| Event::LeaderProgress { high_watermark, log_start: 0 };
         assert!(!on(&mut partition, progress(11)).store_loss);
         assert!(on(&mut partition, progress(10)).store_loss);
-        assert_eq!(partition.report(false).map(|report| (report.lost, report.unclean)), Some((None, false)));
+        assert_eq!(partition.report().map(|report| (report.lost, report.unclean)), Some((None, false)));
     }
 }

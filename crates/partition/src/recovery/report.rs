@@ -9,7 +9,6 @@ pub const REPORTS_TAG: i32 = 0x4f54;
 /// Version of the encoding.
 const VERSION: u8 = 0;
 const UNCLEAN: u8 = 1;
-const SYNCS_ALWAYS: u8 = 2;
 
 /// State of one replica's log while its partition has no leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,8 +26,6 @@ pub struct LogReport {
     pub lost: Option<Offset>,
     /// True if the broker has crashed, and the replica has not caught up with a leader since.
     pub unclean: bool,
-    /// True if the broker syncs all records before they are acknowledged.
-    pub syncs_always: bool,
 }
 
 impl LogReport {
@@ -53,7 +50,7 @@ impl LogReport {
         for offset in [self.start, self.end, self.lost.unwrap_or(-1)] {
             out.put_i64(offset);
         }
-        out.put_u8(if self.unclean { UNCLEAN } else { 0 } | if self.syncs_always { SYNCS_ALWAYS } else { 0 });
+        out.put_u8(if self.unclean { UNCLEAN } else { 0 });
         out.put_u8(u8::try_from(self.epochs.len()).expect("a report has few epochs"));
         for (epoch, start) in &self.epochs {
             out.put_i32(*epoch);
@@ -74,7 +71,6 @@ impl LogReport {
             epochs: epochs.collect::<Option<_>>()?,
             lost: (lost >= 0).then_some(lost),
             unclean: flags & UNCLEAN != 0,
-            syncs_always: flags & SYNCS_ALWAYS != 0,
         })
     }
 }
@@ -108,12 +104,12 @@ mod tests {
 
     fn report(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
         let epochs = epochs.to_vec();
-        LogReport { leader_epoch: 9, start: 0, end, epochs, lost: None, unclean: true, syncs_always: false }
+        LogReport { leader_epoch: 9, start: 0, end, epochs, lost: None, unclean: true }
     }
 
     #[test]
     fn decodes_its_encoding_and_rejects_cut_bytes() {
-        let lost = LogReport { lost: Some(40), unclean: false, syncs_always: true, ..report(&[], 0) };
+        let lost = LogReport { lost: Some(40), unclean: false, ..report(&[], 0) };
         for report in [report(&[(1, 0), (4, 7)], 12), lost] {
             let reports = vec![(TopicPartitionId { topic: TopicId::METADATA, partition: 3 }, report)];
             let bytes = encode_reports(&reports);
