@@ -47,9 +47,8 @@ pub(crate) fn recover<M: Machine>(
 ) -> Result<Recovered<M::State>, Fault> {
     let Disk { keys, mut log, mut files, .. } = disk;
     let old = RaftStore::open(keys)?;
-    // Every batch is in raft's log before it reaches the metadata log. If the metadata log is longer, Kafka
-    // has written to it, or the store has lost writes.
-    let raft_end = old.as_ref().ok().map(end_of).transpose()?.flatten().filter(|end| *end >= log.end());
+    let raft_end = old.as_ref().ok().map(end_of).transpose()?.flatten();
+    let raft_end = raft_end.filter(|end| !is_longer(&*log, *end));
     let raft = old.as_ref().ok().filter(|_| raft_end.is_some());
     let mut chosen = Chosen::read(&*files, raft_end)?;
     let mut replayed = Replayed::begin(codec, (initial, options.initial_voters.membership()), &mut chosen)?;
@@ -89,6 +88,21 @@ pub(crate) fn recover<M: Machine>(
     chosen.damaged.iter().try_for_each(|(id, why)| files.set_aside(*id, why))?;
     store.committed_at_least(applied);
     Ok(Recovered { replayed, store, log, files, applied, compaction_points })
+}
+
+/// True if the metadata log has records after `raft_end`. Every batch is in raft's log first, so Kafka has written
+/// these records, or the store has lost writes.
+fn is_longer(log: &dyn MetadataLog, raft_end: Offset) -> bool {
+    if log.end() <= raft_end {
+        return false;
+    }
+    // A damaged base offset also moves the end of the log. Counting the records does not depend on it.
+    let mut end = log.start();
+    let read = log.read(end, &mut |batch| {
+        end += i64::from(batch.header.last_offset_delta) + 1;
+        Ok(())
+    });
+    read.is_err() || end > raft_end
 }
 
 /// True if raft's state does not belong to the metadata log, or has no value.

@@ -285,9 +285,12 @@ fn refuses_to_start_when_damage_cannot_be_repaired() {
     for number in 0..4 {
         node.create(&format!("more-{number}"), 1);
     }
-    logs.checkpoint().expect("written");
     node.running.stop();
-    drop(logs);
+    // The log dir's own recovery verifies only records that its checkpoint does not know as synced.
+    let mut log = SegmentLog::open(&logs, LogConfig::default()).expect("a metadata log");
+    log.sync().expect("synced");
+    logs.checkpoint().expect("written");
+    drop((log, logs));
     let sound = damage(dir, "orders");
 
     let (logs, refused) = try_start(dir, 1);
