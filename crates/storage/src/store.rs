@@ -251,18 +251,21 @@ fn open_database(path: &Path, options: &Options) -> Result<DB, rocksdb::Error> {
     };
     match open(options) {
         // The tables do not fit. The node must start anyway, because only then can it delete records.
-        Err(error) if is_full(error.as_ref()) && sync_write_ahead_logs(path).is_ok() => {
+        Err(error) if is_full(error.as_ref()) && rewrite_write_ahead_logs(path).is_ok() => {
             open(&options.clone().get_options_from_string("avoid_flush_during_recovery=true")?)
         }
         opened => opened,
     }
 }
 
-fn sync_write_ahead_logs(path: &Path) -> io::Result<()> {
+/// Writes the logs again in place, and syncs them. A sync alone would skip the pages of a failed sync.
+fn rewrite_write_ahead_logs(path: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(path)? {
         let path = entry?.path();
         if path.extension().is_some_and(|kind| kind == "log") {
-            std::fs::File::open(path)?.sync_data()?;
+            let mut file = std::fs::File::options().write(true).open(&path)?;
+            io::Write::write_all(&mut file, &std::fs::read(&path)?)?;
+            file.sync_data()?;
         }
     }
     Ok(())
