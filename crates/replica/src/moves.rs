@@ -143,6 +143,10 @@ impl Moves {
             self.cancel(replica, false);
             return Step::Finished;
         }
+        if replica.has_lost_records() {
+            // A copy would hide the loss from the next start.
+            return Step::Waiting;
+        }
         if cleaning {
             // The compaction ends soon, and no other begins during the move. A copy made now could keep
             // records that the compaction removes.

@@ -3,6 +3,7 @@
 use std::{
     fs,
     num::NonZero,
+    ops::Range,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -46,7 +47,7 @@ impl Place {
         Self { partition: partition.clone(), future: None }
     }
 
-    fn path(&self, shared: &Shared) -> PathBuf {
+    pub(crate) fn path(&self, shared: &Shared) -> PathBuf {
         match &self.future {
             Some(future) => shared.path.join(future),
             None => shared.path.join(self.partition.to_string()),
@@ -164,7 +165,8 @@ pub(crate) fn load_one(
     let stored = stored_checkpoint(shared, partition)?;
     let parsed = stored.as_deref().and_then(Checkpoint::from_bytes);
     // A log without its topic id cannot use the checkpoint, but it must have the synced records.
-    let nameless = parsed.as_ref().filter(|_| topic_id.is_zero()).map(|parsed| parsed.recovery_point);
+    let nameless = parsed.as_ref().filter(|_| topic_id.is_zero());
+    let nameless = nameless.map(|parsed| parsed.next_needed(0).max(parsed.log_start)..parsed.recovery_point);
     let checkpoint = parsed.filter(|parsed| is_valid(parsed, topic_id, &listing));
     let start = stored_log_start(shared, partition, topic_id, checkpoint.as_ref())?;
     let expected = expected(shared, partition, checkpoint.as_ref(), &listing, (start, nameless));
@@ -229,36 +231,49 @@ fn is_valid(checkpoint: &Checkpoint, topic_id: TopicId, listing: &Listing) -> bo
     checkpoint.topic_id == topic_id && listing.newest_kafka_index.is_none_or(|base| base < active)
 }
 
-/// Returns the records that the files must have. `start` is the stored log start. `nameless` is the recovery
-/// point of a log that has lost its topic id.
+/// Returns the records that the files must have. `start` is the stored log start. `nameless` has the synced
+/// offsets of a log that has lost its topic id.
 fn expected(
     shared: &Shared,
     partition: &TopicPartition,
     checkpoint: Option<&Checkpoint>,
     listing: &Listing,
-    (start, nameless): (Offset, Option<Offset>),
+    (start, nameless): (Offset, Option<Range<Offset>>),
 ) -> Expected {
     let first = listing.segments.first().map_or(0, |&(base, _)| base);
     if &*partition.topic == METADATA_TOPIC {
-        // Raft knows what this log must have. It needs only a log without gaps.
-        return Expected { start: first, synced: 0, gaps: Gaps::Known };
+        // Raft finds holes itself. A snapshot may cover them, so the synced segments behind them must stay.
+        let synced = checkpoint.map_or(0, |checkpoint| checkpoint.recovery_point);
+        let gaps = if checkpoint.is_some() { Gaps::Known } else { Gaps::NormalUpTo(Offset::MAX) };
+        return Expected { start: first, synced, gaps };
     }
     if let Some(checkpoint) = checkpoint {
         let start = start.max(checkpoint.next_needed(0));
         return Expected { start, synced: checkpoint.recovery_point, gaps: Gaps::Known };
     }
-    if shared.start == Start::Killed && !listing.has_kafka_files && nameless.is_none() {
+    if shared.start == Start::Killed
+        && !shared.lacks_checkpoints
+        && !listing.has_kafka_files
+        && nameless.is_none()
+    {
         // The log is younger than the first checkpoint, so it was never compacted.
         return Expected { start, synced: 0, gaps: Gaps::NormalUpTo(0) };
     }
     let texts = &shared.texts;
     let [flushed, cleaned] = [&texts.recovery_points, &texts.cleaned].map(|of| of.get(partition).copied());
     // In a dir that Ottla has used last, the text may describe an earlier log of that name.
-    let synced = nameless.or(flushed.filter(|_| !shared.start.ours())).unwrap_or(0);
+    let synced = nameless
+        .as_ref()
+        .map(|offsets| offsets.end)
+        .or(flushed.filter(|_| !shared.start.ours()))
+        .unwrap_or(0);
     let normal = match shared.start {
-        Start::Clean | Start::ForeignClean => Offset::MAX,
+        // Kafka's followers also copy the gaps of their leaders.
+        Start::Clean | Start::ForeignClean if listing.has_kafka_files => Offset::MAX,
+        Start::Clean | Start::ForeignClean => cleaned.unwrap_or(0),
         Start::Killed | Start::ForeignUnclean => flushed.max(cleaned).unwrap_or(0).max(synced),
     };
+    let first = nameless.map_or(first, |offsets| offsets.start);
     Expected { start: start.max(first), synced, gaps: Gaps::NormalUpTo(normal) }
 }
 

@@ -61,8 +61,19 @@ impl Log {
             if let Some(file) = &file {
                 file.set_len(position).map_err(Fault::io("truncate a segment of", self.reader.path()))?;
             }
-            names::remove_all(leftovers)
+            names::remove_all(leftovers)?;
+            self.sync_cut(file.as_deref())
         })
+    }
+
+    /// Syncs a truncation. A power cut could otherwise bring back batches that the leader does not have, and the
+    /// controller would compare them with other logs. The caller holds the lock `syncing`.
+    fn sync_cut(&self, file: Option<&File>) -> Result<(), Fault> {
+        if let Some(file) = file {
+            let sync = || file.sync_data().map_err(Fault::io("sync a segment of", self.reader.path()));
+            self.reader.shared.witness.watch(sync)?;
+        }
+        self.reader.sync_names().or_else(Fault::unless_temporary)
     }
 
     /// Opens the file to cut, if it exists, and lists Kafka's files to remove. Both need file descriptors.
@@ -92,6 +103,7 @@ impl Log {
         self.change_files(|| {
             self.remove_segments(&old.segments, true)?;
             names::remove_all(leftovers)?;
+            self.sync_cut(None)?;
             if offset == 0 {
                 return Ok(());
             }

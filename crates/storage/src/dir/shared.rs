@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     pub(crate) checkpointing: Mutex<()>,
     pub(crate) cleaned_file: Mutex<CleanedFile>,
     pub(crate) start: Start,
+    /// True if old logs may have no checkpoint, because Kafka has written them or the store is new.
+    pub(crate) lacks_checkpoints: bool,
     /// Losses that earlier runs have stored.
     pub(crate) losses: Losses,
     /// Offsets from Kafka's text files, read when the dir was opened.
@@ -149,6 +151,11 @@ impl Shared {
         let wall = u128::from(self.clock.wall().0.unsigned_abs());
         let turn = u128::from(self.names.fetch_add(1, Ordering::Relaxed));
         topic_id.0.as_u128() ^ (wall << 32) ^ turn
+    }
+
+    /// True if the partition has a log, open or closed.
+    pub(super) fn is_known(&self, partition: &TopicPartition) -> bool {
+        self.logs.lock().contains_key(partition)
     }
 
     /// True if the partition has an open log.

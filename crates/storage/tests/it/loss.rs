@@ -73,18 +73,35 @@ fn reports_loss_at_every_start_when_a_file_is_damaged() {
 
 #[test]
 fn reports_loss_when_the_topic_id_is_gone_too() {
-    let files = closed();
-    damage(&files, 9, None);
-    fs::remove_file(files.path().join("topic-0/partition.metadata")).expect("removes");
-    assert_eq!(reopen(&files).1.loss(), Some(Loss { synced: 10, hole: None }));
+    for (base, hole) in [(0, Some(0)), (3, Some(3)), (9, None)] {
+        let files = closed();
+        damage(&files, base, None);
+        fs::remove_file(files.path().join("topic-0/partition.metadata")).expect("removes");
+        assert_eq!(reopen(&files).1.loss(), Some(Loss { synced: 10, hole }));
+    }
 }
 
 #[test]
 fn reports_loss_when_the_store_is_gone_too() {
-    let files = closed();
-    damage(&files, 9, None);
+    for (base, hole) in [(3, Some(3)), (9, None)] {
+        let files = closed();
+        damage(&files, base, None);
+        fs::remove_dir_all(files.path().join(crate::support::STORE)).expect("removes");
+        assert_eq!(reopen(&files).1.loss(), Some(Loss { synced: 10, hole }));
+    }
+}
+
+#[test]
+fn reports_no_loss_when_a_start_without_store_dies() {
+    let files = TestDir::new();
+    let (dir, mut log) = create(&files);
+    log.advance_log_start(3, b"").expect("moves");
+    log.delete_below_start().expect("deletes");
+    drop((log, dir));
     fs::remove_dir_all(files.path().join(crate::support::STORE)).expect("removes");
-    assert_eq!(reopen(&files).1.loss(), Some(Loss { synced: 10, hole: None }));
+    drop(files.open(DirOptions::default()));
+    let (_dir, log) = reopen(&files);
+    assert_eq!((log.log_start(), log.log_end(), log.loss()), (3, 10, None));
 }
 
 #[test]
@@ -107,7 +124,7 @@ fn reports_a_hole_when_there_is_no_checkpoint_yet() {
     drop(create(&files));
     damage(&files, 3, Some(0));
     let (_dir, log) = reopen(&files);
-    assert_eq!((log.log_end(), log.loss()), (10, Some(Loss { synced: 4, hole: Some(3) })));
+    assert_eq!((log.log_end(), log.loss()), (10, Some(Loss { synced: 3, hole: Some(3) })));
 }
 
 #[derive(Default)]
@@ -127,6 +144,8 @@ impl Loader for Missing {
 fn reports_a_removed_directory_until_it_is_forgotten() {
     let files = closed();
     fs::remove_dir_all(files.path().join("topic-0")).expect("removes");
+    // The first start finds the directory empty, and removes it.
+    fs::create_dir(files.path().join("topic-0")).expect("creates");
     let load = || {
         let (dir, missing) = (files.open(DirOptions::default()), Missing::default());
         dir.load(&missing).expect("loads");
