@@ -8,7 +8,7 @@ mod choice;
 
 use std::collections::BTreeMap;
 
-use ottla_metadata::{BrokerRegistration, Partition, Topic};
+use ottla_metadata::{BrokerRegistration, Image, Partition, Topic};
 use ottla_partition::recovery::{LogReport, REPORTS_TAG, decode_reports};
 use ottla_protocol::messages::BrokerHeartbeatRequest;
 use ottla_types::{LeaderEpoch, Millis, NodeId, TopicPartitionId};
@@ -32,11 +32,31 @@ type Reports = Option<BTreeMap<TopicPartitionId, LogReport>>;
 pub(crate) struct Recovery {
     /// Reports in the last heartbeat of each broker's current process.
     reports: BTreeMap<NodeId, Reports>,
+    /// Time of each broker's last heartbeat.
+    seen: BTreeMap<NodeId, Millis>,
+    /// Time of the last heartbeat before each broker's latest crash.
+    crashed: BTreeMap<NodeId, Millis>,
     /// Leader epoch of each partition that waits for absent replicas, and the begin of the wait.
     waiting: BTreeMap<TopicPartitionId, (LeaderEpoch, Millis)>,
 }
 
 impl Recovery {
+    /// Returns the state of a new controller. Unfenced brokers count as seen now.
+    pub(crate) fn new(image: &Image, now: Millis) -> Self {
+        Self { seen: image.alive_brokers().map(|broker| (broker.id, now)).collect(), ..Self::default() }
+    }
+
+    /// Notes that a broker has registered after a crash.
+    pub(crate) fn note_crash(&mut self, node: NodeId) {
+        self.crashed.extend(self.seen.get(&node).map(|seen| (node, *seen)));
+    }
+
+    /// True if `node` has crashed within `ms` of the last heartbeat of `absent`.
+    fn crashed_with(&self, node: NodeId, absent: NodeId, ms: i64) -> bool {
+        let times = self.crashed.get(&node).zip(self.seen.get(&absent));
+        times.is_some_and(|(crashed, seen)| crashed.0.abs_diff(seen.0) <= ms.unsigned_abs())
+    }
+
     /// Forgets the reports of a process that has ended.
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.reports.remove(&node);
@@ -55,7 +75,7 @@ impl Recovery {
     /// True if a replica has reported lost records, and there are other replicas that may have them.
     pub(crate) fn has_lost(&self, node: NodeId, id: TopicPartitionId, partition: &Partition) -> bool {
         let report = self.report(node, id, partition);
-        partition.replicas.len() > 1 && report.is_some_and(|report| report.lost.is_some())
+        partition.replicas.len() > 1 && report.is_some_and(|report| report.loss.is_some())
     }
 
     /// True if the log of the last known leader can be compared with other logs.
@@ -70,6 +90,7 @@ impl DecisionBuilder<'_, '_> {
         let field = request.unknown_tagged_fields.get(&REPORTS_TAG);
         let reports: Reports = field.map(|bytes| decode_reports(bytes).into_iter().flatten().collect());
         let has_reports = reports.as_ref().is_some_and(|reports| !reports.is_empty());
+        self.soft.recovery.seen.insert(broker.id, self.ctx.now);
         let is_first = self.soft.recovery.reports.insert(broker.id, reports).is_none();
         // A new controller learns only now whether a last known leader can report.
         if has_reports || (is_first && !broker.fenced && field.is_none()) {
@@ -93,7 +114,12 @@ impl DecisionBuilder<'_, '_> {
                 let has_reports = ballot.has_reports();
                 let leader = match rules.unclean_election {
                     true => ballot.best(),
-                    false => ballot.winner(now.since(since) >= timeout_ms, rules.min_isr),
+                    false => {
+                        // Heartbeats are several times as frequent as this.
+                        let ms = state.settings.broker_session_timeout_ms / 2;
+                        let together = |node, absent| self.soft.recovery.crashed_with(node, absent, ms);
+                        ballot.winner(now.since(since) >= timeout_ms, rules.min_isr, &together)
+                    }
                 };
                 if self.facts.len() >= MAX_ELECTIONS_PER_DECISION {
                     self.soft.timers.set(Timer::Recover, now);

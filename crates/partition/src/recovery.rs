@@ -84,7 +84,7 @@ pub fn judge(expected: &Expected, segments: &[Segment]) -> Judgement {
     let last = segments[..keep].last();
     let hole = hole.filter(|hole| last.is_some_and(|last| last.base > *hole));
     let end = last.map_or(expected.start, |last| last.end.max(expected.start));
-    let synced = hole.map_or(expected.synced, |hole| expected.synced.max(hole + 1));
+    let synced = hole.map_or(expected.synced, |hole| expected.synced.max(hole));
     Judgement { keep, loss: (hole.is_some() || end < synced).then_some(Loss { synced, hole }) }
 }
 

@@ -121,6 +121,9 @@ impl DecisionBuilder<'_, '_> {
     /// (KIP-966). So do its replicas in log dirs that it no longer has, because they come back empty.
     fn remove_old_process(&mut self, request: &BrokerRegistrationRequest, clean: bool) {
         let (id, dirs, elr_enabled) = (request.broker_id.0, &request.log_dirs, self.state.elr_enabled());
+        if !clean {
+            self.soft.recovery.note_crash(id);
+        }
         let is_gone = |dir| !is_reserved(dir) && !dirs.contains(&dir);
         let unclean = |partition: &Partition| {
             elr_enabled && (!clean || partition.directory_of(id).is_some_and(is_gone))

@@ -56,7 +56,7 @@ impl SoftState {
             now,
             sessions: BTreeMap::new(),
             timers: TimerQueue::default(),
-            recovery: Recovery::default(),
+            recovery: Recovery::new(&state.image, now),
             mutations: Mutations::default(),
             tokens: None,
         };

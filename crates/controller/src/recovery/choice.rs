@@ -42,17 +42,29 @@ impl<'a> Ballot<'a> {
     /// Returns the leader of an automatic election; `None` if the partition must wait for absent replicas.
     ///
     /// After the timeout, the wait goes on if an absent replica is known to be better. That is so if reported logs
-    /// lack records that they had synced. It is also so for an absent eligible replica, unless so many replicas
-    /// have crashed that no setting promises their unsynced records.
-    pub(super) fn winner(&self, timed_out: bool, min_isr: usize) -> Option<NodeId> {
+    /// lack records that they had synced. It is also so if the absent replica is eligible or has led last, because it
+    /// may have committed records alone. The exception is a common crash of it and many others, such as a power cut.
+    /// `crashed_with` tells whether a replica has crashed at the time when an absent one fell silent.
+    pub(super) fn winner(
+        &self,
+        timed_out: bool,
+        min_isr: usize,
+        crashed_with: &dyn Fn(NodeId, NodeId) -> bool,
+    ) -> Option<NodeId> {
+        let (node, log) = self.most_complete()?;
+        if self.reports().any(|(other, report)| other != node && has_more_after_hole(report, log)) {
+            return None;
+        }
         if self.nodes(Presence::Absent).next().is_none() {
             return self.best();
         }
-        let (node, log) = self.most_complete()?;
-        let is_eligible = |node| self.partition.is_in_sync(node) || self.partition.elr.contains(&node);
-        let crashed = self.reports().filter(|(_, report)| report.unclean).count();
-        let may_give_up = !self.nodes(Presence::Absent).any(is_eligible) || crashed >= min_isr.max(2);
-        (timed_out && may_give_up && !self.is_short(log)).then_some(node)
+        let Partition { isr, elr, last_known_elr, .. } = self.partition;
+        let may_give_up = |absent| {
+            let crashed = self.reports().filter(|(node, log)| log.unclean && crashed_with(*node, absent));
+            ![isr, elr, last_known_elr].iter().any(|set| set.contains(&absent))
+                || crashed.count() >= min_isr.max(2)
+        };
+        (timed_out && self.nodes(Presence::Absent).all(may_give_up) && !self.is_short(log)).then_some(node)
     }
 
     /// Returns the best available replica; `None` if none has reported. An unknown log is better than one that
@@ -65,9 +77,12 @@ impl<'a> Ballot<'a> {
     /// True if `log` lacks records that a replica had synced. A log that is gone without a trace says nothing
     /// about other logs.
     fn is_short(&self, log: &LogReport) -> bool {
-        let synced =
-            self.reports().filter_map(|(_, report)| report.lost).filter(|synced| *synced != i64::MAX);
-        log.lost.is_some() || synced.max().is_some_and(|synced| log.end < synced)
+        let synced = self
+            .reports()
+            .filter_map(|(_, report)| report.loss)
+            .map(|loss| loss.synced)
+            .filter(|synced| *synced != i64::MAX);
+        log.loss.is_some() || synced.max().is_some_and(|synced| log.end < synced)
     }
 
     /// Returns the log with the newest last record.
@@ -80,15 +95,23 @@ impl<'a> Ballot<'a> {
         let led = self.reports().find(|(node, report)| Some(*node) == last && report.end >= start);
         let rank = |(place, (node, log)): &(usize, (NodeId, &LogReport))| {
             let is_valid = log.end >= start && led.is_none_or(|(_, led)| log.contains(led));
-            (is_valid, log.last_epoch(), log.end, log.lost.is_none(), Some(*node) == last, Reverse(*place))
+            (is_valid, log.last_epoch(), log.end, log.loss.is_none(), Some(*node) == last, Reverse(*place))
         };
         self.reports().enumerate().max_by_key(rank).map(|(_, best)| best)
     }
 }
 
+/// True if the election of `best` would remove more synced records of `log` than it would restore. A follower removes
+/// all records after its hole.
+fn has_more_after_hole(log: &LogReport, best: &LogReport) -> bool {
+    let synced = log.loss.filter(|loss| loss.hole.is_some()).map(|loss| loss.synced);
+    synced.is_some_and(|synced| synced.saturating_sub(best.end) > best.end.saturating_sub(log.end).max(0))
+}
+
 #[cfg(test)]
 mod tests {
     use ottla_metadata::LeaderRecoveryState;
+    use ottla_partition::recovery::Loss;
     use ottla_types::{LeaderEpoch, NO_LEADER, Offset};
 
     use super::{
@@ -98,7 +121,7 @@ mod tests {
 
     fn log(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
         let epochs = epochs.to_vec();
-        LogReport { leader_epoch: 9, start: 0, end, epochs, lost: None, unclean: true }
+        LogReport { leader_epoch: 9, start: 0, end, epochs, loss: None, unclean: true }
     }
 
     /// Returns the automatic leader before and after the timeout, and the operator's. Broker 3 has led last.
@@ -117,7 +140,8 @@ mod tests {
             partition_epoch: 9,
         };
         let ballot = Ballot { partition: &partition, replicas: (1..).zip(replicas).collect() };
-        [ballot.winner(false, 1), ballot.winner(true, 1), ballot.best()]
+        let automatic = |timed_out| ballot.winner(timed_out, 1, &|_, _| true);
+        [automatic(false), automatic(true), ballot.best()]
     }
 
     fn winner(logs: [&LogReport; 3]) -> Option<NodeId> {
@@ -141,7 +165,7 @@ mod tests {
         let last = log(&[(1, 0)], 12);
         let (replaced, further) = (log(&[(1, 0), (2, 10)], 30), log(&[(1, 0)], 14));
         assert_eq!(winner([&replaced, &further, &last]), Some(2));
-        let damaged = LogReport { lost: Some(14), ..last };
+        let damaged = LogReport { loss: Some(Loss { synced: 14, hole: None }), ..last };
         assert_eq!(winner([&replaced, &further, &damaged]), Some(2));
     }
 
@@ -149,7 +173,7 @@ mod tests {
     fn waits_for_an_absent_replica_until_the_timeout() {
         let (short, long) = (log(&[(1, 0)], 5), log(&[(1, 0)], 100));
         assert_eq!(leaders(&[3], [Reported(&short), Reported(&long), Absent]), [None, Some(2), Some(2)]);
-        assert_eq!(leaders(&[], [Reported(&short), Absent, Absent]), [None, Some(1), Some(1)]);
+        assert_eq!(leaders(&[], [Absent, Absent, Reported(&short)]), [None, Some(3), Some(3)]);
         assert_eq!(leaders(&[], [Absent, Silent, Absent]), [None; 3]);
     }
 
@@ -157,15 +181,23 @@ mod tests {
     fn waits_for_an_operator_when_an_absent_log_is_better() {
         let (crashed, lagging) = (log(&[(1, 0)], 5), LogReport { unclean: false, ..log(&[(1, 0)], 9) });
         assert_eq!(leaders(&[3], [Reported(&crashed), Reported(&lagging), Absent]), [None, None, Some(2)]);
-        let damaged = LogReport { lost: Some(50), ..crashed };
+        let damaged = LogReport { loss: Some(Loss { synced: 50, hole: None }), ..crashed };
         assert_eq!(leaders(&[], [Reported(&damaged), Reported(&lagging), Absent]), [None, None, Some(2)]);
+    }
+
+    #[test]
+    fn waits_for_an_operator_when_a_hole_hides_most_records() {
+        let holed = LogReport { loss: Some(Loss { synced: 1000, hole: Some(10) }), ..log(&[(1, 0)], 10) };
+        let (stale, current) = (log(&[(1, 0)], 15), log(&[(1, 0)], 990));
+        assert_eq!(leaders(&[], [&stale, &stale, &holed].map(Reported)), [None, None, Some(1)]);
+        assert_eq!(winner([&stale, &current, &holed]), Some(2));
     }
 
     #[test]
     fn prefers_a_kafka_broker_only_to_a_damaged_log() {
         let whole = log(&[(1, 0)], 5);
         assert_eq!(leaders(&[], [Silent, Reported(&whole), Silent]), [Some(2); 3]);
-        let damaged = LogReport { lost: Some(50), ..whole };
+        let damaged = LogReport { loss: Some(Loss { synced: 50, hole: None }), ..whole };
         assert_eq!(leaders(&[], [Silent, Reported(&damaged), Silent]), [Some(1); 3]);
     }
 }

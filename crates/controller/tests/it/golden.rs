@@ -10,7 +10,7 @@ use ottla_controller::{
 };
 use ottla_machine::{Ctx, Machine, Token};
 use ottla_metadata::Fact;
-use ottla_partition::recovery::{LogReport, REPORTS_TAG, encode_reports};
+use ottla_partition::recovery::{LogReport, Loss, REPORTS_TAG, encode_reports};
 use ottla_protocol::{StrBytes, messages::*, persisted::metadata::BeginTransactionRecord};
 use ottla_security::quotas::Requester;
 use ottla_types::{Millis, TopicPartitionId};
@@ -163,12 +163,13 @@ impl Runner {
     /// Reads `log=END` and `lost=SYNCED`: a report about each partition without a leader. A heartbeat without `log`
     /// is one of Kafka.
     fn reports(&self, args: &mut ArgumentConsumer<'_>) -> Result<Option<Bytes>, Box<dyn Error>> {
-        let (Some(end), lost) = (key(args, "log")?, key(args, "lost")?) else { return Ok(None) };
+        let (Some(end), lost) = (key(args, "log")?, key::<i64>(args, "lost")?) else { return Ok(None) };
+        let loss = lost.map(|synced| Loss { synced, hole: None });
         let mut reports = Vec::new();
         for topic in self.state.image.topics.iter() {
             for (partition, state) in topic.iter().filter(|(_, state)| !state.has_leader()) {
                 let (leader_epoch, epochs) = (state.leader_epoch, vec![(0, 0)]);
-                let log = LogReport { leader_epoch, start: 0, end, epochs, lost, unclean: true };
+                let log = LogReport { leader_epoch, start: 0, end, epochs, loss, unclean: true };
                 reports.push((TopicPartitionId { topic: topic.id, partition }, log));
             }
         }

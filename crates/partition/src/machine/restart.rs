@@ -49,8 +49,7 @@ impl Partition {
         let entries = self.epochs.entries();
         let with_records = &entries[..entries.partition_point(|(_, first)| *first < end)];
         let epochs = with_records[with_records.len().saturating_sub(LogReport::MAX_EPOCHS)..].to_vec();
-        let lost = self.loss().map(|loss| loss.synced);
-        Some(LogReport { leader_epoch, start, end, epochs, lost, unclean: self.unclean })
+        Some(LogReport { leader_epoch, start, end, epochs, loss: self.loss(), unclean: self.unclean })
     }
 
     /// Forgets the hole once the log has no records after it.
@@ -94,7 +93,7 @@ mod tests {
         let partition = with_hole();
         assert_eq!(partition.position(), Position { log_start: 0, log_end: 10, last_epoch: 1 });
         let report = partition.report().expect("there is no leader");
-        assert_eq!((report.end, report.epochs, report.lost), (10, vec![(1, 0)], Some(30)));
+        assert_eq!((report.end, report.epochs, report.loss), (10, vec![(1, 0)], partition.loss()));
         assert_eq!(partition.high_watermark(), 10);
     }
 
@@ -118,6 +117,6 @@ mod tests {
         let progress = |high_watermark| Event::LeaderProgress { high_watermark, log_start: 0 };
         assert!(!on(&mut partition, progress(11)).store_loss);
         assert!(on(&mut partition, progress(10)).store_loss);
-        assert_eq!(partition.report().map(|report| (report.lost, report.unclean)), Some((None, false)));
+        assert_eq!(partition.report().map(|report| (report.loss, report.unclean)), Some((None, false)));
     }
 }

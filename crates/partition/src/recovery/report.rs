@@ -4,11 +4,14 @@ use bytes::{Buf, BufMut, Bytes};
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartitionId};
 use uuid::Uuid;
 
+use super::Loss;
+
 /// Tag of the field in BrokerHeartbeat that carries the reports. Kafka's controllers ignore it.
 pub const REPORTS_TAG: i32 = 0x4f54;
 /// Version of the encoding.
 const VERSION: u8 = 0;
 const UNCLEAN: u8 = 1;
+const HOLE: u8 = 2;
 
 /// State of one replica's log while its partition has no leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,8 +25,8 @@ pub struct LogReport {
     /// The last epochs that have records, with their first offsets, oldest first. At most
     /// [`MAX_EPOCHS`](Self::MAX_EPOCHS).
     pub epochs: Vec<(LeaderEpoch, Offset)>,
-    /// Offset up to which the log once reached, if it has lost records.
-    pub lost: Option<Offset>,
+    /// The records that the log has lost. A hole is at `end`.
+    pub loss: Option<Loss>,
     /// True if the broker has crashed, and the replica has not caught up with a leader since.
     pub unclean: bool,
 }
@@ -47,10 +50,11 @@ impl LogReport {
 
     fn write(&self, out: &mut Vec<u8>) {
         out.put_i32(self.leader_epoch);
-        for offset in [self.start, self.end, self.lost.unwrap_or(-1)] {
+        for offset in [self.start, self.end, self.loss.map_or(-1, |loss| loss.synced)] {
             out.put_i64(offset);
         }
-        out.put_u8(if self.unclean { UNCLEAN } else { 0 });
+        let has_hole = self.loss.is_some_and(|loss| loss.hole.is_some());
+        out.put_u8(if self.unclean { UNCLEAN } else { 0 } | if has_hole { HOLE } else { 0 });
         out.put_u8(u8::try_from(self.epochs.len()).expect("a report has few epochs"));
         for (epoch, start) in &self.epochs {
             out.put_i32(*epoch);
@@ -61,7 +65,7 @@ impl LogReport {
     fn read(bytes: &mut &[u8]) -> Option<Self> {
         let leader_epoch = bytes.try_get_i32().ok()?;
         let mut offset = || bytes.try_get_i64().ok();
-        let (start, end, lost) = (offset()?, offset()?, offset()?);
+        let (start, end, synced) = (offset()?, offset()?, offset()?);
         let (flags, count) = (bytes.try_get_u8().ok()?, bytes.try_get_u8().ok()?);
         let epochs = (0..count).map(|_| Some((bytes.try_get_i32().ok()?, bytes.try_get_i64().ok()?)));
         Some(Self {
@@ -69,7 +73,7 @@ impl LogReport {
             start,
             end,
             epochs: epochs.collect::<Option<_>>()?,
-            lost: (lost >= 0).then_some(lost),
+            loss: (synced >= 0).then_some(Loss { synced, hole: (flags & HOLE != 0).then_some(end) }),
             unclean: flags & UNCLEAN != 0,
         })
     }
@@ -104,12 +108,13 @@ mod tests {
 
     fn report(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
         let epochs = epochs.to_vec();
-        LogReport { leader_epoch: 9, start: 0, end, epochs, lost: None, unclean: true }
+        LogReport { leader_epoch: 9, start: 0, end, epochs, loss: None, unclean: true }
     }
 
     #[test]
     fn decodes_its_encoding_and_rejects_cut_bytes() {
-        let lost = LogReport { lost: Some(40), unclean: false, ..report(&[], 0) };
+        let lost =
+            LogReport { loss: Some(Loss { synced: 40, hole: Some(0) }), unclean: false, ..report(&[], 0) };
         for report in [report(&[(1, 0), (4, 7)], 12), lost] {
             let reports = vec![(TopicPartitionId { topic: TopicId::METADATA, partition: 3 }, report)];
             let bytes = encode_reports(&reports);

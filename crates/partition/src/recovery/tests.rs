@@ -64,7 +64,7 @@ fn removes_no_records_for_a_gap_without_checkpoint() {
     let segments = [whole(0, 10), whole(20, 30)];
     let normal = |up_to| Expected { gaps: Gaps::NormalUpTo(up_to), ..known(0) };
     assert_eq!(judge(&normal(20), &segments), kept(2));
-    assert_eq!(judge(&normal(19), &segments), lost(2, 11, Some(10)));
+    assert_eq!(judge(&normal(19), &segments), lost(2, 10, Some(10)));
     let synced = Expected { synced: 30, ..normal(30) };
     assert_eq!(judge(&synced, &[torn(0, 4), whole(20, 30)]), lost(2, 30, Some(4)));
 }
