@@ -50,7 +50,10 @@ def describe(records: list[tuple[int, int]], count: int) -> str:
     missing = sorted(set(range(count)) - set(numbers))
     twice = sorted({n for n in numbers if numbers.count(n) > 1}) if len(numbers) < 50_000 else "not searched"
     turns = [i for i, (a, b) in enumerate(zip(numbers, numbers[1:])) if b != a + 1]
-    return f"{len(records)} stored, {count} acknowledged; missing {missing[:5]}, twice {twice[:5]}, breaks after {turns[:5]}"
+    return (
+        f"{len(records)} stored, {count} acknowledged; "
+        f"missing {missing[:5]}, twice {twice[:5]}, breaks after {turns[:5]}"
+    )
 
 
 @pytest.mark.timeout(400)
