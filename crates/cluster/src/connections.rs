@@ -7,11 +7,9 @@ use ottla_net::{
     BufferPool,
     peer::{Peer, PeerOptions},
 };
+pub use ottla_raft::observer::Address;
 use ottla_types::NodeId;
 use parking_lot::Mutex;
-
-/// Host and port of a listener.
-pub type Address = (Arc<str>, u16);
 
 /// Connections to other nodes, all with the same settings. Each key has one connection. A key is a node id,
 /// or an address where the node id is unknown.

@@ -11,19 +11,9 @@ use ottla_protocol::messages::{
     ControllerRegistrationRequest, ControllerRegistrationResponse,
 };
 use ottla_raft::Handle;
+pub use ottla_raft::observer::ControllerAddress;
 use ottla_types::{ErrorCode, NodeId};
 use tokio::sync::watch;
-
-/// Address of a controller's listener.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ControllerAddress {
-    /// Node id.
-    pub id: NodeId,
-    /// Host.
-    pub host: Arc<str>,
-    /// Port.
-    pub port: u16,
-}
 
 /// Answer of the active controller. The error means that no active controller answered.
 pub type Answer<'a, R> = BoxFuture<'a, Result<R, ErrorCode>>;

@@ -4,9 +4,8 @@
 //! the active controller's log or snapshot, stores both like a controller, and applies the committed records.
 //! The controllers can be Ottla's or Kafka's.
 //!
-//! `observer` decides, `store` writes to disk, and the thread here sends the requests.
+//! [`Observer`] decides, `store` writes to disk, and the thread here sends the requests.
 
-mod observer;
 mod store;
 
 use std::{
@@ -23,16 +22,19 @@ use ottla_config::BrokerConfig;
 use ottla_metadata::Image;
 use ottla_metrics::Metrics;
 use ottla_net::peer::{PeerError, PeerOptions, PeerSecurity};
-use ottla_raft::SegmentLog;
+use ottla_raft::{
+    SegmentLog,
+    observer::{Action, Identity, MAX_WAIT_MS, NextRequest, Observer},
+};
 use tokio::sync::watch;
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
 use crate::{
+    JOIN_REMEDY,
     connections::{Address, Connections},
     controller::ControllerAddress,
 };
-use observer::{Action, Identity, MAX_WAIT_MS, NextRequest, Observer};
 use store::Store;
 
 /// Versions of Fetch for observers. Older ones do not return the leader's address.
@@ -238,8 +240,9 @@ impl Runner {
             Action::AskLeader => Ok(()),
             // A controller of another cluster has answered. This ends the feed only if no leader has sent its
             // log yet. Later, it is only a warning.
-            Action::Foreign(why) if !self.followed => anyhow::bail!(why),
-            Action::Foreign(why) | Action::Wait(Some(why)) => Err(why),
+            Action::Foreign(why) if !self.followed => anyhow::bail!("{why} {JOIN_REMEDY}"),
+            Action::Foreign(why) => Err(format!("{why} {JOIN_REMEDY}")),
+            Action::Wait(Some(why)) => Err(why),
             Action::Wait(None) => return Ok(false),
         };
         match accepted {

@@ -31,6 +31,7 @@ mod log;
 mod logger;
 mod membership;
 mod memory;
+pub mod observer;
 mod options;
 mod peer_connections;
 mod quorum_state;

@@ -12,12 +12,13 @@ use bytes::Bytes;
 use ottla_metadata::{Image, records};
 use ottla_metrics::Counter;
 use ottla_protocol::DecodeError;
-use ottla_raft::{Fault, Membership, MetadataLog, SegmentLog, SnapshotId, checkpoint};
+use ottla_raft::{
+    Fault, Membership, MetadataLog, SegmentLog, SnapshotId, checkpoint,
+    observer::{LogEnd, truncation_offset},
+};
 use ottla_records::{Batch, batches_lenient};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 use tracing::{info, warn};
-
-use super::observer::{LogEnd, truncation_offset};
 
 /// Result of checking a controller's data. The error says why the data was refused. Refused data is not
 /// stored. Failures of this node's disk are reported separately.

@@ -4,64 +4,104 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
+use ottla_protocol::StrBytes;
 use ottla_protocol::messages::{
     BrokerId, FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse, TopicName,
     fetch_request::{FetchPartition, FetchTopic, ReplicaState},
     fetch_snapshot_request::{PartitionSnapshot, SnapshotId as WireSnapshotId, TopicSnapshot},
 };
-use ottla_raft::SnapshotId;
 use ottla_storage::METADATA_TOPIC;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicId};
 use uuid::Uuid;
 
-use crate::{JOIN_REMEDY, connections::Address, controller::ControllerAddress, text};
+use crate::SnapshotId;
+
+/// Host and port of a listener.
+pub type Address = (Arc<str>, u16);
+
+/// Address of a controller's listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ControllerAddress {
+    /// Node id.
+    pub id: NodeId,
+    /// Host.
+    pub host: Arc<str>,
+    /// Port.
+    pub port: u16,
+}
 
 /// Longest time that the leader may wait for new records, in milliseconds.
-pub(super) const MAX_WAIT_MS: i32 = 500;
+pub const MAX_WAIT_MS: i32 = 500;
 /// Maximum size of a snapshot in bytes. A larger one is refused.
 const SNAPSHOT_MAX: i64 = 4 << 30;
 
 /// Identity of this node, and its limits for answers.
 #[derive(Clone, Debug)]
-pub(super) struct Identity {
-    pub(super) node_id: NodeId,
-    pub(super) cluster_id: Arc<str>,
-    pub(super) directory_id: Uuid,
+pub struct Identity {
+    /// Node id.
+    pub node_id: NodeId,
+    /// Id of the cluster that the log dirs are formatted for.
+    pub cluster_id: Arc<str>,
+    /// Id of the log dir that has the metadata log.
+    pub directory_id: Uuid,
     /// `controller.quorum.fetch.max.bytes`.
-    pub(super) max_bytes: i32,
+    pub max_bytes: i32,
     /// `controller.quorum.fetch.snapshot.max.bytes`.
-    pub(super) snapshot_max_bytes: i32,
+    pub snapshot_max_bytes: i32,
 }
 
 /// End of the local log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct LogEnd {
-    pub(super) offset: Offset,
-    pub(super) epoch: LeaderEpoch,
+pub struct LogEnd {
+    /// Offset of the next record.
+    pub offset: Offset,
+    /// Epoch of the last record; 0 if there is none.
+    pub epoch: LeaderEpoch,
 }
 
 /// The next request to the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NextRequest {
+pub enum NextRequest {
     /// Fetch the records after the end of the local log.
     Log,
     /// Fetch a snapshot from a byte position on.
-    Snapshot { id: SnapshotId, position: i64 },
+    Snapshot {
+        /// The snapshot.
+        id: SnapshotId,
+        /// Number of bytes that have arrived.
+        position: i64,
+    },
 }
 
 /// The reaction to an answer.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Action {
+pub enum Action {
     /// Append these batches, if any. Then apply all records below the high watermark.
-    Append { records: Bytes, high_watermark: Offset },
-    /// Truncate the local log, which differs from the leader's log. In the leader's log, `epoch` ends at
-    /// offset `end`.
-    Truncate { epoch: LeaderEpoch, end: Offset },
+    Append {
+        /// Batches. The last one may be cut off.
+        records: Bytes,
+        /// First offset that is not committed.
+        high_watermark: Offset,
+    },
+    /// Truncate the local log, which differs from the leader's log.
+    Truncate {
+        /// An epoch of the leader's log.
+        epoch: LeaderEpoch,
+        /// The offset at which that epoch ends.
+        end: Offset,
+    },
     /// Start to fetch a snapshot, because the leader's log begins after the end of the local log. Delete an
     /// unfinished older snapshot.
     BeginSnapshot(SnapshotId),
-    /// Append these bytes to the snapshot. `last` is true if the snapshot ends with these bytes.
-    AppendToSnapshot { id: SnapshotId, bytes: Bytes, last: bool },
+    /// Append these bytes to the snapshot.
+    AppendToSnapshot {
+        /// The snapshot.
+        id: SnapshotId,
+        /// The next bytes.
+        bytes: Bytes,
+        /// True if the snapshot ends with these bytes.
+        last: bool,
+    },
     /// Send the request again, to the leader that the answer names.
     AskLeader,
     /// The controller belongs to another cluster. Ignore its answer. The text explains this to the operator.
@@ -72,7 +112,7 @@ pub(super) enum Action {
 
 /// State of an observer.
 #[derive(Debug)]
-pub(super) struct Observer {
+pub struct Observer {
     identity: Identity,
     /// Configured addresses of controllers. The observer asks them in turn while it knows no leader.
     bootstrap: Vec<Address>,
@@ -89,7 +129,7 @@ pub(super) struct Observer {
 
 impl Observer {
     /// Creates an observer whose log ends with `epoch`. `bootstrap` must not be empty.
-    pub(super) fn new(
+    pub fn new(
         identity: Identity,
         bootstrap: Vec<Address>,
         voters: BTreeMap<NodeId, Address>,
@@ -110,12 +150,12 @@ impl Observer {
     }
 
     /// Returns the active controller. `None` while it is unknown.
-    pub(super) fn leader(&self) -> Option<&ControllerAddress> {
+    pub fn leader(&self) -> Option<&ControllerAddress> {
         self.leader.as_ref()
     }
 
     /// Returns the address for the next request.
-    pub(super) fn target(&self) -> Address {
+    pub fn target(&self) -> Address {
         match &self.leader {
             Some(leader) => (leader.host.clone(), leader.port),
             None => self.bootstrap[self.next_bootstrap % self.bootstrap.len()].clone(),
@@ -123,24 +163,24 @@ impl Observer {
     }
 
     /// True if the configuration names this address.
-    pub(super) fn is_configured(&self, address: &Address) -> bool {
+    pub fn is_configured(&self, address: &Address) -> bool {
         self.bootstrap.contains(address) || self.voters.values().any(|voter| voter == address)
     }
 
     /// Returns the next request.
-    pub(super) fn next_request(&self) -> NextRequest {
+    pub fn next_request(&self) -> NextRequest {
         self.next_request
     }
 
     /// Chooses another controller for the next request, because this one did not answer or sent an invalid
     /// answer.
-    pub(super) fn failed(&mut self) {
+    pub fn failed(&mut self) {
         self.leader = None;
         self.next_bootstrap = self.next_bootstrap.wrapping_add(1);
     }
 
     /// Builds a request for the records after the end of the local log.
-    pub(super) fn fetch(&self, end: LogEnd, version: i16) -> FetchRequest {
+    pub fn fetch(&self, end: LogEnd, version: i16) -> FetchRequest {
         let mut partition = FetchPartition::default()
             .with_partition(0)
             .with_current_leader_epoch(self.epoch)
@@ -166,7 +206,7 @@ impl Observer {
     }
 
     /// Builds a request for the bytes of a snapshot from `position` on.
-    pub(super) fn fetch_snapshot(&self, id: SnapshotId, position: i64, version: i16) -> FetchSnapshotRequest {
+    pub fn fetch_snapshot(&self, id: SnapshotId, position: i64, version: i16) -> FetchSnapshotRequest {
         let wire = WireSnapshotId::default().with_end_offset(id.end_offset).with_epoch(id.epoch);
         let mut partition = PartitionSnapshot::default()
             .with_partition(0)
@@ -187,7 +227,7 @@ impl Observer {
     }
 
     /// Processes the answer to [`fetch`](Self::fetch).
-    pub(super) fn fetched(&mut self, mut answer: FetchResponse, end: LogEnd) -> Action {
+    pub fn fetched(&mut self, mut answer: FetchResponse, end: LogEnd) -> Action {
         if answer.error_code != 0 {
             return self.refused(ErrorCode(answer.error_code));
         }
@@ -233,7 +273,7 @@ impl Observer {
     }
 
     /// Processes the answer to [`fetch_snapshot`](Self::fetch_snapshot).
-    pub(super) fn fetched_snapshot(&mut self, mut answer: FetchSnapshotResponse) -> Action {
+    pub fn fetched_snapshot(&mut self, mut answer: FetchSnapshotResponse) -> Action {
         let NextRequest::Snapshot { id, position } = self.next_request else { return Action::Wait(None) };
         if answer.error_code != 0 {
             self.next_request = NextRequest::Log;
@@ -320,7 +360,7 @@ impl Observer {
         if error == ErrorCode::INCONSISTENT_CLUSTER_ID {
             return Action::Foreign(format!(
                 "The controllers belong to another cluster than this node's log directories, which are formatted for \
-                 cluster {} ({error}). {JOIN_REMEDY}",
+                 cluster {} ({error}).",
                 self.identity.cluster_id
             ));
         }
@@ -335,7 +375,7 @@ impl Observer {
 
 /// Returns the offset to truncate the local log to, so that it agrees with the leader's log. In the leader's
 /// log, `epoch` ends at offset `end`.
-pub(super) fn truncation_offset(
+pub fn truncation_offset(
     epochs: &[(LeaderEpoch, Offset)],
     log_end: Offset,
     epoch: LeaderEpoch,
@@ -351,11 +391,14 @@ pub(super) fn truncation_offset(
     }
 }
 
+/// Copies a string into a field of a message.
+fn text(s: &str) -> StrBytes {
+    StrBytes::from_string(s.to_owned())
+}
+
 /// Returns the only partition of an answer.
 #[cfg(test)]
-pub(super) fn partition(
-    answer: &mut FetchResponse,
-) -> &mut ottla_protocol::messages::fetch_response::PartitionData {
+fn partition(answer: &mut FetchResponse) -> &mut ottla_protocol::messages::fetch_response::PartitionData {
     &mut answer.responses[0].partitions[0]
 }
 
