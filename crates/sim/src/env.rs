@@ -5,7 +5,13 @@ use std::{ops::Range, sync::Arc};
 use ottla_machine::Ctx;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId};
 
-use crate::{Fault, log::Batch, message::Message, rng::Rng};
+use crate::{
+    Fault,
+    log::{Batch, Entry},
+    message::Message,
+    rng::Rng,
+    variant::Variant,
+};
 
 /// The address of a node or a client.
 pub(crate) type Addr = i32;
@@ -17,14 +23,16 @@ pub(crate) enum Note {
     Led { tp: TopicPartitionId, epoch: LeaderEpoch },
     /// A replica's high watermark moved.
     HighWatermark { tp: TopicPartitionId, epoch: LeaderEpoch, leads: bool, from: Offset, to: Offset },
-    /// A replica truncated its log. `high_watermark` is the value before the truncation.
-    Truncated { tp: TopicPartitionId, to: Offset, high_watermark: Offset },
+    /// A follower in `epoch` removed these records from its disk.
+    Truncated { tp: TopicPartitionId, epoch: LeaderEpoch, removed: Vec<(Offset, Entry)> },
+    /// A follower wrote this batch to its disk.
+    Copied { tp: TopicPartitionId, base_offset: Offset, leader_epoch: LeaderEpoch },
     /// A node treats metadata batches as committed. `from` is the index of the first one in its metadata log.
     Facts { from: usize },
     /// This controller became active in this term.
     Active { term: LeaderEpoch },
-    /// A leader acknowledged all records before `end` with acks=all. `alone`: no other replica is in sync.
-    Durable { tp: TopicPartitionId, end: Offset, alone: bool },
+    /// The leader of `epoch` acknowledges all records before `end` with acks=all.
+    Acknowledges { tp: TopicPartitionId, epoch: LeaderEpoch, end: Offset },
     /// A replica deletes the records before `to`, by retention or on request.
     Deletes { tp: TopicPartitionId, epoch: LeaderEpoch, to: Offset },
     /// A leader answered a DeleteRecords request.
@@ -51,8 +59,6 @@ pub(crate) enum Note {
     Unknown { topic: TopicId, position: Offset },
     /// A broker with metadata up to `position` acknowledged a batch or served a read.
     Served { topic: TopicId, position: Offset },
-    /// This broker's metadata includes its own registration.
-    Registered,
     /// This broker may exit: the controller granted its shutdown.
     Stopped,
     /// A line for the trace.
@@ -70,6 +76,7 @@ pub(crate) struct Env<'a> {
     pub(crate) out: &'a mut Vec<(Addr, Message)>,
     pub(crate) notes: &'a mut Vec<Note>,
     pub(crate) fault: Option<Fault>,
+    pub(crate) variant: &'a Variant,
     pub(crate) next_id: &'a mut u64,
 }
 

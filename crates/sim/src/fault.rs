@@ -2,9 +2,11 @@
 //!
 //! Each fault sits in the simulation's own drivers, or wraps the input and output of a core. Production code
 //! has no faults.
+//!
+//! Each fault has a seed that shows it. If the seed no longer does, `tests/planted.rs` searches and prints another.
 
 macro_rules! faults {
-    ($($(#[doc = $doc:literal])* $name:ident = $text:literal,)*) => {
+    ($($(#[doc = $doc:literal])* $name:ident = $text:literal, seed $seed:literal;)*) => {
         /// A planted fault.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Fault {
@@ -22,88 +24,110 @@ macro_rules! faults {
                     $(Self::$name => $text,)*
                 }
             }
+
+            /// Returns a seed in which a check finds the fault. A change of a core or driver can change that.
+            #[must_use]
+            pub fn seed(self) -> u64 {
+                [$($seed),*][self as usize]
+            }
         }
     };
 }
 
 faults! {
     /// A follower does not truncate its log when it diverges from the leader's.
-    SkipTruncation = "skip-truncation",
+    SkipTruncation = "skip-truncation", seed 5;
     /// The leader assumes that each follower that fetches has the whole log.
-    HighWatermarkEarly = "high-watermark-early",
+    HighWatermarkEarly = "high-watermark-early", seed 0;
     /// Fetches carry no epochs, neither the leader's nor that of the last record.
-    IgnoreLeaderEpochs = "ignore-leader-epochs",
+    IgnoreLeaderEpochs = "ignore-leader-epochs", seed 6;
     /// A restarted controller has forgotten its term and its vote.
-    ForgetHardState = "forget-hard-state",
+    ForgetHardState = "forget-hard-state", seed 2;
     /// Raft writes its log and hard state but does not sync them.
-    RaftForgetsToSync = "raft-forgets-to-sync",
+    RaftForgetsToSync = "raft-forgets-to-sync", seed 2;
     /// A leader answers acks=all as soon as it has appended the batch.
-    AckBeforeReplication = "ack-before-replication",
+    AckBeforeReplication = "ack-before-replication", seed 0;
     /// Broker epochs are ignored (KIP-903), so a broker counts as in sync after a restart that lost records.
-    IgnoreBrokerEpochs = "ignore-broker-epochs",
+    IgnoreBrokerEpochs = "ignore-broker-epochs", seed 1;
     /// Controllers publish their decisions before these are committed.
-    ApplyUncommitted = "apply-uncommitted",
+    ApplyUncommitted = "apply-uncommitted", seed 0;
     /// The controller accepts every broker into the in-sync set.
-    FencedIntoIsr = "fenced-into-isr",
+    FencedIntoIsr = "fenced-into-isr", seed 5;
     /// The preferred replica leads in every epoch in which it is in sync.
-    TwoLeaders = "two-leaders",
+    TwoLeaders = "two-leaders", seed 0;
     /// Leaders do not check the sequence numbers of idempotent producers.
-    SkipSequenceCheck = "skip-sequence-check",
+    SkipSequenceCheck = "skip-sequence-check", seed 0;
     /// A new leader starts with an empty producer table.
-    ForgetProducers = "forget-producers",
+    ForgetProducers = "forget-producers", seed 0;
     /// A follower truncates its log to its own high watermark, as before KIP-101.
-    TruncateToHighWatermark = "truncate-to-high-watermark",
+    TruncateToHighWatermark = "truncate-to-high-watermark", seed 0;
     /// A broker leads by old metadata from its disk, before it is registered.
-    LeadBeforeRegistration = "lead-before-registration",
+    LeadBeforeRegistration = "lead-before-registration", seed 1;
     /// A leader that is the only in-sync replica acknowledges unsynced records.
-    NoSyncWhenAlone = "no-sync-when-alone",
-    /// The leader returns to the old in-sync set after any error of the controller, even if the change may
-    /// have been made.
-    ForgetProposal = "forget-proposal",
+    NoSyncWhenAlone = "no-sync-when-alone", seed 3;
+    /// The leader returns to the old in-sync set after any error or timeout of its proposal, even if the change
+    /// may have been made.
+    ForgetProposal = "forget-proposal", seed 6;
     /// A new coordinator loads its partition only up to the high watermark, which may be old.
-    LoadToHighWatermark = "load-to-high-watermark",
+    LoadToHighWatermark = "load-to-high-watermark", seed 5;
     /// A new coordinator loads its partition up to the log end, without waiting for replication.
-    LoadUnsettled = "load-unsettled",
+    LoadUnsettled = "load-unsettled", seed 52;
     /// A coordinator treats records as replicated after they timed out.
-    TellPastTimeouts = "tell-past-timeouts",
+    TellPastTimeouts = "tell-past-timeouts", seed 0;
     /// A coordinator answers before its records are replicated.
-    AnswerBeforeDurable = "answer-before-durable",
+    AnswerBeforeDurable = "answer-before-durable", seed 2;
     /// Every restart claims that the last shutdown was clean.
-    ClaimCleanShutdown = "claim-clean-shutdown",
+    ClaimCleanShutdown = "claim-clean-shutdown", seed 1;
     /// A broker uses the log directory with the topic's name, even if it belongs to a deleted topic.
-    ClaimLogByName = "claim-log-by-name",
+    ClaimLogByName = "claim-log-by-name", seed 0;
     /// Brokers keep the replicas of deleted topics.
-    ServeDeletedTopics = "serve-deleted-topics",
+    ServeDeletedTopics = "serve-deleted-topics", seed 0;
     /// The controller elects any active replica where an unclean election is forbidden.
-    UncleanWhereForbidden = "unclean-where-forbidden",
+    UncleanWhereForbidden = "unclean-where-forbidden", seed 9;
     /// The controller forgets the last in-sync replicas when it removes them from the in-sync set.
-    ForgetEligible = "forget-eligible",
+    ForgetEligible = "forget-eligible", seed 5;
     /// A controller that should join the quorum founds its own quorum.
-    JoinerFounds = "joiner-founds",
+    JoinerFounds = "joiner-founds", seed 0;
     /// A restarted controller believes that it is the only voter.
-    VoteAlone = "vote-alone",
+    VoteAlone = "vote-alone", seed 0;
     /// Retention deletes records above the high watermark.
-    DeleteUncommitted = "delete-uncommitted",
+    DeleteUncommitted = "delete-uncommitted", seed 0;
     /// A leader answers DeleteRecords before its followers have deleted the records.
-    AnswerDeletionEarly = "answer-deletion-early",
+    AnswerDeletionEarly = "answer-deletion-early", seed 0;
     /// A leader confirms a transaction marker that it did not write.
-    MarkerLost = "marker-lost",
+    MarkerLost = "marker-lost", seed 0;
     /// InitProducerId does not raise the epoch of a producer.
-    KeepProducerEpoch = "keep-producer-epoch",
+    KeepProducerEpoch = "keep-producer-epoch", seed 0;
     /// A transaction coordinator does not check the producer's epoch in EndTxn.
-    AcceptOldEnd = "accept-old-end",
+    AcceptOldEnd = "accept-old-end", seed 14;
     /// Leaders do not ask the coordinator before the first batch of a transaction (KIP-890).
-    SkipVerification = "skip-verification",
+    SkipVerification = "skip-verification", seed 0;
     /// A new coordinator does not send the markers of prepared transactions.
-    ForgetPrepared = "forget-prepared",
+    ForgetPrepared = "forget-prepared", seed 0;
     /// Open transactions never time out.
-    ForgetTimeouts = "forget-timeouts",
+    ForgetTimeouts = "forget-timeouts", seed 1;
     /// Offsets of a transaction take effect before the transaction is committed.
-    CommitOffsetsEarly = "commit-offsets-early",
+    CommitOffsetsEarly = "commit-offsets-early", seed 0;
     /// Consumers with `read_committed` read up to the high watermark.
-    ReadUnstable = "read-unstable",
+    ReadUnstable = "read-unstable", seed 0;
     /// Fetch does not name the aborted transactions.
-    HideAborted = "hide-aborted",
+    HideAborted = "hide-aborted", seed 0;
+    /// An observer of the metadata quorum continues after a snapshot without applying it.
+    SkipSnapshot = "skip-snapshot", seed 7;
+    /// A leader that is the only in-sync replica does not sync while its proposal is pending.
+    NoSyncWhileProposing = "no-sync-while-proposing", seed 3;
+    /// A start after a failed sync verifies the log from the page cache.
+    TrustPageCache = "trust-page-cache", seed 4;
+    /// A start takes every gap between segments for a result of compaction.
+    AcceptGaps = "accept-gaps", seed 7;
+    /// With `ottla.acks.all.fsync=always`, only the leader syncs.
+    FollowerSkipsSync = "follower-skips-sync", seed 0;
+    /// Brokers do not report their logs, so the last known leader leads after a crash of all replicas.
+    ElectLastLeader = "elect-last-leader", seed 1;
+    /// A start treats the loss of synced records like a torn end.
+    HideLoss = "hide-loss", seed 2;
+    /// A voter with a new disk votes before it has caught up.
+    WipedVoterVotes = "wiped-voter-votes", seed 5;
 }
 
 impl Fault {

@@ -8,12 +8,19 @@
 //! In some runs, clients copy records in transactions (`client/copier.rs`) instead of reading them in groups,
 //! with `transaction.version` 0 to 2. Messages of old transactions arrive late, and clients fence each other.
 //!
-//! Coordinators are the real shards of `ottla-machine`. The drivers of this crate (`replica`, `broker`,
-//! `quorum`) replace `ottla-replica`, `ottla-raft` and the broker. They need no threads and sockets. Fetch
-//! sessions are not simulated. [`Fault`] plants a fault in the drivers, to show that the checks find it.
+//! The real rules run: coordinators, the fetcher with its sessions, the observer of the metadata quorum, the
+//! recovery of logs, and recovery elections. The drivers of this crate (`replica`, `broker`, `quorum`, `log`)
+//! replace the threads, sockets and files around them. The leader's side of fetch sessions is a stand-in.
+//!
+//! Disks have segments and a page cache. They lose unsynced files out of order, fail syncs, lose synced files,
+//! or are replaced. All nodes may lose power at once. `variant.rs` chooses among these for each run. The disk of
+//! a controller only loses unsynced data, or is replaced.
+//!
+//! [`Fault`] plants a fault in the drivers, to show that the checks find it.
 
 mod broker;
 mod client;
+mod disk;
 mod env;
 mod fault;
 mod log;
@@ -37,7 +44,7 @@ pub use fault::Fault;
 pub use oracle::Violation;
 
 use broker::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use client::{Auditor, Client, Copier, Deleter, INPUT, Member, OUTPUT, Operator, Producer, Wanted};
+use client::{Auditor, Client, Copier, Deleter, INPUT, Member, OUTPUT, Operator, Producer, Wanted, Watcher};
 use world::World;
 
 /// Options for one run.
@@ -68,6 +75,8 @@ pub struct Report {
     pub committed: usize,
     /// Number of partitions that lost records in a way that is allowed.
     pub tainted: usize,
+    /// Number of elections after all in-sync and eligible replicas were gone.
+    pub recoveries: usize,
     /// Number of committed transactions.
     pub transactions: usize,
     /// Checksum of all events. Equal runs have equal checksums.
@@ -129,6 +138,7 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
                 millis: world.now / 1000,
                 committed: world.oracle.committed(),
                 tainted: world.oracle.tainted(),
+                recoveries: world.oracle.recoveries,
                 transactions: world.oracle.transactions.committed(),
                 sum: world.trace.sum(),
             });
@@ -192,12 +202,13 @@ fn is_founded(world: &World) -> bool {
 fn populate(world: &mut World) {
     let layout = world.rng.below(5);
     let brokers = match layout {
+        _ if world.variant.single => 1,
         0 | 1 => 3,
         2 => 4,
         _ => 3 + world.rng.below(2),
     };
     let brokers = i32::try_from(brokers).expect("few");
-    if layout < 3 {
+    if layout < 3 || world.variant.single {
         (1..=brokers).for_each(|id| world.add_node(id, id <= 3, true));
     } else {
         (1..=3).for_each(|id| world.add_node(id, true, false));
@@ -215,8 +226,8 @@ fn populate(world: &mut World) {
     } else {
         vec![topic(OFFSETS_TOPIC, 1), topic("orders", 3), topic("events", 2)]
     };
-    let hint = world.known.controllers[0];
-    world.add_client(OPERATOR, Client::Operator(Operator::new(hint, 3, plan, world.variant)));
+    let (hint, factor) = (world.known.controllers[0], if world.variant.single { 1 } else { 3 });
+    world.add_client(OPERATOR, Client::Operator(Operator::new(hint, factor, plan, world.variant)));
     for number in 0..2 {
         let pace = world.rng.between(10, 60);
         world.add_client(1100 + number, Client::Producer(Producer::new(pace)));
@@ -233,6 +244,7 @@ fn populate(world: &mut World) {
         let member = Member::new("group", "orders", format!("member-{number}"));
         world.add_client(1200 + number, Client::Member(member));
     }
+    world.add_client(1250, Client::Watcher(Watcher::new("group", "orders")));
     if world.variant.deletes_records {
         world.add_client(1300, Client::Deleter(Deleter::new()));
     }

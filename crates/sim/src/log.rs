@@ -1,12 +1,21 @@
-//! Disks: logs of partitions, with a page cache that survives a killed process but not a power cut.
+//! The log of one partition on a simulated disk: batches in segment files, behind a page cache.
+//!
+//! The log knows which batches the disk really holds. Only the oracle and the faults use that knowledge. The
+//! broker has its recovery point, which may be wrong.
 
-use std::{collections::BTreeMap, sync::Arc};
+mod faults;
+mod recovery;
+
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use ottla_partition::{BatchInfo, LeaderEpochs, ProducerTable, TransactionEnd, retention::StoredSegment};
-use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
+use ottla_partition::{
+    BatchInfo, LeaderEpochs, ProducerTable, TransactionEnd, recovery::Loss, retention::StoredSegment,
+};
+use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 
-use crate::{quorum::QuorumDisk, rng::Rng};
+/// Number of records after which a new segment begins.
+const SEGMENT_RECORDS: Offset = 8;
 
 /// The records of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +60,20 @@ pub(crate) struct Entry {
     pub(crate) index: Offset,
 }
 
+impl Entry {
+    /// Stands for an offset without a record.
+    pub(crate) const GAP: Self = Self { leader_epoch: -1, content: 0, index: -1 };
+}
+
+/// A segment's file. It has the batches from `base` to `end`.
+#[derive(Clone, Copy, Debug)]
+struct File {
+    base: Offset,
+    end: Offset,
+    /// True if bytes follow that are no batch.
+    is_torn: bool,
+}
+
 /// A partition's log on one disk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
@@ -59,8 +82,17 @@ pub(crate) struct Log {
     start: Offset,
     end: Offset,
     epochs: LeaderEpochs,
-    /// All records before this offset survive a power cut.
-    synced: Offset,
+    files: Vec<File>,
+    /// Base offsets of the batches that the next sync writes.
+    dirty: BTreeSet<Offset>,
+    /// Base offsets of the batches whose sync failed. Their pages look clean, but no sync writes them.
+    dropped: BTreeSet<Offset>,
+    /// The broker believes that all records before this offset are synced.
+    recovery_point: Offset,
+    /// The recovery point that is stored, and that the next start finds.
+    checkpoint: Option<Offset>,
+    /// The stored loss of synced records.
+    pub(crate) loss: Option<Loss>,
     /// `replication-offset-checkpoint`.
     high_watermark: Offset,
 }
@@ -70,12 +102,33 @@ impl Log {
         self.start
     }
 
+    /// Returns the log start as the files show it. It is later than the stored one if the first file is lost.
+    pub(crate) fn first_offset(&self) -> Offset {
+        let first = self.batches.iter().find(|batch| batch.facts.last_offset >= self.start);
+        first.map_or(self.start, |batch| batch.facts.base_offset.max(self.start))
+    }
+
+    /// Returns the records from `from` on that can be read from the log start without a gap.
+    pub(crate) fn entries_from(&self, from: Offset) -> Vec<(Offset, Entry)> {
+        let entries = (self.start..self.end).map_while(|offset| Some((offset, self.entry(offset)?)));
+        entries.filter(|(offset, _)| *offset >= from).collect()
+    }
+
     pub(crate) fn end(&self) -> Offset {
         self.end
     }
 
-    pub(crate) fn synced(&self) -> Offset {
-        self.synced
+    pub(crate) fn recovery_point(&self) -> Offset {
+        self.recovery_point
+    }
+
+    pub(crate) fn checkpoint_recovery_point(&mut self) {
+        self.checkpoint = Some(self.recovery_point);
+    }
+
+    /// Returns the offset before which all records really survive a power cut.
+    pub(crate) fn durable_end(&self) -> Offset {
+        self.dirty.first().into_iter().chain(self.dropped.first()).fold(self.end, |end, base| end.min(*base))
     }
 
     pub(crate) fn epochs(&self) -> &LeaderEpochs {
@@ -97,20 +150,29 @@ impl Log {
     pub(crate) fn append(&mut self, batch: Batch) {
         assert!(batch.facts.base_offset >= self.end, "batches are appended at the log end");
         self.epochs.assign(batch.leader_epoch, batch.facts.base_offset);
-        self.end = batch.facts.last_offset + 1;
+        let (base, end) = (self.end, batch.facts.last_offset + 1);
+        match self.files.last_mut().filter(|file| file.end - file.base < SEGMENT_RECORDS) {
+            Some(file) => file.end = end,
+            None => self.files.push(File { base, end, is_torn: false }),
+        }
+        self.end = end;
+        self.dirty.insert(batch.facts.base_offset);
         self.batches.push(batch);
     }
 
     /// Deletes the records before `offset`. As in `ottla-storage`, the new log start is synced.
     pub(crate) fn advance_start(&mut self, offset: Offset) {
-        self.start = offset;
-        self.synced = self.synced.max(offset);
+        self.start = self.start.max(offset);
+        self.sync_to(offset);
+        self.dropped.retain(|base| *base >= offset);
+        self.files.retain(|file| file.end > offset);
         self.epochs.advance_start(offset);
     }
 
     /// Removes all records. The next one gets `offset`.
     pub(crate) fn start_over_at(&mut self, offset: Offset) {
-        *self = Self { start: offset, end: offset, synced: offset, ..Self::default() };
+        let (recovery_point, checkpoint, loss) = (offset, Some(offset), self.loss);
+        *self = Self { start: offset, end: offset, recovery_point, checkpoint, loss, ..Self::default() };
     }
 
     /// Returns the batches that are not deleted, each as a segment of one byte.
@@ -130,15 +192,35 @@ impl Log {
         if offset >= self.end {
             return self.epochs.truncate_to(offset);
         }
-        self.batches.retain(|batch| batch.facts.last_offset < offset);
+        self.forget(offset..Offset::MAX);
         (self.start, self.end) = (self.start.min(offset), offset);
-        self.synced = self.synced.min(offset);
+        self.files.retain(|file| file.base < offset);
+        if let Some(last) = self.files.last_mut() {
+            (last.end, last.is_torn) = (last.end.min(offset), false);
+        }
+        self.recovery_point = self.recovery_point.min(offset);
+        self.checkpoint_recovery_point();
         self.high_watermark = self.high_watermark.min(offset);
         self.epochs.truncate_to(offset);
     }
 
+    /// Removes the batches that end in this range.
+    fn forget(&mut self, range: Range<Offset>) {
+        for batch in self.batches.extract_if(.., |batch| range.contains(&batch.facts.last_offset)) {
+            self.dirty.remove(&batch.facts.base_offset);
+            self.dropped.remove(&batch.facts.base_offset);
+        }
+    }
+
+    /// Writes the dirty pages of the batches that begin before `offset`.
     pub(crate) fn sync_to(&mut self, offset: Offset) {
-        self.synced = self.synced.max(offset.min(self.end));
+        self.dirty = self.dirty.split_off(&offset);
+        self.recovery_point = self.recovery_point.max(offset.min(self.end));
+    }
+
+    /// Syncs all segments but the last one, like the flusher of `ottla-storage`.
+    pub(crate) fn sync_rolled(&mut self) {
+        self.sync_to(self.files.last().map_or(0, |file| file.base));
     }
 
     /// Returns a batch that was written for another partition than `tp`.
@@ -179,71 +261,6 @@ impl Log {
             }
         }
         producers
-    }
-
-    /// Cuts the power. The disk keeps a random part of the unsynced records, perhaps none.
-    fn power_cut(&mut self, rng: &mut Rng) {
-        let kept = if self.synced >= self.end { self.end } else { rng.between(self.synced, self.end) };
-        let torn =
-            self.batches.iter().rev().map(|batch| batch.facts.last_offset + 1).find(|end| *end <= kept);
-        let kept = torn.unwrap_or(0).max(self.synced.min(self.end));
-        if kept < self.end {
-            self.batches.retain(|batch| batch.facts.last_offset < kept);
-            self.end = kept;
-            self.epochs.truncate_to(kept);
-        }
-        self.synced = self.end;
-        self.high_watermark = if rng.permille(500) { 0 } else { self.high_watermark.min(self.end) };
-    }
-}
-
-/// Everything that a node keeps while it is off.
-#[derive(Debug, Default)]
-pub(crate) struct Disk {
-    pub(crate) logs: BTreeMap<TopicPartitionId, Log>,
-    /// The topic of each log directory, as in its `partition.metadata`. Directories are named by topic name
-    /// and partition.
-    names: BTreeMap<(Arc<str>, i32), TopicId>,
-    /// The broker epoch that the last clean shutdown wrote.
-    pub(crate) clean: Option<i64>,
-    pub(crate) quorum: QuorumDisk,
-}
-
-impl Disk {
-    /// Returns the log of a partition. Creates the log if the disk has none, like `Hosting::create`.
-    ///
-    /// A log in the same directory may belong to a deleted topic with the same name. Such a log is removed.
-    /// With the planted fault `by_name`, the old log is used.
-    pub(crate) fn claim(&mut self, topic: &Arc<str>, tp: TopicPartitionId, by_name: bool) -> &mut Log {
-        let before = self.names.insert((Arc::clone(topic), tp.partition), tp.topic);
-        let older = before.filter(|id| *id != tp.topic).map(|topic| TopicPartitionId { topic, ..tp });
-        if let Some(log) = older.and_then(|older| self.logs.remove(&older))
-            && by_name
-        {
-            self.logs.insert(tp, log);
-        }
-        self.logs.entry(tp).or_default()
-    }
-
-    pub(crate) fn remove_log(&mut self, tp: TopicPartitionId) {
-        self.logs.remove(&tp);
-        self.names.retain(|(_, partition), topic| (*topic, *partition) != (tp.topic, tp.partition));
-    }
-
-    pub(crate) fn power_cut(&mut self, rng: &mut Rng) {
-        for log in self.logs.values_mut() {
-            log.power_cut(rng);
-        }
-        self.clean = None;
-        self.quorum.power_cut();
-    }
-
-    /// Stops cleanly: everything is synced, and the broker epoch is written.
-    pub(crate) fn close(&mut self, broker_epoch: i64) {
-        for log in self.logs.values_mut() {
-            log.synced = log.end;
-        }
-        self.clean = Some(broker_epoch);
     }
 }
 

@@ -111,6 +111,7 @@ struct Sums {
     millis: AtomicU64,
     committed: AtomicUsize,
     tainted: AtomicUsize,
+    recoveries: AtomicUsize,
     transactions: AtomicUsize,
 }
 
@@ -120,6 +121,7 @@ impl Sums {
         self.millis.fetch_add(report.millis, Ordering::Relaxed);
         self.committed.fetch_add(report.committed, Ordering::Relaxed);
         self.tainted.fetch_add(report.tainted, Ordering::Relaxed);
+        self.recoveries.fetch_add(report.recoveries, Ordering::Relaxed);
         self.transactions.fetch_add(report.transactions, Ordering::Relaxed);
     }
 }
@@ -164,13 +166,14 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
     let failed = failed.into_inner();
     println!(
         "{} seeds run in {:.1} s, {failed} failed: {} events, {} s of virtual time, {} records and {} \
-         transactions committed, {} partitions with allowed losses",
+         transactions committed, {} recovery elections, {} partitions with allowed losses",
         sums.finished.into_inner(),
         started.elapsed().as_secs_f64(),
         sums.steps.into_inner(),
         sums.millis.into_inner() / 1000,
         sums.committed.into_inner(),
         sums.transactions.into_inner(),
+        sums.recoveries.into_inner(),
         sums.tainted.into_inner(),
     );
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }

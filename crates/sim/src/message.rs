@@ -1,19 +1,23 @@
 //! Network messages. A response repeats the id of its request.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use ottla_controller::{Answer, Command};
 use ottla_groups as groups;
 use ottla_metadata::Image;
-use ottla_partition::{AbortedTransaction, EpochEnd, FetchPosition};
+use ottla_partition::{
+    AbortedTransaction, EpochEnd, FetchPosition,
+    fetcher::{PartitionFetch, SessionRequest},
+};
+use ottla_protocol::messages::{FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse};
 use ottla_raft::VoterChange;
 use ottla_transactions::{self as transactions, Producer, Unwritten};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartitionId};
+use uuid::Uuid;
 
 use crate::{
     broker::{MarkerResult, ShardId, Write},
     log::Batch,
-    quorum::FactBatch,
 };
 
 /// One partition of a Fetch request.
@@ -42,7 +46,6 @@ pub(crate) struct FetchedPartition {
     pub(crate) diverging: Option<EpochEnd>,
     pub(crate) high_watermark: Offset,
     pub(crate) log_start: Offset,
-    pub(crate) log_end: Offset,
     pub(crate) batches: Vec<Batch>,
     /// Aborted transactions among the batches, for `read_committed`.
     pub(crate) aborted: Vec<AbortedTransaction>,
@@ -72,20 +75,30 @@ pub(crate) enum Message {
         id: u64,
         answer: Result<Box<Answer>, Option<NodeId>>,
     },
-    /// Fetches committed metadata records from a controller. With `only_leader`, only the active controller
-    /// answers.
-    FetchFacts {
+    /// From an observer to a controller.
+    FetchLog {
         id: u64,
-        from: Offset,
-        only_leader: bool,
+        request: Box<FetchRequest>,
     },
-    Facts {
+    LogFetched {
         id: u64,
-        batches: Result<FactsFrom, Option<NodeId>>,
+        response: Box<FetchResponse>,
     },
-    Raft(Arc<crate::quorum::RaftMessage>),
-    /// Announces a controller to another one.
-    Announce,
+    /// From an observer to a controller.
+    FetchSnapshot {
+        id: u64,
+        request: Box<FetchSnapshotRequest>,
+    },
+    SnapshotFetched {
+        id: u64,
+        response: Box<FetchSnapshotResponse>,
+    },
+    /// From a controller to the broker of the same process.
+    Committed(Arc<Image>),
+    /// With the id of the sender's directory.
+    Raft(Uuid, Arc<crate::quorum::RaftMessage>),
+    /// Announces a controller to another one, with the id of its directory.
+    Announce(Uuid),
     /// The raft member `name` received a snapshot.
     SnapshotArrived {
         name: u64,
@@ -107,6 +120,28 @@ pub(crate) enum Message {
     Fetched {
         id: u64,
         partitions: Vec<FetchedPartition>,
+    },
+    /// The Fetch of a follower, in a session (KIP-227).
+    Replicate {
+        id: u64,
+        broker_epoch: i64,
+        request: SessionRequest,
+    },
+    /// `Ok` has the id of the session.
+    Replicated {
+        id: u64,
+        session: Result<i32, ErrorCode>,
+        partitions: Vec<FetchedPartition>,
+    },
+    /// A follower's ListOffsets, for the start and end of the leader's logs.
+    Locate {
+        id: u64,
+        partitions: Vec<(TopicPartitionId, LeaderEpoch)>,
+    },
+    /// A range is `None` if the broker does not lead the partition in the epoch.
+    Located {
+        id: u64,
+        ranges: Vec<(TopicPartitionId, LeaderEpoch, Option<Range<Offset>>)>,
     },
     /// A Produce with acks=all.
     Produce {
@@ -179,13 +214,6 @@ pub(crate) enum Message {
     BrokerGone,
 }
 
-/// Committed metadata records, or a snapshot if the log starts later than the requested offset.
-#[derive(Clone, Debug)]
-pub(crate) struct FactsFrom {
-    pub(crate) snapshot: Option<Arc<Image>>,
-    pub(crate) batches: Vec<Arc<FactBatch>>,
-}
-
 impl Message {
     /// True for responses. They use the connection that the other side opened.
     pub(crate) fn is_answer(&self) -> bool {
@@ -193,7 +221,10 @@ impl Message {
             self,
             Self::Answer { .. }
                 | Self::VotersChanged { .. }
-                | Self::Facts { .. }
+                | Self::LogFetched { .. }
+                | Self::SnapshotFetched { .. }
+                | Self::Replicated { .. }
+                | Self::Located { .. }
                 | Self::Fetched { .. }
                 | Self::Produced { .. }
                 | Self::RecordsDeleted { .. }
@@ -207,7 +238,7 @@ impl Message {
     /// True for messages that need no connection. They may arrive out of order, and the sender does not
     /// notice their loss.
     pub(crate) fn is_loose(&self) -> bool {
-        matches!(self, Self::Raft(_) | Self::Announce | Self::BrokerGone | Self::SnapshotArrived { .. })
+        matches!(self, Self::Raft(..) | Self::Announce(..) | Self::BrokerGone | Self::SnapshotArrived { .. })
     }
 
     /// True for requests of transactions that may arrive a second time, long after the first one.
@@ -240,10 +271,25 @@ impl Message {
             }
             Self::Answer { answer: Ok(_), .. } => "Answer".into(),
             Self::Answer { answer: Err(leader), .. } => format!("Answer not-leader, try {leader:?}"),
-            Self::FetchFacts { from, .. } => format!("FetchFacts from {from}"),
-            Self::Facts { batches: Ok(found), .. } => format!("Facts {} batches", found.batches.len()),
-            Self::Facts { .. } => "Facts not-leader".into(),
-            Self::Raft(message) => crate::quorum::describe(message),
+            Self::FetchLog { request, .. } => {
+                format!("FetchLog from {}", request.topics[0].partitions[0].fetch_offset)
+            }
+            Self::LogFetched { response, .. } => {
+                format!("LogFetched {}", ErrorCode(response.responses[0].partitions[0].error_code).name())
+            }
+            Self::FetchSnapshot { .. } => "FetchSnapshot".into(),
+            Self::SnapshotFetched { .. } => "SnapshotFetched".into(),
+            Self::Committed(image) => format!("Committed {}", image.position.offset),
+            Self::Replicate { request, .. } => {
+                let of = |(tp, at): &(TopicPartitionId, PartitionFetch)| {
+                    format!(" {}@{} e{}/{}", short(*tp), at.offset, at.leader_epoch, at.last_epoch)
+                };
+                let partitions: String = request.partitions.iter().map(of).collect();
+                format!("Replicate {}{partitions}", request.session_epoch)
+            }
+            Self::Locate { .. } => "Locate".into(),
+            Self::Located { ranges, .. } => format!("Located {ranges:?}"),
+            Self::Raft(_, message) => crate::quorum::describe(message),
             Self::Fetch { reader, partitions, .. } => {
                 let of = |FetchPartition { tp, position: at, .. }: &FetchPartition| {
                     format!(
@@ -256,7 +302,7 @@ impl Message {
                 };
                 format!("Fetch {reader:?} {}", partitions.iter().map(of).collect::<Vec<_>>().join(" "))
             }
-            Self::Fetched { partitions, .. } => {
+            Self::Fetched { partitions, .. } | Self::Replicated { partitions, .. } => {
                 let of = |p: &FetchedPartition| {
                     let diverging =
                         p.diverging.map(|end| format!(" diverges at {}/{}", end.epoch, end.end_offset));
@@ -298,7 +344,7 @@ impl Message {
             | Self::TransactionAnswer { .. }
             | Self::WriteMarkers { .. }
             | Self::MarkersWritten { .. } => format!("{self:?}").chars().take(300).collect(),
-            Self::Announce | Self::SnapshotArrived { .. } => "Announce".into(),
+            Self::Announce(..) | Self::SnapshotArrived { .. } => "Announce".into(),
             Self::ChangeVoters { change, .. } => format!("{change:?}"),
             Self::VotersChanged { result, .. } => format!("VotersChanged {result:?}"),
             Self::Metadata { .. } => "Metadata".into(),

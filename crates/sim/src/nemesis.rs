@@ -5,6 +5,7 @@ use ottla_types::NodeId;
 
 use crate::{
     env::Addr,
+    message::short,
     rng::Rng,
     world::{End, World},
 };
@@ -20,9 +21,17 @@ pub(crate) struct Nemesis {
     shutdown: u64,
     /// Typical time between two faults, in milliseconds.
     every_ms: i64,
-    /// Cuts the power even if that destroys the last copy of a committed record.
-    destroys_last_copies: bool,
+    replacement: Replacement,
     pub(crate) is_over: bool,
+}
+
+/// Progress of the replacement of a disk.
+#[derive(Clone, Copy, Debug)]
+enum Replacement {
+    Due,
+    /// This voter is cut off, so that it lags.
+    Lagging(NodeId),
+    Done,
 }
 
 impl Nemesis {
@@ -39,7 +48,7 @@ impl Nemesis {
             network_fault,
             shutdown,
             every_ms,
-            destroys_last_copies: rng.permille(60),
+            replacement: Replacement::Due,
             is_over: false,
         }
     }
@@ -50,7 +59,7 @@ pub(crate) fn cause_fault(world: &mut World) {
     if world.nemesis.is_over {
         return;
     }
-    let every = world.nemesis.every_ms;
+    let every = world.nemesis.every_ms / if world.variant.stormy { 3 } else { 1 };
     let pause = world.rng.between(every / 4, every * 2).unsigned_abs() * 1000;
     world.nemesis_after(pause);
     let kinds = [
@@ -60,6 +69,10 @@ pub(crate) fn cause_fault(world: &mut World) {
         world.nemesis.cut,
         world.nemesis.network_fault,
         world.nemesis.shutdown,
+        if world.variant.fails_syncs { 5 } else { 0 },
+        if world.variant.blackouts { 4 } else { 0 },
+        if world.variant.loses_files { 5 } else { 0 },
+        if world.variant.replaces_disks { 5 } else { 0 },
     ];
     let mut drawn = world.rng.below(kinds.iter().sum::<u64>() + 2);
     let kind = kinds.iter().position(|weight| {
@@ -70,18 +83,27 @@ pub(crate) fn cause_fault(world: &mut World) {
     let nodes: Vec<NodeId> = world.nodes.keys().copied().collect();
     let node = nodes[world.rng.index(nodes.len())];
     match kind {
+        _ if matches!(world.nemesis.replacement, Replacement::Lagging(_)) => {
+            replace_disk(world, node, &nodes)
+        }
         Some(0) => crash(world, node, End::Killed),
         Some(1) => crash(world, node, End::PowerCut),
         Some(2) => {
             let us = world.rng.between(50_000, 3_000_000).unsigned_abs();
-            world.pause(node, us);
+            if world.rng.permille(700) { world.pause(node, us) } else { world.delay_metadata(node, us) }
         }
         Some(3) => cut(world, node, &nodes),
         Some(4) => network_fault(world),
-        Some(5) => {
+        Some(5 | 8) => {
             // No check can fail here, because the start of a shutdown only adds a line to the trace.
             let _ = world.shut_down(node);
         }
+        Some(6) => crash(world, node, End::SyncFailed),
+        Some(7) => {
+            world.trace_line(0, "all nodes lose power");
+            nodes.iter().for_each(|node| crash(world, *node, End::PowerCut));
+        }
+        Some(9) => replace_disk(world, node, &nodes),
         _ => {
             world.network.mend();
             world.trace_line(0, "all network cuts end");
@@ -93,12 +115,61 @@ fn crash(world: &mut World, node: NodeId, how: End) {
     if !world.is_up(node) {
         return;
     }
-    let loses = how == End::PowerCut && world.oracle.would_lose(node, &world.disks());
-    let how = if loses && !world.nemesis.destroys_last_copies { End::Killed } else { how };
     world.end(node, how);
+    if world.rng.permille(200) {
+        damage_stopped(world, node);
+    }
     let rest =
         if world.rng.permille(500) { world.rng.between(5, 300) } else { world.rng.between(300, 4_000) };
     world.restart_after(rest.unsigned_abs() * 1000, node);
+}
+
+/// Lets a node that is not running lose files, in the runs that have this fault.
+pub(crate) fn damage_stopped(world: &mut World, node: NodeId) {
+    if !world.variant.loses_files || world.nemesis.is_over {
+        return;
+    }
+    let Some(stopped) = world.nodes.get_mut(&node) else { return };
+    let hit = stopped.disk.lose_files(&mut world.rng);
+    world.oracle.lost_files(node, &hit);
+    world.trace_line(node, &format!("loses files of {:?}", hit.into_iter().map(short).collect::<Vec<_>>()));
+}
+
+/// Gives a node an empty disk. A run has one such fault, because no quorum survives the loss of its majority.
+///
+/// The worst moment for a voter comes if another one lags, and the third is then out of reach. So the first call
+/// for a voter only cuts that voter off. The next fault replaces the disk of another voter.
+fn replace_disk(world: &mut World, node: NodeId, nodes: &[NodeId]) {
+    let mut voters = world.known.controllers.clone();
+    let replaced = match world.nemesis.replacement {
+        Replacement::Done => return,
+        Replacement::Due if voters.contains(&node) && world.rng.permille(700) => {
+            world.nemesis.replacement = Replacement::Lagging(node);
+            return isolate(world, node, nodes);
+        }
+        Replacement::Due => node,
+        Replacement::Lagging(lagging) => {
+            voters.retain(|voter| *voter != lagging);
+            let away = voters.swap_remove(world.rng.index(voters.len()));
+            world.network.mend();
+            isolate(world, away, nodes);
+            voters[0]
+        }
+    };
+    world.nemesis.replacement = Replacement::Done;
+    crash(world, replaced, End::Killed);
+    let hit = world.nodes.get_mut(&replaced).expect("the node exists").disk.replace();
+    world.oracle.lost_files(replaced, &hit);
+    world.trace_line(replaced, "gets an empty disk");
+}
+
+/// Cuts a node off from all other nodes, in both directions.
+fn isolate(world: &mut World, node: NodeId, nodes: &[NodeId]) {
+    for other in nodes {
+        world.network.cut(node, *other);
+        world.network.cut(*other, node);
+    }
+    world.trace_line(node, "is cut off from the other nodes");
 }
 
 fn cut(world: &mut World, node: NodeId, nodes: &[NodeId]) {
@@ -108,14 +179,7 @@ fn cut(world: &mut World, node: NodeId, nodes: &[NodeId]) {
     }
     let others: Vec<Addr> = nodes.iter().copied().filter(|other| *other != node).collect();
     match world.rng.below(4) {
-        // Cut off from all other nodes, in both directions.
-        0 => {
-            for other in others {
-                world.network.cut(node, other);
-                world.network.cut(other, node);
-            }
-            world.trace_line(node, "is cut off from the other nodes");
-        }
+        0 => isolate(world, node, nodes),
         // Cut off in one direction.
         1 => {
             let out = world.rng.permille(500);

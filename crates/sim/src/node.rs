@@ -4,8 +4,8 @@ use ottla_types::Millis;
 
 use crate::{
     broker::Broker,
+    disk::Disk,
     env::{Addr, Env},
-    log::Disk,
     message::Message,
     quorum::Controller,
     skew::Skew,
@@ -17,13 +17,12 @@ pub(crate) struct Node {
     pub(crate) controller: Option<Controller>,
     pub(crate) broker: Option<Broker>,
     pub(crate) disk: Disk,
-    /// The power was cut, and the broker has not registered since. No other node can know yet which records
-    /// it lost.
-    pub(crate) damaged: bool,
     pub(crate) up: bool,
     /// Number of starts.
     pub(crate) life: u64,
     pub(crate) paused_until: u64,
+    /// The broker gets no metadata before this time.
+    pub(crate) stale_until: u64,
     pub(crate) skew: Skew,
     pub(crate) wake_at: u64,
 }
@@ -36,10 +35,10 @@ impl Node {
             controller: None,
             broker: None,
             disk: Disk::default(),
-            damaged: false,
             up: false,
             life: 0,
             paused_until: 0,
+            stale_until: 0,
             skew,
             wake_at: 0,
         }
@@ -48,10 +47,11 @@ impl Node {
     pub(crate) fn on_message(&mut self, env: &mut Env<'_>, from: Addr, message: Message) {
         match message {
             Message::Command { .. }
-            | Message::FetchFacts { .. }
+            | Message::FetchLog { .. }
+            | Message::FetchSnapshot { .. }
             | Message::ChangeVoters { .. }
-            | Message::Raft(_)
-            | Message::Announce
+            | Message::Raft(..)
+            | Message::Announce(..)
             | Message::BrokerGone
             | Message::SnapshotArrived { .. } => {
                 if let Some(controller) = &mut self.controller {

@@ -1,5 +1,7 @@
 //! A controller: one member of the metadata quorum, which also serves metadata to brokers.
 
+mod observers;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_controller::{Answer, Command, Settings, State, bootstrap_features};
@@ -15,10 +17,10 @@ use uuid::Uuid;
 use crate::{
     Fault,
     broker::CLUSTER,
+    disk::Disk,
     env::{Addr, Env, Note},
-    log::Disk,
     machine::{self, Faulty},
-    message::{FactsFrom, Message},
+    message::Message,
 };
 
 /// A raft message between controllers.
@@ -48,6 +50,8 @@ pub(crate) struct QuorumDisk {
     /// Number of batches at the end of `facts` that are not committed. Always 0 without the fault
     /// `apply-uncommitted`.
     premature: usize,
+    /// True if this disk replaces a lost one.
+    is_replacement: bool,
 }
 
 impl std::fmt::Debug for QuorumDisk {
@@ -59,6 +63,11 @@ impl std::fmt::Debug for QuorumDisk {
 impl QuorumDisk {
     pub(crate) fn power_cut(&mut self) {
         self.disk.crash();
+    }
+
+    /// Returns the empty disk that replaces this one.
+    pub(crate) fn successor(&self) -> Self {
+        Self { is_replacement: true, ..Self::default() }
     }
 
     fn end(&self) -> Offset {
@@ -114,16 +123,6 @@ impl Keys for Unsynced {
     }
 }
 
-/// A fetch of metadata that waits for new records.
-struct Waiting {
-    to: Addr,
-    id: u64,
-    from: Offset,
-    deadline: Millis,
-}
-
-/// Longest time that a fetch of metadata waits for records.
-const MAX_WAIT_MS: i64 = 300;
 /// `broker.session.timeout.ms`.
 const SESSION_MS: i64 = 900;
 /// Time between two announcements of a controller to the others.
@@ -134,9 +133,13 @@ const SNAPSHOT_MS: i64 = 1_000;
 /// A running controller.
 pub(crate) struct Controller {
     core: Core<Faulty>,
+    /// Id of the metadata log's directory.
+    directory: Uuid,
     asked: BTreeMap<Token, (Addr, u64)>,
-    waiting: Vec<Waiting>,
-    /// The other controllers, if voters are added and removed. Else empty.
+    waiting: Vec<observers::Waiting>,
+    /// True if this process is also a broker.
+    has_broker: bool,
+    /// The other controllers, if the quorum is dynamic. Else empty.
     others: Vec<NodeId>,
     next_announcement: Millis,
     /// Snapshots that are not confirmed yet, by the receiver's raft id, each with the time at which it counts
@@ -159,9 +162,13 @@ fn varint(mut number: u64) -> Vec<u8> {
     bytes
 }
 
-fn settings(node: NodeId) -> Arc<Settings> {
+fn settings(env: &Env<'_>) -> Arc<Settings> {
+    let mut config = ottla_config::Settings::default();
+    if env.variant.ends_recovery_wait {
+        config.set("ottla.unclean.recovery.timeout.ms", "600", ottla_config::Origin::Argument);
+    }
     Arc::new(Settings {
-        node_id: node,
+        node_id: env.node,
         cluster_id: CLUSTER.into(),
         num_partitions: 1,
         default_replication_factor: 3,
@@ -169,7 +176,7 @@ fn settings(node: NodeId) -> Arc<Settings> {
         broker_session_timeout_ms: SESSION_MS,
         bootstrap: bootstrap_features(),
         bootstrap_records: Vec::new(),
-        config: Arc::default(),
+        config: Arc::new(config),
     })
 }
 
@@ -194,36 +201,44 @@ pub(crate) fn voter(id: NodeId) -> Voter {
     Voter { id, directory_id: directory(id), endpoints: vec![endpoint] }
 }
 
-fn seen(id: NodeId) -> PeerInfo {
-    let Voter { id, directory_id, endpoints } = voter(id);
-    PeerInfo { id, directory_id, endpoints }
-}
-
 /// Number of controllers that are voters from the start.
 pub(crate) const FOUNDERS: usize = 3;
 
 /// Returns the options of a member. Snapshots are frequent and logs short, so that both are tested often.
-fn options(env: &Env<'_>, controllers: &[NodeId], dynamic: bool) -> Options {
-    let node = env.node;
+fn options(env: &Env<'_>, controllers: &[NodeId], disk: &QuorumDisk) -> Options {
+    let (node, dynamic) = (env.node, env.variant.is_dynamic());
+    // An operator formats a new disk with the old command, or without voters and with a new directory id.
+    let is_new = disk.is_replacement && env.variant.changes_directory;
     let fixed = |id: &NodeId| Voter { id: *id, directory_id: Uuid::nil(), endpoints: Vec::new() };
-    let founders = &controllers[..FOUNDERS];
-    let initial_voters = match (dynamic, founders.contains(&node)) {
+    let founders = &controllers[..FOUNDERS.min(controllers.len())];
+    let initial_voters = match (dynamic, founders.contains(&node) && !is_new) {
         (false, _) => InitialVoters::Static(controllers.iter().map(fixed).collect()),
         (true, true) => InitialVoters::Dynamic(founders.iter().map(|id| voter(*id)).collect()),
         (true, false) if env.has(Fault::JoinerFounds) => InitialVoters::Dynamic(vec![voter(node)]),
         (true, false) => InitialVoters::Join,
     };
-    let mut options = Options::new(node, directory(node), initial_voters);
+    let mut options = Options::new(node, directory(if is_new { node + 100 } else { node }), initial_voters);
     options.endpoints = if dynamic { voter(node).endpoints } else { Vec::new() };
-    options.max_bytes_between_snapshots = 20_000;
+    options.max_bytes_between_snapshots = 5_000;
     options.max_entries = 60;
     options
 }
 
+fn open(env: &mut Env<'_>, options: Options, disk: ottla_raft::Disk) -> Core<Faulty> {
+    let initial = State::new(settings(env));
+    let core = env.with_ctx(|ctx| Core::open(options, codec(), initial, disk, ctx));
+    core.unwrap_or_else(|fault| panic!("the controller failed to start: {fault}"))
+}
+
 impl Controller {
-    /// Starts a controller on its disk. With `dynamic`, voters are added and removed, and later controllers
-    /// join.
-    pub(crate) fn start(env: &mut Env<'_>, disk: &mut Disk, controllers: &[NodeId], dynamic: bool) -> Self {
+    /// Starts a controller on its disk.
+    pub(crate) fn start(
+        env: &mut Env<'_>,
+        disk: &mut Disk,
+        controllers: &[NodeId],
+        has_broker: bool,
+    ) -> Self {
+        let dynamic = env.variant.is_dynamic();
         let mut raft_disk = disk.quorum.disk.open();
         let keys = &mut raft_disk.keys;
         if env.has(Fault::ForgetHardState) {
@@ -240,9 +255,15 @@ impl Controller {
         if env.has(Fault::RaftForgetsToSync) {
             raft_disk.keys = Box::new(Unsynced(raft_disk.keys));
         }
-        let (initial, options) = (State::new(settings(env.node)), options(env, controllers, dynamic));
-        let core = env.with_ctx(|ctx| Core::open(options, codec(), initial, raft_disk, ctx));
-        let core = core.unwrap_or_else(|fault| panic!("the controller failed to start: {fault}"));
+        let options = options(env, controllers, &disk.quorum);
+        let directory = options.directory_id;
+        if env.has(Fault::WipedVoterVotes) && disk.quorum.is_replacement {
+            // The first start creates raft's state. A member that rejoins has the key `r`.
+            drop(open(env, options.clone(), disk.quorum.disk.open()));
+            let forget = vec![Change::DeleteRange(b"r".to_vec(), b"s".to_vec())];
+            raft_disk.keys.write(forget, true).expect("writes to memory cannot fail");
+        }
+        let core = open(env, options, raft_disk);
         disk.quorum.facts.clear();
         disk.quorum.premature = 0;
         disk.quorum.follow(core.log());
@@ -250,14 +271,17 @@ impl Controller {
         let others = controllers.iter().copied().filter(|id| dynamic && *id != env.node).collect();
         let mut controller = Self {
             core,
+            directory,
             asked: BTreeMap::new(),
             waiting: Vec::new(),
+            has_broker,
             others,
             next_announcement: env.now,
             snapshots: BTreeMap::new(),
             heard: BTreeMap::new(),
             active_term: -1,
         };
+        controller.publish(env);
         controller.process(env, disk);
         controller
     }
@@ -268,14 +292,14 @@ impl Controller {
 
     pub(crate) fn on_message(&mut self, env: &mut Env<'_>, disk: &mut Disk, from: Addr, message: Message) {
         match message {
-            Message::Raft(message) => {
-                self.note_alive(from);
+            Message::Raft(directory, message) => {
+                self.note_alive(from, directory, Some(message.from));
                 if message.msg_type == MessageType::MsgSnapshot as i32 {
                     env.send(from, Message::SnapshotArrived { name: message.to });
                 }
                 env.with_ctx(|ctx| self.core.step(RaftMessage::clone(&message), ctx));
             }
-            Message::Announce => self.note_alive(from),
+            Message::Announce(directory) => self.note_alive(from, directory, None),
             Message::SnapshotArrived { name } if self.snapshots.remove(&name).is_some() => {
                 self.core.snapshot_sent(name, true);
             }
@@ -302,14 +326,10 @@ impl Controller {
                     env.with_ctx(|ctx| self.core.command(token, lost, ctx));
                 }
             }
-            Message::FetchFacts { id, only_leader: true, .. } if !self.core.status().is_active => {
-                let leader = self.leader().filter(|leader| *leader != env.node);
-                env.send(from, Message::Facts { id, batches: Err(leader) });
-            }
-            Message::FetchFacts { id, from: offset, .. } => {
-                let deadline = env.now.plus(MAX_WAIT_MS);
-                self.waiting.retain(|waiting| waiting.to != from);
-                self.waiting.push(Waiting { to: from, id, from: offset, deadline });
+            Message::FetchLog { id, request } => self.fetch_log(env, (from, id), request),
+            Message::FetchSnapshot { id, request } => {
+                let response = Box::new(self.fetch_snapshot(&disk.quorum, &request));
+                env.send(from, Message::SnapshotFetched { id, response });
             }
             _ => {}
         }
@@ -317,9 +337,9 @@ impl Controller {
     }
 
     /// Notes that a controller is alive, like `Event::Seen` of `ottla-raft`.
-    fn note_alive(&mut self, from: Addr) {
-        if self.others.contains(&from) {
-            self.core.seen(seen(from), None);
+    fn note_alive(&mut self, id: Addr, directory_id: Uuid, raft_id: Option<u64>) {
+        if self.others.contains(&id) {
+            self.core.seen(PeerInfo { id, directory_id, endpoints: voter(id).endpoints }, raft_id);
         }
     }
 
@@ -328,7 +348,7 @@ impl Controller {
         if self.next_announcement <= env.now {
             self.next_announcement = env.now.plus(ANNOUNCE_MS);
             if self.leader().is_none() {
-                self.others.iter().for_each(|other| env.send(*other, Message::Announce));
+                self.others.iter().for_each(|other| env.send(*other, Message::Announce(self.directory)));
             }
         }
         let lost: Vec<u64> =
@@ -388,12 +408,13 @@ impl Controller {
                 if message.msg_type == MessageType::MsgSnapshot as i32 {
                     self.snapshots.insert(message.to, env.now.plus(SNAPSHOT_MS));
                 }
-                env.send(to, Message::Raft(Arc::new(message)));
+                env.send(to, Message::Raft(self.directory, Arc::new(message)));
             }
         }
         if committed {
             let from = disk.quorum.follow(self.core.log());
             env.note(Note::Facts { from });
+            self.publish(env);
         }
         let status = self.core.status();
         if status.is_active && status.epoch != self.active_term {
@@ -413,26 +434,13 @@ impl Controller {
             };
             self.answer(env, token, answer);
         }
-        self.feed(env, disk);
+        self.serve_observers(env, &disk.quorum);
     }
 
-    fn feed(&mut self, env: &mut Env<'_>, disk: &Disk) {
-        let facts = &disk.quorum.facts;
-        let end = disk.quorum.end().max(self.core.log().end());
-        let (ready, later): (Vec<Waiting>, Vec<Waiting>) = std::mem::take(&mut self.waiting)
-            .into_iter()
-            .partition(|waiting| waiting.from < end || waiting.deadline <= env.now);
-        self.waiting = later;
-        for Waiting { to, id, from, .. } in ready {
-            let reaches = facts.first().map_or(self.core.log().start(), |first| first.base) <= from;
-            let found = if reaches {
-                let first = facts.partition_point(|batch| batch.base < from);
-                FactsFrom { snapshot: None, batches: facts[first..].iter().take(20).cloned().collect() }
-            } else {
-                let image = Arc::new(self.core.committed().image.clone());
-                FactsFrom { snapshot: Some(image), batches: Vec::new() }
-            };
-            env.send(to, Message::Facts { id, batches: Ok(found) });
+    /// Passes the committed metadata to the broker of this process, if there is one.
+    fn publish(&self, env: &mut Env<'_>) {
+        if self.has_broker {
+            env.send(env.node, Message::Committed(Arc::new(self.core.committed().image.clone())));
         }
     }
 

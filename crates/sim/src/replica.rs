@@ -35,12 +35,17 @@ pub(crate) enum Ticket {
 /// A ticket with its result.
 pub(crate) type Done = (TopicPartitionId, Ticket, ErrorCode);
 
+/// Longest time that a sync takes, in milliseconds.
+pub(crate) const SYNC_MS: i64 = 20;
+
 /// An fsync in progress.
 #[derive(Debug)]
 struct Sync {
     due: Millis,
-    up_to: Offset,
-    tickets: Vec<Ticket>,
+    /// The epoch of the leader that began the sync.
+    epoch: LeaderEpoch,
+    end: Offset,
+    ticket: Ticket,
 }
 
 #[derive(Debug)]
@@ -53,15 +58,16 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    pub(crate) fn open(node: NodeId, tp: TopicPartitionId, log: &Log, rules: Rules) -> Self {
+    pub(crate) fn open(node: NodeId, tp: TopicPartitionId, log: &Log, rules: Rules, unclean: bool) -> Self {
         let partition = Partition::new(
             node,
             rules,
-            (log.start(), log.end()),
+            (log.first_offset(), log.end()),
             log.high_watermark(),
             log.epochs().clone(),
             log.producers(),
-        );
+        )
+        .after_restart(unclean, log.loss);
         let seen_high_watermark = partition.high_watermark();
         Self { tp, partition, waiting: WaitingAcks::default(), syncs: Vec::new(), seen_high_watermark }
     }
@@ -114,16 +120,14 @@ impl Replica {
 
     fn perform(&mut self, env: &mut Env<'_>, log: &mut Log, effects: &mut Effects) {
         if let Some(end) = effects.truncate_to {
-            let high_watermark = self.partition.high_watermark();
-            env.note(Note::Truncated { tp: self.tp, to: end, high_watermark });
+            env.note(Note::Truncated { tp: self.tp, epoch: self.epoch(), removed: log.entries_from(end) });
             log.truncate_to(end);
             let producers = Box::new(log.producers());
             self.partition.on(Millis(0), Event::Truncated { end, producers }, effects);
             self.seen_high_watermark = self.seen_high_watermark.min(self.partition.high_watermark());
         }
         if let Some(at) = effects.start_over_at {
-            let high_watermark = self.partition.high_watermark();
-            env.note(Note::Truncated { tp: self.tp, to: at, high_watermark });
+            env.note(Note::Truncated { tp: self.tp, epoch: self.epoch(), removed: log.entries_from(0) });
             log.start_over_at(at);
             self.partition.on(Millis(0), Event::StartedOver { at }, effects);
             self.seen_high_watermark = self.seen_high_watermark.min(at);
@@ -134,6 +138,9 @@ impl Replica {
         if let Some(to) = effects.advance_log_start {
             log.advance_start(to);
             self.partition.on(Millis(0), Event::LogStartMoved { to }, effects);
+        }
+        if effects.store_loss {
+            log.loss = self.partition.loss();
         }
     }
 
@@ -172,28 +179,45 @@ impl Replica {
     pub(crate) fn retire(&mut self, env: &mut Env<'_>, log: &mut Log, done: &mut Vec<Done>) {
         let leader_epoch = self.epoch();
         self.on(env, log, Event::Follow { leader: NO_LEADER, leader_epoch }, done);
-        let syncs = std::mem::take(&mut self.syncs).into_iter().flat_map(|sync| sync.tickets);
+        let syncs = std::mem::take(&mut self.syncs).into_iter().map(|sync| sync.ticket);
         done.extend(syncs.map(|ticket| (self.tp, ticket, ErrorCode::NOT_LEADER_OR_FOLLOWER)));
     }
 
     fn acknowledge(&mut self, env: &mut Env<'_>, log: &Log, done: &mut Vec<Done>) {
         while let Some((end, ticket)) = self.waiting.take_replicated(&self.partition) {
-            if self.partition.is_alone() && !env.has(Fault::NoSyncWhenAlone) && log.synced() < end {
-                self.sync(env, end, ticket);
-            } else {
-                self.acknowledged(env, end, ticket, done);
-            }
+            self.sync_or_acknowledge(env, log, end, ticket, done);
         }
     }
 
-    fn acknowledged(&self, env: &mut Env<'_>, end: Offset, ticket: Ticket, done: &mut Vec<Done>) {
-        env.note(Note::Durable { tp: self.tp, end, alone: self.partition.is_alone() });
-        done.push((self.tp, ticket, ErrorCode::NONE));
+    /// Acknowledges the replicated records before `end`, after a sync if they need one.
+    fn sync_or_acknowledge(
+        &mut self,
+        env: &mut Env<'_>,
+        log: &Log,
+        end: Offset,
+        ticket: Ticket,
+        done: &mut Vec<Done>,
+    ) {
+        let skips = env.has(Fault::NoSyncWhenAlone)
+            || (env.has(Fault::NoSyncWhileProposing) && self.partition.pending_isr().is_some());
+        let needs_sync = env.variant.always_syncs || (self.partition.is_alone() && !skips);
+        if needs_sync && log.recovery_point() < end {
+            let due = env.now.plus(env.rng.between(1, SYNC_MS));
+            self.syncs.push(Sync { due, epoch: self.epoch(), end, ticket });
+        } else {
+            self.acknowledged(env, (self.epoch(), end), ticket, done);
+        }
     }
 
-    fn sync(&mut self, env: &mut Env<'_>, up_to: Offset, ticket: Ticket) {
-        let took = env.rng.between(1, 20);
-        self.syncs.push(Sync { due: env.now.plus(took), up_to, tickets: vec![ticket] });
+    fn acknowledged(
+        &self,
+        env: &mut Env<'_>,
+        (epoch, end): (LeaderEpoch, Offset),
+        ticket: Ticket,
+        done: &mut Vec<Done>,
+    ) {
+        env.note(Note::Acknowledges { tp: self.tp, epoch, end });
+        done.push((self.tp, ticket, ErrorCode::NONE));
     }
 
     /// Appends as leader, like `Replica::append` of `ottla-replica`. Returns the base offset.
@@ -235,10 +259,8 @@ impl Replica {
             done.push((self.tp, ticket, ErrorCode::NONE));
         } else if !replicated {
             self.waiting.add(end, ticket);
-        } else if self.partition.is_alone() && log.synced() < end && !env.has(Fault::NoSyncWhenAlone) {
-            self.sync(env, end, ticket);
         } else {
-            self.acknowledged(env, end, ticket, done);
+            self.sync_or_acknowledge(env, log, end, ticket, done);
         }
     }
 
@@ -258,8 +280,8 @@ impl Replica {
         self.syncs = later;
         let due: Vec<Sync> = due;
         for sync in due {
-            log.sync_to(sync.up_to);
-            done.extend(sync.tickets.into_iter().map(|ticket| (self.tp, ticket, ErrorCode::NONE)));
+            log.sync_to(sync.end);
+            self.acknowledged(env, (sync.epoch, sync.end), sync.ticket, done);
         }
         if self.partition.deadline().is_none_or(|at| at > env.now) {
             return None;
@@ -285,7 +307,6 @@ impl Replica {
             diverging: None,
             high_watermark: self.partition.high_watermark(),
             log_start: self.partition.log_start(),
-            log_end: self.partition.log_end(),
             batches: Vec::new(),
             aborted: Vec::new(),
         };
@@ -344,6 +365,7 @@ impl Replica {
         batches: Vec<Batch>,
         done: &mut Vec<Done>,
     ) {
+        self.on(env, log, Event::LeaderAnswered, done);
         for batch in batches {
             let (facts, leader_epoch) = (batch.facts, batch.leader_epoch);
             let (start, end) = (self.partition.log_start(), self.partition.log_end());
@@ -359,6 +381,7 @@ impl Replica {
             }
             let transaction_end = batch.end();
             log.append(batch);
+            env.note(Note::Copied { tp: self.tp, base_offset: facts.base_offset, leader_epoch });
             self.partition.replicated(env.wall, &facts, leader_epoch, transaction_end, &mut effects);
             self.publish(env, log, &effects, done);
         }

@@ -22,6 +22,28 @@ pub(crate) struct Variant {
     pub(crate) deletes_records: bool,
     /// Clients copy records with transactions. The value is the cluster's `transaction.version`.
     pub(crate) transactions: Option<i16>,
+    /// Faults follow each other closely.
+    pub(crate) stormy: bool,
+    /// Answers to AlterPartition are lost, and the leader then gets no metadata for a while.
+    pub(crate) hides_decisions: bool,
+    /// The cluster is one node.
+    pub(crate) single: bool,
+    /// `ottla.acks.all.fsync` is `always` instead of `alone`.
+    pub(crate) always_syncs: bool,
+    /// Syncs fail.
+    pub(crate) fails_syncs: bool,
+    /// All nodes lose power at once.
+    pub(crate) blackouts: bool,
+    /// Nodes lose synced files while they are stopped.
+    pub(crate) loses_files: bool,
+    /// A node gets an empty disk, perhaps a voter.
+    pub(crate) replaces_disks: bool,
+    /// The quorum is dynamic, even if no voter is added or removed.
+    pub(crate) dynamic: bool,
+    /// The new disk has another directory id.
+    pub(crate) changes_directory: bool,
+    /// `ottla.unclean.recovery.timeout.ms` is shorter than many restarts.
+    pub(crate) ends_recovery_wait: bool,
 }
 
 impl Variant {
@@ -40,8 +62,29 @@ impl Variant {
             Some(fault) if (Fault::MarkerLost..=Fault::HideAborted).contains(&fault) => {
                 Self { transactions: Some(2), ..Self::default() }
             }
+            Some(Fault::NoSyncWhileProposing) => Self { single: true, ..Self::default() },
+            Some(Fault::TrustPageCache) => Self { single: true, fails_syncs: true, ..Self::default() },
+            Some(Fault::FollowerSkipsSync) => Self { always_syncs: true, blackouts: true, ..Self::default() },
+            Some(
+                Fault::ElectLastLeader
+                | Fault::ForgetHardState
+                | Fault::RaftForgetsToSync
+                | Fault::ClaimCleanShutdown
+                | Fault::IgnoreBrokerEpochs,
+            ) => Self { blackouts: true, ..Self::default() },
+            Some(Fault::FencedIntoIsr | Fault::LoadUnsettled | Fault::TellPastTimeouts) => {
+                Self { stormy: true, reports_gone_brokers: true, ..Self::default() }
+            }
+            Some(Fault::ForgetProposal) => Self { stormy: true, hides_decisions: true, ..Self::default() },
+            Some(Fault::HideLoss) => Self { loses_files: true, ..Self::default() },
+            Some(Fault::WipedVoterVotes) => Self { replaces_disks: true, ..Self::default() },
             Some(_) => Self::default(),
         }
+    }
+
+    /// True if the voters of the quorum have directory ids (KIP-853).
+    pub(crate) fn is_dynamic(&self) -> bool {
+        self.dynamic || self.joiners > 0
     }
 
     fn draw(seed: u64) -> Self {
@@ -62,11 +105,27 @@ impl Variant {
             reports_gone_brokers,
             deletes_records,
             transactions,
+            stormy: rng.permille(300),
+            hides_decisions: rng.permille(150),
+            single: rng.permille(120),
+            always_syncs: rng.permille(300),
+            fails_syncs: rng.permille(400),
+            blackouts: rng.permille(400),
+            loses_files: rng.permille(400),
+            replaces_disks: rng.permille(400) && joiners == 0,
+            dynamic: rng.permille(400),
+            changes_directory: rng.permille(500),
+            ends_recovery_wait: rng.permille(200),
+        };
+        let drawn = if drawn.single {
+            Self { joiners: 0, replaces_disks: false, dynamic: false, ..drawn }
+        } else {
+            drawn
         };
         if transactions.is_none() {
             return drawn;
         }
         // The checks compare copies with their originals, so no option may delete or lose the originals.
-        Self { deletes: false, unclean: &[], deletes_records: false, ..drawn }
+        Self { deletes: false, unclean: &[], deletes_records: false, loses_files: false, ..drawn }
     }
 }

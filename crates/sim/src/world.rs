@@ -77,6 +77,8 @@ pub(crate) enum End {
     Killed,
     /// The disk may lose unsynced data.
     PowerCut,
+    /// A sync fails, and the process exits. The page cache survives.
+    SyncFailed,
     /// A controlled shutdown.
     Stopped,
 }
@@ -104,7 +106,7 @@ impl World {
     pub(crate) fn new(seed: u64, fault: Option<Fault>, trace: usize) -> Self {
         let mut rng = Rng::new(seed);
         let network = Network::default();
-        let nemesis = Nemesis::draw(&mut rng);
+        let (nemesis, variant) = (Nemesis::draw(&mut rng), Variant::of(seed, fault));
         Self {
             rng,
             now: 0,
@@ -115,11 +117,11 @@ impl World {
             clients: BTreeMap::new(),
             network,
             nemesis,
-            oracle: Oracle::default(),
+            oracle: Oracle::new(variant),
             known: Known { brokers: Vec::new(), controllers: Vec::new(), draining: false },
             trace: Trace::new(trace),
             steps: 0,
-            variant: Variant::of(seed, fault),
+            variant,
             fault,
         }
     }
@@ -224,7 +226,6 @@ impl World {
 
     fn start(&mut self, id: NodeId) -> Result<(), Violation> {
         let controllers = self.known.controllers.clone();
-        let dynamic = self.variant.joiners > 0;
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         if node.up {
             return Ok(());
@@ -236,7 +237,7 @@ impl World {
         self.act(id, |actor, env| {
             let Actor::Node(node) = actor else { return };
             if controllers.contains(&env.node) {
-                node.controller = Some(Controller::start(env, &mut node.disk, &controllers, dynamic));
+                node.controller = Some(Controller::start(env, &mut node.disk, &controllers, node.has_broker));
             }
             if node.has_broker {
                 node.broker = Some(Broker::start(env, &mut node.disk, &controllers));
@@ -259,6 +260,7 @@ impl World {
             out: &mut out,
             notes: &mut notes,
             fault: self.fault,
+            variant: &self.variant,
             next_id: &mut self.next_id,
         };
         let deadline = match node {
@@ -307,8 +309,12 @@ impl World {
             End::Killed => {}
             End::Stopped => node.disk.close(epoch),
             End::PowerCut => {
-                node.damaged = true;
-                node.disk.power_cut(&mut self.rng);
+                let hit = node.disk.power_cut(&mut self.rng);
+                self.oracle.lost_unsynced(id, &hit);
+            }
+            End::SyncFailed => {
+                let hit = node.disk.fail_syncs(&mut self.rng);
+                self.oracle.lost_unsynced(id, &hit);
             }
         }
         self.trace_line(id, &format!("ends: {how:?}"));
@@ -318,9 +324,6 @@ impl World {
         if self.variant.reports_gone_brokers {
             self.report_gone(id);
         }
-        if how == End::PowerCut {
-            self.oracle.power_was_cut(id, &Disks(&self.nodes));
-        }
     }
 
     pub(crate) fn pause(&mut self, id: NodeId, us: u64) {
@@ -328,6 +331,14 @@ impl World {
         if let Some(node) = self.nodes.get_mut(&id).filter(|node| node.up) {
             node.paused_until = until;
             self.trace_line(id, &format!("is paused for {} ms", us / 1000));
+        }
+    }
+
+    /// Lets a broker work with old metadata for a while.
+    pub(crate) fn delay_metadata(&mut self, id: NodeId, us: u64) {
+        if let Some(node) = self.nodes.get_mut(&id) {
+            node.stale_until = node.stale_until.max(self.now + us);
+            self.trace_line(id, &format!("gets no metadata for {} ms", us / 1000));
         }
     }
 

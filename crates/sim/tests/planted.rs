@@ -4,17 +4,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ottla_sim::{Fault, Options, run};
 
-/// Number of seeds to try for each fault. The test fails if none of them shows it.
-const SEEDS: u64 = 480;
-/// Tried first, because `forget-proposal` and `tell-past-timeouts` rarely show.
-const RARE: [u64; 2] = [771, 220];
+/// Number of seeds to try if the stored one no longer shows a fault. The test fails if none of them does.
+const SEEDS: u64 = 2_000;
 
-/// Returns the first seed that shows the fault, and the check that found it.
+/// Returns a seed that shows the fault, and the check that found it.
 fn find(fault: Fault) -> Option<(u64, &'static str)> {
     let options = Options { fault: Some(fault), ..Options::default() };
-    RARE.into_iter()
-        .chain(0..SEEDS)
-        .find_map(|seed| run(seed, &options).err().map(|failure| (seed, failure.violation.check)))
+    let mut seeds = std::iter::once(fault.seed()).chain(0..SEEDS);
+    seeds.find_map(|seed| run(seed, &options).err().map(|failure| (seed, failure.violation.check)))
 }
 
 #[test]
@@ -26,7 +23,11 @@ fn finds_every_planted_fault() {
             let mut missed = Vec::new();
             while let Some(fault) = Fault::ALL.get(next.fetch_add(1, Ordering::Relaxed)) {
                 match find(*fault) {
-                    Some((seed, check)) => println!("{}: seed {seed}, by {check}", fault.name()),
+                    Some((seed, check)) => {
+                        let advice =
+                            if seed == fault.seed() { "" } else { "; store this seed in src/fault.rs" };
+                        println!("{}: seed {seed}, by {check}{advice}", fault.name());
+                    }
                     None => missed.push(fault.name()),
                 }
             }

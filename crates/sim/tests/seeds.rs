@@ -1,46 +1,36 @@
-//! Runs two hundred seeds. Each one is a cluster with faults.
+//! Runs a hundred seeds. Each one is a cluster with faults.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use ottla_sim::{Options, run};
+use ottla_sim::{Options, Report, run};
 
-/// Number of seeds in CI.
-const SEEDS: u64 = 200;
+/// Number of seeds. `scripts/test seeds` runs later ones.
+const SEEDS: u64 = 100;
 
 #[test]
-fn keeps_all_promises_in_two_hundred_seeds() {
-    let (next, committed, tainted) = (AtomicU64::new(0), AtomicUsize::new(0), AtomicUsize::new(0));
-    let transactions = AtomicUsize::new(0);
+fn keeps_all_promises_in_a_hundred_seeds() {
+    let next = AtomicU64::new(0);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let failures: Vec<String> = std::thread::scope(|scope| {
+    let results: Vec<_> = std::thread::scope(|scope| {
         let live = || {
-            let mut failures = Vec::new();
-            loop {
-                let seed = next.fetch_add(1, Ordering::Relaxed);
-                if seed >= SEEDS {
-                    return failures;
-                }
-                match run(seed, &Options::default()) {
-                    Ok(report) => {
-                        committed.fetch_add(report.committed, Ordering::Relaxed);
-                        tainted.fetch_add(report.tainted, Ordering::Relaxed);
-                        transactions.fetch_add(report.transactions, Ordering::Relaxed);
-                    }
-                    Err(failure) => failures.push(failure.to_string()),
-                }
-            }
+            let own = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+            own.take_while(|seed| *seed < SEEDS)
+                .map(|seed| run(seed, &Options::default()))
+                .collect::<Vec<_>>()
         };
         let threads: Vec<_> = (0..threads).map(|_| scope.spawn(live)).collect();
         threads.into_iter().flat_map(|thread| thread.join().expect("panics are failures of seeds")).collect()
     });
+    let failures: Vec<_> = results.iter().filter_map(|it| Some(it.as_ref().err()?.to_string())).collect();
     assert!(failures.is_empty(), "{} of {SEEDS} seeds failed:\n{}", failures.len(), failures.join("\n"));
-    // A cluster without commits loses nothing, and tainted partitions are hardly checked. Both would hide
-    // faults.
-    let (committed, tainted) = (committed.into_inner(), tainted.into_inner());
-    let transactions = transactions.into_inner();
-    assert!(transactions > 400, "only {transactions} transactions were committed");
-    assert!(committed > 50_000, "only {committed} records were committed");
-    assert!(tainted < 60, "{tainted} partitions had allowed losses");
+    // A cluster without commits loses nothing, and an allowed loss relaxes some checks. Both would hide faults.
+    let sum = |count: fn(&Report) -> usize| results.iter().flatten().map(count).sum::<usize>();
+    let (transactions, committed) = (sum(|it| it.transactions), sum(|it| it.committed));
+    let (recoveries, tainted) = (sum(|it| it.recoveries), sum(|it| it.tainted));
+    assert!(transactions > 200, "only {transactions} transactions were committed");
+    assert!(committed > 25_000, "only {committed} records were committed");
+    assert!(recoveries > 50, "only {recoveries} recovery elections were held");
+    assert!(tainted < recoveries / 2, "{tainted} partitions had allowed losses");
 }
 
 #[test]

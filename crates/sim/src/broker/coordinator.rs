@@ -14,8 +14,9 @@ use ottla_types::{
 use super::Broker;
 use crate::{
     Fault,
+    disk::Disk,
     env::{Addr, Env},
-    log::{Batch, Disk, Log, Payload, unplaced},
+    log::{Batch, Log, Payload, unplaced},
     message::Message,
     replica::Ticket,
 };

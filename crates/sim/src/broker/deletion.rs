@@ -10,8 +10,8 @@ use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
 use super::Broker;
 use crate::{
     Fault,
+    disk::Disk,
     env::{Addr, Env, Note},
-    log::Disk,
     message::Message,
 };
 

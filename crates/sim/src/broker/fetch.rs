@@ -1,142 +1,217 @@
-//! Followers: one fetch at a time to each leader of a local replica.
+//! Followers: the real fetcher core, one for each leader of a local replica.
+//!
+//! Simulates `fetcher/task.rs` and `fetcher/replication.rs` of `ottla-replica`.
 
-use std::collections::BTreeMap;
+use std::ops::Range;
 
-use ottla_partition::{Event, FetchPosition};
+use ottla_metadata::Image;
+use ottla_partition::{
+    Event,
+    fetcher::{Core, Step, Verdict},
+};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 
-use super::{Broker, REQUEST_TIMEOUT_MS};
+use super::{Asked, Broker, REQUEST_TIMEOUT_MS};
 use crate::{
     Fault,
-    env::{Addr, Env},
-    log::Disk,
-    message::{FetchPartition, FetchedPartition, Message, Reader},
+    disk::Disk,
+    env::Env,
+    message::{FetchedPartition, Message},
+    replica::SYNC_MS,
 };
 
+/// `replica.fetch.backoff.ms`.
+const BACKOFF_MS: i64 = 80;
+
 /// The fetches to one leader.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Fetcher {
-    asked: Option<(u64, Millis)>,
-    /// Leader epoch and offset of each requested partition.
-    partitions: BTreeMap<TopicPartitionId, (LeaderEpoch, Offset)>,
-    /// Partitions that are not requested until this time, after an error.
-    delayed: BTreeMap<TopicPartitionId, Millis>,
-    retry: Millis,
-    /// True if there are partitions to request.
-    wanted: bool,
+    core: Core,
+    activity: Activity,
+    /// The time at which the fetcher must run again.
+    wake: Option<Millis>,
+}
+
+/// The step of the core that is in progress.
+#[derive(Debug)]
+enum Activity {
+    Idle,
+    Fetching(Asked),
+    Locating(Asked),
+    /// Until this time, logs are synced up to these offsets.
+    Syncing(Millis, Vec<(TopicPartitionId, Offset)>),
 }
 
 impl Fetcher {
     pub(super) fn disconnected(&mut self, now: Millis) {
-        if let Some((_, deadline)) = &mut self.asked {
-            *deadline = now;
+        if let Activity::Fetching(asked) | Activity::Locating(asked) = &mut self.activity {
+            asked.deadline = now;
         }
     }
 
     pub(super) fn deadline(&self) -> Option<Millis> {
-        match self.asked {
-            Some((_, deadline)) => Some(deadline),
-            None if self.wanted => Some(self.retry),
-            None => self.delayed.values().min().copied(),
+        self.wake
+    }
+
+    /// Ends the step in progress if its time is over. Otherwise returns when to look again.
+    fn busy_until(&mut self, disk: &mut Disk, now: Millis) -> Option<Millis> {
+        match &self.activity {
+            Activity::Idle => {}
+            Activity::Syncing(due, _) if *due > now => return Some(*due),
+            Activity::Syncing(_, ends) => {
+                for (tp, end) in ends {
+                    disk.logs.get_mut(tp).into_iter().for_each(|log| log.sync_to(*end));
+                }
+            }
+            Activity::Fetching(asked) | Activity::Locating(asked) if asked.deadline <= now => {
+                self.core.unanswered(now);
+            }
+            Activity::Locating(asked) => return Some(asked.deadline),
+            Activity::Fetching(asked) => {
+                let at = self.core.interrupt_at(now).map_or(asked.deadline, |at| at.min(asked.deadline));
+                if at > now || !self.core.is_left_out() {
+                    return Some(at);
+                }
+                self.core.interrupted(now);
+            }
+        }
+        self.activity = Activity::Idle;
+        None
+    }
+
+    /// Starts the next steps of the core, until one must wait.
+    fn run(&mut self, env: &mut Env<'_>, disk: &mut Disk, leader: NodeId, broker_epoch: i64) {
+        loop {
+            self.wake = self.busy_until(disk, env.now);
+            if self.wake.is_some() {
+                return;
+            }
+            let (id, deadline) = (env.id(), env.now.plus(REQUEST_TIMEOUT_MS));
+            self.activity = match self.core.next(env.now) {
+                Step::Wait(until) => return self.wake = until,
+                Step::Locate(partitions) => {
+                    env.send(leader, Message::Locate { id, partitions });
+                    Activity::Locating(Asked { id, deadline })
+                }
+                Step::Sync(partitions) => {
+                    let ends = partitions.into_iter().filter_map(|tp| Some((tp, disk.logs.get(&tp)?.end())));
+                    Activity::Syncing(env.now.plus(env.rng.between(1, SYNC_MS)), ends.collect())
+                }
+                Step::Fetch(request) => {
+                    env.send(leader, Message::Replicate { id, broker_epoch, request });
+                    Activity::Fetching(Asked { id, deadline })
+                }
+            };
         }
     }
 }
 
-/// Pause before a partition is requested again after an error.
-const BACKOFF_MS: i64 = 40;
-
 impl Broker {
-    pub(super) fn send_fetches(&mut self, env: &mut Env<'_>) {
-        let mut wanted: BTreeMap<NodeId, Vec<FetchPartition>> = BTreeMap::new();
-        for (tp, replica) in &self.replicas {
-            let Some((leader, epoch)) = replica.follows() else { continue };
-            let blind = env.has(Fault::IgnoreLeaderEpochs);
-            let skips = blind || env.has(Fault::SkipTruncation);
-            let last = replica.partition.epochs().latest().map_or(-1, |(epoch, _)| epoch);
-            let position = FetchPosition {
-                from: replica.partition.log_end(),
-                current_leader_epoch: if blind { -1 } else { epoch },
-                last_fetched_epoch: if skips { -1 } else { last },
-                leader_only: true,
+    /// Moves a replica to the fetcher of its leader, or to none.
+    pub(super) fn follow(&mut self, env: &Env<'_>, tp: TopicPartitionId) {
+        self.fetchers.values_mut().for_each(|fetcher| fetcher.core.remove(&tp));
+        if let Some(replica) = self.replicas.get(&tp)
+            && let Some((leader, epoch)) = replica.follows()
+        {
+            let syncs = env.variant.always_syncs && !env.has(Fault::FollowerSkipsSync);
+            let new = || Fetcher {
+                core: Core::new(BACKOFF_MS).syncing(syncs),
+                activity: Activity::Idle,
+                wake: None,
             };
-            wanted.entry(leader).or_default().push(FetchPartition {
-                tp: *tp,
-                position,
-                log_start: replica.partition.log_start(),
-            });
+            self.fetchers.entry(leader).or_insert_with(new).core.assign(
+                tp,
+                epoch,
+                replica.partition.position(),
+            );
         }
-        self.fetchers.retain(|leader, _| wanted.contains_key(leader));
-        for (leader, partitions) in wanted {
-            let fetcher = self.fetchers.entry(leader).or_default();
-            fetcher.wanted = false;
-            if let Some((_, deadline)) = fetcher.asked {
-                if deadline > env.now {
-                    continue;
+        self.fetchers.retain(|_, fetcher| !fetcher.core.is_empty());
+    }
+
+    /// Starts new sessions with the leaders that have restarted since the image `before`.
+    pub(super) fn reconnect_fetchers(&mut self, before: &Image) {
+        for (leader, fetcher) in &mut self.fetchers {
+            let epoch = |image: &Image| image.broker(*leader).map(|broker| broker.epoch);
+            if epoch(before) != epoch(&self.image) {
+                fetcher.core.reconnect();
+                if matches!(fetcher.activity, Activity::Fetching(_)) {
+                    fetcher.activity = Activity::Idle;
                 }
-                fetcher.asked = None;
-                fetcher.retry = env.now.plus(BACKOFF_MS);
             }
-            fetcher.delayed.retain(|_, until| *until > env.now);
-            let ready = |it: &FetchPartition| !fetcher.delayed.contains_key(&it.tp);
-            let partitions: Vec<_> = partitions.into_iter().filter(ready).collect();
-            fetcher.wanted = !partitions.is_empty();
-            if partitions.is_empty() || fetcher.retry > env.now {
-                continue;
-            }
-            let epoch_of = |tp: &TopicPartitionId| self.replicas[tp].epoch();
-            fetcher.partitions =
-                partitions.iter().map(|it| (it.tp, (epoch_of(&it.tp), it.position.from))).collect();
-            let id = env.id();
-            fetcher.asked = Some((id, env.now.plus(REQUEST_TIMEOUT_MS)));
-            let reader = Reader::Follower { broker: self.id, broker_epoch: self.epoch };
-            env.send(leader, Message::Fetch { id, reader, partitions });
         }
     }
 
-    pub(super) fn fetched(
+    /// Runs all fetchers. They send nothing before the broker is registered.
+    pub(super) fn run_fetchers(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        for (leader, fetcher) in self.fetchers.iter_mut().filter(|_| self.epoch >= 0) {
+            fetcher.run(env, disk, *leader, self.epoch);
+        }
+    }
+
+    /// Handles the response to a fetcher's request.
+    pub(super) fn leader_answered(
         &mut self,
         env: &mut Env<'_>,
         disk: &mut Disk,
-        from: Addr,
-        id: u64,
-        partitions: Vec<FetchedPartition>,
+        leader: NodeId,
+        message: Message,
     ) {
-        let Some(fetcher) = self.fetchers.get_mut(&from) else { return };
-        if fetcher.asked.is_none_or(|(asked, _)| asked != id) {
-            return;
-        }
-        fetcher.asked = None;
-        let asked = std::mem::take(&mut fetcher.partitions);
-        for found in partitions {
-            let Some(replica) = self.replicas.get(&found.tp) else { continue };
-            // The response is used only if the replica still has the leader, epoch and log end of the
-            // request.
-            let now = (replica.epoch(), replica.partition.log_end());
-            let follows = replica.follows().is_some_and(|(leader, _)| leader == from);
-            if !follows || asked.get(&found.tp) != Some(&now) {
-                continue;
+        let Some(mut fetcher) = self.fetchers.remove(&leader) else { return };
+        let core = &mut fetcher.core;
+        match (&fetcher.activity, message) {
+            (Activity::Fetching(asked), Message::Replicated { id, session, partitions })
+                if asked.id == id =>
+            {
+                fetcher.activity = Activity::Idle;
+                if core.answered(env.now, session.err().unwrap_or(ErrorCode::NONE), session.unwrap_or(0)) {
+                    partitions.into_iter().for_each(|found| self.take_over(env, disk, core, found));
+                }
             }
-            if found.error == ErrorCode::NONE || found.error == ErrorCode::OFFSET_OUT_OF_RANGE {
-                self.take_over(env, disk, found);
-            } else if let Some(fetcher) = self.fetchers.get_mut(&from) {
-                fetcher.delayed.insert(found.tp, env.now.plus(BACKOFF_MS));
+            (Activity::Locating(asked), Message::Located { id, ranges }) if asked.id == id => {
+                fetcher.activity = Activity::Idle;
+                ranges.into_iter().for_each(|range| self.locate(env, disk, core, range));
             }
+            _ => {}
         }
+        self.fetchers.insert(leader, fetcher);
     }
 
-    fn take_over(&mut self, env: &mut Env<'_>, disk: &mut Disk, found: FetchedPartition) {
-        let FetchedPartition { tp, error, diverging, high_watermark, log_start, log_end, batches, .. } =
-            found;
+    /// Passes one partition of a response to its replica.
+    fn take_over(&mut self, env: &mut Env<'_>, disk: &mut Disk, core: &mut Core, found: FetchedPartition) {
+        let FetchedPartition { tp, error, diverging, high_watermark, log_start, batches, .. } = found;
+        let Verdict::Apply(sent) = core.check(&tp, error, env.now) else { return };
         self.with_replica(env, disk, tp, |replica, env, log, done| {
-            if error == ErrorCode::OFFSET_OUT_OF_RANGE {
-                let event = Event::OutOfRange { leader_start: log_start, leader_end: log_end };
-                return replica.on(env, log, event, done);
-            }
             if let Some(end) = diverging {
                 return replica.on(env, log, Event::Diverged(end), done);
             }
             replica.append_as_follower(env, log, batches, done);
             replica.on(env, log, Event::LeaderProgress { high_watermark, log_start }, done)
         });
+        let (epoch, position) = (sent.leader_epoch, self.replicas[&tp].partition.position());
+        if diverging.is_some() && position.log_end == sent.offset {
+            core.stuck(&tp, epoch, position, env.now);
+        } else {
+            core.progressed(&tp, epoch, position);
+        }
+        if position.log_start > sent.log_start {
+            core.log_start_synced(&tp, epoch, position.log_start);
+        }
+    }
+
+    /// Brings a replica's log into the range of the leader's log.
+    fn locate(
+        &mut self,
+        env: &mut Env<'_>,
+        disk: &mut Disk,
+        core: &mut Core,
+        (tp, epoch, range): (TopicPartitionId, LeaderEpoch, Option<Range<Offset>>),
+    ) {
+        let Some(Range { start, end }) = range else { return core.pause(&tp, true, env.now) };
+        if self.replicas.get(&tp).and_then(|replica| replica.follows()).is_none_or(|(_, now)| now != epoch) {
+            return core.pause(&tp, false, env.now);
+        }
+        let event = Event::OutOfRange { leader_start: start, leader_end: end };
+        self.with_replica(env, disk, tp, |replica, env, log, done| replica.on(env, log, event, done));
+        core.located(&tp, epoch, self.replicas[&tp].partition.position(), env.now);
     }
 }

@@ -9,7 +9,7 @@ use super::{
     Broker,
     coordinator::{Kind, Led, ShardId},
 };
-use crate::{env::Env, log::Disk, message::Message};
+use crate::{disk::Disk, env::Env, message::Message};
 
 /// The topic of the group coordinators.
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";

@@ -12,7 +12,7 @@ use ottla_protocol::messages::{
 use ottla_types::{ErrorCode, Millis, NodeId, TopicId, TopicPartitionId};
 
 use super::{Broker, Life, REQUEST_TIMEOUT_MS};
-use crate::{Fault, env::Env, log::Disk, message::Message};
+use crate::{Fault, disk::Disk, env::Env, message::Message};
 
 /// An AlterPartition request in progress.
 #[derive(Debug)]
@@ -24,8 +24,16 @@ pub(super) struct Altering {
 }
 
 impl Broker {
-    pub(super) fn send_proposals(&mut self, env: &mut Env<'_>) {
+    pub(super) fn send_proposals(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
         if self.altering.as_ref().is_some_and(|altering| altering.deadline <= env.now) {
+            if env.has(Fault::ForgetProposal) {
+                for (tp, asked) in self.altering.take().into_iter().flat_map(|altering| altering.asked) {
+                    let event = Event::IsrAnswered { asked, answer: IsrAnswer::Refused };
+                    self.with_replica(env, disk, tp, |replica, env, log, done| {
+                        replica.on(env, log, event, done)
+                    });
+                }
+            }
             self.retry_alter(env);
             self.try_another(env, None);
         }

@@ -1,6 +1,7 @@
 //! A broker's life cycle: registration, heartbeats and controlled shutdown.
 
 use ottla_controller::{Answer, Command, supported_features};
+use ottla_partition::recovery::{REPORTS_TAG, encode_reports};
 use ottla_protocol::{
     StrBytes,
     messages::{
@@ -54,17 +55,27 @@ impl Broker {
         }
         let command = match self.life {
             Life::Registering => Command::RegisterBroker(self.registration(env)),
-            Life::Running | Life::Leaving => Command::BrokerHeartbeat(
-                BrokerHeartbeatRequest::default()
-                    .with_broker_id(BrokerId(self.id))
-                    .with_broker_epoch(self.epoch)
-                    .with_current_metadata_offset(self.image.position.offset)
-                    .with_want_shut_down(self.life == Life::Leaving),
-            ),
+            Life::Running | Life::Leaving => Command::BrokerHeartbeat(self.heartbeat(env)),
         };
         let id = env.id();
         env.send(self.hint, Message::Command { id, command: Box::new(command) });
         self.asked = Some(Asked { id, deadline: env.now.plus(REQUEST_TIMEOUT_MS) });
+    }
+
+    /// Returns a heartbeat with the reports about all logs that have no leader.
+    fn heartbeat(&self, env: &Env<'_>) -> BrokerHeartbeatRequest {
+        let mut heartbeat = BrokerHeartbeatRequest::default()
+            .with_broker_id(BrokerId(self.id))
+            .with_broker_epoch(self.epoch)
+            .with_current_metadata_offset(self.image.position.offset)
+            .with_want_shut_down(self.life == Life::Leaving);
+        if env.has(Fault::ElectLastLeader) {
+            return heartbeat;
+        }
+        let reports = self.replicas.iter().filter(|_| !env.variant.single);
+        let reports = reports.filter_map(|(tp, it)| Some((*tp, it.partition.report()?)));
+        heartbeat.unknown_tagged_fields.insert(REPORTS_TAG, encode_reports(&reports.collect::<Vec<_>>()));
+        heartbeat
     }
 
     fn registration(&self, env: &Env<'_>) -> BrokerRegistrationRequest {
@@ -77,7 +88,6 @@ impl Broker {
         let listener =
             registration::Listener::default().with_name(text("PLAINTEXT")).with_host(text("simulated"));
         let claims = env.has(Fault::ClaimCleanShutdown) || env.has(Fault::IgnoreBrokerEpochs);
-        let known = self.feed.broker(self.id).map_or(-1, |broker| broker.epoch);
         BrokerRegistrationRequest::default()
             .with_broker_id(BrokerId(self.id))
             .with_cluster_id(text(CLUSTER))
@@ -85,7 +95,7 @@ impl Broker {
             .with_listeners(vec![listener])
             .with_features(features.collect())
             .with_log_dirs(vec![log_dir(self.id)])
-            .with_previous_broker_epoch(if claims { known } else { self.previous_epoch })
+            .with_previous_broker_epoch(if claims { self.last_epoch } else { self.previous_epoch })
     }
 
     /// Chooses the next controller to ask: `leader` if it is known, else a random one.

@@ -7,9 +7,11 @@ mod deletion;
 mod feed;
 mod fetch;
 mod groups;
+mod hosting;
 mod isr;
 mod life;
 mod serve;
+mod sessions;
 mod transactions;
 mod writes;
 
@@ -23,16 +25,16 @@ use ottla_types::{ErrorCode, Millis, NodeId, TopicPartitionId};
 use uuid::Uuid;
 
 use crate::{
+    disk::Disk,
     env::{Addr, Env, Note},
-    log::Disk,
     message::Message,
     replica::{Done, Replica, Ticket},
 };
 
 pub(crate) use coordinator::{ShardId, coordinator_of};
 pub(crate) use deletion::RETENTION_BYTES;
-pub(crate) use feed::UNCLEAN_ELECTION;
 pub(crate) use groups::OFFSETS_TOPIC;
+pub(crate) use hosting::UNCLEAN_ELECTION;
 pub(crate) use life::{CLUSTER, Life, text};
 pub(crate) use transactions::{MarkerResult, TRANSACTIONS_TOPIC};
 pub(crate) use writes::Write;
@@ -54,24 +56,23 @@ pub(crate) struct Asked {
 
 pub(crate) struct Broker {
     pub(crate) id: NodeId,
-    incarnation: Uuid,
+    pub(crate) incarnation: Uuid,
     pub(crate) life: Life,
     /// The broker epoch that the controller assigned. -1 before that.
     pub(crate) epoch: i64,
     previous_epoch: i64,
+    /// True if the last process on this disk did not stop cleanly.
+    has_crashed: bool,
     /// All nodes with a controller.
     controllers: Vec<NodeId>,
-    /// True if this node is also a controller. Then it reads metadata from its own log.
-    combined: bool,
     /// The node that is believed to be the active controller.
     hint: NodeId,
     asked: Option<Asked>,
     next_heartbeat: Millis,
-    /// All metadata that was fetched.
-    feed: Image,
-    /// The outstanding fetch of metadata.
-    feed_asked: Option<Asked>,
-    feed_retry: Millis,
+    /// `None` if this process is also a controller, which passes on its metadata.
+    feed: Option<feed::Feed>,
+    /// This broker's epoch in the latest metadata, perhaps that of an earlier run.
+    last_epoch: i64,
     /// The metadata that this broker acts on. Empty before it is registered.
     pub(crate) image: Arc<Image>,
     pub(crate) replicas: BTreeMap<TopicPartitionId, Replica>,
@@ -80,6 +81,8 @@ pub(crate) struct Broker {
     altering: Option<isr::Altering>,
     alter_retry: Millis,
     parked: Vec<serve::Parked>,
+    /// The fetch session of each follower.
+    sessions: BTreeMap<NodeId, sessions::Session>,
     deletions: Vec<deletion::Deletion>,
     /// By partition of `__consumer_offsets`.
     groups: BTreeMap<i32, coordinator::Led<Groups>>,
@@ -95,7 +98,8 @@ impl Broker {
     pub(crate) fn start(env: &mut Env<'_>, disk: &mut Disk, controllers: &[NodeId]) -> Self {
         let id = env.node;
         let incarnation = env.with_ctx(|ctx| Uuid::from_u128(ctx.random_u128()));
-        let previous_epoch = disk.clean.take().unwrap_or(-1);
+        let has_crashed = disk.clean.is_none();
+        let previous_epoch = disk.recover(env).unwrap_or(-1);
         let combined = controllers.contains(&id);
         let hint = if combined { id } else { controllers[env.rng.index(controllers.len())] };
         Self {
@@ -104,14 +108,13 @@ impl Broker {
             life: Life::Registering,
             epoch: -1,
             previous_epoch,
+            has_crashed,
             controllers: controllers.to_vec(),
-            combined,
             hint,
             asked: None,
             next_heartbeat: env.now,
-            feed: Image::new(),
-            feed_asked: None,
-            feed_retry: env.now,
+            feed: (!combined).then(|| feed::Feed::new(env, controllers)),
+            last_epoch: -1,
             image: Arc::new(Image::new()),
             replicas: BTreeMap::new(),
             fetchers: BTreeMap::new(),
@@ -119,6 +122,7 @@ impl Broker {
             altering: None,
             alter_retry: env.now,
             parked: Vec::new(),
+            sessions: BTreeMap::new(),
             deletions: Vec::new(),
             groups: BTreeMap::new(),
             transactions: BTreeMap::new(),
@@ -134,11 +138,22 @@ impl Broker {
                 self.answered(env, id, answer);
                 self.take_answers(env, disk);
             }
-            Message::Facts { id, batches } => self.on_metadata(env, disk, id, batches),
-            Message::Fetch { id, reader, partitions } => {
-                self.serve_fetch(env, disk, (from, id), reader, partitions)
+            Message::Committed(image) => self.on_metadata(env, disk, image),
+            Message::LogFetched { .. } | Message::SnapshotFetched { .. } => {
+                if let Some(image) = self.feed.as_mut().and_then(|feed| feed.answered(env, message)) {
+                    self.on_metadata(env, disk, image);
+                }
             }
-            Message::Fetched { id, partitions } => self.fetched(env, disk, from, id, partitions),
+            Message::Fetch { id, reader, partitions } => {
+                self.serve_fetch(env, disk, (from, id), (reader, None), partitions)
+            }
+            Message::Replicate { id, broker_epoch, request } => {
+                self.serve_follower(env, disk, (from, id), broker_epoch, request)
+            }
+            Message::Locate { id, partitions } => self.serve_ranges(env, (from, id), partitions),
+            Message::Replicated { .. } | Message::Located { .. } => {
+                self.leader_answered(env, disk, from, message)
+            }
             Message::Produce { id, tp, batch } => self.produce(env, disk, (from, id), tp, batch),
             Message::DeleteRecords { id, tp, before } => {
                 self.delete_records(env, disk, (from, id), tp, before)
@@ -179,12 +194,15 @@ impl Broker {
     fn disconnected(&mut self, env: &mut Env<'_>, from: Addr) {
         self.transaction_parts.disconnected(env, from);
         if self.hint == from {
-            for asked in [&mut self.asked, &mut self.feed_asked].into_iter().flatten() {
+            if let Some(asked) = &mut self.asked {
                 asked.deadline = env.now;
             }
             if let Some(altering) = &mut self.altering {
                 altering.deadline = env.now;
             }
+        }
+        if let Some(feed) = &mut self.feed {
+            feed.disconnected(env.now, from);
         }
         if let Some(fetcher) = self.fetchers.get_mut(&from) {
             fetcher.disconnected(env.now);
@@ -199,17 +217,28 @@ impl Broker {
         }
         if self.next_checkpoint <= env.now {
             self.next_checkpoint = env.now.plus(500);
-            for (tp, replica) in &self.replicas {
-                if let Some(log) = disk.logs.get_mut(tp) {
-                    log.checkpoint_high_watermark(replica.partition.high_watermark());
-                }
-            }
+            self.checkpoint(env, disk);
             self.delete_old_batches(env, disk);
         }
         self.shards_on_time::<Groups>(env, disk);
         self.shards_on_time::<Transactions>(env, disk);
         self.transactions_on_time(env, disk);
         self.follow_up(env, disk);
+    }
+
+    /// Stores the high watermarks. Less often, syncs rolled segments and stores the recovery points.
+    fn checkpoint(&self, env: &mut Env<'_>, disk: &mut Disk) {
+        let (flushes, stores) = (env.rng.permille(200), env.rng.permille(300));
+        for (tp, replica) in &self.replicas {
+            let Some(log) = disk.logs.get_mut(tp) else { continue };
+            log.checkpoint_high_watermark(replica.partition.high_watermark());
+            if flushes {
+                log.sync_rolled();
+            }
+            if stores {
+                log.checkpoint_recovery_point();
+            }
+        }
     }
 
     /// Sends acknowledgements, answers waiting fetches and sends new requests, after every event.
@@ -226,9 +255,11 @@ impl Broker {
         self.serve_parked(env, disk);
         self.answer_deletions(env);
         self.ask_controller(env);
-        self.ask_feed(env);
-        self.send_proposals(env);
-        self.send_fetches(env);
+        if let Some(feed) = &mut self.feed {
+            feed.ask(env);
+        }
+        self.send_proposals(env, disk);
+        self.run_fetchers(env, disk);
     }
 
     fn acknowledge(
@@ -272,9 +303,9 @@ impl Broker {
 
     /// Returns when [`on_time`](Self::on_time) must be called next.
     pub(crate) fn deadline(&self) -> Millis {
-        let asked = [&self.asked, &self.feed_asked].into_iter().flatten().map(|asked| asked.deadline);
+        let asked = self.asked.iter().map(|asked| asked.deadline);
         let heartbeat = self.asked.is_none().then_some(self.next_heartbeat);
-        let feed = self.feed_asked.is_none().then_some(self.feed_retry);
+        let feed = self.feed.as_ref().map(feed::Feed::deadline);
         let alter = match &self.altering {
             Some(altering) => Some(altering.deadline),
             None => (!self.proposals.is_empty()).then_some(self.alter_retry),

@@ -5,8 +5,9 @@ use ottla_types::{ErrorCode, Millis, TopicId, TopicPartitionId};
 
 use super::Broker;
 use crate::{
+    disk::Disk,
     env::{Addr, Env, Note},
-    log::{Batch, Disk},
+    log::Batch,
     message::{FetchPartition, FetchedPartition, Message, Reader},
     replica::Ticket,
 };
@@ -17,6 +18,8 @@ pub(super) struct Parked {
     to: Addr,
     id: u64,
     reader: Reader,
+    /// The id of a follower's session.
+    session: Option<i32>,
     partitions: Vec<FetchPartition>,
     pub(super) deadline: Millis,
 }
@@ -49,11 +52,11 @@ impl Broker {
         env: &mut Env<'_>,
         disk: &mut Disk,
         (to, id): (Addr, u64),
-        reader: Reader,
+        (reader, session): (Reader, Option<i32>),
         partitions: Vec<FetchPartition>,
     ) {
         self.parked.retain(|parked| parked.to != to || parked.reader != reader);
-        self.parked.push(Parked { to, id, reader, partitions, deadline: env.now.plus(MAX_WAIT_MS) });
+        self.parked.push(Parked { to, id, reader, session, partitions, deadline: env.now.plus(MAX_WAIT_MS) });
         let parked = self.parked.len() - 1;
         self.try_parked(env, disk, parked, true);
     }
@@ -90,8 +93,12 @@ impl Broker {
             it.error != ErrorCode::NONE || it.diverging.is_some() || !it.batches.is_empty()
         };
         if late || found.iter().any(news) {
-            let parked = self.parked.remove(at);
-            env.send(parked.to, Message::Fetched { id: parked.id, partitions: found });
+            let Parked { to, id, session, .. } = self.parked.remove(at);
+            let response = match session {
+                Some(session) => Message::Replicated { id, session: Ok(session), partitions: found },
+                None => Message::Fetched { id, partitions: found },
+            };
+            env.send(to, response);
         }
     }
 
@@ -129,7 +136,6 @@ fn absent(tp: TopicPartitionId, error: ErrorCode) -> FetchedPartition {
         diverging: None,
         high_watermark: -1,
         log_start: -1,
-        log_end: -1,
         batches: Vec::new(),
         aborted: Vec::new(),
     }

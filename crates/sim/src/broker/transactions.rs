@@ -19,8 +19,8 @@ use super::{
 };
 use crate::{
     Fault,
+    disk::Disk,
     env::{Addr, Env},
-    log::Disk,
     message::Message,
 };
 

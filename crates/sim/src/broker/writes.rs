@@ -14,8 +14,9 @@ use super::{
 };
 use crate::{
     Fault,
+    disk::Disk,
     env::{Addr, Env},
-    log::{Batch, Disk},
+    log::Batch,
     message::Message,
     replica::Ticket,
 };

@@ -59,6 +59,10 @@ impl Deleter {
         });
         let mut tps: Vec<_> = partitions.collect();
         tps.sort();
+        if tps.is_empty() || env.rng.permille(100) {
+            // There may be new topics and partitions.
+            self.cluster.refresh();
+        }
         let Some(tp) = env.rng.pick(&tps).filter(|_| !known.draining) else { return };
         let Some(leader) = self.cluster.leader(tp) else { return self.cluster.refresh() };
         let deleted = self.low_watermarks.get(&tp).copied().unwrap_or(0);

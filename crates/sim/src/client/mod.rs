@@ -7,6 +7,7 @@ mod deleter;
 mod member;
 mod operator;
 mod producer;
+mod watcher;
 
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ pub(crate) use deleter::Deleter;
 pub(crate) use member::Member;
 pub(crate) use operator::{Operator, Wanted};
 pub(crate) use producer::Producer;
+pub(crate) use watcher::Watcher;
 
 use crate::{
     env::{Addr, Env},
@@ -43,6 +45,7 @@ pub(crate) enum Client {
     Member(Member),
     Operator(Operator),
     Deleter(Deleter),
+    Watcher(Watcher),
     Copier(Copier),
     Auditor(Auditor),
 }
@@ -54,6 +57,7 @@ impl Client {
             Self::Member(it) => it.on_message(env, known, from, message),
             Self::Operator(it) => it.on_message(env, known, message),
             Self::Deleter(it) => it.on_message(env, known, message),
+            Self::Watcher(it) => it.on_message(env, known, from, message),
             Self::Copier(it) => it.on_message(env, known, from, message),
             Self::Auditor(it) => it.on_message(env, known, message),
         }
@@ -65,6 +69,7 @@ impl Client {
             Self::Member(it) => it.on_time(env, known),
             Self::Operator(it) => it.on_time(env, known),
             Self::Deleter(it) => it.on_time(env, known),
+            Self::Watcher(it) => it.on_time(env, known),
             Self::Copier(it) => it.on_time(env, known),
             Self::Auditor(it) => it.on_time(env, known),
         }
@@ -76,6 +81,7 @@ impl Client {
             Self::Member(it) => it.deadline(),
             Self::Operator(it) => it.deadline(),
             Self::Deleter(it) => it.deadline(),
+            Self::Watcher(it) => it.deadline(),
             Self::Copier(it) => it.deadline(),
             Self::Auditor(it) => it.deadline(),
         }
@@ -88,7 +94,7 @@ impl Client {
             Self::Member(it) => it.unfinished(),
             Self::Operator(it) => it.unfinished(),
             Self::Copier(it) => it.unfinished(),
-            Self::Deleter(_) | Self::Auditor(_) => None,
+            Self::Deleter(_) | Self::Watcher(_) | Self::Auditor(_) => None,
         }
     }
 }

@@ -4,13 +4,14 @@
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, partition::History, wrong};
-use crate::log::Log;
+use crate::log::{Entry, Log};
 
 impl History {
     /// True if `log` has the committed record at `offset`, or was allowed to delete it.
     pub(super) fn is_in(&self, log: &Log, offset: Offset) -> bool {
-        let at = usize::try_from(offset).expect("offsets are not negative");
-        offset < log.start().min(self.deleted) || log.entry(offset) == Some(self.committed[at].0)
+        let committed = self.committed[usize::try_from(offset).expect("offsets are not negative")].0;
+        let has = || log.entry(offset).unwrap_or(Entry::GAP) == committed || self.may_differ(offset);
+        offset < log.start().min(self.deleted) || (offset < log.end() && has())
     }
 }
 
@@ -28,7 +29,7 @@ impl Oracle {
             return Ok(());
         }
         let committed = Offset::try_from(history.len()).expect("few");
-        if to > committed && history.tainted == Offset::MAX {
+        if to > committed {
             let what = format!("{tp:?}: node {node} deletes up to {to}; {committed} records are committed");
             return wrong("deleted-are-committed", what);
         }
@@ -46,7 +47,10 @@ impl Oracle {
     ) -> Result<(), Violation> {
         let partition = self.image.partition_by_id(tp.topic, tp.partition);
         let isr = partition.filter(|it| it.leader_epoch == epoch).map_or(&[][..], |it| &it.isr);
-        let has = |node: &&NodeId| disks.log(**node, tp).is_some_and(|log| log.start() < before);
+        let has = |node: &&NodeId| {
+            !self.damaged.contains(node)
+                && disks.log(**node, tp).is_some_and(|log| log.first_offset() < before)
+        };
         match isr.iter().find(has) {
             Some(node) => {
                 let what = format!("{tp:?}: in-sync node {node} still has records before {before}");

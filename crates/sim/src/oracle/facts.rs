@@ -47,11 +47,8 @@ impl Oracle {
         batch.facts.iter().for_each(|fact| self.image.apply(fact));
         self.topics.committed(batch);
         self.check_partitions(&before, &batch.facts)?;
-        self.check_unclean(
-            &before,
-            &touched(&self.image, &batch.facts).into_iter().map(|(tp, _)| tp).collect::<Vec<_>>(),
-        )?;
-        self.excuse_damage(&batch.facts, disks);
+        let tps: Vec<_> = touched(&self.image, &batch.facts).into_iter().map(|(tp, _)| tp).collect();
+        self.note_elections(&before, &tps);
         self.check_registrations(&batch.facts, disks)?;
         self.check_joins(&before, &batch.facts, disks)
     }
@@ -98,37 +95,20 @@ impl Oracle {
         Ok(())
     }
 
-    /// Excuses a loss that the controller could not avoid. The controller removed the last undamaged holder
-    /// before it knew of a power cut.
-    fn excuse_damage(&mut self, facts: &[Fact], disks: &Disks<'_>) {
-        let touched: Vec<TopicPartitionId> =
-            touched(&self.image, facts).into_iter().map(|(tp, _)| tp).collect();
-        for tp in touched {
-            let damaged = |node: &NodeId| disks.0.get(node).is_some_and(|node| node.damaged);
-            if self.holders(tp).iter().any(damaged) {
-                self.taint_if_lost(tp, disks);
-            }
-        }
-    }
-
     /// Checks that a broker that registers again has all committed records, or is no longer in sync.
-    fn check_registrations(&self, facts: &[Fact], disks: &Disks<'_>) -> Result<(), Violation> {
+    fn check_registrations(&mut self, facts: &[Fact], disks: &Disks<'_>) -> Result<(), Violation> {
         for fact in facts {
             let Some(MetadataRecord::RegisterBroker(record)) = fact.record() else { continue };
+            let node = record.broker_id;
+            // The registration of a process that has ended says nothing about later faults.
+            let running = disks.0.get(&node).and_then(|node| node.broker.as_ref());
+            if running.is_some_and(|broker| broker.incarnation == record.incarnation_id) {
+                self.damaged.remove(&node);
+            }
             for topic in self.image.topics.iter() {
-                for (number, partition) in topic.iter().filter(|(_, it)| it.is_in_sync(record.broker_id)) {
-                    let tp = TopicPartitionId { topic: topic.id, partition: number };
-                    let Some(history) = self.partitions.get(&tp) else { continue };
-                    if history.awaits_unclean() {
-                        continue;
-                    }
-                    if let Some(offset) = history.lacks(disks.log(record.broker_id, tp), 0, Offset::MAX) {
-                        let what = format!(
-                            "{tp:?}: broker {} registers, lacks the committed record at {offset} and stays in {:?}",
-                            record.broker_id, partition.isr
-                        );
-                        return wrong("in-sync-have-all", what);
-                    }
+                for (partition, _) in topic.iter().filter(|(_, it)| it.is_in_sync(node)) {
+                    let tp = TopicPartitionId { topic: topic.id, partition };
+                    self.has_all(node, tp, (0, Offset::MAX), disks)?;
                 }
             }
         }

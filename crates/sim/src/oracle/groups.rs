@@ -71,7 +71,7 @@ impl Groups {
         offset: i64,
         leads: bool,
     ) -> Result<(), Violation> {
-        let Some(asked) = self.asked.remove(&id) else { return Ok(()) };
+        let Some(asked) = self.asked.get(&id).copied() else { return Ok(()) };
         if self.tainted {
             return Ok(());
         }

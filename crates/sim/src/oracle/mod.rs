@@ -1,24 +1,23 @@
 //! The checks of every step. The oracle sees all disks and remembers all promises to clients.
 //!
-//! The oracle defines exactly which records may be lost:
+//! The oracle judges by its own records, and by what each simulated disk really holds. A note says what a node
+//! did, never whether that was right. The rules are those of `docs/durability.md`:
 //!
 //! - A record is *committed* once a leader's high watermark has passed it.
-//! - Its *holders* are the replicas whose disk has the record and that are in sync or eligible in the
-//!   controller's metadata. If no replica is in sync or eligible, the last known leader is the holder.
-//! - A power cut may destroy the last holder's copy. This loses the record.
-//! - The controller may remove the last undamaged holder before it can know of a power cut on the other
-//!   holders. This loses the record, too. It happens when a killed process registers again, because KIP-966
-//!   cannot tell a kill from a power cut. It also happens at a shutdown.
-//! - After such a loss the partition is *tainted* from the record's offset on. After that, the checks only
-//!   require that the partition recovers.
-//! - An unclean election may choose a leader that lacks records, if the topic or the operator allows it. The
-//!   log of the new leader then defines what is committed (see `unclean`).
+//! - An acknowledged record is synced, or a second disk has received it. With `always`, it is synced on all
+//!   in-sync replicas (see `durability`).
+//! - Leaders and in-sync replicas have all committed records, and no replica truncates one. A node that a
+//!   disk fault has hit may stay in sync until its next registration.
+//! - If no in-sync or eligible replica is left, the next leader has all committed records that any replica
+//!   still has. Its log then defines what is committed (see `unclean`).
+//! - An unclean election may lose more, if the topic or the operator allows it.
 //!
 //! A replica may lack records that were deleted on request or by retention (see `deletion`).
 //!
-//! Nothing else excuses a loss: no killed process, restart, pause or network fault.
+//! Nothing else excuses a loss: no killed process, restart, pause, network fault or decision of a controller.
 
 mod deletion;
+mod durability;
 mod facts;
 mod groups;
 mod partition;
@@ -32,12 +31,14 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
+use ottla_types::{LeaderEpoch, NodeId, TopicPartitionId};
 
 use crate::{
+    disk::Disk,
     env::{Addr, Note},
-    log::{Disk, Log},
+    log::Log,
     quorum::FactBatch,
+    variant::Variant,
 };
 
 /// A failed check.
@@ -68,6 +69,12 @@ impl Disks<'_> {
 
 #[derive(Default)]
 pub(crate) struct Oracle {
+    variant: Variant,
+    /// Nodes whose disk has lost records, and that have not registered since. No controller can know of the
+    /// loss yet.
+    damaged: BTreeSet<NodeId>,
+    /// Number of elections after all in-sync and eligible replicas were gone.
+    pub(crate) recoveries: usize,
     /// All committed metadata batches, in order.
     facts: Vec<Arc<FactBatch>>,
     /// The image of all committed metadata.
@@ -83,6 +90,10 @@ pub(crate) struct Oracle {
 }
 
 impl Oracle {
+    pub(crate) fn new(variant: Variant) -> Self {
+        Self { variant, ..Self::default() }
+    }
+
     /// Checks a note of `node`.
     pub(crate) fn on(&mut self, node: Addr, note: &Note, disks: &Disks<'_>) -> Result<(), Violation> {
         match note {
@@ -93,35 +104,20 @@ impl Oracle {
                 }
                 Ok(())
             }
-            Note::Led { tp, epoch } => {
-                let Some(log) = disks.log(node, *tp) else { return Ok(()) };
-                self.partitions.entry(*tp).or_default().led(node, *tp, *epoch, log)
-            }
+            Note::Led { tp, epoch } => self.led(node, *tp, *epoch, disks),
             Note::HighWatermark { tp, epoch, leads, from, to } => {
                 self.advanced(node, *tp, (*epoch, *leads), (*from, *to), disks)
             }
-            Note::Truncated { tp, to, high_watermark } => {
-                let history = self.partitions.get(tp);
-                let kept = history.map_or(0..Offset::MAX, |it| it.deleted..it.kept_before());
-                if *to < *high_watermark && *to < kept.end && *high_watermark > kept.start {
-                    let what = format!(
-                        "node {node} truncates {tp:?} to {to}, below its high watermark {high_watermark}"
-                    );
-                    return wrong("truncated-committed", what);
-                }
+            Note::Truncated { tp, epoch, removed } => {
+                self.partitions.entry(*tp).or_default().truncated(node, *tp, *epoch, removed)
+            }
+            Note::Copied { tp, base_offset, leader_epoch } => {
+                self.partitions.entry(*tp).or_default().durability.copied(*base_offset, *leader_epoch);
                 Ok(())
             }
             Note::Deletes { tp, epoch, to } => self.deletes(node, *tp, *epoch, *to),
             Note::Deleted { tp, epoch, before } => self.deleted(*tp, *epoch, *before, disks),
-            Note::Durable { tp, end, alone } => {
-                let synced = disks.log(node, *tp).map_or(0, Log::synced);
-                if *alone && synced < *end {
-                    let what =
-                        format!("node {node} is alone in {tp:?}, acknowledges {end} and has synced {synced}");
-                    return wrong("acknowledged-unsynced", what);
-                }
-                Ok(())
-            }
+            Note::Acknowledges { tp, epoch, end } => self.acknowledges(node, *tp, *epoch, *end, disks),
             Note::Acked { tp, base_offset, content, count, from } => {
                 let history = self.partitions.entry(*tp).or_default();
                 history.acked(*from, *tp, (*base_offset, *content, *count))
@@ -159,17 +155,13 @@ impl Oracle {
             }
             Note::Unknown { topic, position } => self.topics.unknown(node, *topic, *position),
             Note::Served { topic, position } => self.topics.served(node, *topic, *position),
-            Note::Registered | Note::Stopped | Note::Trace(_) => Ok(()),
+            Note::Stopped | Note::Trace(_) => Ok(()),
         }
     }
 
-    fn tainted_from(&self, tp: TopicPartitionId) -> Offset {
-        self.partitions.get(&tp).map_or(Offset::MAX, |history| history.tainted)
-    }
-
-    /// Returns the number of partitions that lost records in a way that is allowed.
+    /// Returns the number of partitions that lost committed records in a way that is allowed.
     pub(crate) fn tainted(&self) -> usize {
-        self.partitions.values().filter(|history| history.tainted < Offset::MAX).count()
+        self.partitions.values().filter(|history| history.unclean.has_lost()).count()
     }
 
     /// Returns the number of committed records.

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use ottla_metadata::{LeaderRecoveryState, Partition};
+use ottla_metadata::LeaderRecoveryState;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
-use super::{Disks, Oracle, Violation, unclean::Unclean, wrong};
+use super::{Disks, Oracle, Violation, durability::Durability, unclean::Unclean, wrong};
 use crate::{
     broker::OFFSETS_TOPIC,
     env::Addr,
@@ -14,6 +14,7 @@ use crate::{
 };
 
 /// The history of one partition.
+#[derive(Default)]
 pub(super) struct History {
     /// Committed records by offset, each with the leader epoch in which it was committed.
     pub(super) committed: Vec<(Entry, LeaderEpoch)>,
@@ -23,32 +24,8 @@ pub(super) struct History {
     pub(super) producers: BTreeMap<i64, (Offset, i32)>,
     /// Records before this offset may be deleted.
     pub(super) deleted: Offset,
-    /// Records from this offset on were lost in a way that is allowed.
-    pub(super) tainted: Offset,
     pub(super) unclean: Unclean,
-}
-
-impl Default for History {
-    fn default() -> Self {
-        Self {
-            committed: Vec::new(),
-            leaders: BTreeMap::new(),
-            high_watermarks: BTreeMap::new(),
-            producers: BTreeMap::new(),
-            deleted: 0,
-            tainted: Offset::MAX,
-            unclean: Unclean::default(),
-        }
-    }
-}
-
-/// Returns the nodes that may become leader without an unclean election.
-fn holders(partition: &Partition) -> Vec<NodeId> {
-    let mut holders: Vec<NodeId> = partition.isr.iter().chain(&partition.elr).copied().collect();
-    if holders.is_empty() {
-        holders.clone_from(&partition.last_known_elr);
-    }
-    holders
+    pub(super) durability: Durability,
 }
 
 fn at(offset: Offset) -> usize {
@@ -60,9 +37,9 @@ impl History {
         self.committed.len()
     }
 
-    /// Returns the offset at which the checks end.
-    fn end(&self) -> Offset {
-        Offset::try_from(self.committed.len()).expect("few").min(self.tainted)
+    /// Returns the offset after the last committed record.
+    pub(super) fn end(&self) -> Offset {
+        Offset::try_from(self.committed.len()).expect("few")
     }
 
     pub(super) fn led(
@@ -80,7 +57,6 @@ impl History {
                 format!("{tp:?}: nodes {first} and {node} lead in epoch {epoch}"),
             );
         }
-        self.note_leader(epoch, log);
         // A leader may learn late of its own election. It need not have the records that later leaders
         // committed.
         let due = |offset: &Offset| self.committed[at(*offset)].1 < epoch;
@@ -103,9 +79,25 @@ impl History {
         (from..to.min(self.end())).find(|offset| !log.is_some_and(|log| self.is_in(log, *offset)))
     }
 
-    /// Returns the first offset, starting with `from`, whose committed record is in none of the logs.
-    fn lost_everywhere(&self, from: Offset, logs: &[&Log]) -> Option<Offset> {
-        (from..self.end()).find(|offset| !logs.iter().any(|log| self.is_in(log, *offset)))
+    /// Checks that a follower in `epoch` keeps the records that were committed up to this epoch.
+    pub(super) fn truncated(
+        &self,
+        node: NodeId,
+        tp: TopicPartitionId,
+        epoch: LeaderEpoch,
+        removed: &[(Offset, Entry)],
+    ) -> Result<(), Violation> {
+        let is_committed = |(offset, entry): &&(Offset, Entry)| {
+            let committed = self.committed.get(at(*offset));
+            *offset >= self.deleted && committed.is_some_and(|(it, since)| it == entry && *since <= epoch)
+        };
+        match removed.iter().find(is_committed).filter(|_| !self.unclean.is_past(epoch)) {
+            Some((offset, _)) => {
+                let what = format!("{tp:?}: node {node} truncates the committed record at {offset}");
+                wrong("truncated-committed", what)
+            }
+            None => Ok(()),
+        }
     }
 
     pub(super) fn acked(
@@ -116,9 +108,6 @@ impl History {
     ) -> Result<(), Violation> {
         for index in 0..count {
             let offset = base + index;
-            if offset >= self.tainted {
-                return Ok(());
-            }
             let entry = self.committed.get(at(offset)).map(|(entry, _)| (entry.content, entry.index));
             if entry != Some((content, index)) && !self.unclean.is_lost(offset, content, index) {
                 let what = format!(
@@ -130,6 +119,11 @@ impl History {
         Ok(())
     }
 
+    /// True if an allowed loss has left no record at `offset`.
+    pub(super) fn is_gap(&self, offset: Offset) -> bool {
+        self.committed.get(at(offset)).is_some_and(|(entry, _)| *entry == Entry::GAP)
+    }
+
     pub(super) fn consumed(
         &mut self,
         tp: TopicPartitionId,
@@ -139,7 +133,7 @@ impl History {
         let mut next = from;
         for batch in batches {
             let base = batch.facts.base_offset;
-            if base > next && base < self.tainted {
+            if (next..base).any(|offset| !self.is_gap(offset)) {
                 return wrong(
                     "consumed-is-committed",
                     format!("{tp:?}: a consumer at offset {next} received offset {base}"),
@@ -150,7 +144,7 @@ impl History {
                     Entry { leader_epoch: batch.leader_epoch, content: batch.content, index: offset - base };
                 let committed = self.committed.get(at(offset)).map(|(entry, _)| *entry);
                 let lost = self.unclean.is_lost(offset, entry.content, entry.index);
-                if offset < self.tainted && committed != Some(entry) && !lost {
+                if committed != Some(entry) && !lost && !self.may_differ(offset) {
                     let what =
                         format!("{tp:?}: a consumer read {entry:?} at {offset}; committed is {committed:?}");
                     return wrong("consumed-is-committed", what);
@@ -175,7 +169,7 @@ impl History {
         }
         // Sequence numbers begin again with the epoch of each transaction. `oracle/transactions.rs` checks
         // these records.
-        if facts.producer_id < 0 || facts.transactional || self.tainted < Offset::MAX {
+        if facts.producer_id < 0 || facts.transactional {
             return Ok(());
         }
         // A leader accepts any first sequence number from an unknown producer. A producer is unknown to the
@@ -200,7 +194,7 @@ impl History {
         (from, to): (Offset, Offset),
     ) -> Result<(), Violation> {
         let highest = self.high_watermarks.entry(epoch).or_insert(to);
-        if to < *highest && to < self.tainted {
+        if to < *highest {
             let what = format!("{tp:?}: high watermark {highest} in epoch {epoch} moves from {from} to {to}");
             return wrong("high-watermark-monotone", what);
         }
@@ -231,7 +225,7 @@ impl Oracle {
             return Ok(());
         }
         let known = Offset::try_from(history.len()).expect("few");
-        for offset in from..to.min(known).min(history.tainted) {
+        for offset in from..to.min(known) {
             if !history.is_in(log, offset) {
                 let (has, committed) = (log.entry(offset), history.committed[at(offset)].0);
                 let what = format!(
@@ -240,7 +234,7 @@ impl Oracle {
                 return wrong("equal-below-high-watermark", what);
             }
         }
-        if to <= known || history.tainted < Offset::MAX {
+        if to <= known {
             return Ok(());
         }
         if !leads {
@@ -252,6 +246,10 @@ impl Oracle {
         let mut at = known;
         while at < to {
             let Some(batch) = log.batch_at(at).cloned() else {
+                if self.partitions.entry(tp).or_default().commit_gap(epoch) {
+                    at += 1;
+                    continue;
+                }
                 return wrong(
                     "equal-below-high-watermark",
                     format!("{tp:?}: node {node} lacks {at}, below its high watermark {to}"),
@@ -292,7 +290,7 @@ impl Oracle {
     }
 
     /// Checks that one in-sync replica has the committed records in this range. Skips a replica that lost
-    /// records in a power cut and has not registered since.
+    /// records by a fault of its disk and has not registered since.
     pub(super) fn has_all(
         &self,
         member: NodeId,
@@ -301,14 +299,17 @@ impl Oracle {
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         let Some(history) = self.partitions.get(&tp) else { return Ok(()) };
-        let damaged = disks.0.get(&member).is_some_and(|node| node.damaged);
-        if damaged || history.awaits_unclean() {
+        if self.damaged.contains(&member) || history.awaits_unclean() {
             return Ok(());
         }
         match history.lacks(disks.log(member, tp), from, to) {
             Some(offset) => {
-                let what =
-                    format!("{tp:?}: node {member} is in sync and lacks the committed record at {offset}");
+                let (has, deleted) =
+                    (disks.log(member, tp).map(|log| log.start()..log.end()), history.deleted);
+                let what = format!(
+                    "{tp:?}: node {member} is in sync with {has:?} and lacks the committed record at {offset}; \
+                     {deleted} are deleted"
+                );
                 wrong("in-sync-have-all", what)
             }
             None => Ok(()),
@@ -322,76 +323,13 @@ impl Oracle {
             .partitions
             .get(&tp)
             .is_none_or(|it| !it.unclean.has_happened() && !it.awaits_unclean() && it.deleted == 0);
-        if leads && lossless && self.tainted_from(tp) == Offset::MAX {
+        if leads && lossless {
             return wrong(
                 "producer-known",
                 format!("{tp:?}: leader {from} has forgotten the last batch of a producer"),
             );
         }
         Ok(())
-    }
-
-    pub(super) fn holders(&self, tp: TopicPartitionId) -> Vec<NodeId> {
-        self.image.partition_by_id(tp.topic, tp.partition).map_or_else(Vec::new, |it| holders(it))
-    }
-
-    /// Taints the partition if no undamaged holder has all committed records.
-    pub(super) fn taint_if_lost(&mut self, tp: TopicPartitionId, disks: &Disks<'_>) {
-        let Some(history) = self.partitions.get(&tp).filter(|it| !it.awaits_unclean()) else { return };
-        let logs = self.undamaged(&self.holders(tp), tp, disks);
-        if let Some(offset) = history.lost_everywhere(0, &logs) {
-            self.taint(tp, offset);
-        }
-    }
-
-    fn undamaged<'a>(&self, holders: &[NodeId], tp: TopicPartitionId, disks: &'a Disks<'_>) -> Vec<&'a Log> {
-        let undamaged = holders.iter().filter(|holder| disks.0.get(holder).is_some_and(|it| !it.damaged));
-        undamaged.filter_map(|holder| disks.log(*holder, tp)).collect()
-    }
-
-    fn taint(&mut self, tp: TopicPartitionId, offset: Offset) {
-        let history = self.partitions.entry(tp).or_default();
-        history.tainted = history.tainted.min(offset);
-        self.transactions.tainted = true;
-        if self.image.topic_by_id(tp.topic).is_some_and(|topic| &*topic.name == OFFSETS_TOPIC) {
-            self.groups.tainted = true;
-        }
-    }
-
-    /// True if a power cut on `node` would destroy the last copy of a committed record.
-    pub(crate) fn would_lose(&self, node: NodeId, disks: &Disks<'_>) -> bool {
-        self.partitions.keys().any(|tp| {
-            let synced = disks.log(node, *tp).map_or(0, Log::synced);
-            self.last_copy(*tp, node, synced, disks).is_some()
-        })
-    }
-
-    /// Returns the first committed offset, starting with `end`, that only `node` still holds.
-    fn last_copy(
-        &self,
-        tp: TopicPartitionId,
-        node: NodeId,
-        end: Offset,
-        disks: &Disks<'_>,
-    ) -> Option<Offset> {
-        let history = self.partitions.get(&tp).filter(|it| !it.awaits_unclean())?;
-        let holders = self.holders(tp);
-        if !holders.contains(&node) {
-            return None;
-        }
-        let others: Vec<NodeId> = holders.into_iter().filter(|holder| *holder != node).collect();
-        history.lost_everywhere(end, &self.undamaged(&others, tp, disks))
-    }
-
-    /// Notes a power cut on `node`, and taints partitions that lost their last copy of a record.
-    pub(crate) fn power_was_cut(&mut self, node: NodeId, disks: &Disks<'_>) {
-        let tps: Vec<TopicPartitionId> = self.partitions.keys().copied().collect();
-        for tp in tps {
-            let end = disks.log(node, tp).map_or(0, Log::end);
-            if let Some(offset) = self.last_copy(tp, node, end, disks) {
-                self.taint(tp, offset);
-            }
-        }
     }
 
     /// Returns a difference between replicas, or a partition that has not recovered. Called after all faults
@@ -413,27 +351,33 @@ impl Oracle {
                 if partition.isr.len() != partition.replicas.len() {
                     return Some(format!("not all replicas of {name} are in sync: {partition:?}"));
                 }
-                let leader = disks.log(partition.leader, tp)?;
+                let Some(leader) = disks.log(partition.leader, tp) else {
+                    return Some(format!("the leader of {name} has no log"));
+                };
+                let committed = self.partitions.get(&tp);
                 for replica in &partition.replicas {
                     let Some(log) = disks.log(*replica, tp) else {
                         return Some(format!("node {replica} has no log of {name}"));
                     };
-                    let start = leader.start().max(log.start());
-                    let differs =
-                        (start..leader.end()).find(|offset| leader.entry(*offset) != log.entry(*offset));
-                    if log.end() != leader.end() || log.start() < leader.start() || differs.is_some() {
+                    let start = leader.first_offset().max(log.first_offset());
+                    let differs = (start..leader.end()).find(|offset| {
+                        leader.entry(*offset) != log.entry(*offset)
+                            && !committed.is_some_and(|it| it.may_differ(*offset))
+                    });
+                    if log.end() != leader.end()
+                        || log.first_offset() < leader.first_offset()
+                        || differs.is_some()
+                    {
                         let ranges = [leader, log].map(|log| log.start()..log.end());
                         let what = format!("have {ranges:?}, differ at {differs:?}");
                         return Some(format!("{name} on {} and {replica}: {what}", partition.leader));
                     }
                 }
-                let committed = self.partitions.get(&tp);
                 if let Some(offset) = committed.and_then(|it| it.lacks(Some(leader), 0, Offset::MAX)) {
                     return Some(format!("{name} has lost the committed record at {offset}"));
                 }
                 let seen = committed.map_or(0, History::len);
-                let tainted = self.tainted_from(tp) < Offset::MAX;
-                if !tainted && Offset::try_from(seen).ok() != Some(leader.end()) {
+                if Offset::try_from(seen).ok() != Some(leader.end()) {
                     return Some(format!("{name} ends at {}, {seen} records are committed", leader.end()));
                 }
             }

@@ -70,7 +70,7 @@ impl Oracle {
     /// Returns data of deleted topics that still exists. Called after all faults are healed.
     pub(super) fn leftovers(&self, disks: &Disks<'_>) -> Option<String> {
         for topic in self.topics.0.keys().filter(|id| self.image.topic_by_id(**id).is_none()) {
-            let holds = |disk: &crate::log::Disk| disk.logs.keys().any(|tp| tp.topic == *topic);
+            let holds = |disk: &crate::disk::Disk| disk.logs.keys().any(|tp| tp.topic == *topic);
             if let Some((id, _)) = disks.0.iter().find(|(_, node)| holds(&node.disk)) {
                 return Some(format!("{topic} is deleted, but still on the disk of {id}"));
             }

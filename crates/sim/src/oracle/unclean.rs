@@ -1,5 +1,8 @@
-//! Checks of unclean elections. If such an election is allowed, the new leader's log defines which records
-//! are committed. All other checks stay.
+//! Checks of elections from outside the in-sync and eligible replicas. The new leader's log defines which
+//! records are committed. All other checks stay.
+//!
+//! If the topic or the operator allows an unclean election, the leader may lack any record. Every other such
+//! election is a recovery: the leader may only lack records that no replica has.
 //!
 //! The election is committed before the new leader starts. Meanwhile the old leader may commit more records.
 //! When the new leader starts, the records that its log lacks are lost. Later reports from earlier epochs do
@@ -11,21 +14,32 @@ use ottla_metadata::{Fact, Image, Partition};
 use ottla_protocol::persisted::metadata::MetadataRecord;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
-use super::{Oracle, Violation, partition::History, wrong};
+use super::{Disks, Oracle, Violation, partition::History, wrong};
 use crate::{
     broker::{OFFSETS_TOPIC, UNCLEAN_ELECTION},
     log::{Entry, Log},
 };
 
+/// The election of a leader that was neither in sync nor eligible.
+struct Election {
+    epoch: LeaderEpoch,
+    /// True if the topic or the operator allows the loss of records.
+    allowed: bool,
+    /// The replicas whose records the leader must have otherwise.
+    due: Vec<NodeId>,
+}
+
 /// The effects of unclean elections on one partition.
 #[derive(Default)]
 pub(super) struct Unclean {
-    /// Epoch of an election whose leader has not started yet.
-    awaited: Option<LeaderEpoch>,
-    /// Epoch of the last election whose leader has started.
+    /// An election whose leader has not started yet.
+    awaited: Option<Election>,
+    /// Epoch of the last election that was unclean or lost records, if its leader has started.
     epoch: Option<LeaderEpoch>,
-    /// No election lost a record before this offset.
-    forked: Option<Offset>,
+    /// The log end of that leader at its start. Its log may have gaps before this offset.
+    damaged_before: Offset,
+    /// True if an election did not have to compare the logs of all replicas.
+    skipped_logs: bool,
     /// Committed records that were lost: offset, batch, index in the batch.
     lost: BTreeSet<(Offset, u64, Offset)>,
 }
@@ -39,6 +53,11 @@ impl Unclean {
     /// True if an unclean election has happened. Leaders may have forgotten producers since.
     pub(super) fn has_happened(&self) -> bool {
         self.epoch.is_some()
+    }
+
+    /// True if committed records were lost.
+    pub(super) fn has_lost(&self) -> bool {
+        !self.lost.is_empty()
     }
 
     pub(super) fn note_lost(&mut self, offset: Offset, entry: Entry) {
@@ -57,25 +76,30 @@ impl History {
         self.unclean.awaited.is_some()
     }
 
-    /// Returns the offset before which no committed record may be lost.
-    pub(super) fn kept_before(&self) -> Offset {
-        self.tainted.min(self.unclean.forked.unwrap_or(Offset::MAX))
+    /// Returns the offset of the first committed record that `log` lacks, or the end of the committed records.
+    /// Deleted records do not count.
+    fn kept_by(&self, log: Option<&Log>) -> Offset {
+        self.lacks(log, 0, Offset::MAX).unwrap_or(Offset::MAX).max(self.deleted).min(self.end())
     }
 
-    /// Notes that a leader starts. After an unclean election its log defines what is committed.
-    pub(super) fn note_leader(&mut self, epoch: LeaderEpoch, log: &Log) {
-        let Some(elected) = self.unclean.awaited.filter(|elected| *elected <= epoch) else { return };
-        self.unclean.awaited = None;
-        self.unclean.epoch = Some(elected);
-        let committed = Offset::try_from(self.committed.len()).expect("few");
-        let fork = (0..committed).find(|offset| !self.is_in(log, *offset)).unwrap_or(committed);
+    /// True if replicas may differ at `offset`. A leader with a gap there was elected without a comparison of
+    /// all logs, and its followers keep their records in the gap.
+    pub(super) fn may_differ(&self, offset: Offset) -> bool {
+        self.unclean.skipped_logs && self.is_gap(offset)
+    }
+
+    /// Lets the log of the leader that was `elected` in this epoch define what is committed.
+    fn adopt(&mut self, elected: LeaderEpoch, log: &Log) {
+        (self.unclean.epoch, self.unclean.damaged_before) = (Some(elected), log.end());
+        let fork = self.lacks(Some(log), 0, Offset::MAX).unwrap_or(self.end());
         let kept = usize::try_from(fork).expect("not negative");
-        self.deleted = self.deleted.min(fork);
         for (offset, (entry, _)) in (fork..).zip(self.committed.split_off(kept)) {
             self.unclean.note_lost(offset, entry);
         }
-        self.unclean.forked = Some(self.unclean.forked.unwrap_or(Offset::MAX).min(fork));
         self.recommit(fork, elected, log);
+        // The high watermark begins at the first offset of the log, without a move.
+        while self.end() < log.first_offset() && log.entry(self.end()).is_none() && self.commit_gap(elected) {
+        }
         self.producers.clear();
         let end = Offset::try_from(self.committed.len()).expect("few");
         for batch in log.read(0, end, usize::MAX) {
@@ -85,9 +109,17 @@ impl History {
             }
         }
     }
-}
 
-impl History {
+    /// Commits an offset without a record, if the gap comes from a damaged log that was the best one.
+    pub(super) fn commit_gap(&mut self, epoch: LeaderEpoch) -> bool {
+        let is_allowed = self.end() < self.unclean.damaged_before;
+        if is_allowed {
+            self.committed.push((Entry::GAP, epoch));
+            self.producers.clear();
+        }
+        is_allowed
+    }
+
     /// Commits records again that an earlier unclean election lost and that the new leader still has. The
     /// leader's high watermark may already be past these records.
     fn recommit(&mut self, from: Offset, elected: LeaderEpoch, log: &Log) {
@@ -102,12 +134,45 @@ impl History {
 }
 
 impl Oracle {
-    /// Checks leaders that were elected from outside the in-sync set.
-    pub(super) fn check_unclean(
+    /// Checks a leader that starts.
+    pub(super) fn led(
         &mut self,
-        before: &Image,
-        tps: &[TopicPartitionId],
+        node: NodeId,
+        tp: TopicPartitionId,
+        epoch: LeaderEpoch,
+        disks: &Disks<'_>,
     ) -> Result<(), Violation> {
+        let Some(log) = disks.log(node, tp) else { return Ok(()) };
+        let history = self.partitions.entry(tp).or_default();
+        if let Some(election) = history.unclean.awaited.take_if(|election| election.epoch <= epoch) {
+            let kept = history.kept_by(Some(log));
+            if !election.allowed && kept < history.end() {
+                let has_more = |other: &&NodeId| history.kept_by(disks.log(**other, tp)) > kept;
+                if let Some(other) = election.due.iter().find(has_more) {
+                    let what =
+                        format!("{tp:?}: node {node} leads without the record at {kept}, which {other} has");
+                    return wrong("most-complete-leads", what);
+                }
+                if !disks.0.keys().any(|other| has_more(&other)) {
+                    history.durability.check_loss(tp, kept, self.variant.always_syncs)?;
+                }
+            }
+            let loses = history.lacks(Some(log), 0, Offset::MAX).is_some();
+            // An old leader that stays away may still commit records.
+            let has_gap = (history.end()..log.end()).any(|offset| log.entry(offset).is_none());
+            if election.allowed || loses || has_gap || self.variant.ends_recovery_wait {
+                history.adopt(election.epoch, log);
+                history.durability.lost_from(history.end());
+            }
+            let topic = self.image.topic_by_id(tp.topic);
+            self.transactions.tainted |= loses;
+            self.groups.tainted |= loses && topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC);
+        }
+        history.led(node, tp, epoch, log)
+    }
+
+    /// Notes leaders that were elected from outside the in-sync and eligible replicas.
+    pub(super) fn note_elections(&mut self, before: &Image, tps: &[TopicPartitionId]) {
         for tp in tps {
             let (Some(old), Some(after)) = (
                 before.partition_by_id(tp.topic, tp.partition),
@@ -124,14 +189,16 @@ impl Oracle {
             let allowed =
                 before.configs.topic_value(&topic.name, UNCLEAN_ELECTION).is_some_and(|it| &**it == "true")
                     || self.unclean_asked.contains(&topic.name);
-            // Without eligible replicas, the last known leader may be elected (KIP-966).
-            if !allowed && old.last_known_elr != [after.leader] {
-                return wrong("unclean-only-where-allowed", format!("{tp:?}: from {old:?} to {after:?}"));
-            }
-            self.groups.tainted |= &*topic.name == OFFSETS_TOPIC;
-            self.partitions.entry(*tp).or_default().unclean.awaited = Some(after.leader_epoch);
+            let is_away = |node: &NodeId| !before.broker(*node).is_some_and(|broker| broker.is_active());
+            // After the timeout, the election need not wait for a replica that stays away.
+            let is_due = |node: &NodeId| !(self.variant.ends_recovery_wait && is_away(node));
+            let due: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();
+            let unclean = &mut self.partitions.entry(*tp).or_default().unclean;
+            let allowed = allowed || unclean.awaited.as_ref().is_some_and(|earlier| earlier.allowed);
+            unclean.skipped_logs |= allowed || due.len() < after.replicas.len();
+            unclean.awaited = Some(Election { epoch: after.leader_epoch, allowed, due });
+            self.recoveries += usize::from(!allowed);
         }
-        Ok(())
     }
 }
 

@@ -1,13 +1,16 @@
 //! Messages between nodes and clients: how they travel, and how connections break.
 
+use ottla_controller::Answer;
 use ottla_types::NodeId;
 
 use super::{Actor, Event, World};
-use crate::{env::Addr, message::Message, network::Passage, oracle::Violation};
+use crate::{env::Addr, message::Message, network::Passage, oracle::Violation, replica::SYNC_MS};
 
 /// Maximum delay in microseconds of a request that is ambiguous when it is late. The request is lost after
 /// that. The limit is shorter than all request timeouts.
 const LATEST_US: u64 = 450_000;
+/// Time in microseconds for which a leader gets no metadata after it has missed a decision.
+const HIDDEN_US: u64 = 2_500_000;
 
 /// True if a message must be dropped. Its sender repeats it only after the limit, when the first one can no longer arrive.
 pub(super) fn is_too_late(message: &Message, sent: u64, now: u64) -> bool {
@@ -22,7 +25,9 @@ impl World {
         sent: u64,
         message: Box<Message>,
     ) -> Result<(), Violation> {
-        if let Some(left) = self.paused(to) {
+        let is_metadata = matches!(*message, Message::Committed(_) | Message::LogFetched { .. });
+        let stale = self.nodes.get(&to).filter(|node| is_metadata && node.stale_until > self.now);
+        if let Some(left) = self.paused(to).or(stale.map(|node| node.stale_until - self.now)) {
             self.after(left, Event::Deliver { from, to, life, sent, message });
             return Ok(());
         }
@@ -50,6 +55,14 @@ impl World {
 
     pub(super) fn post(&mut self, from: Addr, to: Addr, message: Message) {
         let (life, sent) = (self.life(to), self.now);
+        if self.hides_decision(&message) {
+            return self.delay_metadata(to, HIDDEN_US);
+        }
+        if from == to && matches!(message, Message::Command { .. }) {
+            // The controller of the same process is near, but it must sync its decision.
+            let us = self.rng.between(100, SYNC_MS * 1000).unsigned_abs();
+            return self.after(us, Event::Deliver { from, to, life, sent, message: Box::new(message) });
+        }
         if from == to || message.is_loose() {
             for us in self.network.deliveries(&mut self.rng, from, to) {
                 self.after(us, Event::Deliver { from, to, life, sent, message: Box::new(message.clone()) });
@@ -75,6 +88,13 @@ impl World {
                 }
             }
         }
+    }
+
+    /// True if a leader shall not learn the controller's decision about its in-sync set.
+    fn hides_decision(&mut self, message: &Message) -> bool {
+        let Message::Answer { answer: Ok(answer), .. } = message else { return false };
+        let is_on = self.variant.hides_decisions && !self.nemesis.is_over;
+        is_on && matches!(**answer, Answer::AlterPartition(_)) && self.rng.permille(400)
     }
 
     pub(super) fn disconnect(&mut self, who: Addr, from: Addr, at: u64) {

@@ -47,7 +47,7 @@ impl World {
     pub(super) fn check_notes(&mut self, addr: Addr, notes: Vec<Note>) -> Result<(), Violation> {
         let mut stopped = false;
         for note in notes {
-            if self.trace.is_on() {
+            if self.trace.is_on() && !matches!(note, Note::Copied { .. }) {
                 let text = match &note {
                     Note::Trace(text) => text.clone(),
                     Note::Facts { from } => self.describe_records(addr, *from),
@@ -60,15 +60,11 @@ impl World {
                 self.trace_line(addr, &text);
             }
             stopped |= matches!(note, Note::Stopped);
-            if let Note::Registered = note
-                && let Some(node) = self.nodes.get_mut(&addr)
-            {
-                node.damaged = false;
-            }
             self.oracle.on(addr, &note, &Disks(&self.nodes))?;
         }
         if stopped {
             self.end(addr, End::Stopped);
+            crate::nemesis::damage_stopped(self, addr);
             let rest = self.rng.between(50_000, 1_500_000).unsigned_abs();
             self.restart_after(rest, addr);
         }

@@ -1,0 +1,182 @@
+//! Applies each image of the metadata to the replicas and coordinators of a broker.
+
+use std::sync::Arc;
+
+use ottla_groups::{self as groups, DeletedTopic, Groups};
+use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned, Topic, TopicsDelta, feature};
+use ottla_partition::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules};
+use ottla_transactions::{self as transactions, Transactions};
+use ottla_types::TopicPartitionId;
+
+use super::Broker;
+use crate::{Fault, disk::Disk, env::Env, replica::Replica};
+
+/// `replica.lag.time.max.ms`.
+pub(crate) const LAG_MS: i64 = 800;
+const MIN_ISR: &str = "min.insync.replicas";
+/// The configuration that allows unclean leader elections.
+pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+
+impl Broker {
+    /// Takes new metadata from the feed, or from the controller of this process.
+    pub(super) fn on_metadata(&mut self, env: &mut Env<'_>, disk: &mut Disk, image: Arc<Image>) {
+        // Delayed images can overtake each other.
+        if image.position.offset <= self.image.position.offset {
+            return;
+        }
+        let own = image.broker(self.id);
+        self.last_epoch = own.map_or(-1, |broker| broker.epoch);
+        // An image without the current registration still has the assignments of this broker's previous run.
+        let registered = own.is_some_and(|broker| broker.incarnation_id == self.incarnation);
+        if registered || env.has(Fault::LeadBeforeRegistration) {
+            self.apply_image(env, disk, &image);
+        }
+    }
+
+    /// Simulates `ReplicaManager::apply_image`, followed by `Coordinators::apply_image`.
+    fn apply_image(&mut self, env: &mut Env<'_>, disk: &mut Disk, image: &Arc<Image>) {
+        let before = std::mem::replace(&mut self.image, Arc::clone(image));
+        let first = before.position.offset < 0;
+        let delta = TopicsDelta::between(&before, image);
+        let stay = env.has(Fault::ServeDeletedTopics);
+        for topic in delta.deleted.iter().filter(|_| !stay) {
+            for (number, _) in topic.iter() {
+                self.drop_replica(env, disk, TopicPartitionId { topic: topic.id, partition: number });
+            }
+        }
+        let mut topics: Vec<&Arc<Topic>> =
+            delta.created.iter().chain(delta.changed.iter().map(|it| &it.1)).collect();
+        topics.sort_by_key(|topic| topic.id);
+        for topic in topics {
+            self.host_topic(env, disk, image, topic);
+        }
+        if !Arc::ptr_eq(&before.brokers, &image.brokers) {
+            self.reconnect_fetchers(&before);
+            let brokers = registrations(image);
+            let leading: Vec<_> =
+                self.replicas.values().filter(|it| it.leads().is_some()).map(|it| it.tp).collect();
+            for tp in leading {
+                let event = Event::Brokers(brokers.clone());
+                self.with_replica(env, disk, tp, |replica, env, log, done| replica.on(env, log, event, done));
+            }
+        }
+        if !Arc::ptr_eq(&before.configs, &image.configs) {
+            self.apply_settings(env, disk, image);
+        }
+        if first {
+            let strays: Vec<_> =
+                disk.logs.keys().filter(|tp| !self.replicas.contains_key(tp)).copied().collect();
+            for tp in strays {
+                disk.remove_log(tp);
+            }
+        }
+        self.follow_leadership::<Groups>(env, disk, image);
+        self.follow_leadership::<Transactions>(env, disk, image);
+        let deleted =
+            delta.deleted.iter().map(|topic| DeletedTopic { name: topic.name.clone(), id: topic.id });
+        let deleted: Vec<_> = deleted.collect();
+        if !deleted.is_empty() {
+            self.notify_all::<Groups>(env, disk, &groups::Command::TopicsDeleted(deleted));
+        }
+        let version = |image: &Image| image.features.level(feature::TRANSACTION_VERSION);
+        if version(&before) != version(image) {
+            let command = transactions::Command::SetVersion(version(image));
+            self.notify_all::<Transactions>(env, disk, &command);
+        }
+    }
+
+    fn drop_replica(&mut self, env: &mut Env<'_>, disk: &mut Disk, tp: TopicPartitionId) {
+        if let (Some(mut replica), Some(log)) = (self.replicas.remove(&tp), disk.logs.get_mut(&tp)) {
+            replica.retire(env, log, &mut self.done);
+        }
+        self.proposals.remove(&tp);
+        self.follow(env, tp);
+        disk.remove_log(tp);
+    }
+
+    fn host_topic(&mut self, env: &mut Env<'_>, disk: &mut Disk, image: &Image, topic: &Topic) {
+        for (number, assigned) in topic.iter() {
+            let tp = TopicPartitionId { topic: topic.id, partition: number };
+            if !assigned.is_replica(self.id) {
+                if self.replicas.contains_key(&tp) {
+                    self.drop_replica(env, disk, tp);
+                }
+                continue;
+            }
+            if !self.replicas.contains_key(&tp) {
+                let unclean = self.has_crashed && disk.logs.contains_key(&tp);
+                let log = disk.claim(&topic.name, tp, env.has(Fault::ClaimLogByName));
+                let replica = Replica::open(self.id, tp, log, rules(image, &topic.name), unclean);
+                self.replicas.insert(tp, replica);
+            }
+            self.assign(env, disk, (image, rules(image, &topic.name)), tp, assigned);
+        }
+    }
+
+    fn assign(
+        &mut self,
+        env: &mut Env<'_>,
+        disk: &mut Disk,
+        (image, rules): (&Image, Rules),
+        tp: TopicPartitionId,
+        assigned: &Assigned,
+    ) {
+        let usurps = env.has(Fault::TwoLeaders)
+            && assigned.preferred_replica() == self.id
+            && assigned.has_leader()
+            && assigned.is_in_sync(self.id);
+        let event = if assigned.leader == self.id || usurps {
+            Event::Lead(LeaderTerm {
+                leader_epoch: assigned.leader_epoch,
+                partition_epoch: assigned.partition_epoch,
+                replicas: assigned.replicas.clone(),
+                isr: assigned.isr.clone(),
+                recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
+                brokers: registrations(image),
+                rules,
+            })
+        } else {
+            Event::Follow { leader: assigned.leader, leader_epoch: assigned.leader_epoch }
+        };
+        let followed = self.replicas[&tp].follows();
+        self.with_replica(env, disk, tp, |replica, env, log, done| {
+            let follows_anew =
+                replica.epoch() != assigned.leader_epoch && assigned.leader != replica.partition.node();
+            let proposal = replica.on(env, log, event, done);
+            if follows_anew && env.has(Fault::TruncateToHighWatermark) {
+                let to = replica.partition.high_watermark();
+                let end = ottla_partition::EpochEnd { epoch: i32::MAX, end_offset: to };
+                replica.on(env, log, Event::Diverged(end), done);
+            }
+            proposal
+        });
+        if self.replicas[&tp].follows() != followed {
+            self.follow(env, tp);
+        }
+    }
+
+    fn apply_settings(&mut self, env: &mut Env<'_>, disk: &mut Disk, image: &Image) {
+        let tps: Vec<TopicPartitionId> = self.replicas.keys().copied().collect();
+        for tp in tps {
+            let Some(topic) = image.topic_by_id(tp.topic) else { continue };
+            let event = Event::RulesChanged(rules(image, &topic.name));
+            self.with_replica(env, disk, tp, |replica, env, log, done| replica.on(env, log, event, done));
+        }
+    }
+}
+
+fn registrations(image: &Image) -> Brokers {
+    Brokers::new(
+        image.brokers.values().map(|broker| {
+            (broker.id, BrokerRegistration { epoch: broker.epoch, active: broker.is_active() })
+        }),
+    )
+}
+
+fn rules(image: &Image, topic: &str) -> Rules {
+    let own = image.configs.topic_value(topic, MIN_ISR);
+    let default = image.configs.broker_default();
+    let set = own.or_else(|| default.get(MIN_ISR));
+    let min_insync_replicas = set.and_then(|value| value.trim().parse().ok()).unwrap_or(1);
+    Rules { min_insync_replicas, replica_lag_time_max_ms: LAG_MS }
+}

@@ -1,0 +1,86 @@
+//! Requests of followers to a leader: Fetch in a session (KIP-227), and ListOffsets.
+//!
+//! The sessions simulate `fetch_session.rs` of `ottla-router`. A response always has all partitions.
+
+use std::collections::BTreeMap;
+
+use ottla_partition::{
+    FetchPosition,
+    fetcher::{PartitionFetch, SessionRequest},
+};
+use ottla_types::{ErrorCode, LeaderEpoch, TopicPartitionId};
+
+use super::Broker;
+use crate::{
+    Fault,
+    disk::Disk,
+    env::{Addr, Env},
+    message::{FetchPartition, Message, Reader},
+};
+
+/// The partitions that a leader remembers for one follower.
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    id: i32,
+    /// Epoch of the next request.
+    epoch: i32,
+    partitions: BTreeMap<TopicPartitionId, PartitionFetch>,
+}
+
+impl Session {
+    fn update(&mut self, env: &mut Env<'_>, request: SessionRequest) -> Result<(), ErrorCode> {
+        if request.session_epoch == 0 {
+            *self = Self { id: i32::try_from(env.id()).expect("few"), ..Self::default() };
+        } else if request.session_id != self.id {
+            return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+        } else if request.session_epoch != self.epoch {
+            return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
+        }
+        self.epoch += 1;
+        self.partitions.retain(|tp, _| !request.forgotten.contains(tp));
+        self.partitions.extend(request.partitions);
+        Ok(())
+    }
+}
+
+impl Broker {
+    pub(super) fn serve_follower(
+        &mut self,
+        env: &mut Env<'_>,
+        disk: &mut Disk,
+        (broker, id): (Addr, u64),
+        broker_epoch: i64,
+        request: SessionRequest,
+    ) {
+        let session = self.sessions.entry(broker).or_default();
+        if let Err(error) = session.update(env, request) {
+            return env.send(broker, Message::Replicated { id, session: Err(error), partitions: Vec::new() });
+        }
+        let partitions = session.partitions.iter().map(|(tp, fetch)| {
+            let position = FetchPosition {
+                from: fetch.offset,
+                current_leader_epoch: fetch.leader_epoch,
+                last_fetched_epoch: if env.has(Fault::SkipTruncation) { -1 } else { fetch.last_epoch },
+                leader_only: true,
+            };
+            FetchPartition { tp: *tp, position, log_start: fetch.log_start }
+        });
+        let (reader, session) = (Reader::Follower { broker, broker_epoch }, Some(session.id));
+        let partitions = partitions.collect();
+        self.serve_fetch(env, disk, (broker, id), (reader, session), partitions);
+    }
+
+    /// Answers with the start and end of the logs that this broker leads.
+    pub(super) fn serve_ranges(
+        &self,
+        env: &mut Env<'_>,
+        (to, id): (Addr, u64),
+        partitions: Vec<(TopicPartitionId, LeaderEpoch)>,
+    ) {
+        let ranges = partitions.into_iter().map(|(tp, epoch)| {
+            let leader = self.replicas.get(&tp).filter(|replica| replica.leads() == Some(epoch));
+            (tp, epoch, leader.map(|it| it.partition.log_start()..it.partition.log_end()))
+        });
+        env.send(to, Message::Located { id, ranges: ranges.collect() });
+    }
+}

@@ -1,0 +1,74 @@
+//! A monitor of a group's lag. It requests the committed offsets at a fixed pace, without waiting for answers.
+
+use std::sync::Arc;
+
+use ottla_groups::{Answer, Command, FetchTopic, OffsetFetch};
+use ottla_types::{ErrorCode, Millis, TopicId};
+
+use super::{Cluster, Known};
+use crate::{
+    broker::{OFFSETS_TOPIC, coordinator_of},
+    env::{Addr, Env, Note},
+    message::Message,
+};
+
+/// Time between two requests, in milliseconds.
+const PACE_MS: i64 = 40;
+
+#[derive(Debug)]
+pub(crate) struct Watcher {
+    group: Arc<str>,
+    topic: Arc<str>,
+    cluster: Cluster,
+    next: Millis,
+}
+
+impl Watcher {
+    pub(crate) fn new(group: &str, topic: &str) -> Self {
+        Self { group: group.into(), topic: topic.into(), cluster: Cluster::new(), next: Millis(0) }
+    }
+
+    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, from: Addr, message: Message) {
+        match message {
+            Message::MetadataIs { id, image } => self.cluster.take(env, id, image),
+            Message::GroupAnswer { id, answer } => match answer.map(|answer| *answer) {
+                Ok(Answer::OffsetFetch(fetched)) if fetched.error == ErrorCode::NONE => {
+                    for one in fetched.topics.into_iter().flat_map(|topic| topic.partitions) {
+                        let (group, topic) = (self.group.clone(), self.topic.clone());
+                        let (partition, offset) = (one.partition, one.offset);
+                        env.note(Note::OffsetFetched { id, from, group, topic, partition, offset });
+                    }
+                }
+                _ => self.cluster.refresh(),
+            },
+            Message::Disconnected => {
+                self.cluster.disconnected(env.now);
+                self.cluster.refresh();
+            }
+            _ => {}
+        }
+        self.on_time(env, known);
+    }
+
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &Known) {
+        self.cluster.on_time(env, known);
+        if self.next > env.now {
+            return;
+        }
+        self.next = env.now.plus(PACE_MS);
+        let Some((tp, coordinator)) = coordinator_of(&self.cluster.image, OFFSETS_TOPIC, &self.group) else {
+            return self.cluster.refresh();
+        };
+        let topic =
+            FetchTopic { name: self.topic.clone(), topic_id: TopicId::ZERO, partitions: vec![0, 1, 2] };
+        let fetch =
+            OffsetFetch { group_id: self.group.clone(), topics: Some(vec![topic]), require_stable: true };
+        let (id, command) = (env.id(), Box::new(Command::OffsetFetch(fetch)));
+        env.send(coordinator, Message::Group { id, partition: tp.partition, command });
+        env.note(Note::OffsetsAsked { id });
+    }
+
+    pub(crate) fn deadline(&self) -> Millis {
+        self.cluster.deadline().map_or(self.next, |deadline| deadline.min(self.next))
+    }
+}

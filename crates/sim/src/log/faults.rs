@@ -1,0 +1,85 @@
+//! Faults of the disk under a log: power cuts, failed syncs and lost files.
+//!
+//! A fault happens while no process runs. It can leave gaps, which the recovery must notice.
+
+use ottla_types::Offset;
+
+use super::Log;
+use crate::rng::Rng;
+
+impl Log {
+    /// Cuts the power. Each file keeps a random part of its unsynced batches, whatever the other files keep.
+    /// True if records are lost.
+    pub(crate) fn power_cut(&mut self, rng: &mut Rng) -> bool {
+        let before = self.batches.len();
+        for at in (0..self.files.len()).rev() {
+            let (base, end) = (self.files[at].base, self.files[at].end);
+            let dirty: Vec<Offset> = self.dirty.range(base..end).copied().collect();
+            let unwritten = match rng.below(3) {
+                0 => dirty.first().copied(),
+                1 => rng.pick(&dirty),
+                _ => None,
+            };
+            let hole = self.dropped.range(base..end).next().copied();
+            if let Some(kept) = unwritten.into_iter().chain(hole).min() {
+                self.shorten(at, kept, hole == Some(kept) || rng.permille(300));
+                // The name of a new file can be lost, too.
+                if kept == base && rng.permille(500) {
+                    self.files.remove(at);
+                }
+            }
+        }
+        self.dirty.clear();
+        if rng.permille(500) {
+            self.high_watermark = 0;
+        }
+        self.batches.len() < before
+    }
+
+    /// Fails a sync. As on Linux, the pages that were not written become clean and stay readable. True if there
+    /// are such pages.
+    pub(crate) fn fail_sync(&mut self, rng: &mut Rng) -> bool {
+        self.dropped.extend(self.dirty.extract_if(.., |_| rng.permille(600)));
+        !self.dropped.is_empty()
+    }
+
+    /// Writes the dirty pages and drops all pages, so that reads show what the disk has.
+    pub(super) fn drop_cache(&mut self) {
+        self.dirty.clear();
+        for at in 0..self.files.len() {
+            if let Some(hole) = self.dropped.range(self.files[at].base..self.files[at].end).next() {
+                self.shorten(at, *hole, true);
+            }
+        }
+    }
+
+    /// Shortens a file, removes one, or removes the whole directory. True if records are lost.
+    pub(crate) fn lose_files(&mut self, rng: &mut Rng) -> bool {
+        if self.files.is_empty() {
+            return false;
+        }
+        let (before, at) = (self.batches.len(), rng.index(self.files.len()));
+        let (base, end) = (self.files[at].base, self.files[at].end);
+        match rng.below(5) {
+            0 | 1 => {
+                let cut = self.batch_at(rng.between(base, end)).map_or(end, |batch| batch.facts.base_offset);
+                self.shorten(at, cut.max(base), rng.permille(500));
+            }
+            2 | 3 => {
+                self.shorten(at, base, false);
+                self.files.remove(at);
+            }
+            _ => {
+                self.forget(self.start..Offset::MAX);
+                self.files.clear();
+            }
+        }
+        self.batches.len() < before
+    }
+
+    /// Removes the batches of a file from `end` on.
+    fn shorten(&mut self, at: usize, end: Offset, is_torn: bool) {
+        self.forget(end.max(self.start)..self.files[at].end);
+        (self.files[at].end, self.files[at].is_torn) = (end, is_torn);
+    }
+}

@@ -1,0 +1,56 @@
+//! The start of a log: the real [`judge`] decides where it ends, and whether it has lost records.
+//!
+//! Simulates `recover.rs` and `rebuild.rs` of `ottla-storage`.
+
+use ottla_partition::recovery::{Expected, Gaps, Loss, Segment, judge};
+use ottla_types::Offset;
+
+use super::{File, Log};
+use crate::{Fault, env::Env};
+
+impl Log {
+    /// Finds the end of the log from its files. `unclean` is true if the last process did not close the log.
+    pub(crate) fn recover(&mut self, env: &Env<'_>, unclean: bool) {
+        if !self.dropped.is_empty() && !env.has(Fault::TrustPageCache) {
+            self.drop_cache();
+        }
+        let synced = self.checkpoint.unwrap_or(0);
+        let gaps = match self.checkpoint {
+            _ if env.has(Fault::AcceptGaps) => Gaps::NormalUpTo(Offset::MAX),
+            Some(_) => Gaps::Known,
+            None => Gaps::NormalUpTo(0),
+        };
+        let found: Vec<Segment> = self.files.iter().map(|file| self.verify(file)).collect();
+        let judgement = judge(&Expected { start: self.start, synced, gaps }, &found);
+        self.files.truncate(judgement.keep);
+        let end = self.files.last().map_or(self.start, |last| last.end.max(self.start));
+        if end < self.end || unclean {
+            self.epochs.truncate_to(end);
+        }
+        self.forget(end..Offset::MAX);
+        self.files.iter_mut().for_each(|file| file.is_torn = false);
+        (self.end, self.recovery_point) = (end, synced.clamp(self.start, end));
+        let loss = judgement.loss.filter(|_| !env.has(Fault::HideLoss));
+        self.loss = Loss::merge(self.loss, loss, end);
+        if self.checkpoint.is_some() || loss.is_some() {
+            self.accept_gaps();
+            self.checkpoint_recovery_point();
+        }
+    }
+
+    fn verify(&self, file: &File) -> Segment {
+        let empty = self.read(file.base, file.end, 1).is_empty();
+        Segment { base: file.base, end: file.end, empty, torn: file.is_torn }
+    }
+
+    /// Lets each file reach to the next one, because a new checkpoint knows the gaps.
+    fn accept_gaps(&mut self) {
+        let mut end = self.end;
+        for file in self.files.iter_mut().rev() {
+            (file.end, end) = (end, file.base);
+        }
+        if let Some(first) = self.files.first_mut() {
+            first.base = first.base.min(self.start);
+        }
+    }
+}
