@@ -79,12 +79,15 @@ impl Store {
 
     /// Truncates the log at the first damaged batch. The node fetches the rest again.
     fn truncate_damage(&mut self) -> Result<()> {
-        let mut next = self.applied.next;
+        let (mut next, start) = (self.applied.next, self.log.start());
         let read = self.log.read(next, &mut |batch| {
             let damaged = |why: String| Fault::Damaged { offset: next, why };
             batch.verify_crc().map_err(|error| damaged(error.to_string()))?;
             if batch.header.next_offset() <= next {
                 return Err(damaged("offsets decrease".into()));
+            }
+            if batch.header.base_offset > next.max(start) {
+                return Err(damaged("a segment is missing or cut".into()));
             }
             next = batch.header.next_offset();
             Ok(())

@@ -193,3 +193,23 @@ fn refuses_damaged_batches_and_gaps() {
     store.append(whole.slice(..whole.len() - 3)).expect("the disk works").expect("skipped");
     assert_eq!(store.end().offset, 0);
 }
+
+#[test]
+fn fetches_again_from_a_removed_segment() {
+    let dir = tempfile::tempdir().expect("a directory");
+    drop(open(dir.path(), u64::MAX));
+    let open = || {
+        let logs = LogDir::open(dir.path(), DirOptions::default(), Arc::new(SystemClock::new()));
+        let config = LogConfig { segment_bytes: 100, ..LogConfig::default() };
+        let log = SegmentLog::open(&logs.expect("opens"), config).expect("opens");
+        Store::open(log, u64::MAX, Arc::default()).expect("opens")
+    };
+    let mut store = open();
+    for (offset, name) in (0..).zip(["a", "b", "c"]) {
+        store.append(batch(offset, 1, name)).expect("the disk works").expect("appended");
+    }
+    let second = store.log.path().join("00000000000000000001.log");
+    drop(store);
+    std::fs::remove_file(second).expect("removed");
+    assert_eq!(open().end(), LogEnd { offset: 1, epoch: 1 });
+}
