@@ -81,7 +81,7 @@ pub(crate) fn recover<M: Machine>(
     if !is_alone && store.lost_term().is_none() && noted_term > store.hard_state().term {
         tracing::warn!(
             "Raft's store lacks epoch {noted_term}, which quorum-state names. This controller does not vote \
-             until it has caught up with the other voters"
+             until it is up to date"
         );
         store.set_rejoining(true)?;
     }

@@ -88,7 +88,7 @@ pub(super) fn for_rejoining<S>(
     let why = damage.map_or("raft's store lacks entries of the metadata log".into(), |fault| fault.problem());
     tracing::warn!(
         "This controller has lost a part of its state: {why}. It gets the metadata from the active controller, \
-         and does not vote until it has caught up with the other voters"
+         and does not vote until it is up to date"
     );
     // The metadata log has no raft ids. The leader's snapshot brings those of the voters.
     let is_static = matches!(options.initial_voters, InitialVoters::Static(_));
