@@ -1,3 +1,5 @@
+//! Tests of the judgement about a log.
+
 use super::*;
 
 fn whole(base: Offset, end: Offset) -> Segment {
