@@ -16,6 +16,8 @@ pub struct Verifications {
     /// Producer, its epoch, and the number of the verification.
     running: BTreeSet<(ProducerId, ProducerEpoch, u64)>,
     last: u64,
+    /// Number of the last verification before this broker resigned as the leader.
+    resigned: u64,
 }
 
 impl Verifications {
@@ -29,7 +31,8 @@ impl Verifications {
     /// Returns the result of a verification from the coordinator's answer: `NONE` permits the batch.
     ///
     /// If the transaction has ended since the verification began, the answer is about an earlier transaction. The
-    /// result is then `INVALID_TXN_STATE`.
+    /// result is then `INVALID_TXN_STATE`. If the leader has changed, it is `NOT_LEADER_OR_FOLLOWER`, so that the
+    /// producer tries again.
     pub fn result(
         &self,
         producer: ProducerId,
@@ -38,7 +41,11 @@ impl Verifications {
         answer: ErrorCode,
     ) -> ErrorCode {
         let is_valid = self.running.contains(&(producer, epoch, number));
-        if answer == ErrorCode::NONE && !is_valid { ErrorCode::INVALID_TXN_STATE } else { answer }
+        match answer {
+            ErrorCode::NONE if number <= self.resigned => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            ErrorCode::NONE if !is_valid => ErrorCode::INVALID_TXN_STATE,
+            answer => answer,
+        }
     }
 
     /// Removes a verification after its batch was appended or refused.
@@ -62,6 +69,7 @@ impl Verifications {
     /// Makes all verifications invalid. Their numbers are not used again.
     pub(crate) fn clear(&mut self) {
         self.running.clear();
+        self.resigned = self.last;
     }
 
     /// True if the producer has a valid verification.
