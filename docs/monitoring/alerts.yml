@@ -32,9 +32,9 @@ groups:
         annotations:
           summary: "{{ $value }} log directories of {{ $labels.instance }} have failed"
       - alert: ReplicasHaveLostRecords
-        expr: ottla_replicas_with_lost_records > 0
+        expr: ottla_replica_losses_total > 0 and time() - process_start_time_seconds < 3600
         annotations:
-          summary: "{{ $value }} replicas on {{ $labels.instance }} lack records that they had on disk. Check the disk"
+          summary: "{{ $value }} replicas on {{ $labels.instance }} had lost records when it started. Check the disk"
       - alert: ConsumerGroupLags
         expr: sum by (job, consumergroup, topic) (kafka_consumergroup_lag) > 100000
         for: 10m

@@ -167,6 +167,8 @@ pub(crate) fn write(text: &mut Text, replicas: &ReplicaManager, metrics: &Metric
         .value(replicas.failed_dirs());
     text.gauge("ottla_replicas_with_lost_records", "Replicas that lack records which they had on disk")
         .value(held.iter().filter(|held| held.has_lost_records).count());
+    text.counter("ottla_replica_losses_total", "Replicas that were found with lost records")
+        .value(replicas.losses());
     if detail >= Detail::Partition {
         write_each(text, OF_REPLICAS, held.iter());
         write_each(text, OF_LEADERS, held.iter().filter(|held| held.view.is_leader));

@@ -12,6 +12,7 @@ use std::{
 
 use ottla_config::{BrokerConfig, TopicConfig};
 use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned, Topic, TopicsDelta};
+use ottla_metrics::Counter;
 use ottla_partition::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules};
 use ottla_storage::Log;
 use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
@@ -49,6 +50,8 @@ struct Changes {
     proposing: Vec<TopicPartitionId>,
     /// Replicated partitions that have no leader.
     leaderless: Vec<TopicPartitionId>,
+    /// Replicated partitions that this broker leads after an unclean election.
+    unclean: Vec<TopicPartition>,
 }
 
 /// Applies images, one at a time.
@@ -68,6 +71,8 @@ pub(crate) struct Hosting {
     /// fewest.
     log_counts: Vec<usize>,
     changes: Changes,
+    /// Number of replicas that were found with lost records.
+    losses: Arc<Counter>,
     /// True until the first image is applied.
     first: bool,
     /// True once the replicas are being closed. Later images are ignored until the next start.
@@ -85,9 +90,15 @@ impl Hosting {
             listeners: Vec::new(),
             log_counts: Vec::new(),
             changes: Changes::default(),
+            losses: Arc::default(),
             first: true,
             closed: false,
         }
+    }
+
+    /// Returns the counter of replicas that were found with lost records.
+    pub(crate) fn losses(&self) -> Arc<Counter> {
+        Arc::clone(&self.losses)
     }
 
     /// Returns the logs without a replica.
@@ -150,7 +161,15 @@ impl Hosting {
     }
 
     fn report_changes(&mut self) {
-        let Changes { leadership, following, proposing, leaderless } = std::mem::take(&mut self.changes);
+        let Changes { leadership, following, proposing, leaderless, unclean } =
+            std::mem::take(&mut self.changes);
+        if let Some(first) = unclean.first() {
+            tracing::warn!(
+                "Partitions that this broker leads after an unclean election: {}, such as {first}. No available \
+                 replica was known to have all records",
+                unclean.len()
+            );
+        }
         proposing.into_iter().for_each(|id| self.parts.in_sync.propose(id));
         self.parts.leaderless.add(leaderless);
         self.parts.replication.follow(following);
@@ -328,6 +347,9 @@ impl Hosting {
         }
         if leads && assigned.replicas.len() > 1 {
             in_sync.add_leader(replica);
+            if !before.is_leader && assigned.leader_recovery_state == LeaderRecoveryState::Recovering {
+                self.changes.unclean.push(replica.name.clone());
+            }
         }
         if !assigned.has_leader() && assigned.replicas.len() > 1 {
             self.changes.leaderless.push(replica.id());

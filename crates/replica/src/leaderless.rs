@@ -70,8 +70,9 @@ impl Leaderless {
         let is_absent = |node: &&i32| image.broker(**node).is_none_or(|broker| !broker.is_active());
         let absent: Vec<_> = partition.replicas.iter().filter(is_absent).collect();
         tracing::warn!(
-            "Partitions without a leader: {}, such as {}. No available replica is known to have all records. Start \
-             the absent brokers {absent:?}, or repair their log dirs. To go on without their records, run \
+            "Partitions without a leader: {}, such as {}. No available replica is known to have all records. Absent \
+             brokers: {absent:?}. Start them, or repair their log dirs. After a crash of all replicas, the controller \
+             waits for ottla.unclean.recovery.timeout.ms. To give up the missing records now, run \
              kafka-leader-election with --election-type unclean",
             reports.len(),
             replica.name

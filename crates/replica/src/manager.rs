@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 use bytes::Bytes;
 use ottla_config::BrokerConfig;
 use ottla_metadata::Image;
-use ottla_metrics::Traffic;
+use ottla_metrics::{Counter, Traffic};
 use ottla_partition::{Event, FollowerFetch, IsrAnswer, IsrProposal, recovery::LogReport};
 use ottla_storage::{Fault, Log, LogDir};
 use ottla_types::{
@@ -42,6 +42,7 @@ pub struct ReplicaManager {
     flusher: Worker,
     /// True if the start has found that records are missing which were on disk.
     started_with_loss: bool,
+    losses: Arc<Counter>,
     cleaner: Arc<Cleaner>,
 }
 
@@ -64,6 +65,7 @@ impl ReplicaManager {
         let parts = Parts::new(&options, dirs, clock, Arc::clone(&upkeep_thread.alarm));
         let started_with_loss = logs.has_loss();
         let hosting = Arc::new(Mutex::new(Hosting::new(parts.clone(), logs)));
+        let losses = hosting.lock().losses();
         let upkeep = Arc::new(Upkeep::new(&options, parts.clone(), Arc::clone(&hosting)));
         let op = "start the upkeep thread for";
         upkeep.start(&upkeep_thread).map_err(|source| Fault::Io { op, path: path.clone(), source })?;
@@ -75,7 +77,16 @@ impl ReplicaManager {
         started.map_err(|source| Fault::Io { op, path: path.clone(), source })?;
         let op = "start log retention for";
         parts.retention.start().map_err(|source| Fault::Io { op, path, source })?;
-        Ok(Arc::new(Self { parts, hosting, upkeep, upkeep_thread, flusher, started_with_loss, cleaner }))
+        Ok(Arc::new(Self {
+            parts,
+            hosting,
+            upkeep,
+            upkeep_thread,
+            flusher,
+            started_with_loss,
+            losses,
+            cleaner,
+        }))
     }
 
     /// Closes all logs and marks the dirs as clean. Pending syncs are completed first. Later requests find no
@@ -117,6 +128,12 @@ impl ReplicaManager {
     #[must_use]
     pub fn started_with_loss(&self) -> bool {
         self.started_with_loss
+    }
+
+    /// Returns the number of replicas that were found with lost records since the start.
+    #[must_use]
+    pub fn losses(&self) -> u64 {
+        self.losses.get()
     }
 
     /// Returns reports about the logs of replicated partitions without a leader, for the next heartbeat.

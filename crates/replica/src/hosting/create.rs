@@ -49,6 +49,7 @@ impl Hosting {
         log.update_config(log_config(settings, number));
         let loss = self.loss_of(&name, &log, assigned_dir);
         dir.check(log.set_loss(loss));
+        self.losses.add(loss.is_some().into());
         let future = self.take_future(&dir, &log);
         let partition = Partition::new(
             registry.node,
@@ -81,12 +82,12 @@ impl Hosting {
         let (synced, what) = match missing {
             Some(synced) => (synced, "its directory is gone"),
             None if !has_dir && log.log_end() == 0 && log.loss().is_none() => {
-                (Offset::MAX, "its log or its whole log dir is gone")
+                (Offset::MAX, "its log was damaged, or in a log dir that is gone")
             }
             None => return log.loss(),
         };
         tracing::error!(
-            "{name} has lost records: {what}. The replica fetches them from another one if it can. Check the disk"
+            "{name} has lost records: {what}. The replica fetches the records from another one if it can"
         );
         Some(Loss { synced, hole: log.loss().and_then(|loss| loss.hole) })
     }
