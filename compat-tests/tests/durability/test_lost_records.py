@@ -13,8 +13,12 @@ pytestmark = pytest.mark.only("ottla", reason="Kafka lets a damaged replica lead
 UNCLEAN = 1
 
 
+def metric(port: int, name: str) -> float | None:
+    return metrics.parse(metrics.get(port, "/metrics")[1]).get(metrics.sample(name))
+
+
 def replicas_with_lost_records(port: int) -> float | None:
-    return metrics.parse(metrics.get(port, "/metrics")[1]).get(metrics.sample("ottla_replicas_with_lost_records"))
+    return metric(port, "ottla_replicas_with_lost_records")
 
 
 def test_follower_fills_hole_when_segment_was_removed(new_machines):
@@ -46,6 +50,7 @@ def test_keeps_records_when_last_leader_was_damaged(new_machines, damage):
     errors = [line for line in damaged.log.splitlines() if " ERROR " in line and "has lost records" in line]
     assert any(f"{TOPIC}-0" in line for line in errors), damaged.complaints()
     machines.until("the metric to return to 0", lambda: replicas_with_lost_records(port) == 0)
+    assert metric(port, "ottla_replica_losses_total") == 1
 
 
 def crash_and_leave_one_away(new_machines, timeout_ms: int):
