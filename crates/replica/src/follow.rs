@@ -205,10 +205,7 @@ impl Replica {
         let (base, last, end) =
             (first.header.base_offset, first.header.last_offset(), owned.partition.log_end());
         if base < end {
-            // After DeleteRecords, the leader's log start may be inside a batch. An empty log takes the whole
-            // batch.
-            let is_empty = owned.partition.log_start() == end;
-            if !is_empty || last < end {
+            if !owned.partition.may_start_over(last, sent.log_start) {
                 return Err(Refusal::Offsets { base, last, expected: end }.into());
             }
             effects.start_over_at = Some(base);

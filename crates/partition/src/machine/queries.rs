@@ -153,8 +153,33 @@ impl Partition {
         self.leader().is_some_and(|leader| leader.has_no_news(broker, self.log_end))
     }
 
+    /// True if a follower may clear its log for a batch that begins before the log end and ends at `last_offset`.
+    ///
+    /// After DeleteRecords, the leader's log start may be inside a batch, and the leader sends the whole batch.
+    /// The follower takes it if its log is empty, or has only records that the leader has deleted.
+    pub fn may_start_over(&self, last_offset: Offset, leader_start: Offset) -> bool {
+        last_offset >= self.log_end && self.log_start.max(leader_start) >= self.log_end
+    }
+
     /// True if enough replicas are in sync for acks=all. Only then the high watermark moves (KIP-966).
     pub fn has_min_isr(&self) -> bool {
         self.leader().is_some_and(|leader| leader.isr.len() >= self.required(leader))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{LeaderEpochs, Partition, ProducerTable, Rules};
+
+    #[test]
+    fn starts_over_when_the_leader_has_deleted_all_it_has() {
+        let follower = |range| {
+            Partition::new(1, Rules::default(), range, 0, LeaderEpochs::default(), ProducerTable::default())
+        };
+        // The leader's batch has the offsets 5 to 7.
+        assert!(follower((6, 6)).may_start_over(7, 5), "the log is empty");
+        assert!(follower((0, 6)).may_start_over(7, 6), "the log was truncated to the leader's start");
+        assert!(!follower((0, 6)).may_start_over(7, 5), "the leader still has offset 5");
+        assert!(!follower((8, 8)).may_start_over(7, 8), "the batch has no new record");
     }
 }
