@@ -362,20 +362,16 @@ impl Replica {
         &mut self,
         env: &mut Env<'_>,
         log: &mut Log,
-        batches: Vec<Batch>,
+        (batches, leader_start): (Vec<Batch>, Offset),
         done: &mut Vec<Done>,
     ) {
         self.on(env, log, Event::LeaderAnswered, done);
         for batch in batches {
             let (facts, leader_epoch) = (batch.facts, batch.leader_epoch);
-            let (start, end) = (self.partition.log_start(), self.partition.log_end());
             let mut effects = Effects::default();
-            if facts.base_offset < end {
-                // The leader sends whole batches, so the first one may begin before the fetch offset. An
-                // empty log stores the whole batch.
-                if start < end || facts.last_offset < end {
-                    continue;
-                }
+            if facts.base_offset < self.partition.log_end() {
+                let is_taken = self.partition.may_start_over(facts.last_offset, leader_start);
+                assert!(is_taken, "node {} refuses the batch {facts:?} of {:?}", env.node, self.tp);
                 effects.start_over_at = Some(facts.base_offset);
                 self.perform(env, log, &mut effects);
             }

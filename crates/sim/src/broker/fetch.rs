@@ -184,7 +184,7 @@ impl Broker {
             if let Some(end) = diverging {
                 return replica.on(env, log, Event::Diverged(end), done);
             }
-            replica.append_as_follower(env, log, batches, done);
+            replica.append_as_follower(env, log, (batches, log_start), done);
             replica.on(env, log, Event::LeaderProgress { high_watermark, log_start }, done)
         });
         let (epoch, position) = (sent.leader_epoch, self.replicas[&tp].partition.position());

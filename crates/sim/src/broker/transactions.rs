@@ -150,6 +150,14 @@ impl Broker {
                     producer.producer_epoch = current.producer_epoch;
                 }
             }
+            // The coordinator sends no marker to a partition that it does not know, so it must not add one.
+            Command::AddPartitions { partitions, .. }
+                if partitions.iter().any(|it| self.image.partition(&it.topic, it.partition).is_none()) =>
+            {
+                let errors = vec![ErrorCode::UNKNOWN_TOPIC_OR_PARTITION; partitions.len()];
+                let answer = Ok(Box::new(Answer::Partitions(errors)));
+                return env.send(client.0, Message::TransactionAnswer { id: client.1, answer });
+            }
             _ => {}
         }
         self.submit::<Transactions>(env, disk, client, partition, command);
