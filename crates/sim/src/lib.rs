@@ -188,6 +188,9 @@ fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
         if world.unfinished().is_none() && world.oracle.difference(&world.disks()).is_none() {
             return Ok(());
         }
+        if world.now + HEALING_US / 2 > deadline {
+            world.known.leaderless = world.oracle.needs_operator();
+        }
         if world.now > deadline {
             return Err(failure(world, "the cluster did not recover"));
         }

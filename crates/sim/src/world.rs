@@ -118,7 +118,7 @@ impl World {
             network,
             nemesis,
             oracle: Oracle::new(variant),
-            known: Known { brokers: Vec::new(), controllers: Vec::new(), draining: false },
+            known: Known { brokers: Vec::new(), controllers: Vec::new(), draining: false, leaderless: None },
             trace: Trace::new(trace),
             steps: 0,
             variant,

@@ -135,6 +135,10 @@ impl Broker {
                 if answer.error_code != 0 {
                     let code = ErrorCode(answer.error_code);
                     env.trace_line(|| format!("heartbeat refused: {}", code.name()));
+                    // A late registration of an earlier process has replaced this one. An operator restarts it.
+                    if code == ErrorCode::STALE_BROKER_EPOCH {
+                        env.note(Note::Stopped);
+                    }
                 } else if self.life == Life::Leaving && answer.should_shut_down {
                     env.note(Note::Stopped);
                 }

@@ -37,6 +37,8 @@ pub(crate) struct Known {
     pub(crate) controllers: Vec<NodeId>,
     /// True if clients must finish their work and start no more.
     pub(crate) draining: bool,
+    /// A partition that has waited long for a leader after it lost files. The operator ends the wait.
+    pub(crate) leaderless: Option<(Arc<str>, i32)>,
 }
 
 #[derive(Debug)]

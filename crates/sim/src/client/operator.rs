@@ -143,6 +143,7 @@ impl Operator {
         let command = match self.plan.front() {
             Some(wanted) => self.create(wanted),
             None if let Some(version) = self.transaction_version => set_transaction_version(version),
+            None if let Some((name, index)) = &known.leaderless => elect_uncleanly(env, name, vec![*index]),
             None if known.draining => return,
             None => {
                 let pause = env.rng.between(200, 1500);
@@ -269,13 +270,7 @@ impl Operator {
             let allowed = if env.rng.permille(700) { "true" } else { "false" };
             return configure(name, UNCLEAN_ELECTION, allowed);
         }
-        env.note(Note::UncleanAsked { topic: name.into() });
-        let topic = TopicPartitions::default()
-            .with_topic(TopicName(text(name)))
-            .with_partitions((0..partitions).collect());
-        Command::ElectLeaders(
-            ElectLeadersRequest::default().with_election_type(1).with_topic_partitions(Some(vec![topic])),
-        )
+        elect_uncleanly(env, name, (0..partitions).collect())
     }
 
     /// Deletes a topic, and plans to create it again even if the deletion fails.
@@ -297,6 +292,14 @@ impl Operator {
     pub(crate) fn unfinished(&self) -> Option<String> {
         (!self.is_ready()).then(|| "topics could not be created".to_owned())
     }
+}
+
+fn elect_uncleanly(env: &mut Env<'_>, name: &str, partitions: Vec<i32>) -> Command {
+    env.note(Note::UncleanAsked { topic: name.into() });
+    let topic = TopicPartitions::default().with_topic(TopicName(text(name))).with_partitions(partitions);
+    Command::ElectLeaders(
+        ElectLeadersRequest::default().with_election_type(1).with_topic_partitions(Some(vec![topic])),
+    )
 }
 
 fn configure(topic: &str, name: &str, value: &str) -> Command {

@@ -1,6 +1,6 @@
 //! Checks of the promise in `docs/durability.md`, by what the disks really hold.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
@@ -93,6 +93,15 @@ impl Oracle {
             self.damaged.insert(node);
             self.partitions.entry(*tp).or_default().durability.hit.insert(node);
         }
+    }
+
+    /// Returns a partition without a leader that has lost files. Its election may wait for an operator.
+    pub(crate) fn needs_operator(&self) -> Option<(Arc<str>, i32)> {
+        let damaged = self.partitions.iter().filter(|(_, history)| history.durability.has_lost_files);
+        damaged.map(|(tp, _)| tp).find_map(|tp| {
+            let topic = self.image.topic_by_id(tp.topic)?;
+            (!topic.partition(tp.partition)?.has_leader()).then(|| (Arc::clone(&topic.name), tp.partition))
+        })
     }
 
     /// Notes that `node` has lost files of these partitions.

@@ -57,6 +57,9 @@ impl History {
                 format!("{tp:?}: nodes {first} and {node} lead in epoch {epoch}"),
             );
         }
+        if self.unclean.is_past(epoch) {
+            return Ok(());
+        }
         // A leader may learn late of its own election. It need not have the records that later leaders
         // committed.
         let due = |offset: &Offset| self.committed[at(*offset)].1 < epoch;

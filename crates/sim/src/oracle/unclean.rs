@@ -32,8 +32,8 @@ struct Election {
 /// The effects of unclean elections on one partition.
 #[derive(Default)]
 pub(super) struct Unclean {
-    /// An election whose leader has not started yet.
-    awaited: Option<Election>,
+    /// Elections whose leaders have not started yet, oldest first.
+    awaited: Vec<Election>,
     /// Epoch of the last election that was unclean or lost records, if its leader has started.
     epoch: Option<LeaderEpoch>,
     /// The log end of that leader at its start. Its log may have gaps before this offset.
@@ -73,7 +73,7 @@ impl History {
     /// True if an unclean election is committed but its leader has not started. Until the leader starts, no
     /// replica needs the committed records.
     pub(super) fn awaits_unclean(&self) -> bool {
-        self.unclean.awaited.is_some()
+        !self.unclean.awaited.is_empty()
     }
 
     /// Returns the offset of the first committed record that `log` lacks, or the end of the committed records.
@@ -144,7 +144,9 @@ impl Oracle {
     ) -> Result<(), Violation> {
         let Some(log) = disks.log(node, tp) else { return Ok(()) };
         let history = self.partitions.entry(tp).or_default();
-        if let Some(election) = history.unclean.awaited.take_if(|election| election.epoch <= epoch) {
+        // A leader may learn of its election after the controller has replaced it.
+        let earlier = history.unclean.awaited.extract_if(.., |election| election.epoch <= epoch);
+        if let Some(election) = earlier.last() {
             let kept = history.kept_by(Some(log));
             if !election.allowed && kept < history.end() {
                 let has_more = |other: &&NodeId| history.kept_by(disks.log(**other, tp)) > kept;
@@ -194,9 +196,9 @@ impl Oracle {
             let is_due = |node: &NodeId| !(self.variant.ends_recovery_wait && is_away(node));
             let due: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();
             let unclean = &mut self.partitions.entry(*tp).or_default().unclean;
-            let allowed = allowed || unclean.awaited.as_ref().is_some_and(|earlier| earlier.allowed);
+            let allowed = allowed || unclean.awaited.iter().any(|earlier| earlier.allowed);
             unclean.skipped_logs |= allowed || due.len() < after.replicas.len();
-            unclean.awaited = Some(Election { epoch: after.leader_epoch, allowed, due });
+            unclean.awaited.push(Election { epoch: after.leader_epoch, allowed, due });
             self.recoveries += usize::from(!allowed);
         }
     }
