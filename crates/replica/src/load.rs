@@ -94,8 +94,9 @@ pub(crate) fn load(
         }
     }
     for (dir, log) in missing {
-        if logs.found.contains_key(&log.partition) || logs.damaged.contains(&log.partition) {
-            // The log has moved to another dir.
+        let moved = logs.found.get(&log.partition).map(|(_, found)| found.log.log_end());
+        if moved.is_some_and(|end| end >= log.synced) || logs.damaged.contains(&log.partition) {
+            // The whole log has moved to another dir.
             dir.check(dir.storage.forget_missing(&log.partition));
         } else {
             logs.missing.insert(log.partition.clone(), (dir, log));

@@ -58,7 +58,7 @@ impl LogDir {
         let lock = start::lock(&path)?;
         reserve::free(&path)?;
         let store = damaged::open_or_replace(&path, clock.wall().0)?;
-        let Beginning { start, broker_epoch, lacks_checkpoints } = start::begin(&path, &store)?;
+        let Beginning { start, broker_epoch } = start::begin(&path, &store)?;
         let losses = loss::read_all(&store)?;
         let texts = shared::read_texts(&path)?;
         let dont_cache = options.write_mode == ottla_config::WriteMode::DontCache;
@@ -80,7 +80,6 @@ impl LogDir {
             dirty: Mutex::default(),
             checkpointing: Mutex::default(),
             start,
-            lacks_checkpoints,
             losses,
             recovery_threads: AtomicUsize::new(options.recovery_threads),
             previous_broker_epoch: broker_epoch,
@@ -185,9 +184,9 @@ impl LogDir {
             |place: &&Place| self.shared.is_known(&place.partition) || place.path(&self.shared).exists();
         let present = places.iter().filter(is_loaded).map(|place| &place.partition).collect();
         loss::missing(&self.shared, &present)?.into_iter().for_each(|log| loader.missing(log));
-        if self.shared.lacks_checkpoints {
-            let done = self.checkpoint().and_then(|_| start::checkpoints_written(&self.shared.store));
-            done.or_else(Fault::unless_temporary)?;
+        if !self.shared.start.ours() {
+            // Without checkpoints, the next start could not tell the gaps of compaction from lost records.
+            self.checkpoint().map(drop).or_else(Fault::unless_temporary)?;
         }
         self.write_cleaned_offsets()?;
         Ok(report)

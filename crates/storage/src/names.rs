@@ -169,9 +169,6 @@ pub(crate) fn has_snapshot(dir: &Path) -> Result<bool, Fault> {
 /// Key of the record about the log dir itself.
 pub(crate) const DIR_KEY: &[u8] = b"d";
 
-/// Key that exists until all logs of Kafka or of a lost store have checkpoints.
-pub(crate) const REBUILD_KEY: &[u8] = b"f";
-
 fn key(family: u8, partition: &TopicPartition, rest: &[u8]) -> Vec<u8> {
     let name = partition.to_string();
     let mut key = Vec::with_capacity(3 + name.len() + rest.len());

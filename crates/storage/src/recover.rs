@@ -3,7 +3,6 @@
 use std::{
     fs,
     num::NonZero,
-    ops::Range,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -165,11 +164,13 @@ pub(crate) fn load_one(
     let stored = stored_checkpoint(shared, partition)?;
     let parsed = stored.as_deref().and_then(Checkpoint::from_bytes);
     // A log without its topic id cannot use the checkpoint, but it must have the synced records.
-    let nameless = parsed.as_ref().filter(|_| topic_id.is_zero());
-    let nameless = nameless.map(|parsed| parsed.next_needed(0).max(parsed.log_start)..parsed.recovery_point);
+    let nameless = parsed.as_ref().filter(|_| topic_id.is_zero()).cloned();
     let checkpoint = parsed.filter(|parsed| is_valid(parsed, topic_id, &listing));
     let start = stored_log_start(shared, partition, topic_id, checkpoint.as_ref())?;
-    let expected = expected(shared, partition, checkpoint.as_ref(), &listing, (start, nameless));
+    let expected = match &checkpoint {
+        Some(checkpoint) => expected_by(checkpoint, partition, &listing, start),
+        None => expected_by_texts(shared, (partition, &dir), &listing, start, nameless.as_ref())?,
+    };
     let mut rebuild = Rebuild::new(shared, (partition, &dir), &config, checkpoint.as_ref());
     let loss = rebuild.run(&mut listing, &expected)?.filter(|_| &*partition.topic != METADATA_TOPIC);
     let mut report = rebuild.report;
@@ -231,50 +232,57 @@ fn is_valid(checkpoint: &Checkpoint, topic_id: TopicId, listing: &Listing) -> bo
     checkpoint.topic_id == topic_id && listing.newest_kafka_index.is_none_or(|base| base < active)
 }
 
-/// Returns the records that the files must have. `start` is the stored log start. `nameless` has the synced
-/// offsets of a log that has lost its topic id.
-fn expected(
-    shared: &Shared,
+/// Returns the records that the files must have according to a checkpoint. `start` is the stored log start.
+fn expected_by(
+    checkpoint: &Checkpoint,
     partition: &TopicPartition,
-    checkpoint: Option<&Checkpoint>,
     listing: &Listing,
-    (start, nameless): (Offset, Option<Range<Offset>>),
+    start: Offset,
 ) -> Expected {
-    let first = listing.segments.first().map_or(0, |&(base, _)| base);
-    if &*partition.topic == METADATA_TOPIC {
-        // Raft finds holes itself. A snapshot may cover them, so the synced segments behind them must stay.
-        let synced = checkpoint.map_or(0, |checkpoint| checkpoint.recovery_point);
-        let gaps = if checkpoint.is_some() { Gaps::Known } else { Gaps::NormalUpTo(Offset::MAX) };
-        return Expected { start: first, synced, gaps };
-    }
-    if let Some(checkpoint) = checkpoint {
-        let start = start.max(checkpoint.next_needed(0));
-        return Expected { start, synced: checkpoint.recovery_point, gaps: Gaps::Known };
-    }
-    if shared.start == Start::Killed
-        && !shared.lacks_checkpoints
-        && !listing.has_kafka_files
-        && nameless.is_none()
-    {
-        // The log is younger than the first checkpoint, so it was never compacted.
-        return Expected { start, synced: 0, gaps: Gaps::NormalUpTo(0) };
-    }
+    // Raft finds holes itself, and a snapshot may replace the first segments.
+    let first = match &*partition.topic == METADATA_TOPIC {
+        true => listing.segments.first().map_or(0, |&(base, _)| base),
+        false => checkpoint.next_needed(0),
+    };
+    Expected { start: start.max(first), synced: checkpoint.recovery_point, gaps: Gaps::Known }
+}
+
+/// Returns the records that a log without a valid checkpoint must have, according to Kafka's text files.
+/// `nameless` is the checkpoint of a log that has lost its topic id.
+fn expected_by_texts(
+    shared: &Shared,
+    (partition, dir): (&TopicPartition, &Path),
+    listing: &Listing,
+    start: Offset,
+    nameless: Option<&Checkpoint>,
+) -> Result<Expected, Fault> {
     let texts = &shared.texts;
     let [flushed, cleaned] = [&texts.recovery_points, &texts.cleaned].map(|of| of.get(partition).copied());
     // In a dir that Ottla has used last, the text may describe an earlier log of that name.
-    let synced = nameless
-        .as_ref()
-        .map(|offsets| offsets.end)
-        .or(flushed.filter(|_| !shared.start.ours()))
-        .unwrap_or(0);
-    let normal = match shared.start {
+    let synced = nameless.map(|known| known.recovery_point).or(flushed.filter(|_| !shared.start.ours()));
+    let first = listing.segments.first().map_or(0, |&(base, _)| base);
+    let (first, normal) = match (listing.newest_kafka_index, shared.start) {
+        _ if &*partition.topic == METADATA_TOPIC => (first, Some(Offset::MAX)),
         // Kafka's followers also copy the gaps of their leaders.
-        Start::Clean | Start::ForeignClean if listing.has_kafka_files => Offset::MAX,
-        Start::Clean | Start::ForeignClean => cleaned.unwrap_or(0),
-        Start::Killed | Start::ForeignUnclean => flushed.max(cleaned).unwrap_or(0).max(synced),
+        (Some(_), Start::Clean | Start::ForeignClean) => (first, Some(Offset::MAX)),
+        (Some(_), Start::Killed | Start::ForeignUnclean) => (first, flushed.max(cleaned)),
+        (None, _) => match nameless {
+            Some(known) => (known.next_needed(0).max(known.log_start), cleaned),
+            None => (start_of_epochs(dir, listing)?.unwrap_or(first), cleaned),
+        },
     };
-    let first = nameless.map_or(first, |offsets| offsets.start);
-    Expected { start: start.max(first), synced, gaps: Gaps::NormalUpTo(normal) }
+    let gaps = Gaps::NormalUpTo(normal.unwrap_or(0));
+    Ok(Expected { start: start.max(first), synced: synced.unwrap_or(0), gaps })
+}
+
+/// Returns the log start according to `leader-epoch-checkpoint`, whose first entry moves with it. A log without
+/// this file is younger than the first checkpoint, and begins at 0.
+fn start_of_epochs(dir: &Path, listing: &Listing) -> Result<Option<Offset>, Fault> {
+    if !listing.has_epochs {
+        return Ok(Some(0));
+    }
+    let epochs = text::read_optional(&dir.join(names::EPOCHS))?.and_then(|text| text::parse_epochs(&text));
+    Ok(epochs.and_then(|epochs| epochs.first().map(|&(_, start)| start)))
 }
 
 /// Returns the log start, which segments do not contain. It is 0 if it is unknown.

@@ -93,8 +93,6 @@ pub(crate) struct Beginning {
     pub(crate) start: Start,
     /// Broker epoch from the clean-shutdown marker.
     pub(crate) broker_epoch: Option<i64>,
-    /// True from a foreign start until [`checkpoints_written`] is called, in this run or a later one.
-    pub(crate) lacks_checkpoints: bool,
 }
 
 /// Detects how the last run ended, records the new run, and removes the clean-shutdown marker.
@@ -118,9 +116,7 @@ pub(crate) fn begin(dir: &Path, store: &Store) -> Result<Beginning, Fault> {
         // Kafka has changed the files since. Delete the checkpoints, or a start after a kill would use them.
         changes.delete_range(Family::Index, names::CHECKPOINTS.0, names::CHECKPOINTS.1);
         changes.delete_range(Family::Index, names::LOSSES.0, names::LOSSES.1);
-        changes.put(Family::Index, names::REBUILD_KEY, &[]);
     }
-    let lacks_checkpoints = !start.ours() || store.get(Family::Index, names::REBUILD_KEY)?.is_some();
     if marker.is_some() {
         // Synced, because a power cut could otherwise restore the record of the clean shutdown.
         changes.commit_synced()?;
@@ -129,14 +125,9 @@ pub(crate) fn begin(dir: &Path, store: &Store) -> Result<Beginning, Fault> {
     } else {
         changes.commit()?;
     }
-    Ok(Beginning { start, broker_epoch, lacks_checkpoints })
-}
-
-/// Notes that every log has a checkpoint. From now on, a log without one is a new log.
-pub(crate) fn checkpoints_written(store: &Store) -> Result<(), Fault> {
-    let mut changes = store.changes();
-    changes.delete(Family::Index, names::REBUILD_KEY);
-    changes.commit()
+    // Each clean shutdown writes the recovery points. Without them, nothing shows whether logs are missing.
+    let is_proven = start == Start::Clean || dir.join(names::RECOVERY_POINTS).exists();
+    Ok(Beginning { start, broker_epoch: broker_epoch.filter(|_| is_proven) })
 }
 
 /// Writes the clean-shutdown marker, and records that Ottla wrote it.

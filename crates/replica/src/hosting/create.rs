@@ -80,7 +80,7 @@ impl Hosting {
         let has_dir =
             [directory::UNASSIGNED, directory::MIGRATING].contains(&assigned_dir) || is_known(assigned_dir);
         let (synced, what) = match missing {
-            Some(synced) => (synced, "its directory is gone"),
+            Some(synced) => (synced, "its directory is gone, or was moved only in part"),
             None if !has_dir && log.log_end() == 0 && log.loss().is_none() => {
                 (Offset::MAX, "its log was damaged, or in a log dir that is gone")
             }

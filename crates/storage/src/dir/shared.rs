@@ -52,8 +52,6 @@ pub(crate) struct Shared {
     pub(crate) checkpointing: Mutex<()>,
     pub(crate) cleaned_file: Mutex<CleanedFile>,
     pub(crate) start: Start,
-    /// True if old logs may have no checkpoint, because Kafka has written them or the store is new.
-    pub(crate) lacks_checkpoints: bool,
     /// Losses that earlier runs have stored.
     pub(crate) losses: Losses,
     /// Offsets from Kafka's text files, read when the dir was opened.

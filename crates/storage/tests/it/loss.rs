@@ -26,6 +26,8 @@ fn closed() -> TestDir {
     let (dir, log) = create(&files);
     log.close().expect("closes");
     dir.close(7).expect("closes");
+    // A clean stop leaves this file in a log with idempotent producers.
+    fs::write(segment(&files, 0).with_extension("snapshot"), b"").expect("writes");
     files
 }
 
@@ -83,7 +85,7 @@ fn reports_loss_when_the_topic_id_is_gone_too() {
 
 #[test]
 fn reports_loss_when_the_store_is_gone_too() {
-    for (base, hole) in [(3, Some(3)), (9, None)] {
+    for (base, hole) in [(0, Some(0)), (3, Some(3)), (9, None)] {
         let files = closed();
         damage(&files, base, None);
         fs::remove_dir_all(files.path().join(crate::support::STORE)).expect("removes");
@@ -125,6 +127,14 @@ fn reports_a_hole_when_there_is_no_checkpoint_yet() {
     damage(&files, 3, Some(0));
     let (_dir, log) = reopen(&files);
     assert_eq!((log.log_end(), log.loss()), (10, Some(Loss { synced: 3, hole: Some(3) })));
+}
+
+#[test]
+fn forgets_broker_epoch_when_only_the_marker_is_left() {
+    let files = closed();
+    fs::remove_dir_all(files.path().join(crate::support::STORE)).expect("removes");
+    fs::remove_file(files.path().join("recovery-point-offset-checkpoint")).expect("removes");
+    assert_eq!(files.open(DirOptions::default()).previous_broker_epoch(), None);
 }
 
 #[derive(Default)]
