@@ -96,7 +96,7 @@ impl Variant {
         let joiners = if rng.permille(350) { i32::try_from(rng.between(1, 2)).expect("few") } else { 0 };
         let reports_gone_brokers = rng.permille(500);
         let deletes_records = rng.permille(350);
-        let transactions = rng.permille(300).then(|| rng.pick(&[0, 1, 2, 2, 2]).expect("some"));
+        let transactions = rng.permille(400).then(|| rng.pick(&[0, 1, 2, 2, 2]).expect("some"));
         let drawn = Self {
             deletes,
             unclean,
@@ -126,6 +126,9 @@ impl Variant {
             return drawn;
         }
         // The checks compare copies with their originals, so no option may delete or lose the originals.
-        Self { deletes: false, unclean: &[], deletes_records: false, loses_files: false, ..drawn }
+        let drawn =
+            Self { deletes: false, unclean: &[], deletes_records: false, loses_files: false, ..drawn };
+        // A transaction needs many nodes at once. Few would be committed between frequent faults.
+        Self { stormy: false, hides_decisions: false, ..drawn }
     }
 }

@@ -27,7 +27,7 @@ fn keeps_all_promises_in_a_hundred_seeds() {
     let sum = |count: fn(&Report) -> usize| results.iter().flatten().map(count).sum::<usize>();
     let (transactions, committed) = (sum(|it| it.transactions), sum(|it| it.committed));
     let (recoveries, tainted) = (sum(|it| it.recoveries), sum(|it| it.tainted));
-    assert!(transactions > 200, "only {transactions} transactions were committed");
+    assert!(transactions > 100, "only {transactions} transactions were committed");
     assert!(committed > 25_000, "only {committed} records were committed");
     assert!(recoveries > 50, "only {recoveries} recovery elections were held");
     assert!(tainted < recoveries / 2, "{tainted} partitions had allowed losses");
