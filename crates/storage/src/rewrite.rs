@@ -143,12 +143,6 @@ impl SegmentRewrite {
         sync_all(self.out.file(), path)?;
         let reader = Arc::clone(&self.reader);
         let shared = Arc::clone(&reader.shared);
-        // Newer records have made the removed ones obsolete. A power cut must not take both.
-        match reader.sync_up_to(reader.sealed_end()) {
-            Err(_) if reader.is_removed() => return Ok(false),
-            Err(Fault::Broken { .. }) => return Ok(false),
-            synced => synced?,
-        };
         let locks = (shared.checkpointing.lock(), reader.syncing.lock());
         let there = {
             let state = reader.state.read();

@@ -209,6 +209,26 @@ fn applies_topic_settings_of_the_image() {
 }
 
 #[test]
+fn syncs_in_the_background_when_a_log_has_rolled() {
+    let node = Node::new();
+    let manager = node.start();
+    let replica = node.create(&manager, "a", 1);
+    let segment_bytes = ConfigRecord::default()
+        .with_resource_type(2)
+        .with_resource_name("a".to_owned().into())
+        .with_name("internal.segment.bytes".to_owned().into())
+        .with_value(Some((batch(1).len() * 2).to_string().into()));
+    node.apply(&manager, segment_bytes);
+    for recovery_point in [0, 0, 3] {
+        let appended = manager.append(&replica, &batch(1), &ONE).expect("appended");
+        manager.flush_logs();
+        manager.checkpoint();
+        let text = std::fs::read_to_string(node.path().join("recovery-point-offset-checkpoint"));
+        assert_eq!(text.expect("reads"), format!("0\n1\na 0 {recovery_point}\n"), "{}", appended.last_offset);
+    }
+}
+
+#[test]
 fn finds_offsets_by_position_and_timestamp() {
     let node = Node::new();
     let manager = node.start();
