@@ -97,7 +97,11 @@ mod tests {
         first.verified();
         let second = start();
         assert!(!second.is_doubted());
-        second.watch(|| Ok(assert!(start().is_doubted(), "a kill during the sync"))).expect("succeeds");
+        let sync = || {
+            assert!(start().is_doubted(), "a kill during the sync");
+            Ok(())
+        };
+        second.watch(sync).expect("succeeds");
         assert!(!start().is_doubted());
         second.watch(|| Err(Fault::Broken { path: "log".into() })).expect_err("fails");
         second.watch(|| Ok(())).expect("succeeds for another log");

@@ -359,6 +359,8 @@ fn keeps_epochs_when_a_replacement_fails_halfway() {
         let batch = support::batch(offset, epoch, &[offset], &[7; 900], Producer::NONE, Codec::None);
         log.append(&[batch.stamped()]).expect("appends");
     }
+    // The cleaner syncs a log before it compacts it.
+    log.flush().expect("syncs");
     let epochs = log.epochs();
     let old = log.reader().sealed_segments(Offset::MAX);
     let obstacle = files.path().join(FILE).with_extension("log.deleted");
