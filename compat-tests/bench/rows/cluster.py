@@ -38,8 +38,9 @@ def replication(run: Run) -> None:
         # Latencies come first, so that the disk has nothing left to write from other loads.
         os.sync()
         for count in [*names] * 2:
-            result = nodes.load("latency", topic=f"over-{count}", partitions=count, **run.paced(200, 10))
-            name = f"{names[count]}, 200/s x 1 KiB"
+            # Kafka falls behind at 200 records per second on two slow processors.
+            result = nodes.load("latency", topic=f"over-{count}", partitions=count, **run.paced(50, 10))
+            name = f"{names[count]}, 50/s x 1 KiB"
             run.record_latency(name, result, ("p50", "p99"))
             run.record(f"{name}: CPU per record, us", result["cpu"] / result["records"] * 1e6)
         for count in [*names] * 2:
