@@ -4,7 +4,7 @@ The load has idempotent producers, transactions, offset commits, topic changes, 
 retention. After each round, the clients' history and the files of all replicas are checked. The first anomaly ends the
 campaign with status 1. Its directory then has evidence.txt, and the output and the files of each node.
 
-`--fsync never` is the control of the method: it must lose records, and its status is 1 if it does not.
+`--fsync never` on one node is the control of the method: it must lose records, and its status is 1 if it does not.
 
 This needs root and loop devices. All mounts are in a private mount namespace. OTTLA_BIN names a binary to use instead
 of a new build. Campaigns that run side by side need different ports, for example COMPAT_PORTS=27000-27099.
@@ -38,8 +38,6 @@ def _plan(arguments: list[str]) -> campaign.Plan:
     faults = tuple(fault.strip() for fault in args.faults.split(",")) if args.faults else ()
     if not set(faults) <= set(campaign.DECKS[args.nodes]):
         parser.error(f"--faults: with --nodes {args.nodes}, use some of: {','.join(campaign.DECKS[args.nodes])}")
-    if args.fsync == "never" and args.nodes != 1:
-        parser.error("--fsync never: the control needs --nodes 1, because other replicas would hide the loss")
     return campaign.Plan(args.nodes, args.fs, args.cuts, args.seed, args.fsync, faults)
 
 
@@ -57,7 +55,7 @@ def main(arguments: list[str], build: Callable[[], None]) -> int | str:
         return f"scripts/chaos: {error}"
     print(f"\n{plan}, {time.monotonic() - began:.0f} s\n{outcome.report()}")
     passed = not outcome.found
-    if plan.fsync == "never":
+    if plan.fsync == "never" and plan.nodes == 1:
         passed = any(anomaly.kind == "lost" for anomaly in outcome.found)
         print(
             "The control lost records, as it must." if passed else "The control lost no records: the method is wrong."

@@ -33,7 +33,9 @@ def test_keeps_the_promise_in_a_few_rounds(run_campaign, plan):
 
 @pytest.mark.long
 @pytest.mark.parametrize("file_system", FILE_SYSTEMS)
-@pytest.mark.parametrize("nodes, fsync, cuts", [(1, "alone", 40), (3, "alone", 20), (3, "always", 20)])
+@pytest.mark.parametrize(
+    "nodes, fsync, cuts", [(1, "alone", 40), (3, "alone", 20), (3, "always", 20), (3, "never", 20)]
+)
 def test_keeps_the_promise_in_a_mix_of_all_faults(run_campaign, nodes, fsync, cuts, file_system):
     outcome = run_campaign(Plan(nodes, file_system, cuts, seed=2, fsync=fsync))
     assert not outcome.found, outcome.report()
