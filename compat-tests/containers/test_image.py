@@ -14,7 +14,8 @@ from harness.clients.rdkafka import admin, create_topic, produce, read_all
 from harness.nodes.containers import IMAGE, docker
 from harness.ports import free_port
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer
+from harness.wire import requests
+from harness.wire.connection import Connection
 from harness.wire.raw import build_batch, produce_v8
 
 COMPOSE = Path(__file__).parent.parent / "tests/image/compose"
@@ -40,7 +41,7 @@ def acknowledged(made) -> bool:
     Returns False if the broker does not serve yet."""
     try:
         client = Connection(made)
-        client.call(3, 4, Writer().i32(1).string("first").i8(1).data)
+        client.ask(*requests.metadata(4, "first", may_create=True))
         return produce_v8(client, "first", build_batch([b"record"])) == (0, 0)
     except (AssertionError, ConnectionError):
         return False

@@ -10,6 +10,7 @@ from bench.rows.node import idle_connections, warm_up
 from bench.run import TARGETS, Run, Single, say
 from harness.nodes import acls, vm
 from harness.wire import hostile
+from harness.wire.connection import Connection
 
 _LITERAL, _PREFIXED = 3, 4
 
@@ -99,7 +100,7 @@ def _create_acls(node: Single, count: int) -> None:
         operation, pattern = ("write", _PREFIXED) if turn % 2 else ("read", _LITERAL)
         acl = acls.acl(operation, "topic", f"orders.{turn}.{user}", "*")
         wanted.append(acl | {"Principal": f"User:user{user}", "ResourcePatternType": pattern})
-    administrator = acls.Client(node.broker, acls.ADMINISTRATOR)
+    administrator = Connection(node.broker)
     for first in range(0, count, 1000):
         created = administrator.ask("CreateAcls", 3, {"Creations": wanted[first : first + 1000]})
         assert not any(result["ErrorCode"] for result in created["Results"]), "the ACLs were refused"

@@ -16,13 +16,12 @@ from harness.clients.rdkafka import admin
 from harness.nodes import view, voters
 from harness.nodes.cluster import Cluster
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer
+from harness.wire.connection import Connection
 
 TOPIC, GROUP = "numbers", "readers"
 #: A topic for test writes and test changes of configs. It is not TOPIC, whose records the history checker must all
 #: know.
 PROBED = "probed"
-ELECT_LEADERS, ALTER_PARTITION_REASSIGNMENTS = 43, 45
 
 #: The number of rounds per fault in the short run, which CI uses, and in the long run.
 SHORT = {
@@ -470,27 +469,21 @@ def make_topic(
 
 def reassign(cluster: Cluster, topic: str, assignment: dict[int, list[int]]) -> None:
     """Starts a reassignment of partitions to other replicas, or to another order of them."""
-    body = Writer().i32(30_000).uvarint(2).compact_string(topic).uvarint(len(assignment) + 1)
-    for partition, brokers in assignment.items():
-        body.i32(partition).uvarint(len(brokers) + 1)
-        for replica in brokers:
-            body.i32(replica)
-        body.tags()
-    body.tags().tags()
+    partitions = [{"PartitionIndex": index, "Replicas": brokers} for index, brokers in assignment.items()]
+    body = {"TimeoutMs": 30_000, "Topics": [{"Name": topic, "Partitions": partitions}]}
     with Connection(cluster.brokers[0]) as connection:
-        answer = connection.call(ALTER_PARTITION_REASSIGNMENTS, 0, body.data, header=2, response_header=1)
-    assert answer.i32() >= 0 and answer.i16() == 0, "refused"
+        answer = connection.ask("AlterPartitionReassignments", 0, body)
+    assert answer["ErrorCode"] == 0, answer
 
 
 def elect_preferred(cluster: Cluster) -> None:
     """Moves the leaders back to their preferred nodes, so that the next fault hits some of them on any node."""
-    preferred, every_partition = 0, -1
-    body = Writer().i8(preferred).i32(every_partition).i32(20_000).data
+    body = {"ElectionType": 0, "TopicPartitions": None, "TimeoutMs": 20_000}
     for node in view.askable(cluster):
         try:
             with Connection(node, 25) as connection:
-                if connection.call(ELECT_LEADERS, 1, body) is not None:
-                    return
+                connection.ask("ElectLeaders", 1, body)
+                return
         except (OSError, AssertionError):
             continue  # not required: the rounds also work with the present leaders
 

@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 
 from harness import settings
-from harness.wire.connection import Connection, Writer
+from harness.wire.connection import Connection
 
 TOOLS = "org.apache.kafka.tools."
 TOPICS = TOOLS + "TopicCommand"
@@ -62,20 +62,15 @@ class Transcript:
     def update_features(self, version: int, how: int, dry_run: bool, **levels: int) -> None:
         """Sends UpdateFeatures directly and records each field of the response. `kraft_version=1` sets the feature
         kraft.version."""
+        # Version 0 has only AllowDowngrade, and later versions have only UpgradeType.
+        updates = [
+            {"Feature": name.replace("_", "."), "MaxVersionLevel": level, "AllowDowngrade": how, "UpgradeType": how}
+            for name, level in levels.items()
+        ]
         with Connection(self.cluster.brokers[0]) as connection:
-            body = Writer().i32(60_000).uvarint(len(levels) + 1)
-            for name, level in levels.items():
-                body.compact_string(name.replace("_", ".")).i16(level).i8(how).tags()
-            if version > 0:
-                body.i8(dry_run)
-            answer = connection.call(57, version, body.tags().data, header=2, response_header=1)
-            answer.i32()
-            result = [f"error {answer.i16()}", f"message {answer.compact_string()}"]
-            for _ in range(answer.compact_count() if version < 2 else 0):
-                result.append(f"{answer.compact_string()}: {answer.i16()} {answer.compact_string()}")
-                answer.tags()
-            answer.tags()
-            assert answer.done
+            answer = connection.ask("UpdateFeatures", version, {"FeatureUpdates": updates, "ValidateOnly": dry_run})
+        result = [f"error {answer['ErrorCode']}", f"message {answer['ErrorMessage']}"]
+        result += [f"{one['Feature']}: {one['ErrorCode']} {one['ErrorMessage']}" for one in answer.get("Results", [])]
         self.lines += [
             f"UpdateFeatures v{version} type {how}{' dry-run' if dry_run else ''} {levels}",
             *map(self._named, result),

@@ -18,6 +18,7 @@ from harness.nodes import view
 from harness.nodes.cluster import Cluster
 from harness.wire import raw
 from harness.wire.connection import Connection, Place
+from harness.wire.schema import messages
 
 #: The time in seconds between two tries. After a long outage, it grows to this share of the outage.
 PACE, SHARE = 0.01, 0.01
@@ -160,6 +161,9 @@ def _changing(topic: str, broker: Place, values, wait: float) -> Callable[[], bo
 def _serve(topic: str) -> None:
     """The probe's process, which receives the calls of Probe."""
     values = itertools.count(7 * 24 * 3600 * 1000)
+    # The schemas are loaded before the first measurement.
+    for api in ("Metadata", "Produce", "IncrementalAlterConfigs"):
+        messages(api)
     print("ready", flush=True)
     for line in sys.stdin:
         asked, over = json.loads(line), threading.Event()

@@ -10,8 +10,7 @@ from harness import settings
 from harness.converse import batches
 from harness.converse.mask import Mask
 from harness.converse.steps import Step
-from harness.wire.connection import Connection, Reader, request
-from harness.wire.schema import Message, messages
+from harness.wire.connection import Connection, Request
 
 #: Requests that may change the metadata. Kafka responds before its brokers have the change.
 CHANGES = {
@@ -74,24 +73,15 @@ class Talk:
         if self.unsettled:
             self.settle(self.unsettled)
             self.unsettled = set()
-        asked, _ = messages(step.api)
-        data = asked.encode(step.version, body)
+        request = Request(step.api, step.version, body)
+        data = request.encoded()
         data = data[: step.stretch] if step.stretch < 0 else data + b"\0" * step.stretch
         line = self.lines.get(step.connection)
         if line is None:
             line = self.lines[step.connection] = Connection(self.broker, PATIENCE)
         line.correlation += 1
-        line.send(
-            request(
-                asked.key,
-                step.version,
-                line.correlation,
-                data,
-                header=2 if step.version in asked.flexible else 1,
-                client=f"client{step.connection}",
-            )
-        )
-        if step.api == "Produce" and body.get("Acks", 0) == 0:
+        line.write(request._replace(body=data).frame(line.correlation, f"client{step.connection}"))
+        if not request.has_response:
             self.answers[step.number] = "no response expected"
         else:
             self.waiting.setdefault(step.connection, deque()).append((step, line.correlation))
@@ -161,27 +151,9 @@ class Talk:
             self.lines.pop(step.connection).close()
             return "closed"
         try:
-            return decode(step, frame, correlation)
-        except (AssertionError, ValueError, struct.error) as error:
+            return Request(step.api, step.version).response(frame, correlation)
+        except (ValueError, struct.error) as error:
             return f"malformed response: {error}: {frame.hex()}"
-
-
-def decode(step: Step, frame: bytes, correlation: int) -> dict:
-    """Decodes the body of a response frame."""
-    asked, answered = messages(step.api)
-    reader = Reader(frame)
-    assert reader.i32() == correlation, f"wrong correlation id in the response to {step.text()}"
-    if step.api == "ApiVersions":  # its header has no tags, so that all clients can read it
-        return _api_versions(answered, step.version, reader)
-    if step.version in answered.flexible:
-        reader.tags()
-    return answered.decode(step.version, reader)
-
-
-def _api_versions(answered: Message, version: int, reader: Reader) -> dict:
-    """Decodes ApiVersions. The response to an unsupported version has version 0."""
-    refused = reader.data[reader.at : reader.at + 2] == b"\0\x23"
-    return answered.decode(0 if refused else version, reader)
 
 
 def _holds(answer: dict | str, condition: str) -> bool:

@@ -13,7 +13,6 @@ from harness.disks.logs import CONTROL, TRANSACTIONAL, Partition, Record, record
 from harness.nodes.cluster import Cluster, Node
 from harness.wire.connection import Connection
 from harness.wire.raw import batches
-from harness.wire.schema import messages
 
 OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION, TOPIC_ALREADY_EXISTS = 1, 3, 36
 #: Errors after which the client repeats a request: no leader or coordinator yet, too few replicas, timeouts,
@@ -62,19 +61,14 @@ class Client:
 
     def ask(self, node: Node, api: str, version: int, body: dict) -> dict | None:
         """Sends one request. Returns None if the node does not answer."""
-        request, response = messages(api)
-        data, flexible = request.encode(version, body), int(version in request.flexible)
         try:
             if node not in self._connections:
                 self._connections[node] = Connection(node)
-            answer = self._connections[node].call(
-                request.key, version, data, header=1 + flexible, response_header=flexible
-            )
+            return self._connections[node].ask(api, version, body)
         except (OSError, AssertionError):
             if broken := self._connections.pop(node, None):
                 broken.close()
             return None
-        return response.decode(version, answer)
 
     def insist(self, route: tuple, api: str, version: int, body: dict, accept: tuple[int, ...] = ()) -> dict:
         """Repeats a request until it succeeds or gets an error in `accept`. Raises Refused for other final errors.

@@ -6,13 +6,9 @@ do everything. A client at 127.0.0.9 may do what a test allows.
 
 from contextlib import contextmanager
 
-from harness.converse import batches
-from harness.converse.steps import Step
-from harness.converse.talk import decode
 from harness.nodes.broker import Broker
 from harness.waiting import until
-from harness.wire.connection import Connection, request
-from harness.wire.schema import messages
+from harness.wire.connection import Connection
 
 #: Properties of a broker that enforces ACLs. Until there are any, everybody may do everything.
 PROPERTIES = {
@@ -41,31 +37,9 @@ DENIALS = {29, 30, 31, 53, 65}
 _LITERAL, _ALLOW = 3, 3
 
 
-class Client:
-    """A connection from an address, with a client id."""
-
-    def __init__(self, broker: Broker, address: str = CLIENT, port: int | None = None, client_id: str = "wire"):
-        self.line, self.client_id = Connection(broker, source=address, port=port), client_id
-
-    def ask(self, api: str, version: int, body: dict) -> dict:
-        """Sends a request and returns the response."""
-        self.send(api, version, body)
-        frame = self.line.receive()
-        assert frame is not None, f"the broker closed the connection after {api} version {version}"
-        return decode(Step(0, api, version, body), frame, self.line.correlation)
-
-    def send(self, api: str, version: int, body: dict) -> None:
-        """Sends a request without waiting for the response."""
-        asked, _ = messages(api)
-        self.line.correlation += 1
-        data, header = asked.encode(version, _with_batches(body)), 2 if version in asked.flexible else 1
-        self.line.send(request(asked.key, version, self.line.correlation, data, header=header, client=self.client_id))
-
-
-def _with_batches(value):
-    if isinstance(value, dict):
-        return batches.build(value) if "values" in value else {key: _with_batches(item) for key, item in value.items()}
-    return [_with_batches(item) for item in value] if isinstance(value, list) else value
+def stranger(broker: Broker, port: int | None = None) -> Connection:
+    """Returns a connection from the address CLIENT. Other connections come from the administrator's address."""
+    return Connection(broker, port=port, source=CLIENT)
 
 
 def acl(operation: str, kind: str, name: str, address: str = CLIENT) -> dict:
@@ -81,19 +55,19 @@ def acl(operation: str, kind: str, name: str, address: str = CLIENT) -> dict:
     }
 
 
-def protect(broker: Broker) -> Client:
+def protect(broker: Broker) -> Connection:
     """Takes all permissions from everybody except the administrator, and returns the administrator."""
-    administrator = Client(broker, ADMINISTRATOR)
+    administrator = Connection(broker)
     everything = [acl("all", kind, "kafka-cluster" if kind == "cluster" else "*", ADMINISTRATOR) for kind in KINDS]
     created = administrator.ask("CreateAcls", 3, {"Creations": everything})
     assert not any(result["ErrorCode"] for result in created["Results"]), created
-    stranger = Client(broker)
-    until("the ACLs", lambda: stranger.ask("DescribeLogDirs", 4, {})["ErrorCode"] == 31)
+    other = stranger(broker)
+    until("the ACLs", lambda: other.ask("DescribeLogDirs", 4, {})["ErrorCode"] == 31)
     return administrator
 
 
 @contextmanager
-def granted(administrator: Client, acls: list[dict]):
+def granted(administrator: Connection, acls: list[dict]):
     """Creates ACLs one by one: call the yielded function for the next one. Deletes them at the end."""
     pending = iter(acls)
 

@@ -4,11 +4,11 @@ from pathlib import Path
 
 from harness import settings
 from harness.nodes import sasl
-from harness.nodes.acls import ADMINISTRATOR, PROPERTIES, Client, acl, denials
+from harness.nodes.acls import PROPERTIES, acl, denials
 from harness.nodes.certificates import Authority, key_store, librdkafka, trust_store
 from harness.nodes.cluster import Cluster, Node
 from harness.waiting import until
-from harness.wire.connection import Place
+from harness.wire.connection import Connection, Place
 
 #: Passwords by user. `node` is the only super user, `app` has ACLs, and `eve` has none.
 USERS = {"node": "nodes-secret", "app": "apps-secret", "eve": "eves-secret"}
@@ -73,6 +73,5 @@ class SecureCluster(Cluster):
         return self
 
     def _ask(self, node: Node, user: str, *question) -> dict:
-        client = Client(Place(node.host, node.port, self.login_of(user)), ADMINISTRATOR)
-        with client.line:
-            return client.ask(*question)
+        with Connection(Place(node.host, node.port, self.login_of(user))) as connection:
+            return connection.ask(*question)

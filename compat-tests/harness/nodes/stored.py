@@ -15,6 +15,7 @@ from harness.clients import rdkafka
 from harness.nodes import acls, compaction, view
 from harness.nodes.broker import Broker
 from harness.waiting import until
+from harness.wire.connection import Connection
 
 DIRECTORY = settings.ROOT / "tests/upgrade/data"
 #: Records and offsets never expire, so the age of a stored directory does not matter.
@@ -75,7 +76,7 @@ def write_transaction(broker: Broker, name: str) -> None:
 
 def write_acl(broker: Broker) -> None:
     rdkafka.create_topic(broker.bootstrap, "secret")
-    [created] = acls.Client(broker, acls.ADMINISTRATOR).ask("CreateAcls", 3, {"Creations": [ACL]})["Results"]
+    [created] = Connection(broker).ask("CreateAcls", 3, {"Creations": [ACL]})["Results"]
     assert created["ErrorCode"] == 0, created
 
 

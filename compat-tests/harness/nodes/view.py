@@ -6,21 +6,12 @@ from dataclasses import dataclass
 from harness import settings
 from harness.nodes.cluster import Cluster, Node
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer
+from harness.wire import requests
+from harness.wire.connection import Connection
 
-METADATA, FIND_COORDINATOR, CREATE_TOPICS, DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS, DESCRIBE_QUORUM = (
-    3,
-    10,
-    19,
-    32,
-    44,
-    55,
-)
 #: Resource types of configs.
 TOPIC_CONFIGS, BROKER_CONFIGS = 2, 4
-TOPIC_ALREADY_EXISTS = 36
-UNREGISTER_BROKER = 64
-LIST_TRANSACTIONS, COORDINATOR_LOAD_IN_PROGRESS = 66, 14
+COORDINATOR_LOAD_IN_PROGRESS, TOPIC_ALREADY_EXISTS = 14, 36
 #: The timeout in seconds for Metadata and FindCoordinator. Beyond it, the broker counts as unreachable.
 SILENCE = 30
 
@@ -47,7 +38,7 @@ class Quorum:
     observers: dict[int, int]
     fetched: dict[int, int]
     #: The directory ids of the voters by node. They are zero for static voters.
-    directories: dict[int, bytes]
+    directories: dict[int, str]
 
 
 def askable(cluster: Cluster, but: tuple[int, ...] = ()) -> list[Node]:
@@ -60,19 +51,15 @@ def partitions_by(node: Node, topic: str, timeout: float = SILENCE) -> dict[int,
     the topic."""
     try:
         with Connection(node, timeout) as connection:
-            answer = connection.call(METADATA, 7, Writer().i32(1).string(topic).i8(0).data)
+            answer = connection.ask(*requests.metadata(7, topic))
     except (OSError, AssertionError):
         return {}
-    answer.i32()
-    for _ in range(answer.i32()):
-        answer.i32(), answer.string(), answer.i32(), answer.string()
-    answer.string(), answer.i32(), answer.i32(), answer.i16(), answer.string(), answer.i8()
-    found = {}
-    for _ in range(answer.i32()):
-        _, index, leader, epoch = answer.i16(), answer.i32(), answer.i32(), answer.i32()
-        replicas, isr, _ = (tuple(answer.i32() for _ in range(answer.i32())) for _ in range(3))
-        found[index] = Partition(index, leader, epoch, replicas, isr)
-    return found
+    return {
+        p["PartitionIndex"]: Partition(
+            p["PartitionIndex"], p["LeaderId"], p["LeaderEpoch"], tuple(p["ReplicaNodes"]), tuple(p["IsrNodes"])
+        )
+        for p in answer["Topics"][0]["Partitions"]
+    }
 
 
 def partitions(cluster: Cluster, topic: str, but: tuple[int, ...] = ()) -> dict[int, Partition]:
@@ -107,66 +94,45 @@ def until_whole(cluster: Cluster, topic: str, count: int, patience: float = 2 * 
 
 def config_by(node: Node, kind: int, name: str, key: str) -> str | None:
     """Returns the value of a config on one broker, or None."""
-    body = Writer().i32(1).i8(kind).string(name).i32(1).string(key).i8(0)
     with Connection(node) as connection:
-        answer = connection.call(DESCRIBE_CONFIGS, 1, body.data)
-    assert (answer.i32(), answer.i32(), answer.i16()) == (0, 1, 0)
-    answer.string(), answer.i8(), answer.string()
-    return answer.string() if answer.i32() == 1 and answer.string() == key else None
+        answer = connection.ask(*requests.describe_configs(1, kind, name, [key]))
+    [result] = answer["Results"]
+    assert (answer["ThrottleTimeMs"], result["ErrorCode"]) == (0, 0), result
+    return result["Configs"][0]["Value"] if [one["Name"] for one in result["Configs"]] == [key] else None
 
 
 def configure(node, kind: int, name: str, config: dict[str, str | None], timeout: float = settings.PATIENCE) -> None:
     """Sets configs through this broker. None removes a config. Configs of a broker must be set through that broker."""
-    set_it, take_back = 0, 1
-    body = Writer().i32(1).i8(kind).string(name).i32(len(config))
-    for key, value in config.items():
-        body.string(key).i8(take_back if value is None else set_it).string(value)
     with Connection(node, timeout) as connection:
-        answer = connection.call(INCREMENTAL_ALTER_CONFIGS, 0, body.i8(0).data)
-    assert (answer.i32(), answer.i32(), answer.i16()) == (0, 1, 0), answer.string()
+        answer = connection.ask(*requests.alter_configs(kind, name, config))
+    [result] = answer["Responses"]
+    assert (answer["ThrottleTimeMs"], result["ErrorCode"]) == (0, 0), result
 
 
 def quorum(node: Node, timeout: float = 2) -> Quorum | None:
     """Returns the quorum as this broker reports it, or None without a response."""
-    body = Writer().uvarint(2).compact_string("__cluster_metadata").uvarint(2).i32(0).tags().tags().tags()
+    topics = [{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]
     try:
         with Connection(node, timeout) as connection:
-            answer = connection.call(DESCRIBE_QUORUM, 2, body.data, header=2, response_header=1)
+            answer = connection.ask("DescribeQuorum", 2, {"Topics": topics})
     except (OSError, AssertionError):
         return None
-    error, _ = answer.i16(), answer.compact_string()
-    if error != 0 or answer.compact_count() != 1:
+    if answer["ErrorCode"] or len(answer["Topics"]) != 1:
         return None
-    answer.compact_string(), answer.compact_count()
-    _, error, _, leader, epoch, high = (
-        answer.i32(),
-        answer.i16(),
-        answer.compact_string(),
-        answer.i32(),
-        answer.i32(),
-        answer.i64(),
+    [log] = answer["Topics"][0]["Partitions"]
+    if log["ErrorCode"]:
+        return None
+    voters, observers = log["CurrentVoters"], log["Observers"]
+    by_node = lambda replicas, field: {replica["ReplicaId"]: replica[field] for replica in replicas}
+    return Quorum(
+        log["LeaderId"],
+        log["LeaderEpoch"],
+        log["HighWatermark"],
+        by_node(voters, "LogEndOffset"),
+        by_node(observers, "LogEndOffset"),
+        by_node(voters + observers, "LastFetchTimestamp"),
+        by_node(voters, "ReplicaDirectoryId"),
     )
-    if error != 0:
-        return None
-
-    fetched = {}
-
-    def replicas() -> tuple[dict[int, int], dict[int, bytes]]:
-        ends, directories = {}, {}
-        for _ in range(answer.compact_count()):
-            number, directory, end, at, _caught_up = (
-                answer.i32(),
-                answer.take(16),
-                answer.i64(),
-                answer.i64(),
-                answer.i64(),
-            )
-            ends[number], directories[number], fetched[number] = end, directory, at
-            answer.tags()
-        return ends, directories
-
-    (voters, directories), (observers, _) = replicas(), replicas()
-    return Quorum(leader, epoch, high, voters, observers, fetched, directories)
 
 
 def newest_quorum(cluster: Cluster, but: tuple[int, ...] = ()) -> Quorum | None:
@@ -186,46 +152,36 @@ def coordinator(cluster: Cluster, group: str) -> int | None:
     for node in askable(cluster):
         try:
             with Connection(node, SILENCE) as connection:
-                answer = connection.call(FIND_COORDINATOR, 1, Writer().string(group).i8(0).data)
+                answer = connection.ask("FindCoordinator", 1, {"Key": group})
         except (OSError, AssertionError):
             continue
-        answer.i32()
-        if answer.i16() == 0:
-            answer.string()
-            return answer.i32()
+        if answer["ErrorCode"] == 0:
+            return answer["NodeId"]
     return None
 
 
 def transactions(node) -> dict[str, str]:
     """Returns the state of each transactional id. Empty while the coordinator loads its log."""
     with Connection(node) as connection:
-        answer = connection.call(
-            LIST_TRANSACTIONS, 0, Writer().uvarint(1).uvarint(1).tags().data, header=2, response_header=1
-        )
-    answer.i32()
-    found = {}
-    if answer.i16() == COORDINATOR_LOAD_IN_PROGRESS:
-        return found
-    assert answer.compact_count() == 0, "no unknown filters"
-    for _ in range(answer.compact_count()):
-        name, _, found[name] = answer.compact_string(), answer.i64(), answer.compact_string()
-        answer.tags()
-    return found
+        answer = connection.ask("ListTransactions", 0)
+    if answer["ErrorCode"] == COORDINATOR_LOAD_IN_PROGRESS:
+        return {}
+    assert answer["UnknownStateFilters"] == []
+    return {one["TransactionalId"]: one["TransactionState"] for one in answer["TransactionStates"]}
 
 
 def metadata_outage(cluster: Cluster, lost: int | None, began: float, name: str, patience: float = 60) -> float:
     """Returns the seconds from `began` until a topic with this name can be created through any broker except the lost
     one."""
-    body = Writer().i32(1).string(name).i32(1).i16(1).i32(0).i32(0).i32(1000).i8(0).data
+    body = {"Topics": [{"Name": name, "NumPartitions": 1, "ReplicationFactor": 1}], "timeoutMs": 1000}
     while time.monotonic() - began < patience:
         for node in askable(cluster, but=(lost,)):
             try:
                 with Connection(node, 2) as connection:
-                    answer = connection.call(CREATE_TOPICS, 2, body)
+                    answer = connection.ask("CreateTopics", 2, body)
             except (OSError, AssertionError):
                 continue
-            answer.i32(), answer.i32(), answer.string()
-            if answer.i16() in (0, TOPIC_ALREADY_EXISTS):
+            if answer["Topics"][0]["ErrorCode"] in (0, TOPIC_ALREADY_EXISTS):
                 return time.monotonic() - began
         time.sleep(0.01)
     return float("inf")
@@ -234,6 +190,4 @@ def metadata_outage(cluster: Cluster, lost: int | None, began: float, name: str,
 def unregister(via, number: int) -> int:
     """Sends the request of `kafka-cluster.sh unregister` and returns the error code."""
     with Connection(via) as connection:
-        answer = connection.call(UNREGISTER_BROKER, 0, Writer().i32(number).tags().data, header=2, response_header=1)
-    answer.i32()
-    return answer.i16()
+        return connection.ask("UnregisterBroker", 0, {"BrokerId": number})["ErrorCode"]

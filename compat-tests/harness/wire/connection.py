@@ -1,152 +1,73 @@
-"""A minimal implementation of Kafka's protocol for the wire tests: sockets, frames and the needed field types."""
+"""Requests and connections: `Connection(broker).ask("Metadata", 12, {"Topics": None})["Brokers"]`."""
 
 import socket
 import ssl
 import struct
-from collections import namedtuple
+from collections import deque, namedtuple
+from typing import NamedTuple
 
 from harness import settings
+from harness.wire.encoding import Reader, request_frame  # noqa: TID251
+from harness.wire.schema import messages
 
-SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
 #: The address of a listener. `login` has librdkafka's settings for TLS and PLAIN, if the listener needs them.
 Place = namedtuple("Place", "host port login", defaults=[None])
+_UNSUPPORTED_VERSION = b"\0\x23"
 
 
-class Writer:
-    """Builds bytes. Every method returns the writer."""
+class Request(NamedTuple):
+    """A request with the names of Kafka's schemas. Missing fields get their default. Malformed bodies are bytes."""
 
-    def __init__(self, data: bytes = b""):
-        self.data = data
+    api: str
+    version: int
+    body: dict | bytes = {}
 
-    def _pack(self, form: str, value: int) -> "Writer":
-        self.data += struct.pack(form, value)
-        return self
+    def encoded(self) -> bytes:
+        """Returns the bytes of the body."""
+        return self.body if isinstance(self.body, bytes) else messages(self.api)[0].encode(self.version, self.body)
 
-    def i8(self, value: int) -> "Writer":
-        return self._pack(">b", value)
+    def frame(self, correlation: int = 1, client_id: str | None = "wire") -> bytes:
+        """Returns the length, the header and the body."""
+        schema = messages(self.api)[0]
+        header = 2 if self.version in schema.flexible else 1
+        return request_frame(schema.key, self.version, correlation, self.encoded(), header=header, client=client_id)
 
-    def i16(self, value: int) -> "Writer":
-        return self._pack(">h", value)
-
-    def i32(self, value: int) -> "Writer":
-        return self._pack(">i", value)
-
-    def i64(self, value: int) -> "Writer":
-        return self._pack(">q", value)
-
-    def raw(self, value: bytes) -> "Writer":
-        self.data += value
-        return self
-
-    def string(self, value: str | None) -> "Writer":
-        """Writes a nullable string with a two-byte length."""
-        return self.i16(-1) if value is None else self.i16(len(value.encode())).raw(value.encode())
-
-    def bytes(self, value: bytes | None) -> "Writer":
-        """Writes nullable bytes with a four-byte length."""
-        return self.i32(-1) if value is None else self.i32(len(value)).raw(value)
-
-    def uvarint(self, value: int) -> "Writer":
-        while value > 127:
-            self.data += bytes([value & 127 | 128])
-            value >>= 7
-        self.data += bytes([value])
-        return self
-
-    def compact_string(self, value: str | None) -> "Writer":
-        return self.uvarint(0) if value is None else self.uvarint(len(value.encode()) + 1).raw(value.encode())
-
-    def tags(self) -> "Writer":
-        """Writes an empty tag section."""
-        return self.uvarint(0)
-
-
-class Reader:
-    """Parses bytes. Reading past the end is an error. `done` is true if everything was read."""
-
-    def __init__(self, data: bytes):
-        self.data, self.at = data, 0
-
-    def take(self, count: int) -> bytes:
-        assert self.at + count <= len(self.data), (
-            f"needs {count} bytes at {self.at}, has {len(self.data)}: {self.data[:200].hex()}"
-        )
-        self.at += count
-        return self.data[self.at - count : self.at]
-
-    def i8(self) -> int:
-        return struct.unpack(">b", self.take(1))[0]
-
-    def i16(self) -> int:
-        return struct.unpack(">h", self.take(2))[0]
-
-    def i32(self) -> int:
-        return struct.unpack(">i", self.take(4))[0]
-
-    def i64(self) -> int:
-        return struct.unpack(">q", self.take(8))[0]
-
-    def string(self) -> str | None:
-        length = self.i16()
-        return None if length < 0 else self.take(length).decode()
-
-    def bytes(self) -> bytes | None:
-        length = self.i32()
-        return None if length < 0 else self.take(length)
-
-    def uvarint(self) -> int:
-        value = shift = 0
-        while True:
-            byte = self.take(1)[0]
-            value |= (byte & 127) << shift
-            if byte < 128:
-                return value
-            shift += 7
-
-    def compact_string(self) -> str | None:
-        length = self.uvarint()
-        return None if length == 0 else self.take(length - 1).decode()
-
-    def compact_count(self) -> int:
-        """Reads the length of a compact array."""
-        return self.uvarint() - 1
-
-    def tags(self) -> dict[int, bytes]:
-        found = {}
-        for _ in range(self.uvarint()):
-            tag = self.uvarint()
-            found[tag] = self.take(self.uvarint())
-        return found
+    def response(self, frame: bytes, correlation: int) -> dict:
+        """Decodes the response. Raises a ValueError for another correlation id, and for missing or extra bytes."""
+        schema, reader, version = messages(self.api)[1], Reader(frame), self.version
+        if reader.i32() != correlation:
+            raise ValueError(f"the response to {self.api} version {version} has the wrong correlation id")
+        if self.api == "ApiVersions":
+            # All clients must be able to read this response. Its header has no tags, and a refusal has version 0.
+            version = 0 if frame[4:6] == _UNSUPPORTED_VERSION else version
+        elif version in schema.flexible:
+            reader.tags()
+        return schema.decode(version, reader)
 
     @property
-    def done(self) -> bool:
-        return self.at == len(self.data)
-
-
-def request(
-    key: int, version: int, correlation: int, body: bytes = b"", *, header: int = 1, client: str | None = "wire"
-) -> bytes:
-    """Returns a request with its length. Header version 2 has an empty tag section."""
-    head = Writer().i16(key).i16(version).i32(correlation).string(client)
-    if header == 2:
-        head.tags()
-    return frame(head.data + body)
-
-
-def frame(payload: bytes) -> bytes:
-    """Returns the payload after its length."""
-    return struct.pack(">i", len(payload)) + payload
+    def has_response(self) -> bool:
+        """True except for Produce with acks=0."""
+        return self.api != "Produce" or isinstance(self.body, bytes) or self.body.get("Acks", 0) != 0
 
 
 class Connection:
     """A TCP connection to a broker or a Place. With a `login`, it uses TLS and authenticates."""
 
-    def __init__(self, broker, timeout: float = settings.PATIENCE, *, port: int | None = None, source: str = ""):
+    def __init__(
+        self,
+        broker,
+        timeout: float = settings.PATIENCE,
+        *,
+        port: int | None = None,
+        source: str = "",
+        client_id: str | None = "wire",
+    ):
         """`port` is another one of the broker's ports. `source` is the address that the broker sees."""
         address = (broker.host, port or broker.port)
         self.socket = socket.create_connection(address, timeout=timeout, source_address=(source, 0))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.correlation = 0
+        self.client_id, self.correlation = client_id, 0
+        self._waiting: deque[tuple[Request, int]] = deque()
         if login := getattr(broker, "login", None):
             self._log_in(broker.host, login)
 
@@ -157,11 +78,33 @@ class Connection:
             context.load_cert_chain(login["ssl.certificate.location"], login["ssl.key.location"])
         self.socket = context.wrap_socket(self.socket, server_hostname=host)
         if "sasl.mechanism" in login:
-            assert self.call(SASL_HANDSHAKE, 1, Writer().string("PLAIN").data).i16() == 0
+            assert self.ask("SaslHandshake", 1, {"Mechanism": "PLAIN"})["ErrorCode"] == 0
             token = "\0".join(["", login["sasl.username"], login["sasl.password"]])
-            assert self.call(SASL_AUTHENTICATE, 0, Writer().bytes(token.encode()).data).i16() == 0
+            assert self.ask("SaslAuthenticate", 0, {"AuthBytes": token.encode()})["ErrorCode"] == 0
 
-    def send(self, data: bytes) -> None:
+    def ask(self, *request) -> dict:
+        """Sends a request and returns its response. The arguments are those of `Request`."""
+        self.send(Request(*request))
+        return self.response()
+
+    def send(self, *requests: Request) -> None:
+        """Sends requests in one write, without waiting for responses."""
+        frames = []
+        for request in requests:
+            self.correlation += 1
+            frames.append(request.frame(self.correlation, self.client_id))
+            if request.has_response:
+                self._waiting.append((request, self.correlation))
+        self.write(b"".join(frames))
+
+    def response(self) -> dict:
+        """Returns the response to the oldest request that still waits for one."""
+        frame = self.receive()
+        request, correlation = self._waiting.popleft()
+        assert frame is not None, f"the broker closed the connection after {request.api} version {request.version}"
+        return request.response(frame, correlation)
+
+    def write(self, data: bytes) -> None:
         """Sends bytes. If the broker has closed the connection, only the next read notices it."""
         try:
             self.socket.sendall(data)
@@ -186,25 +129,9 @@ class Connection:
             data += piece
         return data
 
-    def call(self, key: int, version: int, body: bytes = b"", *, header: int = 1, response_header: int = 0) -> Reader:
-        """Sends a request, waits for the response, checks the correlation id, and returns a reader of the body."""
-        self.correlation += 1
-        self.send(request(key, version, self.correlation, body, header=header))
-        answer = self.receive()
-        assert answer is not None, f"the broker closed the connection after API {key} version {version}"
-        reader = Reader(answer)
-        assert reader.i32() == self.correlation
-        if response_header == 1:
-            reader.tags()
-        return reader
-
     def closed(self) -> bool:
         """Waits until the broker closes the connection. Returns False if it sends something instead."""
         return self.receive() is None
-
-    def silent(self) -> bool:
-        """True if nothing arrived before the response to a request that is sent now."""
-        return self.call(18, 0) is not None
 
     def close(self) -> None:
         self.socket.close()

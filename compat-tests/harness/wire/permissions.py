@@ -9,6 +9,7 @@ Topic `t`, group `g` and transactional id `x` exist. `$id` stands for the id of 
 from dataclasses import dataclass
 
 from harness.settings import TARGET
+from harness.wire.raw import build_batch
 
 #: Kafka's error codes.
 TOPIC, GROUP, CLUSTER, TRANSACTION = 29, 30, 31, 53
@@ -68,12 +69,15 @@ _ACL_FILTER = {
 }
 
 
-def _produce(**more) -> dict:
-    batch = {"values": ["a"]} | more.pop("batch", {})
+def _batch(**header) -> bytes:
+    return build_batch([b"a"], timestamp=1_700_000_000_000, **header)
+
+
+def _produce(batch: bytes = b"", **more) -> dict:
     return {
         "Acks": -1,
         "TimeoutMs": 10_000,
-        "TopicData": [{"Name": "t", "PartitionData": [{"Index": 0, "Records": batch}]}],
+        "TopicData": [{"Name": "t", "PartitionData": [{"Index": 0, "Records": batch or _batch()}]}],
     } | more
 
 
@@ -97,13 +101,13 @@ BROKER = [
     Row(
         "Produce",
         11,
-        _produce(TransactionalId="x", batch={"attributes": 16, "producer": 5, "epoch": 0, "sequence": 0}),
+        _produce(TransactionalId="x", batch=_batch(attributes=16, producer_id=5, epoch=0, sequence=0)),
         (transaction("write"), topic("write")),
     ),
     Row(
         "Produce",
         13,
-        _produce(TopicData=[{"TopicId": "$id", "PartitionData": [{"Index": 0, "Records": {"values": ["a"]}}]}]),
+        _produce(TopicData=[{"TopicId": "$id", "PartitionData": [{"Index": 0, "Records": _batch()}]}]),
         (topic("write"),),
     ),
     Row("Fetch", 12, _fetch(Topic="t"), (topic("read"),)),

@@ -2,44 +2,40 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from operator import itemgetter
 
 from harness.waiting import until
-from harness.wire.connection import Connection, Reader, Writer, request
+from harness.wire import requests
+from harness.wire.connection import Connection, Request
 from harness.wire.raw import build_batch
 
 UNKNOWN_TOPIC_OR_PARTITION = 3
 #: The group for committed offsets.
 GROUP = "pipelined"
+#: The resource type of a topic's configs.
+_TOPIC = 2
 
 
 @dataclass
 class Call:
     """A request, and a function that reads the relevant part of its response."""
 
-    key: int
-    version: int
-    body: bytes
-    read: Callable[[Reader], object]
-    flexible: bool = False
+    request: Request
+    read: Callable[[dict], object]
 
 
 def ask(connection: Connection, *calls: Call) -> list:
     """Sends all requests in one write, then reads their responses."""
-    first = connection.correlation + 1
-    connection.correlation += len(calls)
-    frames = [
-        request(call.key, call.version, first + at, call.body, header=2 if call.flexible else 1)
-        for at, call in enumerate(calls)
-    ]
-    connection.send(b"".join(frames))
-    answers = []
-    for at, call in enumerate(calls):
-        reader = Reader(connection.receive() or b"")
-        assert reader.i32() == first + at
-        if call.flexible:
-            reader.tags()
-        answers.append(call.read(reader))
-    return answers
+    connection.send(*(call.request for call in calls))
+    return [call.read(connection.response()) for call in calls]
+
+
+def _error_in(field: str) -> Callable[[dict], int]:
+    return lambda response: response[field][0]["ErrorCode"]
+
+
+def _of_partition(field: str, topic: str, partition: int = 0) -> Callable[[dict], int]:
+    return lambda response: requests.only_partition(response, topic, partition)[field]
 
 
 # ---- changes, which return an error code
@@ -47,126 +43,79 @@ def ask(connection: Connection, *calls: Call) -> list:
 
 def create(topic: str, node: int) -> Call:
     """Creates a topic with one partition on this node."""
-    body = Writer().i32(1).string(topic).i32(-1).i16(-1).i32(1).i32(0).i32(1).i32(node).i32(0)
-    return Call(
-        19,
-        4,
-        body.i32(30_000).i8(0).data,
-        lambda answer: (answer.i32(), answer.i32(), answer.string(), answer.i16())[3],
-    )
+    return Call(requests.create_topic(4, topic, [[node]]), _error_in("Topics"))
 
 
 def grow(topic: str, node: int) -> Call:
     """Adds a second partition on this node."""
-    body = Writer().i32(1).string(topic).i32(2).i32(1).i32(1).i32(node)
-    return Call(
-        37,
-        1,
-        body.i32(30_000).i8(0).data,
-        lambda answer: (answer.i32(), answer.i32(), answer.string(), answer.i16())[3],
-    )
+    grown = {"Name": topic, "Count": 2, "Assignments": [{"BrokerIds": [node]}]}
+    return Call(Request("CreatePartitions", 1, {"Topics": [grown], "TimeoutMs": 30_000}), _error_in("Results"))
 
 
 def set_retention(topic: str, value: str) -> Call:
-    body = Writer().i32(1).i8(2).string(topic).i32(1).string("retention.ms").i8(0).string(value).i8(0)
-    return Call(44, 0, body.data, lambda answer: (answer.i32(), answer.i32(), answer.i16())[2])
+    return Call(requests.alter_configs(_TOPIC, topic, {"retention.ms": value}), _error_in("Responses"))
 
 
 def delete(topic: str) -> Call:
-    body = Writer().i32(1).string(topic).i32(30_000)
-    return Call(20, 1, body.data, lambda answer: (answer.i32(), answer.i32(), answer.string(), answer.i16())[3])
+    return Call(Request("DeleteTopics", 1, {"TopicNames": [topic], "TimeoutMs": 30_000}), _error_in("Responses"))
 
 
 # ---- queries, which return the error code of one partition
 
 
-def metadata(topic: str, partition: int) -> Call:
-    def read(answer: Reader) -> int:
-        answer.i32()
-        for _ in range(answer.i32()):
-            answer.i32(), answer.string(), answer.i32(), answer.string()
-        answer.string(), answer.i32(), answer.i32()
-        error, _, _ = answer.i16(), answer.string(), answer.i8()
-        errors = {}
-        for _ in range(answer.i32()):
-            code, index, _ = answer.i16(), answer.i32(), answer.i32()
-            errors[index] = code
-            for _ in range(2):
-                answer.take(4 * answer.i32())
-        return error or errors.get(partition, UNKNOWN_TOPIC_OR_PARTITION)
+def _described_error(response: dict, partition: int) -> int:
+    [topic] = response["Topics"]
+    errors = {one["PartitionIndex"]: one["ErrorCode"] for one in topic["Partitions"]}
+    return topic["ErrorCode"] or errors.get(partition, UNKNOWN_TOPIC_OR_PARTITION)
 
-    return Call(3, 4, Writer().i32(1).string(topic).i8(0).data, read)
+
+def metadata(topic: str, partition: int) -> Call:
+    return Call(requests.metadata(4, topic), lambda response: _described_error(response, partition))
 
 
 def describe_topic_partitions(topic: str, partition: int) -> Call:
-    def read(answer: Reader) -> int:
-        answer.i32(), answer.compact_count()
-        error, _, _, _ = answer.i16(), answer.compact_string(), answer.take(16), answer.i8()
-        errors = {}
-        for _ in range(answer.compact_count()):
-            code, index, _, _ = answer.i16(), answer.i32(), answer.i32(), answer.i32()
-            errors[index] = code
-            for _ in range(5):
-                answer.take(4 * max(answer.compact_count(), 0))
-            answer.tags()
-        return error or errors.get(partition, UNKNOWN_TOPIC_OR_PARTITION)
-
-    body = Writer().uvarint(2).compact_string(topic).tags().i32(100).i8(-1).tags()
-    return Call(75, 0, body.data, read, flexible=True)
+    request = Request("DescribeTopicPartitions", 0, {"Topics": [{"Name": topic}], "ResponsePartitionLimit": 100})
+    return Call(request, lambda response: _described_error(response, partition))
 
 
 def produce(topic: str, partition: int, timestamp: int | None = None) -> Call:
-    batch = build_batch([b"x"], timestamp=timestamp)
-    body = Writer().string(None).i16(1).i32(30_000).i32(1).string(topic).i32(1).i32(partition).bytes(batch)
-    return Call(
-        0, 8, body.data, lambda answer: (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i16())[4]
-    )
+    request = requests.produce(8, topic, build_batch([b"x"], timestamp=timestamp), partition, Acks=1)
+    return Call(request, _of_partition("ErrorCode", topic, partition))
 
 
 def list_offsets(topic: str, partition: int) -> Call:
-    body = Writer().i32(-1).i32(1).string(topic).i32(1).i32(partition).i64(-1)
-    return Call(
-        2, 1, body.data, lambda answer: (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i16())[4]
-    )
+    return Call(requests.list_offsets(1, topic, -1, partition), _of_partition("ErrorCode", topic, partition))
 
 
 def offset_commit(topic: str, partition: int, offset: int = 0) -> Call:
-    body = Writer().string(GROUP).i32(-1).string("").i64(-1)
-    body.i32(1).string(topic).i32(1).i32(partition).i64(offset).string("")
-    return Call(
-        8, 2, body.data, lambda answer: (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i16())[4]
-    )
+    request = requests.offset_commit(2, GROUP, topic, offset, partition)
+    return Call(request, _of_partition("ErrorCode", topic, partition))
 
 
 def newest_record(topic: str) -> Call:
     """Returns the offset of the record with the greatest timestamp, in partition 0."""
 
-    def read(answer: Reader) -> int:
-        answer.i32(), answer.compact_count(), answer.compact_string(), answer.compact_count()
-        _, error, _, offset = answer.i32(), answer.i16(), answer.i64(), answer.i64()
-        assert error == 0
-        return offset
+    def read(response: dict) -> int:
+        partition = requests.only_partition(response, topic)
+        assert partition["ErrorCode"] == 0
+        return partition["Offset"]
 
-    body = Writer().i32(-1).i8(0).uvarint(2).compact_string(topic).uvarint(2).i32(0).i32(-1).i64(-3)
-    return Call(2, 7, body.tags().tags().tags().data, read, flexible=True)
+    return Call(requests.list_offsets(7, topic, -3), read)
 
 
 def describe_configs(topic: str, _: int = 0) -> Call:
-    body = Writer().i32(1).i8(2).string(topic).i32(1).string("retention.ms").i8(0)
-    return Call(32, 1, body.data, lambda answer: (answer.i32(), answer.i32(), answer.i16())[2])
+    return Call(requests.describe_configs(1, _TOPIC, topic, ["retention.ms"]), _error_in("Results"))
 
 
 def retention(topic: str) -> Call:
     """Returns the value of `retention.ms`."""
 
-    def read(answer: Reader) -> str | None:
-        error = (answer.i32(), answer.i32(), answer.i16(), answer.string(), answer.i8(), answer.string(), answer.i32())[
-            2
-        ]
-        assert error == 0
-        return (answer.string(), answer.string())[1]
+    def read(response: dict) -> str | None:
+        [result] = response["Results"]
+        assert result["ErrorCode"] == 0
+        return result["Configs"][0]["Value"]
 
-    return Call(32, 1, describe_configs(topic).body, read)
+    return Call(describe_configs(topic).request, read)
 
 
 # ---- groups
@@ -174,60 +123,39 @@ def retention(topic: str) -> Call:
 
 def offset_fetch(topic: str) -> Call:
     """Returns the committed offset of partition 0."""
-    body = Writer().string(GROUP).i32(1).string(topic).i32(1).i32(0)
-    return Call(
-        9, 1, body.data, lambda answer: (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i64())[4]
-    )
+    return Call(requests.offset_fetch(1, GROUP, topic), _of_partition("CommittedOffset", topic))
 
 
 def list_groups() -> Call:
     """Returns the ids of all groups."""
 
-    def read(answer: Reader) -> list[str | None]:
-        _, error = answer.i32(), answer.i16()
-        assert error == 0
-        return [(answer.string(), answer.string())[0] for _ in range(answer.i32())]
+    def read(response: dict) -> list[str]:
+        assert response["ErrorCode"] == 0
+        return [group["GroupId"] for group in response["Groups"]]
 
-    return Call(16, 1, b"", read)
+    return Call(Request("ListGroups", 1), read)
 
 
 def delete_group(group: str) -> Call:
-    body = Writer().i32(1).string(group)
-    return Call(42, 0, body.data, lambda answer: (answer.i32(), answer.i32(), answer.string(), answer.i16())[3])
+    return Call(Request("DeleteGroups", 0, {"GroupsNames": [group]}), _error_in("Results"))
 
 
 def find_coordinator(group: str) -> Call:
-    return Call(10, 1, Writer().string(group).i8(0).data, lambda answer: (answer.i32(), answer.i16())[1])
+    return Call(Request("FindCoordinator", 1, {"Key": group}), itemgetter("ErrorCode"))
 
 
 def join_group(group: str) -> Call:
     """Returns an error code and the id of the new member."""
-
-    def read(answer: Reader) -> tuple[int, str | None]:
-        _, error, _, _, _, member = (
-            answer.i32(),
-            answer.i16(),
-            answer.i32(),
-            answer.string(),
-            answer.string(),
-            answer.string(),
-        )
-        return error, member
-
-    body = (
-        Writer().string(group).i32(30_000).i32(30_000).string("").string("consumer").i32(1).string("range").bytes(b"")
-    )
-    return Call(11, 2, body.data, read)
+    return Call(requests.join_group(2, group), itemgetter("ErrorCode", "MemberId"))
 
 
 def leave_group(group: str, member: str) -> Call:
-    return Call(13, 1, Writer().string(group).string(member).data, lambda answer: (answer.i32(), answer.i16())[1])
+    return Call(Request("LeaveGroup", 1, {"GroupId": group, "MemberId": member}), itemgetter("ErrorCode"))
 
 
 def describe_group(group: str) -> Call:
     """Returns the state of the group."""
-    read = lambda answer: (answer.i32(), answer.i32(), answer.i16(), answer.string(), answer.string())[4]
-    return Call(15, 1, Writer().i32(1).string(group).data, read)
+    return Call(Request("DescribeGroups", 1, {"Groups": [group]}), lambda response: response["Groups"][0]["GroupState"])
 
 
 # ---- pairs

@@ -1,7 +1,8 @@
 """Sets quotas of clients, and sends requests that are measured."""
 
-from harness.nodes.acls import ADMINISTRATOR, Client
 from harness.nodes.broker import Broker
+from harness.wire.connection import Connection
+from harness.wire.raw import build_batch
 
 #: A quota that no request of a test exceeds, and one that every request exceeds.
 PLENTY, NOTHING = 1e9, 1.0
@@ -20,9 +21,8 @@ def alter(
     """Sends an AlterClientQuotas for one entity, and returns the error code and the message."""
     ops = [{"Key": key, "Value": value or 0.0, "Remove": value is None} for key, value in changes]
     parts = [{"EntityType": kind, "EntityName": name} for kind, name in entity.items()]
-    client = Client(broker, ADMINISTRATOR, port=port)
-    answer = client.ask("AlterClientQuotas", 1, {"Entries": [{"Entity": parts, "Ops": ops}]} | more)
-    client.line.close()
+    with Connection(broker, port=port) as connection:
+        answer = connection.ask("AlterClientQuotas", 1, {"Entries": [{"Entity": parts, "Ops": ops}]} | more)
     [entry] = answer["Entries"]
     return entry["ErrorCode"], entry["ErrorMessage"]
 
@@ -33,9 +33,8 @@ def quotas(broker: Broker, strict: bool = False, **filters: str | None) -> list[
         {"EntityType": kind.replace("_", "-"), "MatchType": 2 if name is None else 0, "Match": name}
         for kind, name in filters.items()
     ]
-    client = Client(broker, ADMINISTRATOR)
-    answer = client.ask("DescribeClientQuotas", 1, {"Components": wanted, "Strict": strict})
-    client.line.close()
+    with Connection(broker) as connection:
+        answer = connection.ask("DescribeClientQuotas", 1, {"Components": wanted, "Strict": strict})
     assert answer["ErrorCode"] == 0, answer
     return [
         (
@@ -48,7 +47,7 @@ def quotas(broker: Broker, strict: bool = False, **filters: str | None) -> list[
 
 def produced(topic: str, size: int = 1000, acks: int = -1) -> dict:
     """Returns a Produce request, version 9, with about `size` bytes."""
-    data = {"Name": topic, "PartitionData": [{"Index": 0, "Records": {"values": ["x" * size]}}]}
+    data = {"Name": topic, "PartitionData": [{"Index": 0, "Records": build_batch([b"x" * size])}]}
     return {"Acks": acks, "TimeoutMs": 10_000, "TopicData": [data]}
 
 
@@ -66,7 +65,6 @@ def fetched(topic: str, size: int) -> dict:
 def throttle(broker: Broker, client_id: str, api: str, version: int, body: dict, port: int | None = None) -> int:
     """Sends a request on a connection of its own, because a delayed connection is not read.
     Returns the throttle time."""
-    client = Client(broker, ADMINISTRATOR, client_id=client_id, port=port)
-    answer = client.ask(api, version, body)
-    client.line.close()
+    with Connection(broker, client_id=client_id, port=port) as connection:
+        answer = connection.ask(api, version, body)
     return answer["ThrottleTimeMs"]

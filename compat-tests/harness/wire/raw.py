@@ -6,7 +6,8 @@ from dataclasses import dataclass
 
 import crc32c
 
-from harness.wire.connection import Connection, Reader, Writer
+from harness.wire import requests
+from harness.wire.connection import Connection
 
 # base offset, length, leader epoch, magic, crc, attributes, last offset delta, base and max timestamp, producer id,
 # producer epoch, base sequence, record count
@@ -62,73 +63,35 @@ def stored_batches(broker, topic: str, partition: int = 0) -> list[Batch]:
                 return found
 
 
-def fetch_v4(
-    connection: Connection, topic: str, partition: int, offset: int, max_wait_ms: int = 0
-) -> tuple[int, bytes]:
+def fetch_v4(connection: Connection, topic: str, partition: int, offset: int) -> tuple[int, bytes]:
     """Sends a Fetch version 4. Returns the high watermark and the records."""
-    body = Writer().i32(-1).i32(max_wait_ms).i32(1).i32(50 << 20).i8(0)
-    body.i32(1).string(topic).i32(1).i32(partition).i64(offset).i32(50 << 20)
-    answer = connection.call(1, 4, body.data)
-    throttle, topics, name, partitions, index, error, end, stable = (
-        answer.i32(),
-        answer.i32(),
-        answer.string(),
-        answer.i32(),
-        answer.i32(),
-        answer.i16(),
-        answer.i64(),
-        answer.i64(),
-    )
-    assert (throttle, topics, name, partitions, index, error) == (0, 1, topic, 1, partition, 0)
-    assert stable == end
-    for _ in range(answer.i32()):
-        answer.i64(), answer.i64()
-    return end, answer.bytes() or b""
+    response = connection.ask(*requests.fetch(4, topic, offset, partition, limit=50 << 20))
+    found = requests.only_partition(response, topic, partition)
+    assert (response["ThrottleTimeMs"], found["ErrorCode"]) == (0, 0)
+    assert found["LastStableOffset"] == found["HighWatermark"]
+    return found["HighWatermark"], found["Records"] or b""
 
 
 def produce_v8(
     connection: Connection,
     topic: str,
     records: bytes,
-    append_times: list[int] | None = None,
     partition: int = 0,
     acks: int = -1,
     timeout_ms: int = 30_000,
     transactional_id: str | None = None,
 ) -> tuple[int, int]:
-    """Sends a Produce version 8 for one partition. Returns the error code and the base offset, and adds the append time
-    to the list."""
-    body = produce_v8_body(topic, records, partition, acks, timeout_ms, transactional_id)
-    return read_produce_v8(connection.call(0, 8, body), topic, partition, append_times)
+    """Sends a Produce version 8 for one partition. Returns the error code and the base offset."""
+    more = {"Acks": acks, "TimeoutMs": timeout_ms, "TransactionalId": transactional_id}
+    return written(connection.ask(*requests.produce(8, topic, records, partition, **more)), topic, partition)
 
 
-def produce_v8_body(
-    topic: str,
-    records: bytes,
-    partition: int = 0,
-    acks: int = -1,
-    timeout_ms: int = 30_000,
-    transactional_id: str | None = None,
-) -> bytes:
-    """Returns the body of a Produce version 8 for one partition."""
-    body = Writer().string(transactional_id).i16(acks).i32(timeout_ms)
-    return body.i32(1).string(topic).i32(1).i32(partition).bytes(records).data
-
-
-def read_produce_v8(
-    answer: Reader, topic: str, partition: int = 0, append_times: list[int] | None = None
-) -> tuple[int, int]:
-    """Reads the response to `produce_v8`."""
-    assert (answer.i32(), answer.string(), answer.i32(), answer.i32()) == (1, topic, 1, partition)
-    error, offset, append_time, start = answer.i16(), answer.i64(), answer.i64(), answer.i64()
-    for _ in range(answer.i32()):
-        answer.i32(), answer.string()
-    answer.string()
-    assert answer.i32() == 0 and answer.done
-    assert start == 0 or error != 0
-    if append_times is not None:
-        append_times.append(append_time)
-    return error, offset
+def written(response: dict, topic: str, partition: int = 0) -> tuple[int, int]:
+    """Returns the error code and the base offset of a Produce response, for a log that starts at offset 0."""
+    found = requests.only_partition(response, topic, partition)
+    assert response["ThrottleTimeMs"] == 0
+    assert found["LogStartOffset"] == 0 or found["ErrorCode"] != 0
+    return found["ErrorCode"], found["BaseOffset"]
 
 
 def varint(value: int) -> bytes:

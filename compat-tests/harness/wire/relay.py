@@ -9,7 +9,9 @@ import threading
 
 from harness import settings
 from harness.ports import free_port
-from harness.wire.connection import Reader, Writer, frame
+from harness.wire.connection import Request
+from harness.wire.encoding import Reader, Writer, frame  # noqa: TID251
+from harness.wire.schema import messages
 
 PRODUCE, END_TXN = 0, 26
 NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER = 6, 45
@@ -18,9 +20,7 @@ NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER = 6, 45
 #: broker gets the request, but the client gets NOT_LEADER_OR_FOLLOWER. A leader that resigns before all replicas have
 #: the batch responds like this. REFUSE: the broker does not get the request, and the client gets the same error.
 PASS, HIDE, REFUSE = "pass", "hide", "refuse"
-
-#: The position of the error code in an EndTxn response of version 3 to 5.
-_END_TXN_ERROR = 9
+_NOT_LEADER = {"ErrorCode": NOT_LEADER_OR_FOLLOWER, "BaseOffset": -1}
 
 
 class Relay:
@@ -126,8 +126,8 @@ class Relay:
         if self._ended:
             request, self._late, self._ended = self._late, None, False
             answer = _ask(broker, request)
-            place = _error_at(answer, _version(request)) if _key(request) == PRODUCE else _END_TXN_ERROR
-            self.late_error = struct.unpack_from(">h", answer, place)[0]
+            response = _decoded(request, answer)
+            self.late_error = (_partition(response) if _key(request) == PRODUCE else response)["ErrorCode"]
 
     def _produce(self, broker: socket.socket, what: str, request: bytes) -> bytes:
         if _key(request) != PRODUCE:
@@ -135,12 +135,12 @@ class Relay:
         if what == REFUSE:
             return _refusal(request)
         answer = _ask(broker, request)
-        place = _error_at(answer, _version(request))
+        response = _decoded(request, answer)
         with self._changed:
-            self.answers.append((what, struct.unpack_from(">h", answer, place)[0]))
+            self.answers.append((what, _partition(response)["ErrorCode"]))
         if what == HIDE:
-            # The error code and the base offset after it.
-            return answer[:place] + struct.pack(">hq", NOT_LEADER_OR_FOLLOWER, -1) + answer[place + 10 :]
+            _partition(response).update(_NOT_LEADER)
+            return _encoded(request, response)
         return answer
 
 
@@ -171,30 +171,35 @@ def _key(request: bytes) -> int:
     return struct.unpack_from(">h", request)[0]
 
 
-def _version(request: bytes) -> int:
-    return struct.unpack_from(">h", request, 2)[0]
+def _version_and_correlation(request: bytes) -> tuple[int, int]:
+    return struct.unpack_from(">hi", request, 2)
 
 
-def _error_at(answer: bytes, version: int) -> int:
-    """Returns the position of the error code in a Produce response of version 9 to 13 with one partition."""
-    reader = Reader(answer)
-    reader.i32(), reader.tags()
-    assert reader.compact_count() == 1
-    reader.take(16) if version >= 13 else reader.compact_string()
-    assert reader.compact_count() == 1
-    reader.i32()
-    return reader.at
+def _decoded(request: bytes, answer: bytes) -> dict:
+    """Decodes the response to Produce or EndTxn."""
+    version, correlation = _version_and_correlation(request)
+    return Request("Produce" if _key(request) == PRODUCE else "EndTxn", version).response(answer, correlation)
+
+
+def _encoded(request: bytes, response: dict) -> bytes:
+    """Encodes the response to a Produce request of version 9 or later."""
+    version, correlation = _version_and_correlation(request)
+    assert version >= 9, f"Produce version {version}"
+    return Writer().i32(correlation).tags().data + messages("Produce")[1].encode(version, response)
+
+
+def _partition(response: dict) -> dict:
+    """Returns the only partition of a Produce response."""
+    [topic] = response["Responses"]
+    [partition] = topic["PartitionResponses"]
+    return partition
 
 
 def _refusal(request: bytes) -> bytes:
-    """Returns the response NOT_LEADER_OR_FOLLOWER to a request of version 9 to 12."""
+    """Returns the response NOT_LEADER_OR_FOLLOWER to a Produce request for one partition."""
     reader = Reader(request)
-    _, version, correlation = reader.i16(), reader.i16(), reader.i32()
-    assert 9 <= version <= 12, f"Produce version {version}"
-    reader.string(), reader.tags(), reader.compact_string(), reader.i16(), reader.i32()
-    assert reader.compact_count() == 1
-    topic = reader.compact_string()
-    assert reader.compact_count() == 1
-    answer = Writer().i32(correlation).tags().uvarint(2).compact_string(topic).uvarint(2).i32(reader.i32())
-    answer.i16(NOT_LEADER_OR_FOLLOWER).i64(-1).i64(-1).i64(-1).uvarint(1).compact_string(None).tags()
-    return answer.tags().i32(0).tags().data
+    _, version, _, _, _ = reader.i16(), reader.i16(), reader.i32(), reader.string(), reader.tags()
+    [topic] = messages("Produce")[0].decode(version, reader)["TopicData"]
+    [partition] = topic.pop("PartitionData")
+    refused = topic | {"PartitionResponses": [{"Index": partition["Index"]} | _NOT_LEADER]}
+    return _encoded(request, {"Responses": [refused]})

@@ -1,7 +1,7 @@
 """Kafka's message schemas: encodes and decodes every request and response in every version.
 
 The schemas are JSON files in Kafka's own jar, which `compat-tests/setup` downloads. A message is a dict by field name.
-Missing fields of a request get the schema's default.
+Missing fields of a request get the schema's default. A name that the schema lacks in every version is an error.
 """
 
 import base64
@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from functools import cache
 
 from harness import settings
-from harness.wire.connection import Reader, Writer
+from harness.wire.encoding import Reader, Writer  # noqa: TID251
 
 _JAR = settings.CACHE / "kafka" / settings.KAFKA_BROKER_VERSION / f"kafka-clients-{settings.KAFKA_BROKER_VERSION}.jar"
 _FIXED = {"int8": ">b", "int16": ">h", "uint16": ">H", "int32": ">i", "uint32": ">I", "int64": ">q", "float64": ">d"}
@@ -81,16 +81,26 @@ class Message:
     def decode(self, version: int, reader: Reader) -> dict:
         """Decodes a body. Bytes after its end are an error, as they are for a client."""
         body = _read_struct(reader, self.fields, version, version in self.flexible)
-        assert reader.done, f"{self.name} version {version}: {len(reader.data) - reader.at} bytes are left over"
+        if not reader.done:
+            raise ValueError(f"{self.name} version {version}: {len(reader.data) - reader.at} bytes are left over")
         return body
 
 
 @cache
 def messages(api: str) -> tuple[Message, Message]:
     """Returns the request and the response of an API by its name in Kafka, for example `Fetch`."""
-    with zipfile.ZipFile(_JAR) as jar:
-        request, response = (jar.read(f"common/message/{api}{side}.json").decode() for side in ("Request", "Response"))
-    return _load(request), _load(response)
+    return message(f"{api}Request"), message(f"{api}Response")
+
+
+@cache
+def message(name: str) -> Message:
+    """Returns any message by its name in Kafka, for example `ConsumerProtocolAssignment`."""
+    return _load(_jar().read(f"common/message/{name}.json").decode())
+
+
+@cache
+def _jar() -> zipfile.ZipFile:
+    return zipfile.ZipFile(_JAR)
 
 
 def _load(text: str) -> Message:
@@ -129,12 +139,14 @@ def _fields(raw: list[dict], shared: dict[str, list]) -> tuple[Field, ...]:
 
 
 def _write_struct(out: Writer, fields: tuple[Field, ...], version: int, flexible: bool, body: dict) -> None:
+    if unknown := body.keys() - {each.name for each in fields} - {"_tags"}:
+        raise KeyError(f"{sorted(unknown)} are not among the fields {[each.name for each in fields]}")
     tagged = {}
     for each in fields:
         if version not in each.versions:
             continue
         if version not in each.tagged:
-            _write(out, each, version, flexible, body.get(each.name, default(each)))
+            _write(out, each, version, flexible, body[each.name] if each.name in body else default(each))
         elif each.name in body:
             value = Writer()
             _write(value, each, version, flexible, body[each.name])

@@ -1,8 +1,10 @@
 """A cluster with ACLs. Its controllers are super users. Brokers need only the permission `ClusterAction`."""
 
 from harness.nodes import sasl
-from harness.nodes.acls import KINDS, PROPERTIES, Client, acl, denials
+from harness.nodes.acls import KINDS, PROPERTIES, acl, denials
 from harness.waiting import until
+from harness.wire.connection import Connection
+from harness.wire.raw import build_batch
 
 #: Addresses of the administrator, the nodes and a client.
 ADMINISTRATOR, NODES, CLIENT = "127.0.0.2", "127.0.0.1", "127.0.0.9"
@@ -24,17 +26,20 @@ def test_brokers_need_only_cluster_action(new_cluster):
         },
     ).start()
     nodes = list(cluster.nodes.values())
-    administrator = Client(nodes[0], ADMINISTRATOR)
+    administrator = Connection(nodes[0], source=ADMINISTRATOR)
     everything = [acl("all", kind, "kafka-cluster" if kind == "cluster" else "*", ADMINISTRATOR) for kind in KINDS]
     acls = [*everything, acl("cluster-action", "cluster", "kafka-cluster", NODES), acl("write", "topic", "t")]
     created = administrator.ask("CreateAcls", 3, {"Creations": acls})
     assert not any(result["ErrorCode"] for result in created["Results"])
     for node in nodes:
-        until(f"the ACLs on {node}", lambda: denials(Client(node).ask("DescribeLogDirs", 4, {})) == {31})
+        until(
+            f"the ACLs on {node}",
+            lambda: denials(Connection(node, source=CLIENT).ask("DescribeLogDirs", 4, {})) == {31},
+        )
 
     topic = {"Name": "t", "NumPartitions": 1, "ReplicationFactor": 3}
     assert administrator.ask("CreateTopics", 5, {"Topics": [topic], "timeoutMs": 10_000})["Topics"][0]["ErrorCode"] == 0
-    described = lambda node: Client(node, ADMINISTRATOR).ask(
+    described = lambda node: Connection(node, source=ADMINISTRATOR).ask(
         "Metadata", 9, {"Topics": [{"Name": "t"}], "AllowAutoTopicCreation": False}
     )
     for node in nodes:
@@ -43,12 +48,17 @@ def test_brokers_need_only_cluster_action(new_cluster):
     until("three in-sync replicas", lambda: len(in_sync()["IsrNodes"]) == 3)
 
     leader = cluster.nodes[in_sync()["LeaderId"]]
-    batch = {"Name": "t", "PartitionData": [{"Index": 0, "Records": {"values": ["a"]}}]}
-    produced = Client(leader, CLIENT).ask("Produce", 9, {"Acks": -1, "TimeoutMs": 10_000, "TopicData": [batch]})
+    batch = {"Name": "t", "PartitionData": [{"Index": 0, "Records": build_batch([b"a"])}]}
+    produced = Connection(leader, source=CLIENT).ask(
+        "Produce", 9, {"Acks": -1, "TimeoutMs": 10_000, "TopicData": [batch]}
+    )
     assert produced["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == 0, "the followers may fetch"
 
     follower = next(node for node in nodes[1:] if node is not leader)
     follower.kill()
     follower.start()
     until("the restarted follower", lambda: len(in_sync()["IsrNodes"]) == 3)
-    until("the ACLs after the restart", lambda: denials(Client(follower).ask("DescribeLogDirs", 4, {})) == {31})
+    until(
+        "the ACLs after the restart",
+        lambda: denials(Connection(follower, source=CLIENT).ask("DescribeLogDirs", 4, {})) == {31},
+    )

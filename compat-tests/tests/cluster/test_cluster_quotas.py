@@ -2,9 +2,9 @@
 
 import pytest
 
-from harness.nodes.acls import ADMINISTRATOR, Client
 from harness.nodes.view import until_whole
 from harness.waiting import until
+from harness.wire.connection import Connection
 from harness.wire.quotas import change, throttle
 
 EVERYBODY = {"user": None}
@@ -14,19 +14,14 @@ GROUP, TRANSACTION = 0, 1
 
 def create(broker, name: str, partitions: int = 1, client_id: str = "wire") -> int:
     """Creates a topic and returns the error code."""
-    client = Client(broker, ADMINISTRATOR, client_id=client_id)
     new = {"Name": name, "NumPartitions": partitions, "ReplicationFactor": -1}
-    answer = client.ask("CreateTopics", 7, {"Topics": [new], "timeoutMs": 10_000})
-    client.line.close()
-    return answer["Topics"][0]["ErrorCode"]
+    return ask(broker, client_id, "CreateTopics", 7, {"Topics": [new], "timeoutMs": 10_000})["Topics"][0]["ErrorCode"]
 
 
 def ask(broker, client_id: str, api: str, version: int, body: dict) -> dict:
     """Sends a request on a connection of its own."""
-    client = Client(broker, ADMINISTRATOR, client_id=client_id)
-    answer = client.ask(api, version, body)
-    client.line.close()
-    return answer
+    with Connection(broker, client_id=client_id) as connection:
+        return connection.ask(api, version, body)
 
 
 def use(broker, client_id: str, topic: str, may_create: bool = True) -> int:
@@ -98,7 +93,7 @@ def test_refused_topics_do_not_block_other_requests(new_cluster, unique):
     [broker] = cluster.brokers
     change(broker, EVERYBODY, controller_mutation_rate=0.1)
     until("the quota", lambda: create(broker, unique("topic"), 30) == THROTTLING_QUOTA_EXCEEDED)
-    client = Client(broker, ADMINISTRATOR)
+    client = Connection(broker)
     for _ in range(3):
         client.ask("Metadata", 12, {"Topics": [{"Name": unique("used")}], "AllowAutoTopicCreation": True})
     change(broker, {"user": "bob"}, producer_byte_rate=5.0)

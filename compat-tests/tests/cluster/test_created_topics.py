@@ -5,7 +5,8 @@ from harness import settings
 from harness.checks.lag import Lag
 from harness.nodes import view
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer
+from harness.wire import requests
+from harness.wire.connection import Connection
 from harness.wire.raw import build_batch, produce_v8
 
 UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER = 3, 6
@@ -14,14 +15,10 @@ ROUNDS = 10
 
 def create(on: Connection, name: str, replicas: list[list[int]]) -> int:
     """Creates a topic with the given replicas and returns the error code."""
-    body = Writer().i32(1).string(name).i32(-1).i16(-1).i32(len(replicas))
-    for partition, numbers in enumerate(replicas):
-        body.i32(partition).i32(len(numbers))
-        for number in numbers:
-            body.i32(number)
-    answer = on.call(view.CREATE_TOPICS, 4, body.i32(0).i32(30_000).i8(0).data)
-    assert (answer.i32(), answer.i32(), answer.string()) == (0, 1, name)
-    return answer.i16()
+    answer = on.ask(*requests.create_topic(4, name, replicas))
+    [topic] = answer["Topics"]
+    assert (answer["ThrottleTimeMs"], topic["Name"]) == (0, name)
+    return topic["ErrorCode"]
 
 
 def test_new_topic_accepts_records(new_cluster):

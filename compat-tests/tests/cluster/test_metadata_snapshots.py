@@ -1,7 +1,7 @@
 """A controller that missed more entries than the others still have gets a snapshot, and is then a full member (KIP-630,
 KIP-853)."""
 
-import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -12,9 +12,10 @@ from harness.checks.transcript import DUMP
 from harness.clients.rdkafka import admin
 from harness.nodes import view, voters
 from harness.nodes.cluster import Cluster, Node
-from harness.nodes.view import INCREMENTAL_ALTER_CONFIGS, configure
+from harness.nodes.view import configure
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer, request
+from harness.wire import requests
+from harness.wire.connection import Connection
 
 #: Raft's log keeps only the newest 10,000 to 15,000 entries. Each change is one entry.
 CONNECTIONS, EACH = 40, 400
@@ -46,46 +47,29 @@ def log(node: Node) -> dict[int, str]:
 
 def create(node: Node, names: set[str], copies: int = 3) -> None:
     """Creates topics with one partition through this broker."""
-    body = Writer().i32(len(names))
-    for name in sorted(names):
-        body.string(name).i32(1).i16(copies).i32(0).i32(0)
+    new = [{"Name": name, "NumPartitions": 1, "ReplicationFactor": copies} for name in sorted(names)]
     with Connection(node) as connection:
-        answer = connection.call(view.CREATE_TOPICS, 2, body.i32(int(1000 * settings.PATIENCE)).i8(0).data)
-    answer.i32()
-    results = {answer.string(): (answer.i16(), answer.string()) for _ in range(answer.i32())}
+        answer = connection.ask("CreateTopics", 2, {"Topics": new, "timeoutMs": int(1000 * settings.PATIENCE)})
+    results = {topic["Name"]: (topic["ErrorCode"], topic["ErrorMessage"]) for topic in answer["Topics"]}
     assert results == {name: (0, None) for name in names}
 
 
 def change_much(node: Node, topic: str) -> None:
     """Makes many changes, each of which becomes a batch of the log. The requests use many connections and do not wait
     for responses. Every value is new, because Kafka does not log a change without an effect."""
-    refused: list[str] = []
-
-    def alter(n: int, value: int) -> bytes:
-        body = (
-            Writer().i32(1).i8(view.TOPIC_CONFIGS).string(topic).i32(1).string("retention.ms").i8(0).string(str(value))
-        )
-        return request(INCREMENTAL_ALTER_CONFIGS, 0, n, body.i8(0).data)
 
     def one(which: int) -> None:
-        requests = b"".join(alter(n, 1_000_000 + n * CONNECTIONS + which) for n in range(EACH))
+        values = range(1_000_000 + which, 1_000_000 + EACH * CONNECTIONS, CONNECTIONS)
+        changes = [requests.alter_configs(view.TOPIC_CONFIGS, topic, {"retention.ms": str(value)}) for value in values]
         with Connection(node) as connection:
-            sender = threading.Thread(target=connection.send, args=(requests,))
-            sender.start()
-            for n in range(EACH):
-                answer = connection.receive()
-                # The correlation id, the throttle time, one resource and no error.
-                if answer is None or answer[:14] != Writer().i32(n).i32(0).i32(1).i16(0).data:
-                    refused.append(f"{n}: {answer}")
-                    break
-            sender.join()
+            # The requests and their responses fit into the buffers of the sockets.
+            connection.send(*changes)
+            for _ in changes:
+                answer = connection.response()
+                assert (answer["ThrottleTimeMs"], [one["ErrorCode"] for one in answer["Responses"]]) == (0, [0]), answer
 
-    threads = [threading.Thread(target=one, args=(which,)) for which in range(CONNECTIONS)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    assert not refused, refused[:3]
+    with ThreadPoolExecutor(CONNECTIONS) as threads:
+        list(threads.map(one, range(CONNECTIONS)))
 
 
 def leads(cluster: Cluster, node: Node) -> None:

@@ -8,11 +8,11 @@ from harness.clients.rdkafka import commit, consumer, produce
 from harness.nodes import view
 from harness.nodes.mixed import PAIRS, RELEASE, TOPIC, named, rearrange, there, version
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer
+from harness.wire.connection import Connection
 
 pytestmark = [pytest.mark.long, pytest.mark.heavy]
 
-OFFSETS, OFFSET_FETCH, DESCRIBE_GROUPS, DELETE_GROUPS = "__consumer_offsets", 9, 15, 42
+OFFSETS = "__consumer_offsets"
 
 
 def move(cluster, leader: int, other: int) -> None:
@@ -32,28 +32,22 @@ def move(cluster, leader: int, other: int) -> None:
 def committed(cluster, group: str) -> dict[int, tuple[int, str]] | None:
     """Returns the group's offsets and metadata for the topic, or None if the coordinator cannot return them yet."""
     with Connection(cluster.nodes[view.coordinator(cluster, group)]) as connection:
-        answer = connection.call(OFFSET_FETCH, 2, Writer().string(group).i32(-1).data)
-    found = {}
-    for _ in range(answer.i32()):
-        answer.string()
-        for _ in range(answer.i32()):
-            partition, offset, metadata, error = answer.i32(), answer.i64(), answer.string(), answer.i16()
-            # The Python client adds a zero byte to the metadata.
-            found[partition] = (offset, (metadata or "").rstrip("\0")) if error == 0 else error
-    return found if answer.i16() == 0 else None
+        answer = connection.ask("OffsetFetch", 2, {"GroupId": group, "Topics": None})
+    # The Python client adds a zero byte to the metadata.
+    found = {
+        one["PartitionIndex"]: one["ErrorCode"] or (one["CommittedOffset"], (one["Metadata"] or "").rstrip("\0"))
+        for topic in answer["Topics"]
+        for one in topic["Partitions"]
+    }
+    return found if answer["ErrorCode"] == 0 else None
 
 
 def described(cluster, group: str) -> tuple[str, list[str]]:
     """Returns the group's state and members, as its coordinator describes them."""
     with Connection(cluster.nodes[view.coordinator(cluster, group)]) as connection:
-        answer = connection.call(DESCRIBE_GROUPS, 0, Writer().i32(1).string(group).data)
-    assert (answer.i32(), answer.i16(), answer.string()) == (1, 0, group)
-    state, _, _ = answer.string(), answer.string(), answer.string()
-    members = []
-    for _ in range(answer.i32()):
-        members.append(answer.string())
-        answer.string(), answer.string(), answer.bytes(), answer.bytes()
-    return state, members
+        [found] = connection.ask("DescribeGroups", 0, {"Groups": [group]})["Groups"]
+    assert (found["ErrorCode"], found["GroupId"]) == (0, group)
+    return found["GroupState"], [member["MemberId"] for member in found["Members"]]
 
 
 @pytest.mark.timeout(600)
@@ -106,8 +100,8 @@ def test_group_coordinator_moves_between_the_kinds(new_cluster, quorum, joiner):
 
 def removed(cluster, group: str) -> bool:
     with Connection(cluster.nodes[view.coordinator(cluster, group)]) as connection:
-        answer = connection.call(DELETE_GROUPS, 0, Writer().i32(1).string(group).data)
-    return (answer.i32(), answer.i32(), answer.string(), answer.i16()) == (0, 1, group, 0)
+        answer = connection.ask("DeleteGroups", 0, {"GroupsNames": [group]})
+    return answer == {"ThrottleTimeMs": 0, "Results": [{"GroupId": group, "ErrorCode": 0}]}
 
 
 def try_commit(member, places) -> bool:

@@ -8,27 +8,20 @@ from harness.checks.chaos import make_topic
 from harness.clients.rdkafka import consumer, produce, read
 from harness.nodes.view import partitions
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer
+from harness.wire import requests
+from harness.wire.connection import Connection
 from harness.wire.raw import batches
 
-FETCH, NOBODY = 1, -1
+NOBODY = -1
 TOPIC = "near"
 
 
 def fetch(node, rack: str, offset: int = 0) -> tuple[int, list]:
     """Sends a Fetch version 11 as a consumer in that rack. Returns the preferred read replica and the batches."""
-    body = Writer().i32(-1).i32(0).i32(1).i32(1 << 20).i8(0).i32(0).i32(-1)
-    body.i32(1).string(TOPIC).i32(1).i32(0).i32(-1).i64(offset).i64(-1).i32(1 << 20)
     with Connection(node) as connection:
-        answer = connection.call(FETCH, 11, body.i32(0).string(rack).data)
-    answer.i32(), answer.i16(), answer.i32()
-    assert (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i16()) == (1, TOPIC, 1, 0, 0)
-    answer.i64(), answer.i64(), answer.i64()
-    for _ in range(answer.i32()):
-        answer.i64(), answer.i64()
-    preferred, given = answer.i32(), batches(answer.bytes() or b"")
-    assert answer.done
-    return preferred, given
+        found = requests.only_partition(connection.ask(*requests.fetch(11, TOPIC, offset, RackId=rack)), TOPIC)
+    assert found["ErrorCode"] == 0
+    return found["PreferredReadReplica"], batches(found["Records"] or b"")
 
 
 def test_consumer_reads_from_the_follower_in_its_rack(new_cluster):

@@ -4,9 +4,9 @@ import re
 
 from harness import settings
 from harness.checks.chaos import make_topic
-from harness.nodes.view import METADATA, partitions_by, unregister
+from harness.nodes.view import partitions_by, unregister
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer
+from harness.wire.connection import Connection
 
 BROKER_ID_NOT_REGISTERED = 102
 TOPIC = "left"
@@ -15,8 +15,7 @@ TOPIC = "left"
 def listed_by(node) -> set[int]:
     """Returns the brokers in a node's metadata."""
     with Connection(node) as connection:
-        answer = connection.call(METADATA, 1, Writer().i32(0).data)
-    return {(answer.i32(), answer.string(), answer.i32(), answer.string())[0] for _ in range(answer.i32())}
+        return {broker["NodeId"] for broker in connection.ask("Metadata", 1)["Brokers"]}
 
 
 def test_stale_broker_epoch_is_logged_on_both_sides(new_cluster):

@@ -12,10 +12,10 @@ from harness.checks.metrics import Monitored, sample
 from harness.clients.rdkafka import commit, create_topic
 from harness.converse.steps import Step
 from harness.converse.talk import Talk
-from harness.nodes.acls import ADMINISTRATOR, Client
 from harness.nodes.broker import Broker
 from harness.settings import CHECKOUT
 from harness.waiting import until
+from harness.wire import requests
 from harness.wire.connection import Connection
 from harness.wire.raw import build_batch, fetch_v4, produce_v8
 
@@ -253,7 +253,7 @@ def use(broker: Broker, name: str) -> str:
 def test_clients_with_quotas_show_their_use(monitored):
     broker = monitored.broker
     topic = create_topic(broker.bootstrap, "quotas")
-    administrator = Client(broker, ADMINISTRATOR)
+    administrator = Connection(broker)
     quota = {
         "Entity": [{"EntityType": "client-id", "EntityName": "measured"}],
         "Ops": [{"Key": "producer_byte_rate", "Value": 10.0}],
@@ -263,10 +263,8 @@ def test_clients_with_quotas_show_their_use(monitored):
 
     def produce() -> dict | None:
         """Writes 1000 bytes, and returns the metrics if the client was delayed."""
-        records = {"values": ["x" * 1000]}
-        data = {"Name": topic, "PartitionData": [{"Index": 0, "Records": records}]}
-        client = Client(broker, ADMINISTRATOR, client_id="measured")
-        answer = client.ask("Produce", 9, {"Acks": -1, "TimeoutMs": 10_000, "TopicData": [data]})
+        client = Connection(broker, client_id="measured")
+        answer = client.ask(*requests.produce(9, topic, build_batch([b"x" * 1000])))
         return monitored.samples() if answer["ThrottleTimeMs"] else None
 
     found = until("a delayed producer", produce)

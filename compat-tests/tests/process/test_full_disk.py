@@ -10,9 +10,9 @@ from confluent_kafka import KafkaError, TopicPartition
 from confluent_kafka.admin import NewTopic
 
 from harness.clients.rdkafka import Deliveries, admin, create_topic, producer, read_all
-from harness.nodes.acls import Client
 from harness.nodes.retention import BUSY, configure, range_of, start
 from harness.waiting import until
+from harness.wire.connection import Connection
 from harness.wire.offsets import EARLIEST, LATEST, offset
 
 pytestmark = [
@@ -142,7 +142,7 @@ def test_starts_and_deletes_when_inodes_are_used_up(broker):
         config.writelines(f"\n{key}={value}" for key, value in BUSY.items())
     start(broker, name)
     assert len(broker.segments(name)) >= len(acknowledged) > 20
-    asker = Client(broker)
+    asker = Connection(broker)
     log_range = lambda: (offset(asker, name, EARLIEST), offset(asker, name, LATEST))
     assert log_range() == (0, acknowledged[-1] + 1)
     client, wanted = admin(broker.bootstrap), TopicPartition(name, 0, acknowledged[-1])

@@ -13,7 +13,8 @@ from harness.clients.rdkafka import create_topic, produce, read_all
 from harness.nodes.broker import STARTED, Broker
 from harness.ports import free_port
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer, request
+from harness.wire import requests
+from harness.wire.connection import Connection
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka has other scripts, exit codes and messages")
 
@@ -65,21 +66,7 @@ def test_sigterm_does_not_wait_for_idle_clients(new_broker):
     broker = new_broker().start()
     create_topic(broker.bootstrap, "polled")
     idle = [Connection(broker) for _ in range(10)]
-    poll = (
-        Writer()
-        .i32(-1)
-        .i32(600_000)
-        .i32(1)
-        .i32(1 << 20)
-        .i8(0)
-        .i32(1)
-        .string("polled")
-        .i32(1)
-        .i32(0)
-        .i64(0)
-        .i32(1 << 20)
-    )
-    idle[0].send(request(1, 4, 1, poll.data))
+    idle[0].send(requests.fetch(4, "polled", MaxWaitMs=600_000))
     assert broker.terminate() == 0
     for connection in idle:
         connection.close()
@@ -181,7 +168,7 @@ def test_two_processes_on_one_directory(new_broker):
     output = refused(second)
     assert str(first.data) in output and "lock" in output.lower()
     with Connection(first) as connection:
-        assert connection.call(18, 0).i16() == 0
+        assert connection.ask("ApiVersions", 0)["ErrorCode"] == 0
 
 
 # ---- properties
@@ -249,10 +236,8 @@ def test_override_takes_precedence_over_the_file(new_broker):
     broker.command = lambda: command
     broker.start()
     with Connection(broker) as connection:
-        # DescribeConfigs version 2 with one resource, the broker (4) "1", one key and no synonyms.
-        body = Writer().i32(1).i8(4).string("1").i32(1).string("num.partitions").i8(0)
-        answer = connection.call(32, 2, body.data)
-        assert Writer().string("num.partitions").string("3").data in answer.data
+        [result] = connection.ask(*requests.describe_configs(2, 4, "1", ["num.partitions"]))["Results"]
+    assert [(config["Name"], config["Value"]) for config in result["Configs"]] == [("num.partitions", "3")]
 
 
 def test_no_file_at_all(tmp_path):

@@ -3,11 +3,13 @@ nothing."""
 
 import pytest
 
-from harness.nodes.acls import CLIENT, PROPERTIES, Client, acl, denials, granted, protect
+from harness.nodes.acls import CLIENT, PROPERTIES, acl, denials, granted, protect, stranger
 from harness.nodes.broker import Broker
 from harness.waiting import until
-from harness.wire.connection import Writer
+from harness.wire import requests
+from harness.wire.encoding import Writer, request_frame  # noqa: TID251
 from harness.wire.permissions import BROKER, CONTROLLER, OPEN, Row
+from harness.wire.raw import build_batch
 from harness.wire.schema import messages
 
 #: Names that exist, and names that do not.
@@ -61,12 +63,12 @@ def _translated(value, words: dict[str, str]):
 
 
 def _served(port: int, broker: Broker) -> set[int]:
-    return {api["ApiKey"] for api in Client(broker, port=port).ask("ApiVersions", 0, {})["ApiKeys"]}
+    return {api["ApiKey"] for api in stranger(broker, port=port).ask("ApiVersions", 0, {})["ApiKeys"]}
 
 
 def _check(guarded, row: Row, port: int) -> None:
     broker, administrator, identity = guarded
-    client, body = Client(broker, port=port), _translated(row.body, {"$id": identity})
+    client, body = stranger(broker, port=port), _translated(row.body, {"$id": identity})
     ask = lambda: denials(client.ask(row.api, row.version, body))
     with granted(administrator, [acl(*need[:3]) for need in row.needs]) as grant:
         for *need, code in row.needs:
@@ -101,8 +103,15 @@ def test_raft_messages_need_permission(guarded):
     broker, administrator, _ = guarded
     ottla_raft, denied, inconsistent_cluster_id = 30_000, 31, 104
     body = Writer().compact_string("other").i32(7).raw(bytes(16)).i32(1).uvarint(1).uvarint(1).tags()
-    line = Client(broker, port=broker.controller_port).line
-    ask = lambda: line.call(ottla_raft, 0, body.data, header=2, response_header=1).i16()
+    connection = stranger(broker, broker.controller_port)
+
+    def ask() -> int:
+        """Returns the error code, which follows the correlation id and an empty tag section."""
+        connection.write(request_frame(ottla_raft, 0, 1, body.data, header=2))
+        response = connection.receive()
+        assert response[:5] == b"\0\0\0\1\0"
+        return int.from_bytes(response[5:7], "big")
+
     with granted(administrator, [acl("cluster-action", "cluster", "kafka-cluster")]) as grant:
         until("the denial", lambda: ask() == denied)
         grant()
@@ -114,7 +123,7 @@ def test_raft_messages_need_permission(guarded):
 )
 def test_errors_do_not_tell_what_exists(guarded, row):
     broker = guarded[0]
-    client = Client(broker)
+    client = stranger(broker)
     present = client.ask(row.api, row.version, row.body)
     absent = client.ask(row.api, row.version, _translated(row.body, ABSENT))
     assert _translated(absent, {there: here for here, there in ABSENT.items()}) == present
@@ -146,7 +155,7 @@ def _moved(value, number: int):
 )
 def test_errors_do_not_tell_number_of_partitions(guarded, row):
     broker, _, identity = guarded
-    client, body = Client(broker), _translated(row.body, {"$id": identity})
+    client, body = stranger(broker), _translated(row.body, {"$id": identity})
     first, far = (client.ask(row.api, row.version, _moved(body, number)) for number in (0, 99))
     assert _moved(far, 0) == _moved(first, 0)
 
@@ -154,7 +163,7 @@ def test_errors_do_not_tell_number_of_partitions(guarded, row):
 @pytest.mark.parametrize("row", [row for row in BROKER if "$id" in str(row.body)], ids=str)
 def test_errors_do_not_tell_names_of_topic_ids(guarded, row):
     broker, _, identity = guarded
-    answer = Client(broker).ask(row.api, row.version, _translated(row.body, {"$id": identity}))
+    answer = stranger(broker).ask(row.api, row.version, _translated(row.body, {"$id": identity}))
     assert "'t'" not in str(answer)
 
 
@@ -216,7 +225,7 @@ def test_denied_requests_change_nothing(guarded):
     for rows, port in ((BROKER, broker.port), (CONTROLLER, broker.controller_port)):
         for row in rows:
             body = _harmful(_translated(row.body, {"$id": identity}))
-            assert denials(Client(broker, port=port).ask(row.api, row.version, body)) == {row.needs[0][3]}, row
+            assert denials(stranger(broker, port=port).ask(row.api, row.version, body)) == {row.needs[0][3]}, row
     assert state() == before
 
 
@@ -241,7 +250,7 @@ _BROKER = {"ErrorCode": 31, "ErrorMessage": None, "ResourceType": 4, "ResourceNa
 )
 def test_denial_has_the_same_text(guarded, api, kind, expected):
     row = next(row for row in BROKER if row.api == api and row.needs[0][1] == kind)
-    answer = Client(guarded[0]).ask(row.api, row.version, row.body)
+    answer = stranger(guarded[0]).ask(row.api, row.version, row.body)
     assert {key: answer[key] for key in expected} == expected
 
 
@@ -254,7 +263,7 @@ def test_clients_never_add_internal_topics_to_transactions(guarded):
 
 def test_acls_apply_to_ranges_of_addresses(guarded):
     broker, administrator, _ = guarded
-    client = Client(broker)
+    client = stranger(broker)
     seen = lambda: denials(client.ask("Metadata", 9, {"Topics": [{"Name": "t"}]}))
     allowed, denied = acl("describe", "topic", "t", "127.0.0.8/30"), acl("describe", "topic", "t", "127.0.0.9/31")
     with granted(administrator, [allowed, denied | {"PermissionType": 2}]) as grant:
@@ -292,7 +301,7 @@ def test_lists_have_only_what_client_may_describe(guarded):
     broker, administrator, _ = guarded
     # Other tests delete the offset.
     assert not _errors(administrator.ask(*COMMIT))
-    client = Client(broker)
+    client = stranger(broker)
 
     def seen() -> list:
         topics = client.ask("Metadata", 12, {"Topics": None})["Topics"]
@@ -326,7 +335,7 @@ def test_lists_have_only_what_client_may_describe(guarded):
 
 def test_responses_have_the_authorized_operations(guarded):
     broker, administrator, _ = guarded
-    client = Client(broker)
+    client = stranger(broker)
 
     def operations() -> list[int]:
         asked = {
@@ -356,7 +365,7 @@ def test_responses_have_the_authorized_operations(guarded):
 
 def test_log_names_denied_client(guarded):
     broker = guarded[0]
-    Client(broker).ask("DeleteGroups", 2, {"GroupsNames": ["secret"]})
+    stranger(broker).ask("DeleteGroups", 2, {"GroupsNames": ["secret"]})
     line = (
         f"Principal = User:ANONYMOUS is Denied operation = DELETE from host = {CLIENT} "
         f"on resource = Group:LITERAL:secret "
@@ -366,7 +375,6 @@ def test_log_names_denied_client(guarded):
 
 
 def test_denied_producer_without_acks_is_disconnected(guarded):
-    client = Client(guarded[0])
-    batch = {"Name": "t", "PartitionData": [{"Index": 0, "Records": {"values": ["a"]}}]}
-    with pytest.raises(AssertionError, match="closed the connection"):
-        client.ask("Produce", 9, {"Acks": 0, "TimeoutMs": 1000, "TopicData": [batch]})
+    client = stranger(guarded[0])
+    client.send(requests.produce(9, "t", build_batch([b"a"]), Acks=0))
+    assert client.closed()

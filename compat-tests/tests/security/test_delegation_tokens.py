@@ -6,8 +6,9 @@ import pytest
 
 from harness.clients import rdkafka
 from harness.nodes import sasl
-from harness.nodes.acls import ADMINISTRATOR, Client, acl
+from harness.nodes.acls import acl
 from harness.waiting import until
+from harness.wire.connection import Connection
 
 TOKENS = "org.apache.kafka.tools.DelegationTokenCommand"
 TOPICS = "org.apache.kafka.tools.TopicCommand"
@@ -93,7 +94,7 @@ def test_expired_tokens_are_removed(secured, run):
 
 def test_tokens_of_others_need_permissions(secured, run):
     ben = sasl.java(SCRAM, *BEN)
-    administrator = Client(secured, ADMINISTRATOR)
+    administrator = Connection(secured)
 
     def allow(operation: str, kind: str, name: str) -> None:
         rule = acl(operation, kind, name) | {"Principal": "User:ben", "Host": "*"}

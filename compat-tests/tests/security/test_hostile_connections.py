@@ -13,7 +13,8 @@ from harness.nodes.certificates import Authority, key_store, trust_store
 from harness.nodes.sasl import SaslBroker
 from harness.ports import free_port
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer, frame, request
+from harness.wire.connection import Connection, Request
+from harness.wire.encoding import frame  # noqa: TID251
 from harness.wire.hostile import Attack, slow_handshakes, slow_requests
 
 MIB = 1 << 20
@@ -105,32 +106,25 @@ def before_authentication(dice: random.Random) -> bytes:
     name = dice.choice(["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "GSSAPI", ""])
     token = damaged(dice, dice.choice([b"\0eve\0wrong", b"n,,n=eve,r=abc", b"c=biws,r=abc,p=AAAA"]))
     version = dice.randrange(4)
-    sasl_authenticate = Writer().compact_string("x" * len(token)).data[: -len(token)] + token + b"\0"
     data = dice.choice(
         [
-            request(
-                18,
-                version,
-                1,
-                Writer().compact_string("a").compact_string("1").tags().data if version > 2 else b"",
-                header=1 + version // 3,
-            ),
-            request(17, version % 2, 1, Writer().string(name).data),
+            Request("ApiVersions", version, {"ClientSoftwareName": "a", "ClientSoftwareVersion": "1"}).frame(),
+            Request("SaslHandshake", version % 2, {"Mechanism": name}).frame(),
             frame(token),
-            request(36, 1, 1, Writer().bytes(token).data),
-            request(36, 2, 1, sasl_authenticate, header=2),
+            Request("SaslAuthenticate", 1, {"AuthBytes": token}).frame(),
+            Request("SaslAuthenticate", 2, {"AuthBytes": token}).frame(),
         ]
     )
     return frame(damaged(dice, data[4:]))
 
 
 def test_random_frames_let_nobody_in(attacked):
-    metadata = request(3, 1, 9, Writer().i32(0).data)
+    metadata = Request("Metadata", 1).frame(9)
     for seed in range(1000):
         dice = random.Random(seed)
         with Connection(attacked.secure) as connection:
             frames = [before_authentication(dice) for _ in range(dice.randint(1, 4))]
-            connection.send(b"".join(frames) + metadata)
+            connection.write(b"".join(frames) + metadata)
             try:
                 connection.socket.shutdown(socket.SHUT_WR)
                 seen = b"".join(iter(lambda: connection.socket.recv(1 << 16), b""))

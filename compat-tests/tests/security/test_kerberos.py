@@ -7,9 +7,10 @@ import pytest
 
 from harness import settings
 from harness.nodes import sasl
-from harness.nodes.acls import ADMINISTRATOR, Client, acl
+from harness.nodes.acls import acl
 from harness.nodes.kerberos import Kdc
 from harness.waiting import until
+from harness.wire.connection import Connection
 
 TOPICS = "org.apache.kafka.tools.TopicCommand"
 
@@ -62,7 +63,7 @@ def test_java(secured, kdc, tools, tmp_path, monkeypatch):
     keytabs = {principal: kdc.keytab(principal) for principal in ("ann/robot", "ben")}
     for user, topic in ("robot-ann", "robots"), ("ben", "bens"):
         rule = acl("create", "topic", topic) | {"Principal": f"User:{user}", "Host": "*"}
-        assert not Client(secured, ADMINISTRATOR).ask("CreateAcls", 3, {"Creations": [rule]})["Results"][0]["ErrorCode"]
+        assert not Connection(secured).ask("CreateAcls", 3, {"Creations": [rule]})["Results"][0]["ErrorCode"]
     until("a topic of robot-ann", lambda: "Created topic robots" in create("ann/robot", "robots"))
     assert "Created topic bens" in create("ben", "bens")
     assert "Authorization failed" in create("ben", "robots-2")

@@ -6,17 +6,16 @@ import pytest
 
 from harness.clients import rdkafka
 from harness.nodes import sasl, view
-from harness.nodes.acls import ADMINISTRATOR, PROPERTIES, Client, acl, denials
+from harness.nodes.acls import PROPERTIES, acl, denials
 from harness.nodes.certificates import Authority, key_store, librdkafka, trust_store
 from harness.ports import free_port
 from harness.waiting import until
-from harness.wire.connection import SASL_HANDSHAKE, Connection, Place, Writer
+from harness.wire.connection import Connection, Place
 from harness.wire.transactional import INVALID_TXN_STATE
 from harness.wire.transactional import Client as Transactional
 
 pytestmark = pytest.mark.xdist_group("listener-settings")
 
-API_VERSIONS = 18
 #: Listeners with TLS, and their own settings. Each test has its own listener.
 LISTENERS = {
     "NAMES": {"ssl.client.auth": "required", "ssl.principal.mapping.rules": "RULE:^CN=(.*),O=Ottla$/$1/U,DEFAULT"},
@@ -60,7 +59,7 @@ def accepts(broker, listener: str, certificate=None) -> bool:
     """True if the listener answers a client with this certificate."""
     try:
         with Connection(place(broker, listener, certificate)) as connection:
-            return connection.call(API_VERSIONS, 0).i16() == 0
+            return connection.ask("ApiVersions", 0)["ErrorCode"] == 0
     except (OSError, AssertionError):
         return False
 
@@ -73,9 +72,9 @@ def test_acls_apply_to_mapped_name_of_certificate(secured, unique):
     """The rule turns `CN=ann,O=Ottla` into `ANN`. An ACL for the whole name of ben's certificate has no effect."""
     name = rdkafka.create_topic(secured.bootstrap, unique("topic"))
     rules = [acl("describe", "topic", name, "*") | {"Principal": f"User:{user}"} for user in ("ANN", "CN=ben,O=Ottla")]
-    created = Client(secured, ADMINISTRATOR).ask("CreateAcls", 3, {"Creations": rules})
+    created = Connection(secured).ask("CreateAcls", 3, {"Creations": rules})
     assert not any(result["ErrorCode"] for result in created["Results"])
-    ann, ben = (Client(place(secured, "NAMES", secured.authority.issue(user))) for user in ("ann", "ben"))
+    ann, ben = (Connection(place(secured, "NAMES", secured.authority.issue(user))) for user in ("ann", "ben"))
     denied = lambda client: denials(client.ask("Metadata", 9, {"Topics": [{"Name": name}]}))
     until("the denial", lambda: denied(ben))
     assert not denied(ann)
@@ -125,7 +124,7 @@ def test_demands_certificates_without_restart(secured):
 def test_changes_mechanisms_without_restart(secured):
     def offers(mechanism: str) -> bool:
         with Connection(secured.secure) as connection:
-            return connection.call(SASL_HANDSHAKE, 1, Writer().string(mechanism).data).i16() == 0
+            return connection.ask("SaslHandshake", 1, {"Mechanism": mechanism})["ErrorCode"] == 0
 
     key, offered = "listener.name.sasl.sasl.enabled.mechanisms", lambda: tuple(filter(offers, sasl.MECHANISMS))
     assert offered() == sasl.MECHANISMS

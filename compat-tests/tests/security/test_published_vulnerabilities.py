@@ -10,9 +10,10 @@ import os
 import pytest
 
 from harness.clients.rdkafka import admin, create_topic
-from harness.nodes.acls import ADMINISTRATOR, PROPERTIES, Client, protect
+from harness.nodes.acls import PROPERTIES, protect, stranger
 from harness.nodes.sasl import SaslBroker, add_scram
-from harness.wire.connection import Connection, Writer, frame
+from harness.wire.connection import Connection, Request
+from harness.wire.encoding import Writer, frame  # noqa: TID251
 from harness.wire.raw import build_batch, produce_v8, resealed, varint
 
 MIB = 1 << 20
@@ -35,12 +36,12 @@ def broker(tmp_path_factory):
 
 def survives(broker, memory: int) -> None:
     """Checks that the broker still serves clients, and uses hardly more memory than before."""
-    assert Client(broker).ask("ApiVersions", 0, {})["ErrorCode"] == 0
+    assert stranger(broker).ask("ApiVersions", 0, {})["ErrorCode"] == 0
     # Kafka's memory is limited by its heap.
     assert broker.target == "kafka" or broker.resident - memory < 100 * MIB
 
 
-def authenticate(client: Client, mechanism: str, *messages) -> dict:
+def authenticate(client: Connection, mechanism: str, *messages) -> dict:
     """Sends tokens. A function makes a token from the server's last one. Returns the last response."""
     assert client.ask("SaslHandshake", 1, {"Mechanism": mechanism})["ErrorCode"] == 0
     answer = {"AuthBytes": b""}
@@ -55,7 +56,7 @@ def _bytes(value) -> bytes:
 
 
 def test_cve_2017_12610_users_cannot_act_as_others(broker):
-    client = Client(broker, port=broker.secure.port)
+    client = stranger(broker, port=broker.secure.port)
     answer = authenticate(client, "PLAIN", f"admin\0{broker.user}\0{broker.password}".encode())
     assert answer["ErrorCode"] == AUTHENTICATION_FAILED
     assert answer["ErrorMessage"].endswith("Client requested an authorization id that is different from username")
@@ -63,9 +64,9 @@ def test_cve_2017_12610_users_cannot_act_as_others(broker):
 
 def test_cve_2018_17196_transactions_need_transactional_id(broker):
     topic = create_topic(broker.bootstrap, "transactional")
-    batch = {"values": ["a"], "attributes": 16, "producer": 5, "epoch": 0, "sequence": 0}
+    batch = build_batch([b"a"], attributes=16, producer_id=5, epoch=0, sequence=0)
     data = [{"Name": topic, "PartitionData": [{"Index": 0, "Records": batch}]}]
-    client = Client(broker, ADMINISTRATOR)
+    client = Connection(broker)
     answer = client.ask("Produce", 11, {"Acks": -1, "TimeoutMs": 10_000, "TopicData": data})
     assert answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == TRANSACTIONAL_ID_DENIED
 
@@ -83,7 +84,7 @@ def test_cve_2024_56128_scram_checks_nonces(broker):
         return f"{last},p={base64.b64encode(bytes(a ^ b for a, b in zip(key, signature))).decode()}".encode()
 
     for changed, expected in (("", 0), ("x", AUTHENTICATION_FAILED)):
-        client = Client(broker, port=broker.secure.port)
+        client = stranger(broker, port=broker.secure.port)
         answer = authenticate(client, "SCRAM-SHA-256", b"n,,n=bob,r=own", lambda first: proof(first, changed))
         assert answer["ErrorCode"] == expected, answer
 
@@ -95,7 +96,7 @@ def test_cve_2025_27818_and_27819_refuses_other_login_modules(broker, module):
     value = f'com.sun.security.auth.module.{module} required user.provider.url="ldap://127.0.0.1:1/x";'
     config = {"Name": key, "ConfigOperation": 0, "Value": value}
     body = {"Resources": [{"ResourceType": 4, "ResourceName": "1", "Configs": [config]}]}
-    assert Client(broker, ADMINISTRATOR).ask("IncrementalAlterConfigs", 1, body)["Responses"][0]["ErrorCode"] != 0
+    assert Connection(broker).ask("IncrementalAlterConfigs", 1, body)["Responses"][0]["ErrorCode"] != 0
 
 
 @pytest.mark.parametrize("api, version", [("IncrementalAlterConfigs", 1), ("AlterConfigs", 2)])
@@ -104,7 +105,7 @@ def test_cve_2026_112375_denied_clients_read_no_environment(broker, api, version
     values = {"config.providers": "env", "config.providers.env.class": provider, "log.cleaner.threads": "${env:PATH}"}
     configs = [{"Name": name, "Value": value} for name, value in values.items()]
     body = {"Resources": [{"ResourceType": 4, "ResourceName": "1", "Configs": configs}]}
-    answer = Client(broker).ask(api, version, body)["Responses"][0]
+    answer = stranger(broker).ask(api, version, body)["Responses"][0]
     assert answer["ErrorCode"] == CLUSTER_DENIED and os.environ["PATH"] not in str(answer)
 
 
@@ -112,7 +113,7 @@ def test_cve_2026_112375_denied_clients_read_no_environment(broker, api, version
     "topics", [[], [{"Name": "__cluster_metadata", "Partitions": []}]], ids=["no topic", "no partition"]
 )
 def test_cve_2026_83525_controller_survives_empty_fetch_snapshot(broker, topics):
-    controller = Client(broker, ADMINISTRATOR, broker.controller_port)
+    controller = Connection(broker, port=broker.controller_port)
     controller.ask("FetchSnapshot", 1, {"Topics": topics})
     assert create_topic(broker.bootstrap, f"after-{len(topics)}")
 
@@ -122,7 +123,7 @@ def test_cve_2026_111115_refuses_millions_of_tags(broker, listener, count):
     memory, port = broker.resident, broker.port if listener == "PLAINTEXT" else broker.secure.port
     head = Writer().i16(18).i16(3).i32(1).string("wire").uvarint(count).data
     with Connection(broker, port=port) as connection:
-        connection.send(frame(head + bytes(2 * count)))
+        connection.write(frame(head + bytes(2 * count)))
         assert connection.closed()
     survives(broker, memory)
 
@@ -132,13 +133,13 @@ def test_cve_2026_111108_refuses_millions_of_elements(broker):
     # Produce version 3 for 20 million topics with empty names.
     body = Writer().string(None).i16(1).i32(1000).i32(20_000_000).data + bytes(80_000_000)
     with Connection(broker) as connection:
-        connection.send(frame(Writer().i16(0).i16(3).i32(1).string("wire").data + body))
+        connection.send(Request("Produce", 3, body))
         assert connection.closed()
     survives(broker, memory)
 
 
 def test_cve_2026_111073_limits_decompressed_metrics(broker):
-    memory, client = broker.resident, Client(broker)
+    memory, client = broker.resident, stranger(broker)
     identity = "b2" * 10 + "AA"
     subscription = client.ask("GetTelemetrySubscriptions", 0, {"ClientInstanceId": identity})
     pushed = {

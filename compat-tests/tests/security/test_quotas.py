@@ -5,9 +5,9 @@ import select
 import pytest
 
 from harness.clients.rdkafka import consumer, create_topic
-from harness.nodes.acls import ADMINISTRATOR, Client
 from harness.nodes.broker import Broker
 from harness.waiting import until
+from harness.wire.connection import Connection, Request
 from harness.wire.quotas import NOTHING, PLENTY, alter, change, fetched, produced, quotas, throttle
 
 USER = "ANONYMOUS"
@@ -72,31 +72,28 @@ def test_answer_comes_first_and_the_next_request_waits(limited, unique):
     topic, name = create_topic(limited.bootstrap, unique("paused")), unique("client")
     change(limited, {"client-id": name}, producer_byte_rate=NOTHING)
     until("the quota", lambda: throttle(limited, name, "Produce", 9, produced(topic)))
-    delayed, other = (
-        Client(limited, ADMINISTRATOR, client_id=name),
-        Client(limited, ADMINISTRATOR, client_id=unique("other")),
-    )
+    delayed, other = (Connection(limited, client_id=name), Connection(limited, client_id=unique("other")))
     answer = delayed.ask("Produce", 9, produced(topic))
     assert answer["ThrottleTimeMs"] > 60_000
     assert answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == 0
-    delayed.send("ApiVersions", 3, {"ClientSoftwareName": "a", "ClientSoftwareVersion": "1"})
+    delayed.send(Request("ApiVersions", 3, {"ClientSoftwareName": "a", "ClientSoftwareVersion": "1"}))
     for _ in range(50):
         assert other.ask("Produce", 9, produced(topic))["ThrottleTimeMs"] == 0
-    readable, _, _ = select.select([delayed.line.socket], [], [], 0)
+    readable, _, _ = select.select([delayed.socket], [], [], 0)
     assert not readable, "the broker has read a request of a delayed client"
     # With acks=0, there is no answer, but the client is delayed, too.
-    silent = Client(limited, ADMINISTRATOR, client_id=name)
-    silent.send("Produce", 9, produced(topic, acks=0))
-    silent.send("ApiVersions", 3, {"ClientSoftwareName": "a", "ClientSoftwareVersion": "1"})
+    silent = Connection(limited, client_id=name)
+    silent.send(Request("Produce", 9, produced(topic, acks=0)))
+    silent.send(Request("ApiVersions", 3, {"ClientSoftwareName": "a", "ClientSoftwareVersion": "1"}))
     for _ in range(50):
         other.ask("Produce", 9, produced(topic))
-    readable, _, _ = select.select([silent.line.socket], [], [], 0)
+    readable, _, _ = select.select([silent.socket], [], [], 0)
     assert not readable, "acks=0 avoids the quota"
 
 
 def test_consumer_above_its_quota_gets_no_records(limited, unique):
     topic, name = create_topic(limited.bootstrap, unique("read")), unique("client")
-    writer = Client(limited, ADMINISTRATOR)
+    writer = Connection(limited)
     for _ in range(5):
         writer.ask("Produce", 9, produced(topic, size=2000))
     change(limited, {"client-id": name}, consumer_byte_rate=1000.0)
@@ -104,9 +101,9 @@ def test_consumer_above_its_quota_gets_no_records(limited, unique):
 
     def fetch() -> tuple[int, int]:
         """Returns the throttle time and the number of records."""
-        client = Client(limited, ADMINISTRATOR, client_id=name)
+        client = Connection(limited, client_id=name)
         answer = client.ask("Fetch", 12, fetched(topic, 5000))
-        client.line.close()
+        client.close()
         partitions = [one for response in answer["Responses"] for one in response["Partitions"]]
         return answer["ThrottleTimeMs"], sum(len(one["Records"] or "") for one in partitions)
 
@@ -122,7 +119,7 @@ def test_consumer_above_its_quota_gets_no_records(limited, unique):
 
 def test_consumer_reads_everything_in_spite_of_its_quota(limited, unique):
     topic, name = create_topic(limited.bootstrap, unique("slow")), unique("client")
-    writer = Client(limited, ADMINISTRATOR)
+    writer = Connection(limited)
     for _ in range(20):
         writer.ask("Produce", 9, produced(topic, size=2000))
     change(limited, {"client-id": name}, consumer_byte_rate=3000.0)
@@ -137,12 +134,10 @@ def test_consumer_reads_everything_in_spite_of_its_quota(limited, unique):
 @pytest.mark.only("ottla", reason="Kafka never sends a batch that is larger than the quota allows")
 def test_consumer_gets_a_batch_larger_than_its_quota(limited, unique):
     topic, name = create_topic(limited.bootstrap, unique("large")), unique("client")
-    Client(limited, ADMINISTRATOR).ask("Produce", 9, produced(topic, size=5000))
+    Connection(limited).ask("Produce", 9, produced(topic, size=5000))
     change(limited, {"client-id": name}, consumer_byte_rate=100.0)
     until("the quota", lambda: quotas(limited, client_id=name))
-    answers = [
-        Client(limited, ADMINISTRATOR, client_id=name).ask("Fetch", 12, fetched(topic, 1 << 20)) for _ in range(2)
-    ]
+    answers = [Connection(limited, client_id=name).ask("Fetch", 12, fetched(topic, 1 << 20)) for _ in range(2)]
     assert all(answer["ThrottleTimeMs"] > 0 for answer in answers)
     assert [len(answer["Responses"]) for answer in answers] == [1, 0]
 
@@ -173,15 +168,15 @@ def test_changes_of_partitions_above_the_quota_are_refused(limited, unique):
     until("the quota", lambda: quotas(limited, client_id=name))
 
     def ask(api: str, version: int, body: dict) -> dict:
-        client = Client(limited, ADMINISTRATOR, client_id=name)
-        answer = client.ask(api, version, body | {"TimeoutMs": 10_000, "timeoutMs": 10_000})
-        client.line.close()
+        client = Connection(limited, client_id=name)
+        answer = client.ask(api, version, body)
+        client.close()
         return answer
 
     def create(topic: str, version: int = 7, **more) -> tuple[int, bool]:
         """Returns the error code, and whether the client must wait."""
         new = {"Name": topic, "NumPartitions": 30, "ReplicationFactor": 1}
-        answer = ask("CreateTopics", version, {"Topics": [new]} | more)
+        answer = ask("CreateTopics", version, {"Topics": [new], "timeoutMs": 10_000} | more)
         assert answer["Topics"][0].get("ErrorMessage") is None
         return answer["Topics"][0]["ErrorCode"], answer["ThrottleTimeMs"] > 0
 
@@ -202,13 +197,15 @@ def test_changes_of_partitions_above_the_quota_are_refused(limited, unique):
     # Clients that do not know the error get the topic, and must wait.
     assert create(topic, version=5) == (0, True)
     until("the topic", lambda: created(topic))
-    grown = ask("CreatePartitions", 3, {"Topics": [{"Name": topic, "Count": 31, "Assignments": None}]})
+    grown = ask(
+        "CreatePartitions", 3, {"Topics": [{"Name": topic, "Count": 31, "Assignments": None}], "TimeoutMs": 10_000}
+    )
     assert (grown["Results"][0]["ErrorCode"], grown["ThrottleTimeMs"] > 0) == (89, True)
     assert grown["Results"][0]["ErrorMessage"] is None
-    deleted = ask("DeleteTopics", 6, {"Topics": [{"Name": topic}]})
+    deleted = ask("DeleteTopics", 6, {"Topics": [{"Name": topic}], "TimeoutMs": 10_000})
     assert (deleted["Responses"][0]["ErrorCode"], deleted["ThrottleTimeMs"] > 0) == (89, True)
     assert deleted["Responses"][0]["ErrorMessage"] is None
-    deleted = ask("DeleteTopics", 4, {"TopicNames": [topic]})
+    deleted = ask("DeleteTopics", 4, {"TopicNames": [topic], "TimeoutMs": 10_000})
     assert (deleted["Responses"][0]["ErrorCode"], deleted["ThrottleTimeMs"] > 0) == (0, True)
 
 
@@ -222,10 +219,10 @@ def test_controller_limits_clients_that_connect_to_it(limited, unique):
 
     def create() -> tuple[int, bool]:
         """Returns the error code, and whether the client must wait."""
-        client = Client(limited, ADMINISTRATOR, port, large)
+        client = Connection(limited, port=port, client_id=large)
         new = {"Name": unique("topic"), "NumPartitions": 30, "ReplicationFactor": 1}
         answer = client.ask("CreateTopics", 7, {"Topics": [new], "timeoutMs": 10_000})
-        client.line.close()
+        client.close()
         return answer["Topics"][0]["ErrorCode"], answer["ThrottleTimeMs"] > 0
 
     until("the effect of the quota", lambda: create() == (89, True))
@@ -252,14 +249,14 @@ def test_address_that_connects_too_often_is_refused(limited):
     change(limited, {"ip": address}, connection_creation_rate=1.0)
 
     def is_refused() -> bool:
-        client = Client(limited, address)
-        client.send("ApiVersions", 0, {})
-        refused = client.line.closed()
-        client.line.close()
+        client = Connection(limited, source=address)
+        client.send(Request("ApiVersions", 0, {}))
+        refused = client.closed()
+        client.close()
         return refused
 
     until("a refused connection", is_refused)
-    assert Client(limited, ADMINISTRATOR).ask("ApiVersions", 0, {})["ErrorCode"] == 0
+    assert Connection(limited).ask("ApiVersions", 0, {})["ErrorCode"] == 0
     change(limited, {"ip": address}, connection_creation_rate=None)
     until("an accepted connection", lambda: not is_refused())
 
@@ -268,23 +265,23 @@ def test_listener_accepts_connections_slowly(new_broker):
     broker = new_broker().start()
     config = {"Name": "listener.name.plaintext.max.connection.creation.rate", "Value": "1", "ConfigOperation": 0}
     resource = {"ResourceType": 4, "ResourceName": "1", "Configs": [config]}
-    known = Client(broker, ADMINISTRATOR)
+    known = Connection(broker)
     assert known.ask("IncrementalAlterConfigs", 1, {"Resources": [resource]})["Responses"][0]["ErrorCode"] == 0
     clients = []
 
     def is_waiting() -> bool:
         """True if some of eight new clients get no answer, while another connection is served."""
-        new = [Client(broker, ADMINISTRATOR) for _ in range(8)]
+        new = [Connection(broker) for _ in range(8)]
         clients.extend(new)
         for client in new:
-            client.send("ApiVersions", 0, {})
+            client.send(Request("ApiVersions", 0, {}))
         for _ in range(3):
             known.ask("ApiVersions", 0, {})
-        answered, _, _ = select.select([client.line.socket for client in new], [], [], 0)
+        answered, _, _ = select.select([client.socket for client in new], [], [], 0)
         return len(answered) < len(new)
 
     until("clients that wait", is_waiting)
-    assert all(client.line.receive() for client in clients), "every client is served in the end"
+    assert all(client.receive() for client in clients), "every client is served in the end"
 
 
 @pytest.mark.parametrize(

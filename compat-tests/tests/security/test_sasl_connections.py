@@ -3,11 +3,10 @@
 import pytest
 
 from harness.nodes import sasl
-from harness.nodes.acls import ADMINISTRATOR, Client
 from harness.waiting import until
-from harness.wire.connection import Connection, Reader, Writer, frame, request
+from harness.wire.connection import Connection, Request
+from harness.wire.encoding import Writer, frame  # noqa: TID251
 
-METADATA, HANDSHAKE, VERSIONS, AUTHENTICATE = 3, 17, 18, 36
 UNSUPPORTED_MECHANISM, ILLEGAL_STATE, FAILED = 33, 34, 58
 #: Time in milliseconds until clients must authenticate again. No test takes so long.
 LIFETIME = 3_600_000
@@ -29,8 +28,8 @@ def secured(tmp_path_factory):
 
 
 def handshake(connection: Connection, mechanism: str = "PLAIN", version: int = 1) -> tuple[int, list[str]]:
-    answer = connection.call(HANDSHAKE, version, Writer().string(mechanism).data)
-    return answer.i16(), [answer.string() for _ in range(answer.i32())]
+    answer = connection.ask("SaslHandshake", version, {"Mechanism": mechanism})
+    return answer["ErrorCode"], answer["Mechanisms"]
 
 
 def token(broker) -> bytes:
@@ -39,21 +38,21 @@ def token(broker) -> bytes:
 
 def authenticate(connection: Connection, text: bytes) -> tuple[int, str | None, int]:
     """Returns the error code, the message, and the lifetime of the session."""
-    answer = connection.call(AUTHENTICATE, 1, Writer().bytes(text).data)
-    code, message, _, lifetime = answer.i16(), answer.string(), answer.bytes(), answer.i64()
-    return code, message, lifetime
+    answer = connection.ask("SaslAuthenticate", 1, {"AuthBytes": text})
+    return answer["ErrorCode"], answer["ErrorMessage"], answer["SessionLifetimeMs"]
 
 
-def metadata(connection: Connection) -> Reader | None:
+def metadata(connection: Connection) -> dict | None:
     """Asks for the metadata of no topic. Returns None if the broker has closed the connection."""
-    connection.send(frame(Writer().i16(METADATA).i16(1).i32(9).string("wire").i32(0).data))
+    request = Request("Metadata", 1)
+    connection.write(request.frame(9))
     answer = connection.receive()
-    return answer and Reader(answer)
+    return answer and request.response(answer, 9)
 
 
 def test_serves_nothing_before_authentication(secured):
     with Connection(secured.secure) as connection:
-        assert connection.call(VERSIONS, 0).i16() == 0
+        assert connection.ask("ApiVersions", 0)["ErrorCode"] == 0
         assert metadata(connection) is None
 
 
@@ -69,12 +68,12 @@ def test_tokens_without_header(secured):
     """Version 0 of the handshake comes from clients before KIP-152."""
     with Connection(secured.secure) as connection:
         assert handshake(connection, version=0)[0] == 0
-        connection.send(frame(token(secured)))
+        connection.write(frame(token(secured)))
         assert connection.receive() == b""
         assert metadata(connection)
     with Connection(secured.secure) as connection:
         assert handshake(connection, version=0)[0] == 0
-        connection.send(frame(b"\0eve\0wrong"))
+        connection.write(frame(b"\0eve\0wrong"))
         assert connection.closed()
 
 
@@ -84,7 +83,7 @@ def test_new_users_of_an_open_listener_can_log_in(secured):
     value = sasl.module("PLAIN", secured.user, secured.password, users)
     config = {"Name": "listener.name.sasl.plain.sasl.jaas.config", "Value": value, "ConfigOperation": 0}
     resource = {"ResourceType": 4, "ResourceName": "1", "Configs": [config]}
-    answer = Client(secured, ADMINISTRATOR).ask("IncrementalAlterConfigs", 1, {"Resources": [resource]})
+    answer = Connection(secured).ask("IncrementalAlterConfigs", 1, {"Resources": [resource]})
     assert answer["Responses"][0]["ErrorCode"] == 0
 
     def logs_in() -> bool:
@@ -97,7 +96,7 @@ def test_new_users_of_an_open_listener_can_log_in(secured):
 
 def test_long_tokens_close_the_connection(secured):
     with Connection(secured.secure) as connection:
-        connection.send(Writer().i32(1 << 20).data)
+        connection.write(Writer().i32(1 << 20).data)
         assert connection.closed()
 
 
@@ -138,11 +137,11 @@ def test_authentication_again(secured):
         authenticate(connection, token(secured))
         # The second attempt within a second is refused, and the session lasts.
         # One write keeps both attempts in that second.
-        begin = request(HANDSHAKE, 1, 1, Writer().string("PLAIN").data)
-        connection.send(begin + request(AUTHENTICATE, 1, 1, Writer().bytes(token(secured)).data) + begin)
-        first, renewed, second = (Reader(connection.receive()[4:]) for _ in range(3))
-        assert (first.i16(), second.i16()) == (0, ILLEGAL_STATE)
-        assert (renewed.i16(), renewed.string(), renewed.bytes(), renewed.i64()) == (0, "", b"", LIFETIME)
+        begin = Request("SaslHandshake", 1, {"Mechanism": "PLAIN"})
+        connection.send(begin, Request("SaslAuthenticate", 1, {"AuthBytes": token(secured)}), begin)
+        first, renewed, second = (connection.response() for _ in range(3))
+        assert (first["ErrorCode"], second["ErrorCode"]) == (0, ILLEGAL_STATE)
+        assert renewed == {"ErrorCode": 0, "ErrorMessage": "", "AuthBytes": b"", "SessionLifetimeMs": LIFETIME}
         assert metadata(connection)
 
 

@@ -11,8 +11,8 @@ from harness import settings
 from harness.clients.rdkafka import create_topic, produce, read_all
 from harness.nodes import vm
 from harness.nodes.certificates import librdkafka, trust_store
+from harness.wire import requests
 from harness.wire.connection import Connection, Place
-from harness.wire.fetching import Asked, fetch, receive_fetch, send_fetch
 
 #: The cipher suite of each listener. The last one belongs to TLS 1.2.
 SUITES = {
@@ -73,16 +73,13 @@ def test_kernel_encrypts_for_librdkafka(machine, listener):
 def test_responses_are_whole_when_the_client_reads_late(machine):
     """The responses are larger than the buffers of the sockets, so the kernel takes only parts of them at a time."""
     host, port = machine.addresses["SMALL"].split(":")
-    asked = Asked("records", b"")
+    asked = requests.fetch(11, "records")
     with Connection(Place(host, int(port), librdkafka(machine.authority))) as connection:
-        first = fetch(connection, 11, asked)
-        assert len(first.records) > 500_000
-        for _ in range(20):
-            # `receive_fetch` expects the id of the last request, so all get the same one.
-            connection.correlation = 0
-            send_fetch(connection, 11, asked)
+        first = connection.ask(*asked)
+        assert len(requests.only_partition(first, "records")["Records"]) > 500_000
+        connection.send(*[asked] * 20)
         assert read(machine, "SMALL") == VALUES
-        assert [receive_fetch(connection, 11) == first for _ in range(20)] == [True] * 20
+        assert [connection.response() == first for _ in range(20)] == [True] * 20
 
 
 def test_tls_1_2_and_producers_stay_without_the_kernel(machine):

@@ -6,10 +6,10 @@ import subprocess
 
 import pytest
 
-from harness.nodes.acls import Client
 from harness.nodes.certificates import Authority
 from harness.ports import free_port
 from harness.waiting import until
+from harness.wire.connection import Connection
 
 STORE = "listener.name.ssl.ssl.keystore."
 BROKER = {"ResourceType": 4, "ResourceName": "1"}
@@ -52,9 +52,9 @@ class Site:
     def use_new_store(self, password: str) -> dict:
         values = {STORE + "location": str(self.stores["new"]), STORE + "password": password}
         configs = [{"Name": name, "ConfigOperation": 0, "Value": value} for name, value in values.items()]
-        return Client(self.broker).ask("IncrementalAlterConfigs", 1, {"Resources": [BROKER | {"Configs": configs}]})[
-            "Responses"
-        ][0]
+        return Connection(self.broker).ask(
+            "IncrementalAlterConfigs", 1, {"Resources": [BROKER | {"Configs": configs}]}
+        )["Responses"][0]
 
 
 @pytest.fixture
@@ -70,7 +70,7 @@ def test_opens_key_store_when_password_is_a_placeholder(site):
     until("the new certificate", lambda: site.certificate() != before)
 
     asked = {"Resources": [BROKER | {"ConfigurationKeys": None}], "IncludeSynonyms": True}
-    described = Client(site.broker).ask("DescribeConfigs", 4, asked)
+    described = Connection(site.broker).ask("DescribeConfigs", 4, asked)
     assert str(site.stores["new"]) in str(described)
     assert "-hush" not in f"{refused} {described} {site.broker.log}"
     metadata = b"".join(file.read_bytes() for file in site.broker.data.glob("__cluster_metadata-0/*.log"))

@@ -11,11 +11,11 @@ from harness import settings
 from harness.checks.commands import start
 from harness.clients import rdkafka
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer
+from harness.wire import requests
+from harness.wire.connection import Connection
 
 pytestmark = pytest.mark.xdist_group("tools")
 
-JOIN_GROUP, HEARTBEAT, SYNC_GROUP = 11, 12, 14
 REBALANCE_IN_PROGRESS = 27
 
 
@@ -53,38 +53,27 @@ class Leader:
     """The leader of a group. It decides when the other member gets its partitions."""
 
     def __init__(self, broker, group: str, topic: str):
-        self.connection, self.group, self.id, self.generation = Connection(broker), group, "", -1
-        self.topic = Writer().i16(0).i32(1).string(topic)
+        self.connection, self.group, self.topic = Connection(broker), group, topic
+        self.joined = {"MemberId": ""}
 
     def join(self) -> list[str]:
         """Waits until all members have joined. Returns their ids."""
-        subscription = Writer(self.topic.data).bytes(None).data
-        body = Writer().string(self.group).i32(300_000).i32(300_000).string(self.id).string("consumer")
-        answer = self.connection.call(JOIN_GROUP, 3, body.i32(1).string("range").bytes(subscription).data)
-        answer.i32()
-        if answer.i16():
+        subscription, own = requests.subscription(self.topic), self.joined["MemberId"]
+        answer = self.connection.ask(*requests.join_group(3, self.group, subscription, 300_000, MemberId=own))
+        if answer["ErrorCode"]:
             return []
-        self.generation = answer.i32()
-        answer.string(), answer.string()
-        self.id = answer.string()
-        members = []
-        for _ in range(answer.i32()):
-            members.append(answer.string())
-            answer.bytes()
-        return members
+        self.joined = answer
+        return [member["MemberId"] for member in answer["Members"]]
 
     def assign(self, member: str) -> None:
         """Gives partition 0 to a member."""
-        assignment = Writer(self.topic.data).i32(1).i32(0).bytes(None).data
-        body = Writer().string(self.group).i32(self.generation).string(self.id).i32(1).string(member).bytes(assignment)
-        answer = self.connection.call(SYNC_GROUP, 1, body.data)
-        assert (answer.i32(), answer.i16()) == (0, 0)
+        request = requests.sync_group(1, self.group, self.joined, {member: requests.assignment(self.topic, [0])})
+        answer = self.connection.ask(*request)
+        assert (answer["ThrottleTimeMs"], answer["ErrorCode"]) == (0, 0)
 
     def must_join(self) -> bool:
-        body = Writer().string(self.group).i32(self.generation).string(self.id)
-        answer = self.connection.call(HEARTBEAT, 1, body.data)
-        answer.i32()
-        return answer.i16() == REBALANCE_IN_PROGRESS
+        body = {"GroupId": self.group, "GenerationId": self.joined["GenerationId"], "MemberId": self.joined["MemberId"]}
+        return self.connection.ask("Heartbeat", 1, body)["ErrorCode"] == REBALANCE_IN_PROGRESS
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

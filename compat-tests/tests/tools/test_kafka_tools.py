@@ -261,12 +261,7 @@ def test_client_compatibility(broker, tool, unique):
     """Kafka's own test of the features that clients expect from a broker. ACLs are tested only if the broker advertises
     them."""
     with Connection(broker) as connection:
-        answer = connection.call(18, 0)
-        answer.i16()
-        advertised = set()
-        for _ in range(answer.i32()):
-            advertised.add(answer.i16())
-            answer.i16(), answer.i16()
+        advertised = {api["ApiKey"] for api in connection.ask("ApiVersions", 0)["ApiKeys"]}
     acls = "true" if 29 in advertised else "false"
     flags = {
         "offsets-for-times-supported": "true",

@@ -8,6 +8,7 @@ from confluent_kafka import OFFSET_INVALID, TopicPartition
 from harness import settings
 from harness.clients import rdkafka
 from harness.nodes import acls, compaction, retention, stored
+from harness.wire.connection import Connection
 
 pytestmark = pytest.mark.only("ottla", reason="the directories are Ottla's")
 
@@ -47,7 +48,7 @@ def check_groups(broker) -> None:
 
 def check_acl(broker) -> None:
     for address, error in ((acls.ADMINISTRATOR, 0), (acls.CLIENT, TOPIC_AUTHORIZATION_FAILED)):
-        [topic] = acls.Client(broker, address).ask("Metadata", 9, {"Topics": [{"Name": "secret"}]})["Topics"]
+        [topic] = Connection(broker, source=address).ask("Metadata", 9, {"Topics": [{"Name": "secret"}]})["Topics"]
         assert topic["ErrorCode"] == error, address
 
 

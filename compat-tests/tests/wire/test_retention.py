@@ -10,7 +10,6 @@ from confluent_kafka import TopicPartition
 
 from harness.clients.rdkafka import Deliveries, consumer, create_topic, producer, read, read_all
 from harness.nodes import compaction
-from harness.nodes.acls import Client
 from harness.nodes.broker import Broker
 from harness.nodes.retention import BUSY, SMALL, append, configure, range_of, start
 from harness.settings import PATIENCE
@@ -129,7 +128,7 @@ def test_readers_go_on_while_segments_are_deleted_and_compacted(new_broker):
     reads: list[tuple[int, int, list[bytes]]] = []
 
     def read_from_the_start() -> None:
-        asker = Client(broker)
+        asker = Connection(broker)
         while not done.is_set():
             known = dict(last)
             found = [compaction.facts(message) for message in read_all(broker.bootstrap, name)]

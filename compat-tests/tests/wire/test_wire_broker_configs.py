@@ -26,7 +26,8 @@ from harness import settings
 from harness.clients.rdkafka import create_topic
 from harness.ports import free_port
 from harness.waiting import until
-from harness.wire.connection import Connection, Reader, Writer, request
+from harness.wire import requests
+from harness.wire.connection import Connection
 from harness.wire.raw import build_batch, produce_v8
 
 SCRIPTS = Path(__file__).parent / "broker-configs"
@@ -93,23 +94,20 @@ class Asked:
         self.controller.close()
 
     def _alter(self, connection: Connection, entity: str, words: list[str], validate: bool = False) -> list[str]:
-        changes = [(OPERATIONS[o], *_pair(pair)) for o, pair in zip(words[::2], words[1::2])]
-        body = _resource(entity).i32(len(changes))
-        for operation, key, value in changes:
-            body.string(key).i8(operation).string(value)
-        return self._altered(connection.call(44, 0, body.i8(validate).data))
+        configs = [_config(pair) | {"ConfigOperation": OPERATIONS[o]} for o, pair in zip(words[::2], words[1::2])]
+        return self._change(connection, "IncrementalAlterConfigs", entity, configs, validate)
 
     def _replace(self, connection: Connection, entity: str, words: list[str], validate: bool) -> list[str]:
-        body = _resource(entity).i32(len(words))
-        for key, value in map(_pair, words):
-            body.string(key).string(value)
-        return self._altered(connection.call(33, 0, body.i8(validate).data))
+        return self._change(connection, "AlterConfigs", entity, list(map(_config, words)), validate)
 
     @staticmethod
-    def _altered(answer: Reader) -> list[str]:
-        assert (answer.i32(), answer.i32()) == (0, 1)
-        code, message, _, _ = answer.i16(), answer.string(), answer.i8(), answer.string()
-        assert answer.done
+    def _change(connection: Connection, api: str, entity: str, configs: list[dict], validate: bool) -> list[str]:
+        kind, name = _resource(entity)
+        resource = {"ResourceType": kind, "ResourceName": name, "Configs": configs}
+        answer = connection.ask(api, 0, {"Resources": [resource], "ValidateOnly": validate})
+        [result] = answer["Responses"]
+        assert answer["ThrottleTimeMs"] == 0
+        code, message = result["ErrorCode"], result["ErrorMessage"]
         if (code, message or "") == (0, ""):
             return ["ok"]
         # Kafka lists keys in the order of its hash table.
@@ -117,28 +115,15 @@ class Asked:
 
     @staticmethod
     def _describe(connection: Connection, entity: str, *keys: str) -> list[str]:
-        body = _resource(entity).i32(len(keys) if keys else -1)
-        for key in keys:
-            body.string(key)
-        answer = connection.call(32, 1, body.i8(1).data)
-        assert (answer.i32(), answer.i32()) == (0, 1)
-        code, message, _, _ = answer.i16(), answer.string(), answer.i8(), answer.string()
-        lines = [] if code == 0 else [f"{code} {message}"]
-        for _ in range(answer.i32()):
-            name, value, read_only, source, sensitive = (
-                answer.string(),
-                answer.string(),
-                answer.i8(),
-                answer.i8(),
-                answer.i8(),
-            )
-            synonyms = [
-                f"{n}={v} {SOURCES[s]}"
-                for n, v, s in ((answer.string(), answer.string(), answer.i8()) for _ in range(answer.i32()))
-            ]
-            marks = ("read-only " if read_only else "") + ("sensitive " if sensitive else "")
-            lines.append(f"{name}={value} {SOURCES[source]} {marks}[{'; '.join(synonyms)}]")
-        assert answer.done
+        request = requests.describe_configs(1, *_resource(entity), list(keys) or None, IncludeSynonyms=True)
+        answer = connection.ask(*request)
+        [result] = answer["Results"]
+        assert answer["ThrottleTimeMs"] == 0
+        lines = [f"{result['ErrorCode']} {result['ErrorMessage']}"] if result["ErrorCode"] else []
+        for config in result["Configs"]:
+            synonyms = "; ".join(f"{s['Name']}={s['Value']} {SOURCES[s['Source']]}" for s in config["Synonyms"])
+            marks = ("read-only " if config["ReadOnly"] else "") + ("sensitive " if config["IsSensitive"] else "")
+            lines.append(f"{config['Name']}={config['Value']} {SOURCES[config['ConfigSource']]} {marks}[{synonyms}]")
         return sorted(lines)
 
     def _until_applied(self, connection: Connection, entity: str) -> None:
@@ -152,14 +137,14 @@ class Asked:
         until(mark, lambda: any(mark in line for line in self._describe(self.broker, entity, key)))
 
 
-def _resource(entity: str) -> Writer:
+def _resource(entity: str) -> tuple[int, str]:
     kind, _, name = entity.partition(":")
-    return Writer().i32(1).i8(KINDS[kind]).string(name)
+    return KINDS[kind], name
 
 
-def _pair(text: str) -> tuple[str, str | None]:
+def _config(text: str) -> dict:
     key, equals, value = text.partition("=")
-    return key, value.replace("_", " ") if equals else None
+    return {"Name": key, "Value": value.replace("_", " ") if equals else None}
 
 
 @pytest.mark.parametrize("script", sorted(SCRIPTS.glob("*.txt")), ids=lambda path: path.stem)
@@ -185,7 +170,7 @@ def _answers(port: int) -> bool:
     """True if a broker answers on this port."""
     try:
         with Connection(SimpleNamespace(host="127.0.0.1", port=port)) as client:
-            client.send(request(18, 0, 1))
+            client.send(requests.API_VERSIONS)
             return client.receive() is not None
     except OSError:
         return False
@@ -226,10 +211,10 @@ def test_listeners_open_and_close_at_once(new_broker):
     assert asked.run(f"alter broker:1 set listeners={listeners},EXTRA://127.0.0.1:{port}") == ["ok"]
     until("the new listener", lambda: _answers(port))
     with Connection(SimpleNamespace(host="127.0.0.1", port=port)) as client:
-        client.call(18, 0)
+        client.ask("ApiVersions", 0)
         assert asked.run("alter broker:1 delete listeners") == ["ok"]
         until("the listener to close", lambda: not _answers(port))
-        client.send(request(18, 0, 2))
+        client.send(requests.API_VERSIONS)
         assert client.receive() is None, "the connections of a closed listener are closed, too"
     assert _answers(broker.port)
     # A new listener is there after a restart, too.
@@ -248,7 +233,7 @@ def test_connection_limits_take_effect_at_once(new_broker):
 
     def refused() -> bool:
         with Connection(broker) as one_more:
-            one_more.send(request(18, 0, 1))
+            one_more.send(requests.API_VERSIONS)
             return one_more.receive() is None
 
     assert not refused()

@@ -1,25 +1,24 @@
 """A topic is deleted while a consumer waits for its next record. The consumer gets an error at once."""
 
 import pytest
-from confluent_kafka import KafkaError, TopicCollection
+from confluent_kafka import KafkaError
 
 from harness import settings
 from harness.clients.rdkafka import admin, consumer, producer
 from harness.waiting import until
+from harness.wire import requests
 from harness.wire.connection import Connection
-from harness.wire.fetching import VERSIONS, Asked, fetch, receive_fetch, send_fetch
 
 UNKNOWN_TOPIC_OR_PARTITION = 3
 #: A maximum wait that is longer than any test's timeout.
 HOUR_MS = 3_600_000
 
 
-def topic_id(broker, name: str) -> bytes:
-    client = admin(broker.bootstrap)
-    [described] = client.describe_topics(TopicCollection([name])).values()
-    found = described.result(settings.PATIENCE).topic_id
-    halves = found.get_most_significant_bits(), found.get_least_significant_bits()
-    return b"".join((half % (1 << 64)).to_bytes(8, "big") for half in halves)
+def error_of(response: dict) -> int:
+    """Returns the error code of the only partition in a Fetch response."""
+    [topic] = response["Responses"]
+    [partition] = topic["Partitions"]
+    return partition["ErrorCode"]
 
 
 def delete(broker, name: str) -> None:
@@ -27,22 +26,20 @@ def delete(broker, name: str) -> None:
     client.delete_topics([name])[name].result(settings.PATIENCE)
 
 
-@pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.parametrize("version", range(4, 19))
 def test_deletion_of_the_topic_ends_a_waiting_fetch(broker, topic, version):
-    name = topic()
-    asked = Asked(name, topic_id(broker, name))
+    name, session = topic(), {}
     with Connection(broker) as connection:
+        identity = connection.ask(*requests.metadata(12, name))["Topics"][0]["TopicId"]
         if version >= 7:
             # A session remembers the topic. The response is therefore the same if the topic is deleted before the
             # request arrives.
-            asked.session = (0, 0)
-            response = fetch(connection, version, asked)
-            assert response.error == 0
-            asked.session = (response.session, 1)
-        asked.wait_ms = HOUR_MS
-        send_fetch(connection, version, asked)
+            response = connection.ask(*requests.fetch(version, name, topic_id=identity, SessionEpoch=0))
+            assert error_of(response) == 0
+            session = {"SessionId": response["SessionId"], "SessionEpoch": 1}
+        connection.send(requests.fetch(version, name, topic_id=identity, MaxWaitMs=HOUR_MS, **session))
         delete(broker, name)
-        assert receive_fetch(connection, version).error == UNKNOWN_TOPIC_OR_PARTITION
+        assert error_of(connection.response()) == UNKNOWN_TOPIC_OR_PARTITION
 
 
 def test_waiting_consumer_reads_a_topic_that_was_created_again(broker, topic, unique):

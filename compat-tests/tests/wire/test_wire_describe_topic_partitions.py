@@ -2,9 +2,8 @@
 
 import pytest
 
-from harness.wire.connection import Connection, Reader, Writer
+from harness.wire.connection import Connection
 
-DESCRIBE_TOPIC_PARTITIONS = 75
 UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC, INVALID_REQUEST = 3, 17, 42
 #: The permitted operations on a topic without an authorizer, and the value for a refused topic.
 ALL, OMITTED = 3576, -(1 << 31)
@@ -33,38 +32,25 @@ def describe(
     connection: Connection, topics: list[str], limit: int = 2000, cursor: Cursor = None
 ) -> tuple[list, Cursor]:
     """Returns the name, error, partitions and permitted operations of each topic, and the cursor of the next page."""
-    body = Writer().uvarint(len(topics) + 1)
-    for name in topics:
-        body.compact_string(name).tags()
-    body.i32(limit)
-    if cursor is None:
-        body.i8(-1)
-    else:
-        body.i8(1).compact_string(cursor[0]).i32(cursor[1]).tags()
-    answer = connection.call(DESCRIBE_TOPIC_PARTITIONS, 0, body.tags().data, header=2, response_header=1)
-    assert answer.i32() == 0
-    found = []
-    for _ in range(answer.compact_count()):
-        error, name, _, _ = answer.i16(), answer.compact_string(), answer.take(16), answer.i8()
-        partitions = [_partition(answer) for _ in range(answer.compact_count())]
-        found.append((name, error, partitions, answer.i32()))
-        answer.tags()
-    following = None
-    if answer.i8() == 1:
-        following = answer.compact_string(), answer.i32()
-        answer.tags()
-    answer.tags()
-    assert answer.done
-    return found, following
+    body = {
+        "Topics": [{"Name": name} for name in topics],
+        "ResponsePartitionLimit": limit,
+        "Cursor": cursor and {"TopicName": cursor[0], "PartitionIndex": cursor[1]},
+    }
+    answer = connection.ask("DescribeTopicPartitions", 0, body)
+    assert answer["ThrottleTimeMs"] == 0
+    found = [
+        (topic["Name"], topic["ErrorCode"], list(map(_index, topic["Partitions"])), topic["TopicAuthorizedOperations"])
+        for topic in answer["Topics"]
+    ]
+    following = answer["NextCursor"]
+    return found, following and (following["TopicName"], following["PartitionIndex"])
 
 
-def _partition(answer: Reader) -> int:
-    error, index, _, _ = answer.i16(), answer.i32(), answer.i32(), answer.i32()
-    assert error == 0
-    for _ in ("replicas", "in sync", "eligible", "last known eligible", "offline"):
-        answer.take(4 * answer.compact_count())
-    answer.tags()
-    return index
+def _index(partition: dict) -> int:
+    assert partition["ErrorCode"] == 0
+    assert None not in (partition["EligibleLeaderReplicas"], partition["LastKnownElr"])
+    return partition["PartitionIndex"]
 
 
 @pytest.mark.parametrize(

@@ -7,9 +7,8 @@ from confluent_kafka import KafkaError
 from harness import settings
 from harness.clients.rdkafka import Deliveries, admin, producer, read_all
 from harness.waiting import until
-from harness.wire.connection import Connection, Reader, Writer
-
-METADATA = 3
+from harness.wire import requests
+from harness.wire.connection import Connection
 
 
 def delete(broker, name: str) -> None:
@@ -19,16 +18,9 @@ def delete(broker, name: str) -> None:
 
 def error_of(connection: Connection, version: int, name: str) -> int:
     """Returns the error of a topic in Metadata, for a client that allows the creation of topics."""
-    allows = b"\1" if version >= 4 else b""
-    answer: Reader = connection.call(METADATA, version, Writer().i32(1).string(name).raw(allows).data)
-    answer.i32()  # throttle time
-    for _ in range(answer.i32()):
-        answer.i32(), answer.string(), answer.i32(), answer.string()
-    answer.string(), answer.i32()  # cluster id, controller
-    assert answer.i32() == 1
-    code = answer.i16()
-    assert answer.string() == name
-    return code
+    [topic] = connection.ask(*requests.metadata(version, name, may_create=True))["Topics"]
+    assert topic["Name"] == name
+    return topic["ErrorCode"]
 
 
 @pytest.mark.parametrize("version", [3, 4])

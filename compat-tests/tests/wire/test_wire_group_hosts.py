@@ -5,9 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer
-
-FIND_COORDINATOR, JOIN_GROUP, DESCRIBE_GROUPS = 10, 11, 15
+from harness.wire import requests
+from harness.wire.connection import Connection
 
 
 @pytest.fixture(scope="module")
@@ -26,31 +25,9 @@ def dual_stack(tmp_path_factory):
 def test_describe_groups_writes_hosts_as_java_does(dual_stack, unique, address, shown):
     group = unique("group")
     with Connection(SimpleNamespace(host=address, port=dual_stack.port)) as connection:
-        ready = lambda: connection.call(FIND_COORDINATOR, 0, Writer().string(group).data).i16() == 0
-        until("a coordinator", ready)
-        until("the member to join", lambda: join(connection, group) == 0)
-        assert hosts(connection, group) == [shown]
-
-
-def join(connection: Connection, group: str) -> int:
-    """Sends a JoinGroup version 3, which needs no member id. Returns the error code."""
-    body = (
-        Writer().string(group).i32(10_000).i32(10_000).string("").string("consumer").i32(1).string("range").bytes(b"")
-    )
-    answer = connection.call(JOIN_GROUP, 3, body.data)
-    answer.i32()
-    return answer.i16()
-
-
-def hosts(connection: Connection, group: str) -> list[str]:
-    """Returns the hosts of a group's members."""
-    answer = connection.call(DESCRIBE_GROUPS, 0, Writer().i32(1).string(group).data)
-    assert (answer.i32(), answer.i16(), answer.string()) == (1, 0, group)
-    answer.string(), answer.string(), answer.string()
-    found = []
-    for _ in range(answer.i32()):
-        answer.string(), answer.string()
-        found.append(answer.string())
-        answer.bytes(), answer.bytes()
-    assert answer.done
-    return found
+        until("a coordinator", lambda: connection.ask("FindCoordinator", 0, {"Key": group})["ErrorCode"] == 0)
+        # Version 3 needs no member id.
+        until("the member to join", lambda: connection.ask(*requests.join_group(3, group))["ErrorCode"] == 0)
+        [described] = connection.ask("DescribeGroups", 0, {"Groups": [group]})["Groups"]
+    assert (described["ErrorCode"], described["GroupId"]) == (0, group)
+    assert [member["ClientHost"] for member in described["Members"]] == [shown]

@@ -5,6 +5,7 @@ import pytest
 from harness import settings
 from harness.clients.rdkafka import admin
 from harness.ports import free_port
+from harness.wire import requests
 from harness.wire.connection import Connection
 
 
@@ -33,14 +34,14 @@ def test_listeners_and_their_limits(limited):
 
     # The broker closes idle connections.
     with Connection(limited) as idle:
-        assert idle.call(18, 0).i16() == 0
+        assert idle.ask("ApiVersions", 0)["ErrorCode"] == 0
         assert idle.closed()
 
     # Of many simultaneous connections, the broker serves some and closes those above the limit.
     opened = [Connection(limited) for _ in range(20)]
     answered = 0
     for connection in opened:
-        connection.send(b"\0\0\0\x0e\0\x12\0\0\0\0\0\1\0\4wire")
+        connection.send(requests.API_VERSIONS)
         answered += connection.receive() is not None
     assert 0 < answered <= 8
     for connection in opened:

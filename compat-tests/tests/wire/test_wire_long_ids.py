@@ -3,41 +3,33 @@
 import pytest
 
 from harness.waiting import until
-from harness.wire.connection import Connection, Reader, Writer, request
+from harness.wire import requests
+from harness.wire.connection import Connection
 
-FIND_COORDINATOR, JOIN_GROUP, DESCRIBE_GROUPS = 10, 11, 15
 #: A string has at most 32,767 bytes. A member id is the client id, a hyphen and a UUID.
 LONGEST = 32_767 - 37
 
 
 def ready(connection: Connection, group: str) -> str:
     """Waits until the group has a coordinator, and returns the group."""
-    until("a coordinator", lambda: connection.call(FIND_COORDINATOR, 0, Writer().string(group).data).i16() == 0)
-    described = lambda: connection.call(DESCRIBE_GROUPS, 0, Writer().i32(1).string(group).data)
-    until("the group", lambda: described().data[8:10] == b"\0\0")
+    until("a coordinator", lambda: connection.ask("FindCoordinator", 0, {"Key": group})["ErrorCode"] == 0)
+    until("the group", lambda: connection.ask("DescribeGroups", 0, {"Groups": [group]})["Groups"][0]["ErrorCode"] == 0)
     return group
 
 
-def join(connection: Connection, group: str, version: int, client: str) -> Reader:
-    """Joins as a new member and returns the response from the error code on."""
-    body = Writer().string(group).i32(6_000).i32(6_000).string("")
-    if version >= 5:
-        body.string(None)
-    body.string("consumer").i32(1).string("range").bytes(b"")
-    connection.send(request(JOIN_GROUP, version, 1, body.data, client=client))
-    answer = connection.receive()
-    assert answer is not None, "the connection was closed"
-    reader = Reader(answer)
-    assert (reader.i32(), reader.i32()) == (1, 0)
-    return reader
+def join(connection: Connection, group: str, version: int, client_id: str) -> dict:
+    """Joins as a new member and returns the response."""
+    connection.client_id = client_id
+    answer = connection.ask(*requests.join_group(version, group, timeout_ms=6_000))
+    assert answer.pop("ThrottleTimeMs") == 0
+    return answer
 
 
 @pytest.mark.parametrize("version, joined", [(3, 0), (5, 79)])
 def test_returns_error_when_client_id_is_too_long(broker, unique, version, joined):
     with Connection(broker) as connection:
         refused = join(connection, ready(connection, unique("long-ids")), version, "x" * (LONGEST + 1))
-        assert (refused.i16(), refused.i32()) == (-1, -1)
-        assert (refused.string(), refused.string(), refused.string(), refused.i32()) == ("", "", "", 0)
-        assert refused.done
+        empty = {"ProtocolName": "", "Leader": "", "MemberId": "", "Members": []}
+        assert refused == {"ErrorCode": -1, "GenerationId": -1} | empty
         accepted = join(connection, ready(connection, unique("long-ids")), version, "x" * LONGEST)
-        assert accepted.i16() == joined
+        assert accepted["ErrorCode"] == joined

@@ -3,7 +3,8 @@
 import gzip
 
 from harness.clients.rdkafka import create_topic
-from harness.wire.connection import Connection, Writer
+from harness.wire import requests
+from harness.wire.connection import Connection
 from harness.wire.raw import build_batch, resealed, varint
 
 MIB = 1 << 20
@@ -11,7 +12,7 @@ MIB = 1 << 20
 
 def alive(broker) -> bool:
     with Connection(broker) as another:
-        return another.call(18, 0).i16() == 0
+        return another.ask("ApiVersions", 0)["ErrorCode"] == 0
 
 
 def bomb(unfolded: int) -> bytes:
@@ -34,9 +35,8 @@ def test_a_compression_bomb(new_broker):
     before = broker.resident
     for name in ("looked-into", "recompressed"):
         with Connection(broker) as connection:
-            body = Writer().string(None).i16(-1).i32(30_000).i32(1).string(name).i32(1).i32(0).bytes(records)
             # Each broker may have its own limits, so the batch may be stored or refused.
-            connection.call(0, 8, body.data)
+            connection.ask(*requests.produce(8, name, records))
     assert alive(broker)
     if broker.target == "ottla":
         assert broker.resident - before < 100 * MIB

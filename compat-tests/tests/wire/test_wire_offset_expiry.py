@@ -1,15 +1,12 @@
 """Offsets that expire, after the lifetime that the client sets, or after the broker's retention time."""
 
-import struct
-
 import pytest
 
 from harness.clients.rdkafka import create_topic
 from harness.waiting import until
-from harness.wire.connection import Connection, Reader, Writer
+from harness.wire import requests
+from harness.wire.connection import Connection
 
-OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR = 8, 9, 10
-JOIN_GROUP, LEAVE_GROUP, SYNC_GROUP, LIST_GROUPS = 11, 13, 14, 16
 READ, UNREAD = "expiry-read", "expiry-unread"
 
 
@@ -28,62 +25,49 @@ def connection(tmp_path_factory):
     create_topic(made.bootstrap, READ)
     create_topic(made.bootstrap, UNREAD)
     with Connection(made) as connection:
-        until("a coordinator", lambda: connection.call(FIND_COORDINATOR, 0, Writer().string("g").data).i16() == 0)
+        until("a coordinator", lambda: connection.ask("FindCoordinator", 0, {"Key": "g"})["ErrorCode"] == 0)
         until("the offsets", lambda: fetch(connection, "g", READ) == -1)
         yield connection
     made.kill()
 
 
-def call(connection: Connection, key: int, version: int, body: Writer) -> Reader:
-    """Returns the answer behind its throttle time."""
-    answer = connection.call(key, version, body.data)
-    answer.i32()
-    return answer
-
-
 def commit(connection: Connection, group: str, topic: str, lifetime: int, member: str = "") -> int:
     """Commits offset 7 for some milliseconds, or with -1 for the broker's retention time. Returns the error."""
-    generation = 1 if member else -1
-    body = Writer().string(group).i32(generation).string(member).i64(lifetime)
-    body.i32(1).string(topic).i32(1).i32(0).i64(7).string("")
-    answer = call(connection, OFFSET_COMMIT, 3, body)
-    assert (answer.i32(), answer.string(), answer.i32(), answer.i32()) == (1, topic, 1, 0)
-    return answer.i16()
+    more = {"GenerationIdOrMemberEpoch": 1 if member else -1, "MemberId": member, "RetentionTimeMs": lifetime}
+    answer = connection.ask(*requests.offset_commit(3, group, topic, 7, **more))
+    return requests.only_partition(answer, topic)["ErrorCode"]
 
 
 def fetch(connection: Connection, group: str, topic: str) -> int:
     """Returns the committed offset, -1 for none and -2 for an error."""
-    answer = call(connection, OFFSET_FETCH, 3, Writer().string(group).i32(1).string(topic).i32(1).i32(0))
-    if answer.i32() == 0:  # the coordinator is not ready
+    answer = connection.ask(*requests.offset_fetch(3, group, topic))
+    if not answer["Topics"]:  # the coordinator is not ready
         return -2
-    assert (answer.string(), answer.i32(), answer.i32()) == (topic, 1, 0)
-    offset, _, error = answer.i64(), answer.string(), answer.i16()
-    assert error == 0
-    return offset
+    partition = requests.only_partition(answer, topic)
+    assert partition["ErrorCode"] == 0
+    return partition["CommittedOffset"]
 
 
 def listed(connection: Connection) -> set[str]:
     """Returns the ids of all groups."""
-    answer = call(connection, LIST_GROUPS, 1, Writer())
-    assert answer.i16() == 0
-    return {(answer.string(), answer.string())[0] for _ in range(answer.i32())}
+    answer = connection.ask("ListGroups", 1)
+    assert answer["ErrorCode"] == 0
+    return {group["GroupId"] for group in answer["Groups"]}
 
 
 def join(connection: Connection, group: str, topic: str) -> str:
     """Joins a new group as its only consumer, which reads one topic. Returns the member id."""
-    subscription = struct.pack(">hih", 0, 1, len(topic)) + topic.encode() + struct.pack(">i", -1)
-    return join_as(connection, group, "consumer", subscription)
+    return join_as(connection, group, "consumer", requests.subscription(topic))
 
 
 def join_as(connection: Connection, group: str, protocol_type: str, metadata: bytes) -> str:
     """Joins a new group as its only member, for half an hour. Returns the member id of generation 1."""
-    body = Writer().string(group).i32(1_800_000).i32(10_000).string("").string(protocol_type)
-    answer = call(connection, JOIN_GROUP, 3, body.i32(1).string("p").bytes(metadata))
-    assert (answer.i16(), answer.i32(), answer.string()) == (0, 1, "p")
-    member = answer.string()
-    given = Writer().string(group).i32(1).string(member).i32(1).string(member).bytes(b"")
-    assert call(connection, SYNC_GROUP, 2, given).i16() == 0
-    return member
+    joined = connection.ask(
+        *requests.join_group(3, group, metadata, SessionTimeoutMs=1_800_000, ProtocolType=protocol_type)
+    )
+    assert (joined["ErrorCode"], joined["GenerationId"], joined["ProtocolName"]) == (0, 1, "range")
+    assert connection.ask(*requests.sync_group(2, group, joined, {joined["MemberId"]: b""}))["ErrorCode"] == 0
+    return joined["MemberId"]
 
 
 def test_expires_offset_when_client_set_its_lifetime(connection):
@@ -101,7 +85,7 @@ def test_keeps_offset_when_a_member_reads_its_topic(connection):
     assert commit(connection, "live", UNREAD, 1, member) == 0
     until("the offset of the other topic to expire", lambda: fetch(connection, "live", UNREAD) == -1)
     assert fetch(connection, "live", READ) == 7
-    assert call(connection, LEAVE_GROUP, 1, Writer().string("live").string(member)).i16() == 0
+    assert connection.ask("LeaveGroup", 1, {"GroupId": "live", "MemberId": member})["ErrorCode"] == 0
     until("the group to be deleted", lambda: "live" not in listed(connection))
 
 

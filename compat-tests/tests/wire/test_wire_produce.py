@@ -4,11 +4,10 @@ import pytest
 
 from harness.clients.rdkafka import create_topic
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer
-from harness.wire.raw import batches, build_batch, fetch_v4
+from harness.wire import requests
+from harness.wire.connection import Connection
+from harness.wire.raw import batches, build_batch, fetch_v4, written
 from harness.wire.raw import produce_v8 as produce
-
-PRODUCE, INIT_PRODUCER_ID = 0, 22
 
 CORRUPT_MESSAGE, UNKNOWN_TOPIC_OR_PARTITION, MESSAGE_TOO_LARGE = 2, 3, 10
 OUT_OF_ORDER_SEQUENCE, INVALID_PRODUCER_EPOCH, INVALID_RECORD, INVALID_TIMESTAMP = 45, 47, 87, 32
@@ -24,11 +23,9 @@ def producer_id(connection: Connection) -> tuple[int, int]:
     """Returns a new producer id and its epoch."""
 
     def asked():
-        answer = connection.call(INIT_PRODUCER_ID, 1, Writer().string(None).i32(60_000).data)
-        answer.i32()
-        error, identity, epoch = answer.i16(), answer.i64(), answer.i16()
-        assert error in (0, 14) and answer.done
-        return error == 0 and (identity, epoch)
+        answer = connection.ask("InitProducerId", 1, {"TransactionalId": None, "TransactionTimeoutMs": 60_000})
+        assert answer["ErrorCode"] in (0, 14)
+        return answer["ErrorCode"] == 0 and (answer["ProducerId"], answer["ProducerEpoch"])
 
     return until("a producer id", asked)
 
@@ -83,10 +80,12 @@ def test_sequences(connection, topic):
 
 
 def test_response_to_a_duplicate_has_the_original_time(connection, topic):
-    name, times = topic(), []
+    name = topic()
     pid, epoch = producer_id(connection)
     batch = build_batch([b"v"], producer_id=pid, epoch=epoch, sequence=0, timestamp=1_700_000_000_000)
-    assert [produce(connection, name, batch, times) for _ in range(2)] == [(0, 0)] * 2
+    answers = [connection.ask(*requests.produce(8, name, batch)) for _ in range(2)]
+    assert [written(answer, name) for answer in answers] == [(0, 0)] * 2
+    times = [requests.only_partition(answer, name)["LogAppendTimeMs"] for answer in answers]
     # With CreateTime, an append has no append time. A duplicate gets the time of the original batch.
     assert times == [-1, 1_700_000_000_000]
 
@@ -151,10 +150,7 @@ def test_refused_batches(connection, topic):
 
 
 def test_two_batches_in_one_partition_are_refused(connection, topic):
-    name = topic()
-    body = Writer().string(None).i16(-1).i32(30_000).i32(1).string(name).i32(1).i32(0).bytes(build_batch([b"a"]) * 2)
-    answer = connection.call(PRODUCE, 8, body.data)
-    assert (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i16()) == (1, name, 1, 0, INVALID_RECORD)
+    assert produce(connection, topic(), build_batch([b"a"]) * 2)[0] == INVALID_RECORD
 
 
 @pytest.mark.parametrize(
@@ -185,10 +181,7 @@ def test_unknown_topics_get_an_error(connection, unique):
 
 def test_error_names_the_invalid_record(connection, topic):
     name = topic(config={"cleanup.policy": "compact"})
-    body = Writer().string(None).i16(-1).i32(30_000).i32(1).string(name).i32(1).i32(0).bytes(build_batch([b"a", b"b"]))
-    answer = connection.call(PRODUCE, 8, body.data)
-    assert (answer.i32(), answer.string(), answer.i32(), answer.i32(), answer.i16()) == (1, name, 1, 0, INVALID_RECORD)
-    answer.i64(), answer.i64(), answer.i64()
-    indexes = [(answer.i32(), answer.string())[0] for _ in range(answer.i32())]
-    assert indexes == [0, 1]
-    assert answer.string()
+    refused = requests.only_partition(connection.ask(*requests.produce(8, name, build_batch([b"a", b"b"]))), name)
+    assert refused["ErrorCode"] == INVALID_RECORD
+    assert [error["BatchIndex"] for error in refused["RecordErrors"]] == [0, 1]
+    assert refused["ErrorMessage"]

@@ -7,10 +7,10 @@ import crc32c
 import pytest
 
 from harness.waiting import until
-from harness.wire.connection import Connection, Writer
+from harness.wire import requests
+from harness.wire.connection import Connection
 from harness.wire.raw import build_batch, produce_v8, stored_batches
 
-FIND_COORDINATOR, JOIN_GROUP, SYNC_GROUP = 10, 11, 14
 UNKNOWN_SERVER_ERROR = -1
 MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE = 10, 18
 MIB = 1 << 20
@@ -66,22 +66,15 @@ def test_limits_the_size_that_the_broker_writes(topic, produce):
 
 def assign(connection: Connection, group: str, assignment: bytes) -> int:
     """Joins a group as its only member and stores an assignment. Returns the error code of SyncGroup."""
-    subscription = Writer().string("consumer").i32(1).string("range").bytes(b"")
-    joined = connection.call(
-        JOIN_GROUP, 1, Writer().string(group).i32(60_000).i32(60_000).string("").data + subscription.data
-    )
-    if (error := joined.i16()) != 0:
-        return error
-    generation, _, _, member = joined.i32(), joined.string(), joined.string(), joined.string()
-    given = Writer().string(group).i32(generation).string(member).i32(1).string(member).bytes(assignment)
-    return connection.call(SYNC_GROUP, 0, given.data).i16()
+    joined = connection.ask(*requests.join_group(1, group, timeout_ms=60_000))
+    if joined["ErrorCode"]:
+        return joined["ErrorCode"]
+    return connection.ask(*requests.sync_group(0, group, joined, {joined["MemberId"]: assignment}))["ErrorCode"]
 
 
 def finds_coordinator(connection: Connection, group: str) -> bool:
     """True if the group has a coordinator. The first request creates `__consumer_offsets`."""
-    answer = connection.call(FIND_COORDINATOR, 1, Writer().string(group).i8(0).data)
-    answer.i32()
-    return answer.i16() == 0
+    return connection.ask("FindCoordinator", 1, {"Key": group})["ErrorCode"] == 0
 
 
 def test_coordinator_refuses_groups_larger_than_a_segment(new_broker, unique):

@@ -3,10 +3,10 @@
 import pytest
 
 from harness.waiting import until
-from harness.wire.connection import Connection, Reader, Writer, frame, request
+from harness.wire import requests
+from harness.wire.connection import Connection, Request
+from harness.wire.encoding import Writer, frame  # noqa: TID251
 
-METADATA, OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, JOIN_GROUP, DESCRIBE_GROUPS = 3, 8, 9, 10, 11, 15
-API_VERSIONS, CREATE_TOPICS, DESCRIBE_TOPIC_PARTITIONS = 18, 19, 75
 INVALID_TOPIC = 17
 
 #: Byte strings, and the results of Java's `new String(bytes, UTF_8)`.
@@ -35,26 +35,20 @@ def text(value: bytes) -> bytes:
     return Writer().i16(len(value)).raw(value).data
 
 
-def compact(value: bytes) -> bytes:
-    """Returns a compact string with these bytes."""
-    return Writer().uvarint(len(value) + 1).raw(value).data
-
-
-def call_as(connection: Connection, client_id: bytes, key: int, version: int, body: bytes, header: int = 1) -> Reader:
+def ask_as(connection: Connection, client_id: bytes, request: Request) -> dict:
     """Sends a request with this client id, which includes its length."""
-    head = Writer().i16(key).i16(version).i32(7).raw(client_id)
-    connection.send(frame((head.tags() if header == 2 else head).data + body))
+    # The header has the client id after 12 bytes. An empty one takes two.
+    plain = request.frame(7, "")
+    connection.write(frame(plain[4:12] + client_id + plain[14:]))
     answer = connection.receive()
-    assert answer is not None, f"the broker closed the connection after API {key} version {version}"
-    reader = Reader(answer)
-    assert reader.i32() == 7
-    return reader
+    assert answer is not None, f"the broker closed the connection after {request.api} version {request.version}"
+    return request.response(answer, 7)
 
 
 def served(connection: Connection, error: int) -> bool:
     """True if the group coordinator has completed the request. It may first have to create and load its topic."""
     if error in (14, 15, 16):
-        connection.call(FIND_COORDINATOR, 0, Writer().string("any").data)
+        connection.ask("FindCoordinator", 0, {"Key": "any"})
         return False
     assert error == 0
     return True
@@ -65,61 +59,42 @@ def served(connection: Connection, error: int) -> bool:
 
 @pytest.mark.parametrize("client_id", [text(b"M\xfcller"), text(b"\0\xff"), b"\xff\xfe", b"\x80\x00"], ids=bytes.hex)
 def test_accepts_every_client_id(connection, client_id):
-    assert call_as(connection, client_id, API_VERSIONS, 0, b"").i16() == 0
-    software = Writer().compact_string("x").compact_string("1").tags().data
-    assert call_as(connection, client_id, API_VERSIONS, 3, software, header=2).i16() == 0
-    assert call_as(connection, client_id, METADATA, 1, Writer().i32(0).data).i32() == 1
+    assert ask_as(connection, client_id, requests.API_VERSIONS)["ErrorCode"] == 0
+    software = {"ClientSoftwareName": "x", "ClientSoftwareVersion": "1"}
+    assert ask_as(connection, client_id, Request("ApiVersions", 3, software))["ErrorCode"] == 0
+    assert len(ask_as(connection, client_id, Request("Metadata", 1))["Brokers"]) == 1
 
 
 def test_group_member_has_the_corrected_client_id(connection, unique):
     group = unique("group")
-    join = Writer().string(group).i32(30_000).i32(30_000).string("").string("consumer")
-    join.i32(1).string("range").bytes(b"subscription")
 
     def joined() -> str | None:
-        answer = call_as(connection, text(b"M\xfcller"), JOIN_GROUP, 2, join.data)
-        answer.i32()
-        if not served(connection, answer.i16()):
-            return None
-        answer.i32(), answer.string(), answer.string()
-        return answer.string()
+        answer = ask_as(connection, text(b"M\xfcller"), requests.join_group(2, group, b"subscription"))
+        return answer["MemberId"] if served(connection, answer["ErrorCode"]) else None
 
     member = until("the member joins", joined)
     assert member.startswith("M\ufffdller-")
-    answer = connection.call(DESCRIBE_GROUPS, 0, Writer().i32(1).string(group).data)
-    assert (answer.i32(), answer.i16(), answer.string()) == (1, 0, group)
-    answer.string(), answer.string(), answer.string()
-    assert (answer.i32(), answer.string(), answer.string()) == (1, member, "M\ufffdller")
+    [described] = connection.ask("DescribeGroups", 0, {"Groups": [group]})["Groups"]
+    assert (described["ErrorCode"], described["GroupId"]) == (0, group)
+    assert [(one["MemberId"], one["ClientId"]) for one in described["Members"]] == [(member, "M\ufffdller")]
 
 
 # ---- topic names
 
 
 @each_text
-def test_an_invalid_topic_name_is_answered(connection, sent, read):
-    answer = connection.call(METADATA, 1, Writer().i32(1).raw(text(sent)).data)
-    for _ in range(answer.i32()):
-        answer.i32(), answer.string(), answer.i32(), answer.string()
-    answer.i32()
-    assert (answer.i32(), answer.i16(), answer.string()) == (1, INVALID_TOPIC, read)
-
-
-@each_text
-def test_an_invalid_compact_topic_name_is_answered(connection, sent, read):
-    body = Writer().uvarint(2).raw(compact(sent)).tags().i8(1).i8(0).i8(0).tags()
-    answer = connection.call(METADATA, 9, body.data, header=2, response_header=1)
-    answer.i32()
-    for _ in range(answer.compact_count()):
-        answer.i32(), answer.compact_string(), answer.i32(), answer.compact_string(), answer.tags()
-    answer.compact_string(), answer.i32()
-    assert (answer.compact_count(), answer.i16(), answer.compact_string()) == (1, INVALID_TOPIC, read)
+@pytest.mark.parametrize("version", [1, 9], ids=["plain", "compact"])
+def test_an_invalid_topic_name_is_answered(connection, version, sent, read):
+    [topic] = connection.ask(*requests.metadata(version, sent, may_create=True))["Topics"]
+    assert (topic["ErrorCode"], topic["Name"]) == (INVALID_TOPIC, read)
 
 
 def test_a_topic_with_an_invalid_name_is_not_created(connection):
-    topic = Writer().i32(1).raw(text(b"gr\xf6\xdfe")).i32(1).i16(1).i32(0).i32(0).i32(30_000).i8(0)
-    answer = connection.call(CREATE_TOPICS, 2, topic.data)
-    assert (answer.i32(), answer.i32(), answer.string(), answer.i16()) == (0, 1, "gr\ufffd\ufffde", INVALID_TOPIC)
-    assert "gr\ufffd\ufffde" in answer.string()
+    new = {"Name": b"gr\xf6\xdfe", "NumPartitions": 1, "ReplicationFactor": 1}
+    answer = connection.ask("CreateTopics", 2, {"Topics": [new], "timeoutMs": 30_000})
+    [topic] = answer["Topics"]
+    assert (answer["ThrottleTimeMs"], topic["Name"], topic["ErrorCode"]) == (0, "gr\ufffd\ufffde", INVALID_TOPIC)
+    assert "gr\ufffd\ufffde" in topic["ErrorMessage"]
 
 
 # ---- offsets
@@ -127,30 +102,22 @@ def test_a_topic_with_an_invalid_name_is_not_created(connection):
 
 def commit(connection: Connection, group: str, topic: str, metadata: bytes) -> None:
     """Sends an OffsetCommit version 2 of offset 5. `metadata` includes its length."""
-    body = Writer().string(group).i32(-1).string("").i64(-1)
-    body.i32(1).string(topic).i32(1).i32(0).i64(5).raw(metadata)
-
-    def done() -> bool:
-        answer = connection.call(OFFSET_COMMIT, 2, body.data)
-        assert (answer.i32(), answer.string(), answer.i32(), answer.i32()) == (1, topic, 1, 0)
-        return served(connection, answer.i16())
-
-    until("the offset is committed", done)
+    # The metadata is the last field. An empty one takes two bytes.
+    body = requests.offset_commit(2, group, topic, 5).encoded()[:-2] + metadata
+    error = lambda: requests.only_partition(connection.ask("OffsetCommit", 2, body), topic)["ErrorCode"]
+    until("the offset is committed", lambda: served(connection, error()))
 
 
 def committed(connection: Connection, group: str, topic: str) -> str | None:
     """Returns the metadata of the committed offset, read with OffsetFetch version 1."""
-    body = Writer().string(group).i32(1).string(topic).i32(1).i32(0)
 
-    def found() -> tuple | None:
-        answer = connection.call(OFFSET_FETCH, 1, body.data)
-        assert (answer.i32(), answer.string(), answer.i32(), answer.i32()) == (1, topic, 1, 0)
-        offset, metadata, error = answer.i64(), answer.string(), answer.i16()
-        return (offset, metadata) if served(connection, error) else None
+    def found() -> dict | None:
+        partition = requests.only_partition(connection.ask(*requests.offset_fetch(1, group, topic)), topic)
+        return partition if served(connection, partition["ErrorCode"]) else None
 
-    offset, metadata = until("the offset is read", found)
-    assert offset == 5
-    return metadata
+    partition = until("the offset is read", found)
+    assert partition["CommittedOffset"] == 5
+    return partition["Metadata"]
 
 
 @each_text
@@ -164,11 +131,8 @@ def test_stores_corrected_compact_offset_metadata(connection, topic, unique):
     sent, read = TEXTS["binary"]
     group, name = unique("group"), topic()
     commit(connection, group, name, text(b""))
-    body = Writer().compact_string(group).i32(-1).compact_string("").compact_string(None)
-    body.uvarint(2).compact_string(name).uvarint(2).i32(0).i64(5).i32(-1).raw(compact(sent)).tags().tags().tags()
-    answer = connection.call(OFFSET_COMMIT, 8, body.data, header=2, response_header=1)
-    assert (answer.i32(), answer.compact_count(), answer.compact_string()) == (0, 1, name)
-    assert (answer.compact_count(), answer.i32(), answer.i16()) == (1, 0, 0)
+    answer = connection.ask(*requests.offset_commit(8, group, name, 5, metadata=sent))
+    assert (answer["ThrottleTimeMs"], requests.only_partition(answer, name)["ErrorCode"]) == (0, 0)
     assert committed(connection, group, name) == read
 
 
@@ -206,10 +170,10 @@ def test_limits_offset_metadata_after_its_correction(connection, topic, unique):
 @pytest.mark.parametrize("count", [-1, -2, -(2**31)])
 def test_every_negative_count_is_null(broker, connection, topic, count):
     name = topic()
-    answer = connection.call(METADATA, 1, Writer().i32(count).data)
-    assert name.encode() in answer.data
+    answer = connection.ask("Metadata", 1, Writer().i32(count).data)
+    assert name in [one["Name"] for one in answer["Topics"]]
     # Version 0 has no null.
-    connection.send(request(METADATA, 0, 1, Writer().i32(count).data))
+    connection.send(Request("Metadata", 0, Writer().i32(count).data))
     assert connection.closed()
 
 
@@ -217,16 +181,17 @@ def test_every_negative_count_is_null(broker, connection, topic, count):
 def test_every_negative_compact_count_is_null(connection, topic, count):
     name = topic()
     body = Writer().uvarint(count).i8(0).i8(0).tags().data
-    answer = connection.call(METADATA, 12, body, header=2, response_header=1)
-    assert name.encode() in answer.data
+    answer = connection.ask("Metadata", 12, body)
+    assert name in [one["Name"] for one in answer["Topics"]]
 
 
 @pytest.mark.parametrize("presence", [-1, -2, -128])
 def test_every_negative_presence_byte_is_null(connection, topic, presence):
     name = topic()
     body = Writer().uvarint(2).compact_string(name).tags().i32(10).i8(presence).tags().data
-    answer = connection.call(DESCRIBE_TOPIC_PARTITIONS, 0, body, header=2, response_header=1)
-    assert (answer.i32(), answer.compact_count(), answer.i16(), answer.compact_string()) == (0, 1, 0, name)
+    answer = connection.ask("DescribeTopicPartitions", 0, body)
+    assert answer["ThrottleTimeMs"] == 0
+    assert [(one["ErrorCode"], one["Name"]) for one in answer["Topics"]] == [(0, name)]
 
 
 @pytest.mark.parametrize("presence", [0, 1, 127])
@@ -234,5 +199,6 @@ def test_every_other_presence_byte_is_a_structure(connection, topic, presence):
     name = topic()
     cursor = Writer().i8(presence).compact_string(name).i32(0).tags().data
     body = Writer().uvarint(2).compact_string(name).tags().i32(10).raw(cursor).tags().data
-    answer = connection.call(DESCRIBE_TOPIC_PARTITIONS, 0, body, header=2, response_header=1)
-    assert (answer.i32(), answer.compact_count(), answer.i16(), answer.compact_string()) == (0, 1, 0, name)
+    answer = connection.ask("DescribeTopicPartitions", 0, body)
+    assert answer["ThrottleTimeMs"] == 0
+    assert [(one["ErrorCode"], one["Name"]) for one in answer["Topics"]] == [(0, name)]
