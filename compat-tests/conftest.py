@@ -123,8 +123,8 @@ def is_wanted(item, config) -> bool:
 def pytest_collection_modifyitems(config, items):
     config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item, config)])
     items[:] = [item for item in items if is_wanted(item, config)]
-    # One process runs all heavy tests. They take longest, so they begin.
-    items.sort(key=lambda item: item.get_closest_marker("heavy") is None)
+    # One process runs all heavy tests, and one runs each group. They begin, so that no process works alone at the end.
+    items.sort(key=lambda item: [item.get_closest_marker(name) is None for name in ("heavy", "early", "xdist_group")])
     for item in items:
         if item.get_closest_marker("heavy"):
             assert not item.get_closest_marker("xdist_group"), f"{item.nodeid} is heavy: remove its xdist_group"

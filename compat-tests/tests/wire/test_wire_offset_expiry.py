@@ -3,18 +3,20 @@
 import pytest
 
 from harness.clients.rdkafka import create_topic
+from harness.nodes.broker import Broker
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection
 
 READ, UNREAD = "expiry-read", "expiry-unread"
 
+# The shortest retention time is a minute. It passes while this process runs the tests of the tools.
+pytestmark = pytest.mark.xdist_group("tools")
 
-@pytest.fixture(scope="module")
-def connection(tmp_path_factory):
-    """A connection to a broker that looks for expired offsets every 100 ms."""
-    from harness.nodes.broker import Broker
 
+@pytest.fixture(scope="session")
+def expiring(tmp_path_factory):
+    """A broker that looks for expired offsets every 100 ms."""
     # With one partition, all groups are ready as soon as one is.
     overrides = {
         "offsets.retention.check.interval.ms": "100",
@@ -27,8 +29,14 @@ def connection(tmp_path_factory):
     with Connection(made) as connection:
         until("a coordinator", lambda: connection.ask("FindCoordinator", 0, {"Key": "g"})["ErrorCode"] == 0)
         until("the offsets", lambda: fetch(connection, "g", READ) == -1)
-        yield connection
+    yield made
     made.kill()
+
+
+@pytest.fixture
+def connection(expiring):
+    with Connection(expiring) as opened:
+        yield opened
 
 
 def commit(connection: Connection, group: str, topic: str, lifetime: int, member: str = "") -> int:
@@ -98,10 +106,24 @@ def test_keeps_offsets_when_members_are_no_consumers(connection):
     assert fetch(connection, "workers", READ) == 7
 
 
-def test_expires_offset_after_the_brokers_retention_time(connection):
-    member = join(connection, "default-live", READ)
-    assert commit(connection, "default-live", READ, -1, member) == 0
-    assert commit(connection, "default", READ, -1) == 0
+@pytest.fixture(scope="session")
+def committed_at_first(expiring) -> int:
+    """Commits for an empty group and for one with a member. Returns the empty group's offset after the next check."""
+    with Connection(expiring) as connection:
+        member = join(connection, "default-live", READ)
+        assert commit(connection, "default-live", READ, -1, member) == 0
+        assert commit(connection, "default", READ, -1) == 0
+        assert commit(connection, "witness", READ, 1) == 0
+        until("a later offset to expire", lambda: fetch(connection, "witness", READ) == -1)
+        return fetch(connection, "default", READ)
+
+
+@pytest.mark.early
+def test_keeps_offset_within_the_brokers_retention_time(committed_at_first):
+    assert committed_at_first == 7
+
+
+def test_expires_offset_after_the_brokers_retention_time(connection, committed_at_first):
     until("the offset to expire", lambda: fetch(connection, "default", READ) == -1, patience=2 * 60)
     until("the group to be deleted", lambda: "default" not in listed(connection))
     assert fetch(connection, "default-live", READ) == 7
