@@ -1,7 +1,10 @@
 """Quotas limit clients, but neither brokers nor controllers."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
+from harness import settings
 from harness.nodes.view import until_whole
 from harness.waiting import until
 from harness.wire.connection import Connection
@@ -74,7 +77,10 @@ def test_topics_of_coordinators_count_for_the_broker(limited, unique):
     until("a group coordinator", lambda: coordinator(limited, GROUP) == 0)
     assert create(limited, unique("topic"), client_id="finder") == 0
     assert create(limited, unique("topic"), client_id=broker) == THROTTLING_QUOTA_EXCEEDED
-    assert {coordinator(limited, TRANSACTION) for _ in range(20)} == {COORDINATOR_NOT_AVAILABLE}
+    assert coordinator(limited, TRANSACTION) == COORDINATOR_NOT_AVAILABLE
+    # Each further request waits five seconds for the topic on Ottla, so they wait together. Kafka responds at once.
+    with ThreadPoolExecutor(19 if settings.TARGET == "ottla" else 1) as threads:
+        assert set(threads.map(coordinator, [limited] * 19, [TRANSACTION] * 19)) == {COORDINATOR_NOT_AVAILABLE}
 
 
 @pytest.mark.only("ottla", reason="Kafka's controller delays the connection that carries the requests of all clients")
