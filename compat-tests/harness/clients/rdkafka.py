@@ -1,6 +1,7 @@
 """Shared functions for tests with librdkafka (confluent-kafka): create topics, produce, and read all records."""
 
 import time
+from contextlib import suppress
 
 from confluent_kafka import Consumer, IsolationLevel, KafkaError, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
@@ -88,6 +89,10 @@ class Deliveries:
 def produce(bootstrap: str, topic: str, records: list[dict], **config) -> list[Message]:
     """Produces records, given as keyword arguments of `Producer.produce`, and waits for all acknowledgements."""
     client, reports = producer(bootstrap, **config), Deliveries()
+    # librdkafka asks for its producer id after 500 ms, or when it gets metadata on its second connection.
+    with suppress(KafkaException):
+        for _ in range(2):
+            client.list_topics(topic, timeout=0.2)
     for record in records:
         client.produce(topic, on_delivery=reports, **record)
         client.poll(0)
@@ -155,7 +160,8 @@ def read(client: Consumer, enough, patience: float = settings.PATIENCE) -> list[
     deadline, messages, last = time.monotonic() + patience, [], {}
     while not enough(last):
         assert time.monotonic() < deadline, f"read {len(messages)} records, then nothing more; last offsets {last}"
-        for message in client.consume(1000, timeout=0.2):
+        # `consume` waits out its timeout, unless it gets that many records.
+        for message in client.consume(1000, timeout=0.02):
             if message.error():
                 raise KafkaException(message.error())
             messages.append(message)
