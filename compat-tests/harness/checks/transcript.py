@@ -49,8 +49,7 @@ class Transcript:
             if controllers
             else ["--bootstrap-server", self.cluster.bootstrap]
         )
-        # ClusterTool always ends its JVM.
-        run = self.tools.alone if main == CLUSTER else self.tools.run
+        run = self.tools.run
         # ClusterTool expects its command before the cluster's address.
         done = run(main, arguments[0], *how, *arguments[1:]) if main == CLUSTER else run(main, *how, *arguments)
         printed = "".join(line + "\n" for line in (done.out + done.err).splitlines() if self._worth(line))

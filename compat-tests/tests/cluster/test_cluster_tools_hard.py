@@ -94,7 +94,7 @@ def test_tools_with_one_dead_broker(frail, tools):
     until(
         "the broker to be unregistered",
         lambda: (
-            "fenced" in (seen := tools.alone(CLUSTER, "list-endpoints", *endpoints).ok().out)
+            "fenced" in (seen := tools.run(CLUSTER, "list-endpoints", *endpoints).ok().out)
             and not re.search("^3 ", seen, re.MULTILINE)
         ),
     )
