@@ -9,8 +9,6 @@ from harness import settings
 from harness.clients import rdkafka
 from harness.nodes import view
 from harness.waiting import until
-from harness.wire.connection import Connection
-from harness.wire.raw import build_batch, produce_v8
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka measures a transaction's timeout on the wall clock")
 
@@ -42,8 +40,7 @@ def test_aborts_transaction_when_clock_steps_back(new_broker, tmp_path):
     producer.flush(settings.PATIENCE)
 
     set_clock(clock, -2 * DAY)
-    with Connection(broker) as connection:
-        produce_v8(connection, topic, build_batch([b"later"]), append_times := [])
-    assert 0 < append_times[0] / 1000 < time.time() - DAY, "the broker's clock has stepped back"
+    (later,) = rdkafka.produce(broker.bootstrap, topic, [{"value": b"later"}])
+    assert 0 < later.timestamp()[1] / 1000 < time.time() - DAY, "the broker's clock has stepped back"
     until("the abort", lambda: view.transactions(broker) == {"open": "CompleteAbort"})
     rdkafka.until_stable(broker.bootstrap, topic, 1)
