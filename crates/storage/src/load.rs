@@ -48,7 +48,7 @@ pub trait Loader: Sync {
 ///
 /// The calls come in this order: `restore` if there is a snapshot, `batch` for every batch after the
 /// snapshot, then `done`. If there is no snapshot, or `restore` returns false, `batch` gets every batch of
-/// the log.
+/// the log. Batches after the last one with a producer id may be left out.
 pub trait PartitionLoader: Send {
     /// Returns the log's settings. [`Log::update_config`] can change them later.
     fn config(&self) -> Arc<LogConfig>;

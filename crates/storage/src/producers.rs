@@ -1,5 +1,7 @@
 //! Restores the producers of a log for its owner: a valid snapshot, and the batches after it.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use ottla_types::Offset;
 
@@ -16,10 +18,12 @@ use crate::{
 const LATEST: u8 = 0;
 const SYNCED: u8 = 1;
 
-/// Passes the snapshot to the owner, then the batches that came after it.
+/// Passes the snapshot to the owner, then the batches that came after it. Batches from `quiet_from` on concern no
+/// producer, and are not read a second time.
 pub(crate) fn restore(
     reader: &LogReader,
     known: Option<&Checkpoint>,
+    quiet_from: Offset,
     loader: &mut dyn PartitionLoader,
 ) -> Result<(), Fault> {
     let (log_start, log_end) = (reader.log_start(), reader.log_end());
@@ -37,7 +41,7 @@ pub(crate) fn restore(
     let restored = snapshots.latest.as_ref().filter(|(offset, bytes)| loader.restore(*offset, bytes));
     let from = restored.map_or(log_start, |(offset, _)| *offset);
     let whole = restored.is_none();
-    let seen = replay(reader, from, loader)?;
+    let seen = replay(reader, from..quiet_from, loader)?;
     if whole {
         snapshots.latest = (!seen).then(|| (log_end, Bytes::new()));
         snapshots.synced = None;
@@ -81,19 +85,24 @@ fn valid_snapshots(
     Ok(snapshots)
 }
 
-/// Passes every batch from `from` on to the loader. Returns true if one of them came from a producer with an
-/// id.
-fn replay(reader: &LogReader, from: Offset, loader: &mut dyn PartitionLoader) -> Result<bool, Fault> {
-    let mut seen = false;
+/// Passes every batch in `offsets` to the loader. Returns true if one of them came from a producer with an id.
+fn replay(
+    reader: &LogReader,
+    offsets: Range<Offset>,
+    loader: &mut dyn PartitionLoader,
+) -> Result<bool, Fault> {
+    let (from, mut seen) = (offsets.start, false);
     for view in reader.views() {
-        if view.end <= from || view.size == 0 {
+        if view.end <= from || view.size == 0 || view.handle.base.max(from) >= offsets.end {
             continue;
         }
         let file = reader.open_segment(&view.handle)?;
         let mut window = Vec::new();
         let mut scanner = Scanner::new(&file, view.size, HEADERS, &mut window);
         let mut at = reader.start_for(&view, from)?.map_or(0, |(position, _)| position);
-        while let Some(header) = reader.header(&mut scanner, &view, at)? {
+        while let Some(header) = reader.header(&mut scanner, &view, at)?
+            && header.base_offset < offsets.end
+        {
             if header.next_offset() > from {
                 seen |= header.has_producer_id();
                 let control =

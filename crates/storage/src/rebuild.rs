@@ -46,6 +46,8 @@ pub(crate) struct Rebuild<'a> {
     epochs: Vec<(i32, Offset)>,
     /// Base offset of the last verified batch of each epoch.
     pub(crate) last_of: Vec<(i32, Offset)>,
+    /// The verification has read all batches from this offset on, and none of them concerns a producer.
+    pub(crate) quiet_from: Offset,
     /// True while the checkpoint has matched every segment.
     trusts_checkpoint: bool,
     /// True if the files contradict the checkpoint.
@@ -83,6 +85,7 @@ impl<'a> Rebuild<'a> {
             log_end: 0,
             epochs: Vec::new(),
             last_of: Vec::new(),
+            quiet_from: 0,
             trusts_checkpoint: checkpoint.is_some(),
             stale: false,
             window: Vec::new(),
@@ -160,6 +163,9 @@ impl<'a> Rebuild<'a> {
         segment.max_timestamp = from.max_timestamp;
         segment.first_timestamp = from.first_timestamp;
         self.log_end = self.log_end.max(from.expected).max(base);
+        if from.position > 0 {
+            self.quiet_from = self.log_end;
+        }
         if let Some(mut index) = from.index {
             if from.position < size {
                 self.check(&mut segment, &mut index, size, next_base)?;
@@ -322,6 +328,9 @@ impl<'a> Rebuild<'a> {
                 self.report.checked_bytes += header.size_in_bytes() as u64;
             }
             self.log_end = header.next_offset();
+            if header.has_producer_id() || header.is_control() {
+                self.quiet_from = self.log_end;
+            }
             let (epoch, base) = (header.partition_leader_epoch, header.base_offset);
             if self.epochs.last().is_none_or(|&(last, _)| epoch > last) {
                 epochs::assign(&mut self.epochs, epoch, base);

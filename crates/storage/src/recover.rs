@@ -173,7 +173,7 @@ pub(crate) fn load_one(
     };
     let mut rebuild = Rebuild::new(shared, (partition, &dir), &config, checkpoint.as_ref());
     let loss = rebuild.run(&mut listing, &expected)?.filter(|_| &*partition.topic != METADATA_TOPIC);
-    let mut report = rebuild.report;
+    let (mut report, quiet_from) = (rebuild.report, rebuild.quiet_from);
     let changed = report.recovered > 0;
     let (last_of, stale) = (std::mem::take(&mut rebuild.last_of), rebuild.stale || loss.is_some());
     let mut state = rebuild.into_state(&listing);
@@ -192,7 +192,7 @@ pub(crate) fn load_one(
     let mut log = Log::new(shared, partition, topic_id, (state, place.future.clone()), config);
     // The loss is stored first, because a new checkpoint hides it.
     log.note_loss(loss).or_else(Fault::unless_temporary)?;
-    producers::restore(&log.reader(), checkpoint.as_ref(), &mut *loader)?;
+    producers::restore(&log.reader(), checkpoint.as_ref(), quiet_from, &mut *loader)?;
     if let Some(stale) = stale {
         // Replace the stale checkpoint now, not at the next regular one. A start in between could mistake new
         // batches at the same offsets for the lost ones.
@@ -322,6 +322,9 @@ fn restore_log_start(
         // An empty file shows where the log begins, even if the store is lost.
         let path = dir.join(names::segment(state.log_start));
         fs::File::create(&path).map_err(Fault::io("create", &path))?;
+        // Without this file and the store, a start would expect the log to begin at 0.
+        text::replace(&dir.join(names::EPOCHS), text::epochs_text(&[]).as_bytes(), false)
+            .or_else(Fault::unless_temporary)?;
     }
     Ok(())
 }

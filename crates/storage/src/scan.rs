@@ -127,7 +127,10 @@ impl<'a> Scanner<'a> {
         let end = position + header.size_in_bytes() as u64;
         let mut crc = 0;
         while at < end {
-            let len = usize::try_from(end - at).unwrap_or(usize::MAX).min(self.size);
+            // Use up the window first, so that no byte is read twice.
+            let buffered = (self.start + self.window.len() as u64).saturating_sub(at);
+            let most = if at >= self.start && buffered > 0 { buffered } else { self.size as u64 };
+            let len = usize::try_from(most.min(end - at)).expect("at most a window");
             let piece = self.bytes(at, len)?;
             if piece.is_empty() {
                 return Ok(false);

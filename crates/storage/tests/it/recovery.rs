@@ -194,11 +194,11 @@ fn extends_snapshot_while_no_producer_writes() {
     }
     log.flush().expect("syncs");
     dir.checkpoint().expect("checkpoints");
-    log.append(&[simple(50, 10)]).expect("appends");
+    log.append(&[simple(50, 10), of_producer(51, 0), simple(52, 10)]).expect("appends");
     drop((log, dir));
     let (_dir, _log, loaded) = load(&files, options());
     assert_eq!(loaded.restored, Some((50, Vec::new())));
-    assert_eq!(loaded.batches, [50]);
+    assert_eq!(loaded.batches, [50, 51], "the batch after the last producer is not read again");
 }
 
 #[test]
