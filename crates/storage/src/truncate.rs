@@ -66,7 +66,7 @@ impl Log {
         })
     }
 
-    /// Syncs a truncation. A power cut could otherwise bring back batches that the leader does not have, and the
+    /// Syncs a truncation. A power cut could otherwise bring back batches that the leader does not have. The
     /// controller would compare them with other logs. The caller holds the lock `syncing`.
     fn sync_cut(&self, file: Option<&File>) -> Result<(), Fault> {
         if let Some(file) = file {
@@ -96,8 +96,9 @@ impl Log {
         let _sync = self.reader.syncing.lock();
         let leftovers = self.leftovers(Some(Offset::MIN), offset)?;
         self.lower_cleaned(offset)?;
-        let old = self.change_state(true, |old| State {
-            epochs_changed: !old.epochs.is_empty() || old.epochs_changed,
+        let old = self.change_state(true, |_| State {
+            // Without `leader-epoch-checkpoint` and the store, a start would expect the log to begin at 0.
+            epochs_changed: true,
             ..State::empty(offset, shared.clock.wall().0)
         })?;
         self.change_files(|| {

@@ -350,7 +350,10 @@ impl Run {
             support::copy(old.path(), &store);
             self.model.known = 0;
             // If the store is lost next, nothing could contradict this file about the lost batches.
-            let _ = std::fs::remove_file(self.files.path().join("topic-0/leader-epoch-checkpoint"));
+            let epochs = self.files.path().join("topic-0/leader-epoch-checkpoint");
+            if epochs.exists() {
+                std::fs::write(epochs, "0\n0\n").expect("writes");
+            }
         }
         let kept = self.model.synced.max(1);
         if self.model.batches.len() <= kept {
@@ -376,7 +379,8 @@ impl Run {
         }
         std::fs::write(&files[at].1, bytes).expect("writes");
         let noticed = matches!(how, Loss::Hole) || matches!(how, Loss::File) && first < self.model.known;
-        if !noticed {
+        // Damage in a file before the log start does not end the log.
+        if !noticed || files.get(at + 1).is_some_and(|(base, _)| *base <= self.model.log_start) {
             files.drain(at + 1..).for_each(|(_, path)| std::fs::remove_file(path).expect("removes"));
         }
         let start = self.model.log_start;
