@@ -59,6 +59,9 @@ pub(crate) struct Change<'a> {
     pub(crate) waits_for_reports: bool,
     /// Active replica with the most complete log. It leads if no replica is known to have all records.
     pub(crate) most_complete: Option<NodeId>,
+    /// Replicas that have failed together, the last known leader first. They become the last known eligible
+    /// replicas, so that later controllers know of the common crash.
+    pub(crate) crashed: Option<Vec<NodeId>>,
     /// Requested in-sync set.
     pub(crate) isr: Vec<NodeId>,
     /// Requested replicas, preferred leader first.
@@ -91,6 +94,7 @@ impl<'a> Change<'a> {
             election: rules.election(),
             waits_for_reports: false,
             most_complete: None,
+            crashed: None,
             isr: old.isr.clone(),
             replicas: old.replicas.clone(),
             adding: old.adding_replicas.clone(),
@@ -223,7 +227,7 @@ impl<'a> Change<'a> {
             && (any || !self.waits_for_reports)
             && self.isr.is_empty()
             && elr.is_empty()
-            && let [last] = self.old.last_known_elr[..]
+            && let [last, ..] = self.old.last_known_elr[..]
             && self.replicas.contains(&last)
             && fit(&last)
         {
@@ -254,6 +258,8 @@ impl<'a> Change<'a> {
             record.last_known_elr = Some(vec![old.leader]);
         } else if record.leader >= 0 && !old.last_known_elr.is_empty() {
             record.last_known_elr = Some(Vec::new());
+        } else if !old.last_known_elr.is_empty() {
+            record.last_known_elr = self.crashed.clone().filter(|crashed| *crashed != old.last_known_elr);
         }
     }
 

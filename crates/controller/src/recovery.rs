@@ -32,7 +32,7 @@ type Reports = Option<BTreeMap<TopicPartitionId, LogReport>>;
 pub(crate) struct Recovery {
     /// Reports in the last heartbeat of each broker's current process.
     reports: BTreeMap<NodeId, Reports>,
-    /// Time of each broker's last heartbeat.
+    /// Time of each broker's last heartbeat, unless the broker shuts down.
     seen: BTreeMap<NodeId, Millis>,
     /// Time of the last heartbeat before each broker's latest crash.
     crashed: BTreeMap<NodeId, Millis>,
@@ -80,7 +80,8 @@ impl Recovery {
 
     /// True if the log of the last known leader can be compared with other logs.
     pub(crate) fn is_awaited(&self, partition: &Partition) -> bool {
-        partition.replicas.len() > 1 && partition.last_known_elr.iter().all(|last| !self.cannot_report(*last))
+        partition.replicas.len() > 1
+            && partition.last_known_elr.first().is_none_or(|last| !self.cannot_report(*last))
     }
 }
 
@@ -90,7 +91,11 @@ impl DecisionBuilder<'_, '_> {
         let field = request.unknown_tagged_fields.get(&REPORTS_TAG);
         let reports: Reports = field.map(|bytes| decode_reports(bytes).into_iter().flatten().collect());
         let has_reports = reports.as_ref().is_some_and(|reports| !reports.is_empty());
-        self.soft.recovery.seen.insert(broker.id, self.ctx.now);
+        match request.want_shut_down {
+            // Silence after a shutdown is no sign of a crash.
+            true => self.soft.recovery.seen.remove(&broker.id),
+            false => self.soft.recovery.seen.insert(broker.id, self.ctx.now),
+        };
         let is_first = self.soft.recovery.reports.insert(broker.id, reports).is_none();
         // A new controller learns only now whether a last known leader can report.
         if has_reports || (is_first && !broker.fenced && field.is_none()) {
@@ -112,19 +117,20 @@ impl DecisionBuilder<'_, '_> {
                 let since = since.map_or(now, |(_, since)| *since);
                 let ballot = self.ballot(id, partition);
                 let has_reports = ballot.has_reports();
+                // Heartbeats are several times as frequent as this.
+                let ms = state.settings.broker_session_timeout_ms / 2;
+                let together = |node, absent| self.soft.recovery.crashed_with(node, absent, ms);
+                let crashed = ballot.common_crash(rules.min_isr, &together);
                 let leader = match rules.unclean_election {
                     true => ballot.best(),
-                    false => {
-                        // Heartbeats are several times as frequent as this.
-                        let ms = state.settings.broker_session_timeout_ms / 2;
-                        let together = |node, absent| self.soft.recovery.crashed_with(node, absent, ms);
-                        ballot.winner(now.since(since) >= timeout_ms, rules.min_isr, &together)
-                    }
+                    false => ballot.winner(now.since(since) >= timeout_ms, crashed.is_some()),
                 };
                 if self.facts.len() >= MAX_ELECTIONS_PER_DECISION {
                     self.soft.timers.set(Timer::Recover, now);
-                } else if self.change(topic, index, |change| change.most_complete = leader).is_some() {
-                    continue;
+                } else {
+                    self.change(topic, index, |change| {
+                        (change.most_complete, change.crashed) = (leader, crashed)
+                    });
                 }
                 if has_reports {
                     self.soft.recovery.waiting.insert(id, (partition.leader_epoch, since));

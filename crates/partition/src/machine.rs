@@ -181,6 +181,7 @@ impl Partition {
     /// Handles an event that has no method of its own.
     pub fn on(&mut self, now: Millis, event: Event, out: &mut Effects) {
         match event {
+            Event::PrepareToLead { leader_epoch } => self.prepare_to_lead(leader_epoch, out),
             Event::Lead(term) => self.lead(now, term, out),
             Event::Follow { leader, leader_epoch } => self.follow(leader, leader_epoch, out),
             Event::RulesChanged(rules) => {

@@ -7,7 +7,9 @@ mod report;
 
 use ottla_types::Offset;
 
-pub use report::{LogReport, REPORTS_TAG, decode_reports, encode_reports};
+pub use report::{
+    Epochs, LogReport, REPORTS_TAG, decode_epochs, decode_reports, encode_epochs, encode_reports,
+};
 
 /// Smallest gap that a log cannot avoid. A segment holds offsets up to `i32::MAX` after its base offset, so a
 /// far batch begins a new segment.

@@ -158,7 +158,7 @@ fn copy(log: &mut Log, source: &Arc<LogReader>, max_bytes: usize) -> Result<usiz
     Ok(bytes)
 }
 
-/// Copies the remaining batches of `old`, its leader epochs, high watermark and producers.
+/// Copies the remaining batches of `old`, its leader epochs, history, high watermark and producers.
 fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyError> {
     let source = old.reader();
     while log.log_end() < source.log_end() || log.log_start() < source.log_start() {
@@ -179,6 +179,8 @@ fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyE
     for (epoch, start) in old.epochs() {
         log.assign_epoch(epoch, start);
     }
+    let history = old.history().map_err(|fault| CopyError::Read(ReadError::Fault(fault)))?;
+    log.set_history(&history).map_err(CopyError::Write)?;
     log.update_config(Arc::clone(old.config()));
     log.set_high_watermark(partition.high_watermark());
     log.set_producer_snapshot(end, crate::load::snapshot_of(partition));

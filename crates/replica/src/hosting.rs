@@ -13,7 +13,7 @@ use std::{
 use ottla_config::{BrokerConfig, TopicConfig};
 use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned, Topic, TopicsDelta};
 use ottla_metrics::Counter;
-use ottla_partition::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules};
+use ottla_partition::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules, recovery::Epochs};
 use ottla_storage::Log;
 use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
 
@@ -48,8 +48,8 @@ struct Changes {
     following: Vec<(Arc<Replica>, Following)>,
     /// Leaders that propose an in-sync set.
     proposing: Vec<TopicPartitionId>,
-    /// Replicated partitions that have no leader.
-    leaderless: Vec<TopicPartitionId>,
+    /// Replicated partitions that have no leader, with their stored histories.
+    leaderless: Vec<(TopicPartitionId, Epochs)>,
     /// Replicated partitions that this broker leads after an unclean election.
     unclean: Vec<TopicPartition>,
 }
@@ -70,6 +70,8 @@ pub(crate) struct Hosting {
     /// Number of logs and future logs per dir, while an image is applied. New replicas go to the dir with the
     /// fewest.
     log_counts: Vec<usize>,
+    /// Replicas that lead as soon as their histories are synced, while an image is applied.
+    elected: Vec<(Arc<Replica>, Arc<Assigned>, Arc<TopicConfig>)>,
     changes: Changes,
     /// Number of replicas that were found with lost records.
     losses: Arc<Counter>,
@@ -89,6 +91,7 @@ impl Hosting {
             brokers: Brokers::default(),
             listeners: Vec::new(),
             log_counts: Vec::new(),
+            elected: Vec::new(),
             changes: Changes::default(),
             losses: Arc::default(),
             first: true,
@@ -254,6 +257,12 @@ impl Hosting {
     fn host<'a>(&mut self, topics: impl Iterator<Item = (Option<&'a Arc<Topic>>, &'a Arc<Topic>)>) {
         self.log_counts.clear();
         let hosted: Vec<_> = topics.map(|(before, topic)| self.host_topic(before, topic)).collect();
+        for (replica, assigned, settings) in std::mem::take(&mut self.elected) {
+            // Only the first call for a dir has work to do.
+            let dir = &replica.place().dir;
+            dir.check(dir.storage.sync_store());
+            self.apply_role(&replica, &assigned, &settings);
+        }
         self.parts.registry.replace(hosted);
     }
 
@@ -292,7 +301,15 @@ impl Hosting {
             if let Some(replica) = &replica
                 && (is_new || before.is_none_or(|before| !Arc::ptr_eq(before, assigned)))
             {
-                self.apply_role(replica, assigned, &settings);
+                let leader_epoch = assigned.leader_epoch;
+                let is_elected =
+                    assigned.leader == registry.node && leader_epoch > replica.view().leader_epoch.max(0);
+                if is_elected && assigned.replicas.len() > 1 {
+                    replica.on(Event::PrepareToLead { leader_epoch });
+                    self.elected.push((Arc::clone(replica), Arc::clone(assigned), Arc::clone(&settings)));
+                } else {
+                    self.apply_role(replica, assigned, &settings);
+                }
                 self.check_dir(replica, assigned);
             }
             partitions.push(replica);
@@ -351,8 +368,10 @@ impl Hosting {
                 self.changes.unclean.push(replica.name.clone());
             }
         }
-        if !assigned.has_leader() && assigned.replicas.len() > 1 {
-            self.changes.leaderless.push(replica.id());
+        if !assigned.has_leader() && assigned.replicas.len() > 1 && leader_epoch != before.leader_epoch {
+            let history = replica.with(|owned| owned.log.as_ref().map(Log::history));
+            let history = history.and_then(|read| replica.place().dir.check(read));
+            self.changes.leaderless.push((replica.id(), history.unwrap_or_default()));
         }
         if (leads, assigned.leader, leader_epoch) != (before.is_leader, before.leader, before.leader_epoch) {
             let leader = if leads { NO_LEADER } else { assigned.leader };

@@ -1,9 +1,9 @@
 //! Replicas whose partitions have no leader. Heartbeats report their logs, so that the controller can elect the
 //! most complete one (docs/adr/0024).
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_partition::recovery::LogReport;
+use ottla_partition::recovery::{Epochs, LogReport};
 use ottla_types::{Millis, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -22,7 +22,8 @@ pub(crate) struct Leaderless {
 
 #[derive(Default)]
 struct Waiting {
-    partitions: BTreeSet<TopicPartitionId>,
+    /// The partitions, with the histories that their logs have stored.
+    partitions: BTreeMap<TopicPartitionId, Epochs>,
     /// Time of the warning. `None` after it.
     warn_at: Option<Millis>,
 }
@@ -33,7 +34,7 @@ impl Leaderless {
     }
 
     /// Notes partitions that have lost their leaders. The registry must have their replicas.
-    pub(crate) fn add(&self, partitions: Vec<TopicPartitionId>) {
+    pub(crate) fn add(&self, partitions: Vec<(TopicPartitionId, Epochs)>) {
         if partitions.is_empty() {
             return;
         }
@@ -51,9 +52,9 @@ impl Leaderless {
     /// Returns the reports. Forgets partitions that have a leader again or are gone.
     pub(crate) fn reports(&self) -> Vec<(TopicPartitionId, LogReport)> {
         let mut reports = Vec::new();
-        self.waiting.lock().partitions.retain(|id| {
+        self.waiting.lock().partitions.retain(|id, history| {
             let replica = self.registry.by_id(*id).filter(|replica| replica.is_in_service());
-            let report = replica.and_then(|replica| replica.with(|owned| owned.partition.report()));
+            let report = replica.and_then(|replica| replica.with(|owned| owned.partition.report(history)));
             report.map(|report| reports.push((*id, report))).is_some()
         });
         reports

@@ -65,7 +65,7 @@ faults! {
     LeadBeforeRegistration = "lead-before-registration", seed 1;
     /// A leader that is the only in-sync replica acknowledges unsynced records.
     NoSyncWhenAlone = "no-sync-when-alone", seed 3;
-    /// The leader returns to the old in-sync set after any error or timeout of its proposal, even if the change
+    /// The leader returns to the old in-sync set after any error or timeout of its proposal. The change
     /// may have been made.
     ForgetProposal = "forget-proposal", seed 6;
     /// A new coordinator loads its partition only up to the high watermark, which may be old.
@@ -124,6 +124,8 @@ faults! {
     FollowerSkipsSync = "follower-skips-sync", seed 0;
     /// Brokers do not report their logs, so the last known leader leads after a crash of all replicas.
     ElectLastLeader = "elect-last-leader", seed 1;
+    /// A new leader does not store its history, so a replaced leader's log can win a recovery.
+    ForgetHistory = "forget-history", seed 0;
     /// A start treats the loss of synced records like a torn end.
     HideLoss = "hide-loss", seed 2;
     /// A voter with a new disk votes before it has caught up.

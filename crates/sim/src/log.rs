@@ -10,7 +10,9 @@ use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use ottla_partition::{
-    BatchInfo, LeaderEpochs, ProducerTable, TransactionEnd, recovery::Loss, retention::StoredSegment,
+    BatchInfo, LeaderEpochs, ProducerTable, TransactionEnd,
+    recovery::{Epochs, Loss},
+    retention::StoredSegment,
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 
@@ -93,6 +95,8 @@ pub(crate) struct Log {
     checkpoint: Option<Offset>,
     /// The stored loss of synced records.
     pub(crate) loss: Option<Loss>,
+    /// The stored history with which the replica last became leader.
+    pub(crate) history: Epochs,
     /// `replication-offset-checkpoint`.
     high_watermark: Offset,
 }
@@ -172,7 +176,9 @@ impl Log {
     /// Removes all records. The next one gets `offset`.
     pub(crate) fn start_over_at(&mut self, offset: Offset) {
         let (recovery_point, checkpoint, loss) = (offset, Some(offset), self.loss);
-        *self = Self { start: offset, end: offset, recovery_point, checkpoint, loss, ..Self::default() };
+        let history = std::mem::take(&mut self.history);
+        *self =
+            Self { start: offset, end: offset, recovery_point, checkpoint, loss, history, ..Self::default() };
     }
 
     /// Returns the batches that are not deleted, each as a segment of one byte.

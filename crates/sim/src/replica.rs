@@ -5,7 +5,7 @@
 
 use ottla_partition::{
     Admitted, Effects, EpochEnd, Event, FetchPosition, FollowerFetch, IsrProposal, Origin, Partition, Role,
-    Rules, View, WaitingAcks,
+    Rules, View, WaitingAcks, recovery::Epochs,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, TopicPartitionId};
 
@@ -52,6 +52,8 @@ struct Sync {
 pub(crate) struct Replica {
     pub(crate) tp: TopicPartitionId,
     pub(crate) partition: Partition,
+    /// The history that the log has stored.
+    pub(crate) history: Epochs,
     waiting: WaitingAcks<Ticket>,
     syncs: Vec<Sync>,
     seen_high_watermark: Offset,
@@ -69,7 +71,8 @@ impl Replica {
         )
         .after_restart(unclean, log.loss);
         let seen_high_watermark = partition.high_watermark();
-        Self { tp, partition, waiting: WaitingAcks::default(), syncs: Vec::new(), seen_high_watermark }
+        let (history, waiting) = (log.history.clone(), WaitingAcks::default());
+        Self { tp, partition, history, waiting, syncs: Vec::new(), seen_high_watermark }
     }
 
     pub(crate) fn leads(&self) -> Option<LeaderEpoch> {
@@ -138,6 +141,9 @@ impl Replica {
         if let Some(to) = effects.advance_log_start {
             log.advance_start(to);
             self.partition.on(Millis(0), Event::LogStartMoved { to }, effects);
+        }
+        if let Some(history) = effects.store_history.take().filter(|_| !env.has(Fault::ForgetHistory)) {
+            (self.history, log.history) = (history.clone(), history);
         }
         if effects.store_loss {
             log.loss = self.partition.loss();

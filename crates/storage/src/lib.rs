@@ -24,6 +24,7 @@ mod fault;
 mod files;
 mod free;
 mod head;
+mod history;
 mod index;
 mod leftovers;
 mod load;

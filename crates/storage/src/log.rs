@@ -104,9 +104,9 @@ impl Log {
     /// Moves the log start to `offset`. Does nothing if the log start is already at or beyond `offset`.
     /// `producers` is the owner's snapshot of the producers before `offset`.
     ///
-    /// The new log start survives a kill of the process, and after [`LogDir::sync_log_starts`] also a power cut.
+    /// The new log start survives a kill of the process, and after [`LogDir::sync_store`] also a power cut.
     ///
-    /// [`LogDir::sync_log_starts`]: crate::LogDir::sync_log_starts
+    /// [`LogDir::sync_store`]: crate::LogDir::sync_store
     ///
     /// # Errors
     /// [`Fault::OutOfOrder`] if `offset` is beyond the log end; another [`Fault`] if the store fails.

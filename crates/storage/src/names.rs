@@ -190,6 +190,11 @@ pub(crate) fn loss_key(partition: &TopicPartition) -> Vec<u8> {
     key(b'x', partition, &[])
 }
 
+/// Key of the history with which a replica last became leader.
+pub(crate) fn history_key(partition: &TopicPartition) -> Vec<u8> {
+    key(b'h', partition, &[])
+}
+
 /// Returns the partition in the key of a checkpoint or a loss.
 pub(crate) fn parse_key(key: &[u8]) -> Option<TopicPartition> {
     parse_partition(std::str::from_utf8(key.get(3..)?).ok()?)

@@ -3,7 +3,7 @@
 //! Linux reports a failed write-back once, and then treats the pages as clean. They can still be read, but no later
 //! sync writes them. So a start after a failed sync must not verify a log from the page cache.
 //!
-//! The first byte of the lock file is `1` while a sync is under way, and stays so if the sync fails or the process
+//! The first byte of the lock file is `1` while a sync is under way. It stays so if the sync fails or the process
 //! dies. The byte needs no sync itself: it matters only as long as the page cache lives.
 
 use std::{fs::File, os::unix::fs::FileExt, path::Path};

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use ottla_metadata::Partition;
-use ottla_partition::recovery::LogReport;
-use ottla_types::NodeId;
+use ottla_partition::recovery::{Epochs, LogReport};
+use ottla_types::{NodeId, Offset};
 
 /// Knowledge about one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,14 +43,8 @@ impl<'a> Ballot<'a> {
     ///
     /// After the timeout, the wait goes on if an absent replica is known to be better. That is so if reported logs
     /// lack records that they had synced. It is also so if the absent replica is eligible or has led last, because it
-    /// may have committed records alone. The exception is a common crash of it and many others, such as a power cut.
-    /// `crashed_with` tells whether a replica has crashed at the time when an absent one fell silent.
-    pub(super) fn winner(
-        &self,
-        timed_out: bool,
-        min_isr: usize,
-        crashed_with: &dyn Fn(NodeId, NodeId) -> bool,
-    ) -> Option<NodeId> {
+    /// may have committed records alone. The exception is a [common crash](Self::common_crash).
+    pub(super) fn winner(&self, timed_out: bool, is_common_crash: bool) -> Option<NodeId> {
         let (node, log) = self.most_complete()?;
         if self.reports().any(|(other, report)| other != node && has_more_after_hole(report, log)) {
             return None;
@@ -58,13 +52,40 @@ impl<'a> Ballot<'a> {
         if self.nodes(Presence::Absent).next().is_none() {
             return self.best();
         }
+        let may_give_up = is_common_crash || self.absent_members().next().is_none();
+        (timed_out && may_give_up && !self.is_short(log)).then_some(node)
+    }
+
+    /// Returns the absent replicas that may have committed records alone.
+    fn absent_members(&self) -> impl Iterator<Item = NodeId> {
         let Partition { isr, elr, last_known_elr, .. } = self.partition;
-        let may_give_up = |absent| {
-            let crashed = self.reports().filter(|(node, log)| log.unclean && crashed_with(*node, absent));
-            ![isr, elr, last_known_elr].iter().any(|set| set.contains(&absent))
-                || crashed.count() >= min_isr.max(2)
-        };
-        (timed_out && self.nodes(Presence::Absent).all(may_give_up) && !self.is_short(log)).then_some(node)
+        self.nodes(Presence::Absent)
+            .filter(move |node| [isr, elr, last_known_elr].iter().any(|set| set.contains(node)))
+    }
+
+    /// Returns the replicas that have failed together, as in a power cut, if the partition waits for some of them.
+    /// They are at least `min_isr`, and at least two. The last known leader comes first.
+    ///
+    /// `crashed_with` tells whether a replica has crashed at the time when an absent one fell silent.
+    pub(super) fn common_crash(
+        &self,
+        min_isr: usize,
+        crashed_with: &dyn Fn(NodeId, NodeId) -> bool,
+    ) -> Option<Vec<NodeId>> {
+        let known = &self.partition.last_known_elr;
+        if known.len() > 1 {
+            return Some(known.clone());
+        }
+        let absent: Vec<NodeId> = self.absent_members().collect();
+        let is_with_all = |node| !absent.is_empty() && absent.iter().all(|other| crashed_with(node, *other));
+        let crashed = self.reports().filter(|(node, log)| log.unclean && is_with_all(*node));
+        let mut failed: Vec<NodeId> = crashed.map(|(node, _)| node).collect();
+        if failed.is_empty() || failed.len() + absent.len() < min_isr {
+            return None;
+        }
+        failed.extend(absent);
+        failed.retain(|node| !known.contains(node));
+        Some([&known[..], &failed].concat())
     }
 
     /// Returns the best available replica; `None` if none has reported. An unknown log is better than one that
@@ -85,19 +106,32 @@ impl<'a> Ballot<'a> {
         log.loss.is_some() || synced.max().is_some_and(|synced| log.end < synced)
     }
 
-    /// Returns the log with the newest last record.
+    /// Returns the log with the most records of the last leader.
     fn most_complete(&self) -> Option<(NodeId, &'a LogReport)> {
         let last = self.partition.last_known_elr.first().copied();
         // Only committed records are deleted, so a log that ends before another one's start is outdated.
         let start = self.reports().map(|(_, report)| report.start).max()?;
-        // The last leader had all committed records, and a crash takes only the end of a log. So a log that differs
-        // from it has records of a replaced leader, even if their epoch is newer.
-        let led = self.reports().find(|(node, report)| Some(*node) == last && report.end >= start);
+        let history = self.history(start);
         let rank = |(place, (node, log)): &(usize, (NodeId, &LogReport))| {
-            let is_valid = log.end >= start && led.is_none_or(|(_, led)| log.contains(led));
-            (is_valid, log.last_epoch(), log.end, log.loss.is_none(), Some(*node) == last, Reverse(*place))
+            let shared = history.as_ref().map(|history| log.shared_end(history));
+            let preference = (log.loss.is_none(), Some(*node) == last, Reverse(*place));
+            (log.end >= start, shared, log.last_epoch(), log.end, preference)
         };
         self.reports().enumerate().max_by_key(rank).map(|(_, best)| best)
+    }
+
+    /// Returns the newest known history of a leader. Logs that end before `start` are outdated.
+    fn history(&self, start: Offset) -> Option<Epochs> {
+        let newest_record = self.reports().map(|(_, report)| report.last_epoch()).max()?;
+        let stored =
+            self.reports().map(|(_, report)| &report.history).max_by_key(|history| history.last())?;
+        if stored.last().is_some_and(|(epoch, _)| *epoch > newest_record) {
+            return Some(stored.clone());
+        }
+        // The last leader may have lost its stored history. A crash takes only the end of its log.
+        let last = self.partition.last_known_elr.first()?;
+        let (_, log) = self.reports().find(|(node, report)| node == last && report.end >= start)?;
+        Some([&log.epochs[..], &[(log.leader_epoch, log.end)]].concat())
     }
 }
 
@@ -112,7 +146,7 @@ fn has_more_after_hole(log: &LogReport, best: &LogReport) -> bool {
 mod tests {
     use ottla_metadata::LeaderRecoveryState;
     use ottla_partition::recovery::Loss;
-    use ottla_types::{LeaderEpoch, NO_LEADER, Offset};
+    use ottla_types::{LeaderEpoch, NO_LEADER};
 
     use super::{
         Presence::{Absent, Reported, Silent},
@@ -120,8 +154,8 @@ mod tests {
     };
 
     fn log(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
-        let epochs = epochs.to_vec();
-        LogReport { leader_epoch: 9, start: 0, end, epochs, loss: None, unclean: true }
+        let (epochs, history) = (epochs.to_vec(), Vec::new());
+        LogReport { leader_epoch: 9, start: 0, end, epochs, history, loss: None, unclean: true }
     }
 
     /// Returns the automatic leader before and after the timeout, and the operator's. Broker 3 has led last.
@@ -140,7 +174,8 @@ mod tests {
             partition_epoch: 9,
         };
         let ballot = Ballot { partition: &partition, replicas: (1..).zip(replicas).collect() };
-        let automatic = |timed_out| ballot.winner(timed_out, 1, &|_, _| true);
+        let is_common_crash = ballot.common_crash(3, &|_, _| true).is_some();
+        let automatic = |timed_out| ballot.winner(timed_out, is_common_crash);
         [automatic(false), automatic(true), ballot.best()]
     }
 
@@ -162,11 +197,15 @@ mod tests {
     #[test]
     fn keeps_records_of_last_leader_when_their_epoch_is_old() {
         // Broker 1 wrote in epoch 2. Broker 3 then led, and committed offsets 10 and 11 of epoch 1.
-        let last = log(&[(1, 0)], 12);
+        let last = |end| LogReport { history: vec![(1, 0), (3, 12)], ..log(&[(1, 0)], end) };
         let (replaced, further) = (log(&[(1, 0), (2, 10)], 30), log(&[(1, 0)], 14));
-        assert_eq!(winner([&replaced, &further, &last]), Some(2));
-        let damaged = LogReport { loss: Some(Loss { synced: 14, hole: None }), ..last };
-        assert_eq!(winner([&replaced, &further, &damaged]), Some(2));
+        assert_eq!(winner([&replaced, &further, &last(12)]), Some(2));
+        assert_eq!(winner([&replaced, &further, &last(0)]), Some(2), "a power cut has taken its records");
+        assert_eq!(winner([&replaced, &further, &log(&[(1, 0)], 12)]), Some(2), "it has lost its history");
+        let led_later = LogReport { history: vec![(1, 0), (2, 10), (4, 30)], ..log(&replaced.epochs, 30) };
+        assert_eq!(winner([&last(12), &further, &led_later]), Some(3), "the newest history counts");
+        let wrote_later = log(&[(1, 0), (2, 10), (4, 30)], 31);
+        assert_eq!(winner([&last(12), &wrote_later, &log(&[], 0)]), Some(2), "a newer record counts, too");
     }
 
     #[test]

@@ -169,7 +169,15 @@ impl Runner {
         for topic in self.state.image.topics.iter() {
             for (partition, state) in topic.iter().filter(|(_, state)| !state.has_leader()) {
                 let (leader_epoch, epochs) = (state.leader_epoch, vec![(0, 0)]);
-                let log = LogReport { leader_epoch, start: 0, end, epochs, loss, unclean: true };
+                let log = LogReport {
+                    leader_epoch,
+                    start: 0,
+                    end,
+                    epochs,
+                    history: Vec::new(),
+                    loss,
+                    unclean: true,
+                };
                 reports.push((TopicPartitionId { topic: topic.id, partition }, log));
             }
         }

@@ -4,6 +4,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset};
 
 use crate::{
     Brokers, EpochEnd, FollowerFetch, IsrAnswer, IsrProposal, LeaderTerm, ProducerRefusal, ProducerTable,
+    recovery::Epochs,
 };
 
 /// Settings of the rules. They can change at any time.
@@ -32,6 +33,11 @@ pub enum Event {
         /// The leader.
         leader: NodeId,
         /// Epoch of the leader. It increases with every election.
+        leader_epoch: LeaderEpoch,
+    },
+    /// This broker is elected in a partition with other replicas. Send this event before [`Event::Lead`].
+    PrepareToLead {
+        /// Epoch in which it will lead.
         leader_epoch: LeaderEpoch,
     },
     /// The settings changed. [`Event::Lead`] has settings of its own.
@@ -97,6 +103,8 @@ pub struct Effects {
     pub advance_log_start: Option<Offset>,
     /// Store the new value of [`Partition::loss`](crate::Partition::loss) with the log.
     pub store_loss: bool,
+    /// Store this [history](crate::recovery::LogReport::history) with the log. Sync it before [`Event::Lead`].
+    pub store_history: Option<Epochs>,
     /// Propose this in-sync set to the controller.
     pub propose_isr: Option<IsrProposal>,
     /// Offsets or role have changed: publish the new view and wake the requests that wait for it.

@@ -1,11 +1,11 @@
 //! A replica after a crash or with damaged files, until it has caught up with a leader (docs/adr/0024).
 
-use ottla_types::{NO_LEADER, Offset};
+use ottla_types::{LeaderEpoch, NO_LEADER, Offset};
 
 use super::{Effects, Partition, Role};
 use crate::{
     fetcher::Position,
-    recovery::{LogReport, Loss},
+    recovery::{Epochs, LogReport, Loss},
 };
 
 impl Partition {
@@ -42,14 +42,45 @@ impl Partition {
         Position { log_start: self.log_start.min(log_end), log_end, last_epoch: last_epoch.unwrap_or(-1) }
     }
 
-    /// Returns the report for the controller. `None` if the partition has a leader.
-    pub fn report(&self) -> Option<LogReport> {
+    /// Returns the report for the controller. `None` if the partition has a leader. `history` is the one that
+    /// [`Effects::store_history`] has stored last.
+    pub fn report(&self, history: &Epochs) -> Option<LogReport> {
         let Role::Follower { leader: NO_LEADER, leader_epoch } = self.role() else { return None };
         let Position { log_start: start, log_end: end, .. } = self.position();
+        let (epochs, history) = (self.epochs_before(end, LogReport::MAX_EPOCHS), history.clone());
+        Some(LogReport {
+            leader_epoch,
+            start,
+            end,
+            epochs,
+            history,
+            loss: self.loss(),
+            unclean: self.unclean,
+        })
+    }
+
+    /// Returns the last epochs that have records before `end`.
+    fn epochs_before(&self, end: Offset, most: usize) -> Epochs {
         let entries = self.epochs.entries();
         let with_records = &entries[..entries.partition_point(|(_, first)| *first < end)];
-        let epochs = with_records[with_records.len().saturating_sub(LogReport::MAX_EPOCHS)..].to_vec();
-        Some(LogReport { leader_epoch, start, end, epochs, loss: self.loss(), unclean: self.unclean })
+        with_records[with_records.len().saturating_sub(most)..].to_vec()
+    }
+
+    /// Stops all changes of the log, and lets the driver store its history.
+    ///
+    /// A new leader commits records of older epochs without a record of its own. A power cut may take them from
+    /// its log. The history then tells them from the newer records of a replaced leader.
+    pub(super) fn prepare_to_lead(&mut self, next: LeaderEpoch, out: &mut Effects) {
+        let leader_epoch = match self.role() {
+            Role::Leader(epoch) if epoch + 1 >= next => return,
+            Role::Leader(leader_epoch) | Role::Follower { leader_epoch, .. } => leader_epoch,
+        };
+        let mut history = self.epochs_before(self.log_end, LogReport::MAX_EPOCHS - 1);
+        if history.last().is_some_and(|(last, _)| *last < next) {
+            self.follow(NO_LEADER, leader_epoch, out);
+            history.push((next, self.log_end));
+            out.store_history = Some(history);
+        }
     }
 
     /// Forgets the hole once the log has no records after it.
@@ -92,9 +123,18 @@ mod tests {
     fn reports_only_records_before_a_hole() {
         let partition = with_hole();
         assert_eq!(partition.position(), Position { log_start: 0, log_end: 10, last_epoch: 1 });
-        let report = partition.report().expect("there is no leader");
+        let report = partition.report(&Vec::new()).expect("there is no leader");
         assert_eq!((report.end, report.epochs, report.loss), (10, vec![(1, 0)], partition.loss()));
         assert_eq!(partition.high_watermark(), 10);
+    }
+
+    #[test]
+    fn stops_following_and_stores_history_when_elected() {
+        let mut partition = with_hole();
+        on(&mut partition, Event::Follow { leader: 2, leader_epoch: 5 });
+        let effects = on(&mut partition, Event::PrepareToLead { leader_epoch: 6 });
+        assert_eq!(effects.store_history, Some(vec![(1, 0), (3, 20), (6, 30)]));
+        assert_eq!(partition.role(), Role::Follower { leader: NO_LEADER, leader_epoch: 5 });
     }
 
     #[test]
@@ -117,6 +157,9 @@ mod tests {
         let progress = |high_watermark| Event::LeaderProgress { high_watermark, log_start: 0 };
         assert!(!on(&mut partition, progress(11)).store_loss);
         assert!(on(&mut partition, progress(10)).store_loss);
-        assert_eq!(partition.report().map(|report| (report.loss, report.unclean)), Some((None, false)));
+        assert_eq!(
+            partition.report(&Vec::new()).map(|report| (report.loss, report.unclean)),
+            Some((None, false))
+        );
     }
 }

@@ -9,9 +9,12 @@ use super::Loss;
 /// Tag of the field in BrokerHeartbeat that carries the reports. Kafka's controllers ignore it.
 pub const REPORTS_TAG: i32 = 0x4f54;
 /// Version of the encoding.
-const VERSION: u8 = 0;
+const VERSION: u8 = 1;
 const UNCLEAN: u8 = 1;
 const HOLE: u8 = 2;
+
+/// Leader epochs with their first offsets, oldest first. At most [`LogReport::MAX_EPOCHS`].
+pub type Epochs = Vec<(LeaderEpoch, Offset)>;
 
 /// State of one replica's log while its partition has no leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,9 +25,11 @@ pub struct LogReport {
     pub start: Offset,
     /// The log has all records from `start` up to this offset.
     pub end: Offset,
-    /// The last epochs that have records, with their first offsets, oldest first. At most
-    /// [`MAX_EPOCHS`](Self::MAX_EPOCHS).
-    pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The last epochs that have records.
+    pub epochs: Epochs,
+    /// The epochs of the log when this replica last became leader. The last one is the epoch that it began then.
+    /// Empty if there is no such note.
+    pub history: Epochs,
     /// The records that the log has lost. A hole is at `end`.
     pub loss: Option<Loss>,
     /// True if the broker has crashed, and the replica has not caught up with a leader since.
@@ -40,12 +45,17 @@ impl LogReport {
         self.epochs.last().map_or(-1, |(epoch, _)| *epoch)
     }
 
-    /// True if this log reaches at least as far as `other`, and has the same record at the end of `other`. A
-    /// record before the reported epochs counts as the same.
-    pub fn contains(&self, other: &Self) -> bool {
-        let at_end = self.epochs.iter().rfind(|(_, start)| *start < other.end);
-        let is_same = other.epochs.is_empty() || at_end.is_none_or(|(epoch, _)| *epoch == other.last_epoch());
-        self.end >= other.end && is_same
+    /// Returns the offset up to which this log has the records of a leader's [`history`](Self::history). Records
+    /// before the first epoch of `history` count as the same.
+    pub fn shared_end(&self, history: &[(LeaderEpoch, Offset)]) -> Offset {
+        let end_in = |epochs: &[(LeaderEpoch, Offset)], epoch, end| {
+            let place = epochs.iter().position(|(known, _)| *known == epoch)?;
+            Some(epochs.get(place + 1).map_or(end, |(_, next)| *next))
+        };
+        let shared = history.iter().filter_map(|(epoch, _)| {
+            Some(end_in(&self.epochs, *epoch, self.end)?.min(end_in(history, *epoch, Offset::MAX)?))
+        });
+        shared.max().unwrap_or_else(|| history.first().map_or(0, |(_, first)| self.end.min(*first)))
     }
 
     fn write(&self, out: &mut Vec<u8>) {
@@ -55,28 +65,40 @@ impl LogReport {
         }
         let has_hole = self.loss.is_some_and(|loss| loss.hole.is_some());
         out.put_u8(if self.unclean { UNCLEAN } else { 0 } | if has_hole { HOLE } else { 0 });
-        out.put_u8(u8::try_from(self.epochs.len()).expect("a report has few epochs"));
-        for (epoch, start) in &self.epochs {
-            out.put_i32(*epoch);
-            out.put_i64(*start);
-        }
+        encode_epochs(&self.epochs, out);
+        encode_epochs(&self.history, out);
     }
 
     fn read(bytes: &mut &[u8]) -> Option<Self> {
         let leader_epoch = bytes.try_get_i32().ok()?;
         let mut offset = || bytes.try_get_i64().ok();
         let (start, end, synced) = (offset()?, offset()?, offset()?);
-        let (flags, count) = (bytes.try_get_u8().ok()?, bytes.try_get_u8().ok()?);
-        let epochs = (0..count).map(|_| Some((bytes.try_get_i32().ok()?, bytes.try_get_i64().ok()?)));
+        let flags = bytes.try_get_u8().ok()?;
         Some(Self {
             leader_epoch,
             start,
             end,
-            epochs: epochs.collect::<Option<_>>()?,
+            epochs: decode_epochs(bytes)?,
+            history: decode_epochs(bytes)?,
             loss: (synced >= 0).then_some(Loss { synced, hole: (flags & HOLE != 0).then_some(end) }),
             unclean: flags & UNCLEAN != 0,
         })
     }
+}
+
+/// Appends the encoding of `epochs`.
+pub fn encode_epochs(epochs: &Epochs, out: &mut Vec<u8>) {
+    out.put_u8(u8::try_from(epochs.len()).expect("a report has few epochs"));
+    for (epoch, start) in epochs {
+        out.put_i32(*epoch);
+        out.put_i64(*start);
+    }
+}
+
+/// Reads the encoding of [`encode_epochs`] from the front of `bytes`. `None` if it is cut off.
+pub fn decode_epochs(bytes: &mut &[u8]) -> Option<Epochs> {
+    let count = bytes.try_get_u8().ok()?;
+    (0..count).map(|_| Some((bytes.try_get_i32().ok()?, bytes.try_get_i64().ok()?))).collect()
 }
 
 /// Encodes the value of the field [`REPORTS_TAG`].
@@ -107,8 +129,8 @@ mod tests {
     use super::*;
 
     fn report(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
-        let epochs = epochs.to_vec();
-        LogReport { leader_epoch: 9, start: 0, end, epochs, loss: None, unclean: true }
+        let (epochs, history) = (epochs.to_vec(), vec![(1, 0), (5, 3)]);
+        LogReport { leader_epoch: 9, start: 0, end, epochs, history, loss: None, unclean: true }
     }
 
     #[test]
@@ -125,11 +147,14 @@ mod tests {
     }
 
     #[test]
-    fn contains_another_log_only_when_histories_agree() {
-        let other = report(&[(1, 0)], 12);
-        assert!(report(&[(1, 0), (4, 12)], 20).contains(&other));
-        assert!(!report(&[(1, 0), (4, 10)], 20).contains(&other));
-        assert!(!report(&[(1, 0)], 11).contains(&other));
-        assert!(other.contains(&report(&[], 0)));
+    fn shares_history_up_to_the_first_difference() {
+        let history = [(1, 5), (3, 12), (6, 20)];
+        let shared = |epochs, end| report(epochs, end).shared_end(&history);
+        assert_eq!(shared(&[(1, 5), (3, 12), (6, 20)], 25), 25);
+        assert_eq!(shared(&[(1, 5), (3, 12)], 30), 20);
+        assert_eq!(shared(&[(1, 5), (2, 10)], 30), 10);
+        assert_eq!(shared(&[(1, 5)], 11), 11);
+        assert_eq!(shared(&[(0, 0)], 30), 5);
+        assert_eq!(shared(&[], 0), 0);
     }
 }

@@ -105,6 +105,7 @@ fn show(effects: &Effects) -> String {
         assign_epoch,
         advance_log_start,
         store_loss,
+        store_history,
         propose_isr,
         moved,
         resigned,
@@ -126,6 +127,9 @@ fn show(effects: &Effects) -> String {
     }
     if *store_loss {
         out += " store_loss";
+    }
+    if let Some(history) = store_history {
+        out += &format!(" history={history:?}");
     }
     if *moved {
         out += " moved";

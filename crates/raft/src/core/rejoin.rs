@@ -100,7 +100,7 @@ impl<M: Machine> Core<M> {
             && message.commit > raft.raft_log.last_index()
     }
 
-    /// Returns the end of raft's log. A member without one reports the last term of its metadata log, so that
+    /// Returns the end of raft's log. A member without one reports the last term of its metadata log. So
     /// empty voters cannot start a new cluster beside it.
     fn position(&self) -> Position {
         let log = &self.raw.raft.raft_log;

@@ -121,6 +121,9 @@ impl Replica {
                 owned.partition.on(Millis(0), Event::LogStartMoved { to }, effects);
             }
         }
+        if let Some(history) = effects.store_history.take() {
+            place.dir.check(log.set_history(&history));
+        }
         if std::mem::take(&mut effects.store_loss) {
             place.dir.check(log.set_loss(owned.partition.loss()));
             self.report_end_of_loss(&owned.partition);

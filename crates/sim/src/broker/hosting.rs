@@ -142,6 +142,11 @@ impl Broker {
         self.with_replica(env, disk, tp, |replica, env, log, done| {
             let follows_anew =
                 replica.epoch() != assigned.leader_epoch && assigned.leader != replica.partition.node();
+            let leader_epoch = assigned.leader_epoch;
+            let is_elected = matches!(event, Event::Lead(_)) && leader_epoch > replica.epoch().max(0);
+            if is_elected && assigned.replicas.len() > 1 {
+                replica.on(env, log, Event::PrepareToLead { leader_epoch }, done);
+            }
             let proposal = replica.on(env, log, event, done);
             if follows_anew && env.has(Fault::TruncateToHighWatermark) {
                 let to = replica.partition.high_watermark();

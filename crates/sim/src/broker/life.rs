@@ -73,7 +73,7 @@ impl Broker {
             return heartbeat;
         }
         let reports = self.replicas.iter().filter(|_| !env.variant.single);
-        let reports = reports.filter_map(|(tp, it)| Some((*tp, it.partition.report()?)));
+        let reports = reports.filter_map(|(tp, it)| Some((*tp, it.partition.report(&it.history)?)));
         heartbeat.unknown_tagged_fields.insert(REPORTS_TAG, encode_reports(&reports.collect::<Vec<_>>()));
         heartbeat
     }

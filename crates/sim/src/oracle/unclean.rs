@@ -83,7 +83,7 @@ impl History {
     }
 
     /// True if replicas may differ at `offset`. A leader with a gap there was elected without a comparison of
-    /// all logs, and its followers keep their records in the gap.
+    /// all logs. Its followers keep their records in the gap.
     pub(super) fn may_differ(&self, offset: Offset) -> bool {
         self.unclean.skipped_logs && self.is_gap(offset)
     }

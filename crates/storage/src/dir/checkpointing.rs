@@ -28,8 +28,8 @@ impl LogDir {
     }
 
     /// Writes the changes of all logs to the store as one batch: recovery points, new index entries and
-    /// producer snapshots. Unchanged logs cost nothing. After a kill, a restart verifies only batches that
-    /// are newer than the last checkpoint.
+    /// producer snapshots. Unchanged logs cost nothing. After a crash, a start verifies only the batches
+    /// behind these recovery points.
     ///
     /// # Errors
     /// [`Fault`] if the store fails or a `leader-epoch-checkpoint` cannot be written. The next checkpoint
@@ -65,12 +65,12 @@ impl LogDir {
         done.map(|()| report)
     }
 
-    /// Syncs the log starts that [`Log::advance_log_start`](crate::Log::advance_log_start) has moved. One sync
-    /// serves all logs. Costs nothing if none has moved since the last call.
+    /// Syncs the changes of [`Log::advance_log_start`](crate::Log::advance_log_start) and
+    /// [`Log::set_history`](crate::Log::set_history). One sync serves all logs. Costs nothing without such changes.
     ///
     /// # Errors
     /// [`Fault`] if the store fails.
-    pub fn sync_log_starts(&self) -> Result<(), Fault> {
+    pub fn sync_store(&self) -> Result<(), Fault> {
         self.shared.sync_store()
     }
 

@@ -61,7 +61,7 @@ pub(crate) struct Shared {
     pub(super) previous_broker_epoch: Option<i64>,
     pub(super) logs: Mutex<BTreeMap<TopicPartition, Registered>>,
     pub(super) sealed: Mutex<VecDeque<Arc<Index>>>,
-    /// True if the store may have unsynced log starts or deletions, from this process or from a killed one.
+    /// True if the store may have unsynced log starts, histories or deletions, from this process or from a killed one.
     pub(super) unsynced: Mutex<bool>,
     pub(crate) deleter: Deleter,
     /// Counter that makes directory names unique.
@@ -194,7 +194,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Syncs all log starts and deletions in the store. Does nothing if they are synced.
+    /// Syncs all log starts, histories and deletions in the store. Does nothing if they are synced.
     pub(crate) fn sync_store(&self) -> Result<(), Fault> {
         let mut unsynced = self.unsynced.lock();
         if *unsynced {
@@ -236,6 +236,7 @@ impl Shared {
         changes.delete(Family::Index, &names::checkpoint_key(partition));
         changes.delete(Family::Index, &names::log_start_key(partition));
         changes.delete(Family::Index, &names::loss_key(partition));
+        changes.delete(Family::Index, &names::history_key(partition));
         for slot in [0, 1] {
             changes.delete(Family::Index, &names::snapshot_key(partition, slot));
         }

@@ -169,3 +169,30 @@ fn reports_a_removed_directory_until_it_is_forgotten() {
     drop(dir);
     assert_eq!(load().1, []);
 }
+
+#[test]
+fn keeps_history_when_records_are_lost() {
+    let files = TestDir::new();
+    let (dir, log) = create(&files);
+    let history = vec![(0, 0), (3, 10)];
+    log.set_history(&history).expect("stores");
+    drop((log, dir));
+    damage(&files, 0, Some(0));
+    let (dir, log) = reopen(&files);
+    assert_eq!(log.history().expect("reads"), history);
+    dir.remove_log(log).expect("removes");
+    let log = dir.create_log(&partition(), topic_id(), Arc::new(config())).expect("creates");
+    assert_eq!(log.history().expect("reads"), []);
+}
+
+#[test]
+fn reports_no_loss_when_a_new_log_has_started_over() {
+    let files = TestDir::new();
+    let dir = files.open(DirOptions::default());
+    let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config())).expect("creates");
+    log.truncate_fully_and_start_at(5).expect("empties");
+    drop((log, dir));
+    fs::remove_dir_all(files.path().join(crate::support::STORE)).expect("removes");
+    let (_dir, log) = reopen(&files);
+    assert_eq!((log.log_start(), log.loss()), (5, None));
+}

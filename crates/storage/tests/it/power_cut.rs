@@ -356,7 +356,7 @@ fn restores_producers_of_deleted_batches() {
     dir.checkpoint().expect("checkpoints");
     log.append(&[of_producer(2, 2), of_producer(3, 3)]).expect("appends");
     log.advance_log_start(4, b"four").expect("moves");
-    dir.sync_log_starts().expect("syncs");
+    dir.sync_store().expect("syncs");
     let synced = Old::of(&files);
     log.roll().expect("rolls");
     log.delete_below_start().expect("deletes");
@@ -391,10 +391,7 @@ fn drops_a_snapshot_of_truncated_batches() {
     old.comes_back(&files);
     let (_dir, log, loaded) = load(&files, options());
     assert_eq!(log.log_end(), 9);
-    assert_eq!(
-        loaded,
-        Loaded { restored: Some((1, b"one".to_vec())), batches: (1..9).collect(), controls: 0 }
-    );
+    assert_eq!(loaded, Loaded { restored: Some((1, b"one".to_vec())), batches: vec![1], controls: 0 });
 }
 
 /// A snapshot stays valid while no producer writes, at least for synced batches.
@@ -415,10 +412,7 @@ fn keeps_snapshot_after_power_cut_without_producers() {
         dir.checkpoint().expect("checkpoints");
         drop((log, dir));
         let (_dir, _log, loaded) = load(&files, options());
-        assert_eq!(
-            loaded,
-            Loaded { restored: Some((7, blob.to_vec())), batches: vec![7, 8, 9], controls: 0 }
-        );
+        assert_eq!(loaded, Loaded { restored: Some((7, blob.to_vec())), batches: vec![], controls: 0 });
     }
 }
 
