@@ -90,7 +90,7 @@ class Client:
 
     def _find(self, route: tuple) -> Node | None:
         brokers = self.cluster.brokers
-        asked = random.choice([node for node in brokers if node.alive()] or brokers)
+        asked = random.choice([node for node in brokers if node.alive() and not node.paused] or brokers)
         if route and route[0] in (GROUP, TRANSACTION):
             answer = self.ask(asked, "FindCoordinator", 2, {"KeyType": route[0], "Key": route[1]})
             return self.cluster.nodes.get(answer["NodeId"]) if answer else None
@@ -158,12 +158,12 @@ class Client:
         return answer["Topics"][0]["Partitions"][0]["CommittedOffset"]
 
 
-def produce_body(written: dict[Partition, bytes], transactional_id: str | None = None) -> dict:
-    """Returns a Produce request with acks=all, for partitions of one topic."""
+def produce_body(written: dict[Partition, bytes], transactional_id: str | None = None, acks: int = -1) -> dict:
+    """Returns a Produce request for partitions of one topic."""
     (topic,) = {topic for topic, _ in written}
     data = [{"Index": index, "Records": batch} for (_, index), batch in written.items()]
     topics = [{"Name": topic, "PartitionData": data}]
-    return {"TransactionalId": transactional_id, "Acks": -1, "TimeoutMs": 30_000, "TopicData": topics}
+    return {"TransactionalId": transactional_id, "Acks": acks, "TimeoutMs": 30_000, "TopicData": topics}
 
 
 def _aborted(fetched: list[Record], transactions: list[dict]) -> set[int]:

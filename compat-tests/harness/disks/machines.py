@@ -2,6 +2,7 @@
 
 import os
 import signal
+import time
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from pathlib import Path
@@ -28,6 +29,8 @@ QUICK = {
 }
 #: A controller with a new or damaged disk logs this when it may vote again.
 CAUGHT_UP = "This controller has caught up with the other voters"
+#: The time in seconds that nodes get for an election that must not happen. It is several election timeouts.
+CHANCE = 2.5
 
 
 class Machines(Cluster):
@@ -95,6 +98,12 @@ class Machines(Cluster):
             return probe()
 
         return until(what, watched)
+
+    def watch(self, event: Callable[[], bool] = lambda: False, seconds: float = CHANCE) -> bool:
+        """Lets the nodes run for a time. True if the event happens, which ends the wait."""
+        deadline = time.monotonic() + seconds
+        self.until("the time to pass", lambda: time.monotonic() > deadline or event())
+        return event()
 
     def expect_end(self, node: Node) -> None:
         """Notes that the node's disk refuses writes. The node may then end in each run until its next boot."""

@@ -10,6 +10,7 @@ TOPIC = "numbers"
 PARTITION = (TOPIC, 0)
 #: A segment has exactly five batches of `Numbers.write`.
 FIVE_PER_SEGMENT = {"internal.segment.bytes": "1400"}
+_UNCLEAN = 1
 
 
 class Numbers:
@@ -52,6 +53,15 @@ class Numbers:
         """Returns the leader in a broker's metadata, or -1."""
         view = self.machines.until(f"the metadata of {asked}", lambda: self.client.partitions(asked, TOPIC))
         return view[PARTITION]["LeaderId"]
+
+    def assert_no_election(self, asked: Node) -> None:
+        """Gives the controller a chance to elect a leader, which it must not do."""
+        assert not self.machines.watch(lambda: self.leader(asked) != -1), f"node {self.leader(asked)} was elected"
+
+    def elect_uncleanly(self) -> None:
+        """Sends the request of `kafka-leader-election.sh --election-type unclean`."""
+        election = {"ElectionType": _UNCLEAN, "TopicPartitions": [{"Topic": TOPIC, "Partitions": [0]}]}
+        self.client.insist((), "ElectLeaders", 1, election)
 
     def assert_everywhere(self, count: int) -> None:
         """Waits until all replicas are in sync. Each must have the first `count` records, and so must consumers."""

@@ -1,6 +1,5 @@
 """A controller that has lost metadata returns by itself, and no acknowledged change is lost. This needs no root."""
 
-import time
 from itertools import product
 
 import pytest
@@ -13,9 +12,6 @@ from harness.nodes.broker import STARTED
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka needs an operator after these faults")
 
-#: The time in seconds that two voters get for an election that must not happen. It is several election timeouts.
-CHANCE = 2.5
-
 
 @pytest.mark.parametrize("quorum, damage", [*product(["static", "dynamic"], VOTER_DAMAGES), ("dynamic", "new id")])
 def test_voter_returns_without_voting_when_disk_is_lost(new_machines, quorum, damage):
@@ -27,9 +23,7 @@ def test_voter_returns_without_voting_when_disk_is_lost(new_machines, quorum, da
     machines.kill(damaged, complete)
     damaged.lose_metadata(everything=True) if damage == "new id" else VOTER_DAMAGES[damage](damaged.data)
     machines.begin(damaged, lagging)
-    deadline = time.monotonic() + CHANCE
-    machines.until("the chance to pass", lambda: time.monotonic() > deadline or STARTED in lagging.log)
-    assert STARTED not in lagging.log, "the two nodes have elected a leader"
+    assert not machines.watch(lambda: STARTED in lagging.log), "the two nodes have elected a leader"
     machines.boot()
     checks.until_in_sync(machines, client, {"acknowledged"})
     machines.until_voting(damaged)

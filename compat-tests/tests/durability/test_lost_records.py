@@ -10,8 +10,6 @@ from harness.ports import free_port
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka lets a damaged replica lead, and has no recovery election")
 
-UNCLEAN = 1
-
 
 def metric(port: int, name: str) -> float | None:
     return metrics.parse(metrics.get(port, "/metrics")[1]).get(metrics.sample(name))
@@ -80,8 +78,7 @@ def test_operator_ends_wait_when_a_replica_stays_away(new_machines):
     # The controller has made another decision since, and still waits.
     view.configure(asked, view.TOPIC_CONFIGS, TOPIC, {"retention.ms": "-1"})
     assert numbers.leader(asked) == -1
-    election = {"ElectionType": UNCLEAN, "TopicPartitions": [{"Topic": TOPIC, "Partitions": [0]}]}
-    numbers.client.insist((), "ElectLeaders", 1, election)
+    numbers.elect_uncleanly()
     numbers.write(1)
     assert numbers.read(29) == list(range(29))
     machines.boot()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.disks import checks, disk
+from harness.disks import checks, disk, logs
 from harness.disks.client import Client, error_in, produce_body
 from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
 from harness.wire.raw import build_batch
@@ -79,6 +79,21 @@ def test_every_disk_has_records_when_fsync_is_always(new_machines):
     numbers.assert_everywhere(28)
 
 
+@pytest.mark.parametrize("fsync", ["never", "always"])
+def test_keeps_records_when_leader_is_cut_and_one_lags(new_machines, fsync):
+    """Two replicas have acknowledged the last records. The follower among them is stopped, and returns last."""
+    machines = new_machines("1+3", "xfs", overrides={"ottla.acks.all.fsync": fsync})
+    (leader, follower, lagging), numbers = machines.brokers, Numbers(machines, [2, 3, 4])
+    numbers.write(10)
+    machines.terminate(lagging)
+    numbers.write(10)
+    machines.terminate(follower)
+    machines.cut_power(leader)
+    machines.boot(leader, lagging)
+    machines.boot()
+    numbers.assert_everywhere(20)
+
+
 @pytest.mark.parametrize("late", [1, 3], ids=["shorter log is late", "longest log is late"])
 def test_most_complete_log_leads_when_all_lose_power(new_machines, late):
     machines = new_machines("3", "ext4")
@@ -93,3 +108,65 @@ def test_most_complete_log_leads_when_all_lose_power(new_machines, late):
     machines.boot(*(node for node in nodes.values() if node.number != late))
     machines.boot()
     numbers.assert_everywhere(most)
+
+
+def test_keeps_old_record_when_later_leader_committed_it(new_machines):
+    """This is figure 8 of the Raft paper. A replaced leader has a record of a newer epoch at the same offset.
+
+    Paused brokers lose their places in the in-sync set, but stay eligible."""
+    machines = new_machines("1+3", "xfs", overrides={"broker.session.timeout.ms": "6000"})
+    (first, replaced, third), numbers = machines.brokers, Numbers(machines, [2, 3, 4])
+
+    def append(node, batch: bytes) -> None:
+        body = produce_body({PARTITION: batch}, acks=1)
+        machines.until(f"{node} to lead", lambda: not error_in(numbers.client.ask(node, "Produce", 8, body)))
+
+    numbers.write(5)
+    for each in machines.disks.values():
+        each.sync()
+    replaced.pause()
+    machines.watch(seconds=1)  # its last fetch must end without the next record
+    append(first, numbers.next_batch())
+    machines.until("the copy of the record", lambda: 5 in numbers.stored(third))
+    first.pause()
+    third.pause()
+    replaced.resume()
+    append(replaced, build_batch([b"99"]))
+    machines.kill(replaced)
+    assert numbers.stored(replaced) == [*range(5), 99]
+
+    first.resume()
+    third.resume()
+    assert numbers.read(6) == list(range(6))
+    last = machines.nodes[numbers.leader(first)]
+    machines.kill(third if last is first else first)
+    machines.cut_power(last)
+    machines.boot()
+    numbers.assert_everywhere(6)
+
+
+@pytest.mark.long
+def test_keeps_acks_1_records_when_synced_in_background(new_machines):
+    """The log `small` has no reason for a sync. Its loss shows that the kernel has not written the others by itself."""
+    machines = new_machines("1", "xfs")
+    node, client = machines.nodes[1], Client(machines)
+
+    def append(topic: str, size: int) -> None:
+        client.insist((), "Produce", 8, produce_body({(topic, 0): build_batch([bytes(size)])}, acks=1))
+
+    def is_synced() -> bool:
+        append("small", 1)  # the broker writes the file only after a high watermark has changed
+        file = node.data / "recovery-point-offset-checkpoint"
+        return file.exists() and {"rolled 0 6", "large 0 6"} <= set(file.read_text().splitlines())
+
+    # Linux writes pages when they are 30 seconds old. The first sync comes 30 seconds after the start.
+    machines.watch(seconds=15)
+    for topic, size, config in [("small", 200, None), ("rolled", 200, FIVE_PER_SEGMENT), ("large", 200_000, None)]:
+        client.create(topic, [[1]], config)
+        for _ in range(6):
+            append(topic, size)
+    machines.until("the recovery points", is_synced)
+    machines.cut_power(node)
+    assert [len(logs.surviving(node.segments(topic))) for topic in ("small", "rolled", "large")] == [0, 6, 6]
+    machines.boot()
+    assert [len(checks.read_to(machines, client, (topic, 0), 0).records) for topic in ("rolled", "large")] == [6, 6]

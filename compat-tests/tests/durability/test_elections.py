@@ -1,0 +1,138 @@
+"""No available replica is known to have all records. The controller waits, or elects a leader. This needs no root.
+
+Node 1 is the controller. Node 2 is the first leader."""
+
+import pytest
+
+from harness.disks.logs import DAMAGES
+from harness.disks.machines import QUICK
+from harness.disks.numbers import FIVE_PER_SEGMENT, TOPIC, Numbers
+
+pytestmark = pytest.mark.only("ottla", reason="Kafka's controllers do not compare logs")
+
+TIMEOUT = "ottla.unclean.recovery.timeout.ms"
+
+
+def start(new_machines, replicas: int, min_isr: int = 1, timeout_ms: int = 1):
+    """Starts a controller, and a broker for each replica. All replicas get 20 records."""
+    machines = new_machines(f"1+{replicas}", overrides={TIMEOUT: str(timeout_ms)})
+    config = FIVE_PER_SEGMENT | {"min.insync.replicas": str(min_isr)}
+    numbers = Numbers(machines, [node.number for node in machines.brokers], config)
+    numbers.write(20)
+    return machines, numbers
+
+
+# ---- the wait outlasts the timeout
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("replicas", [2, 3])
+def test_waits_when_absent_replica_acknowledged_alone(new_machines, replicas):
+    machines, numbers = start(new_machines, replicas)
+    leader, *followers = machines.brokers
+    machines.kill(*followers)
+    numbers.write(8)
+    # After two sessions, the next kill is no longer a common crash.
+    machines.watch(seconds=2 * int(QUICK["broker.session.timeout.ms"]) / 1000)
+    machines.kill(leader)
+    machines.boot(*followers)
+    numbers.assert_no_election(followers[0])
+    machines.boot()
+    numbers.assert_everywhere(28)
+
+
+@pytest.mark.parametrize("damage", ["removed active segment", "removed directory"])
+def test_waits_when_best_log_lacks_synced_records(new_machines, damage):
+    """The best available log is the damaged one, or the lagging one. The absent replica is not eligible."""
+    machines, numbers = start(new_machines, 3)
+    damaged, lagging, absent = machines.brokers
+    machines.terminate(lagging)
+    numbers.write(8)
+    machines.terminate(absent, damaged)
+    DAMAGES[damage](damaged.segments(TOPIC))
+    machines.boot(damaged, lagging)
+    numbers.assert_no_election(lagging)
+    machines.boot()
+    numbers.assert_everywhere(28)
+
+
+# ---- the operator decides about a hole
+
+
+def make_hole(new_machines):
+    """Node 2 lacks the records 15 to 19, and node 3 lacks 20 to 27. Both run, and neither is elected."""
+    machines, numbers = start(new_machines, 2)
+    damaged, lagging = machines.brokers
+    machines.terminate(lagging)
+    numbers.write(8)
+    machines.terminate(damaged)
+    DAMAGES["removed middle segment"](damaged.segments(TOPIC))
+    machines.boot()
+    numbers.assert_no_election(lagging)
+    return machines, numbers
+
+
+def test_keeps_records_of_hole_when_elected_at_once(new_machines):
+    _, numbers = make_hole(new_machines)
+    numbers.elect_uncleanly()
+    numbers.assert_everywhere(20)
+
+
+def test_keeps_later_records_when_others_are_stopped(new_machines):
+    machines, numbers = make_hole(new_machines)
+    lagging, kept = machines.nodes[3], [*range(15), *range(20, 28)]
+    machines.terminate(lagging)
+    numbers.elect_uncleanly()
+    assert numbers.read(28) == kept
+    machines.boot()
+    numbers.until_in_sync()
+    assert numbers.read(28) == kept
+    assert numbers.stored(lagging)[-8:] == kept[-8:]
+
+
+# ---- the timeout ends the wait after a common crash
+
+
+def crash_and_leave_leader_away(machines, numbers) -> None:
+    """Stops all brokers at the same moment, and starts the followers again.
+
+    The leader's connections stay open, as after a power cut. So it is fenced last, and no other broker leads first."""
+    leader, *followers = machines.brokers
+    leader.pause()
+    machines.kill(*followers)
+    machines.boot(*followers)
+    machines.until("the leader to be fenced", lambda: numbers.leader(followers[0]) != leader.number)
+    machines.kill(leader)
+
+
+def assert_follower_leads(machines, numbers) -> None:
+    machines.until("a new leader", lambda: numbers.leader(machines.nodes[3]) in (3, 4))
+    assert numbers.read(20) == list(range(20))
+    machines.boot()
+    numbers.assert_everywhere(20)
+
+
+@pytest.mark.parametrize("min_isr", [1, 2])
+def test_elects_when_two_replicas_crashed_together(new_machines, min_isr):
+    machines, numbers = start(new_machines, 2, min_isr, timeout_ms=1000)
+    crash_and_leave_leader_away(machines, numbers)
+    assert_follower_leads(machines, numbers)
+
+
+def test_elects_when_controller_changes_during_wait(new_machines):
+    """The first controller has seen the crashes. Only the second one has a timeout that the test can wait for."""
+    machines, numbers = start(new_machines, 3, min_isr=2, timeout_ms=3_600_000)
+    crash_and_leave_leader_away(machines, numbers)
+
+    def is_crash_recorded() -> bool:
+        answer = numbers.client.ask(machines.nodes[3], "DescribeTopicPartitions", 0, {"Topics": [{"Name": TOPIC}]})
+        (state,) = answer["Topics"][0]["Partitions"]
+        return len(state["LastKnownElr"]) > 1
+
+    machines.until("several replicas in LastKnownElr", is_crash_recorded)
+    (controller,) = machines.controllers
+    machines.kill(controller)
+    controller.overrides[TIMEOUT] = "1000"
+    controller.configure()
+    machines.boot(controller)
+    assert_follower_leads(machines, numbers)
