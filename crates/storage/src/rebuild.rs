@@ -291,7 +291,7 @@ impl<'a> Rebuild<'a> {
         &mut self,
         segment: &mut Segment,
         index: &mut Index,
-        size: u64,
+        mut size: u64,
         next_base: Option<Offset>,
     ) -> Result<(), Fault> {
         let checksums = self.checksums(next_base);
@@ -299,7 +299,7 @@ impl<'a> Rebuild<'a> {
         let file = fs::File::open(&path).map_err(Fault::io("open", &path))?;
         // The metadata log can be opened after `LogDir::load`, and its unverified part is small.
         if checksums && (self.shared.witness.is_doubted() || &*self.partition.topic == METADATA_TOPIC) {
-            witness::drop_cache(&file, &path)?;
+            size = witness::drop_cache(&file, &path)?.unwrap_or(size);
         }
         let mut window = std::mem::take(&mut self.window);
         let mut scanner = Scanner::new(&file, size, if checksums { WHOLE } else { HEADERS }, &mut window);

@@ -8,6 +8,7 @@
 
 use std::{fs::File, os::unix::fs::FileExt, path::Path};
 
+use fiemap::{Fiemap, FiemapExtentFlags};
 use parking_lot::Mutex;
 use rustix::fs::{Advice, fadvise};
 
@@ -77,10 +78,16 @@ impl Witness {
 }
 
 /// Writes a file's dirty pages and drops all its pages. Later reads then show what the disk has.
-pub(crate) fn drop_cache(file: &File, path: &Path) -> Result<(), Fault> {
+///
+/// Returns the position from which the file cannot be read, because a failed sync has left it without blocks. Some
+/// versions of ext4 return EIO there instead of zeros. Other read errors may hide synced records, so they do not count.
+pub(crate) fn drop_cache(file: &File, path: &Path) -> Result<Option<u64>, Fault> {
     // The first sync may report a failure of the last run. The verification finds its effects.
     file.sync_data().or_else(|_| file.sync_data()).map_err(Fault::io("sync", path))?;
-    fadvise(file, 0, None, Advice::DontNeed).map_err(Fault::os("drop the cached pages of", path))
+    fadvise(file, 0, None, Advice::DontNeed).map_err(Fault::os("drop the cached pages of", path))?;
+    let extents = Fiemap::new(file).map_while(Result::ok);
+    let without_blocks = extents.filter(|extent| extent.fe_flags.contains(FiemapExtentFlags::DELALLOC));
+    Ok(without_blocks.map(|extent| extent.fe_logical).find(|at| file.read_at(&mut [0], *at).is_err()))
 }
 
 #[cfg(test)]
