@@ -64,8 +64,15 @@ pub(crate) fn recover<M: Machine>(
             Err(fault) => return Err(fault),
         }
     }
-    let is_alone = new_store::is_alone(raft, &replayed.quorum, options);
     let noted_term = u64::try_from(files.noted_epoch()?.unwrap_or(0)).unwrap_or(0);
+    // The first voter of a dynamic quorum looks alone without its logs, although others may have joined.
+    let has_lost_all =
+        raft.is_none() && replayed.end == 0 && noted_term > 0 && replayed.quorum.kraft_version > 0;
+    let is_alone = new_store::is_alone(raft, &replayed.quorum, options);
+    if is_alone && has_lost_all {
+        damage = Some(Fault::Damaged { offset: 0, why: format!("it is empty in epoch {noted_term}") });
+    }
+    let is_alone = is_alone && !has_lost_all;
     let (mut store, (applied, compaction_points)) = match (old, progress, damage) {
         (_, _, Some(fault)) if is_alone => return Err(fault),
         (Ok(store), Some(progress), _) => (store, progress),

@@ -283,6 +283,31 @@ fn rejoins_when_quorum_state_has_a_later_epoch() {
 }
 
 #[test]
+fn founds_no_second_quorum_when_first_voter_lost_its_logs() {
+    let mut world = World::empty(8);
+    world.by_address = true;
+    world.add(1, InitialVoters::Dynamic(vec![voter(1)]));
+    world.broker();
+    world.create("before");
+    for id in [2, 3] {
+        world.add(id, InitialVoters::Join);
+        (1..=id).for_each(|known| world.introduce(known));
+        world.until(3000, |world| world.topics(id) == 1);
+        world.run(300);
+        let token = world.change(1, VoterChange::Add { voter: voter(id), wait: true, timeout_ms: 2000 });
+        world.until(3000, |world| world.changed.get(&token) == Some(&Ok(())));
+    }
+    world.agree();
+    world.kill(1, false);
+    let disk = &mut world.members.get_mut(&1).expect("a member").disk;
+    disk.truncate(0).expect("memory");
+    lose(&mut world, 1, Loss::Store);
+    assert!(world.rejoins(1));
+    assert_votes(&mut world, 1);
+    assert_eq!(world.topics(1), 2);
+}
+
+#[test]
 fn starts_a_new_cluster_only_when_all_voters_run() {
     let mut world = World::empty(7);
     let initial = InitialVoters::Static((1..=3).map(voter).collect());
