@@ -311,6 +311,9 @@ impl Hosting {
                     self.apply_role(replica, assigned, &settings);
                 }
                 self.check_dir(replica, assigned);
+                if before.is_some_and(|before| removes_needed_copy(before, assigned, &settings)) {
+                    drop(replica.sync_ticket());
+                }
             }
             partitions.push(replica);
         }
@@ -424,6 +427,12 @@ impl Hosting {
         let found = found.into_values().map(|(dir, found)| (dir, found.log));
         (if lost { -1 } else { broker_epoch }, found.chain(futures.into_values()).collect())
     }
+}
+
+/// True if a reassignment removes an in-sync replica, and few remain. Acknowledgements have relied on its copy.
+fn removes_needed_copy(before: &Assigned, after: &Assigned, settings: &TopicConfig) -> bool {
+    after.isr.len() < settings.min_insync_replicas.max(2)
+        && before.isr.iter().any(|node| !after.is_replica(*node))
 }
 
 fn brokers(image: &Image) -> Brokers {

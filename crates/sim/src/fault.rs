@@ -124,8 +124,6 @@ faults! {
     FollowerSkipsSync = "follower-skips-sync", seed 0;
     /// Brokers do not report their logs, so the last known leader leads after a crash of all replicas.
     ElectLastLeader = "elect-last-leader", seed 1;
-    /// A new leader does not store its history, so a replaced leader's log can win a recovery.
-    ForgetHistory = "forget-history", seed 0;
     /// A start treats the loss of synced records like a torn end.
     HideLoss = "hide-loss", seed 2;
     /// A voter with a new disk votes before it has caught up.

@@ -165,7 +165,9 @@ fn varint(mut number: u64) -> Vec<u8> {
 fn settings(env: &Env<'_>) -> Arc<Settings> {
     let mut config = ottla_config::Settings::default();
     if env.variant.ends_recovery_wait {
-        config.set("ottla.unclean.recovery.timeout.ms", "600", ottla_config::Origin::Argument);
+        // As in a real cluster, a dead broker is fenced before the timeout.
+        let timeout_ms = (SESSION_MS + 100).to_string();
+        config.set("ottla.unclean.recovery.timeout.ms", &timeout_ms, ottla_config::Origin::Argument);
     }
     Arc::new(Settings {
         node_id: env.node,

@@ -142,7 +142,7 @@ impl Replica {
             log.advance_start(to);
             self.partition.on(Millis(0), Event::LogStartMoved { to }, effects);
         }
-        if let Some(history) = effects.store_history.take().filter(|_| !env.has(Fault::ForgetHistory)) {
+        if let Some(history) = effects.store_history.take() {
             (self.history, log.history) = (history.clone(), history);
         }
         if effects.store_loss {

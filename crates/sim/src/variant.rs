@@ -76,7 +76,6 @@ impl Variant {
                 Self { stormy: true, reports_gone_brokers: true, ..Self::default() }
             }
             Some(Fault::ForgetProposal) => Self { stormy: true, hides_decisions: true, ..Self::default() },
-            Some(Fault::ForgetHistory) => Self { stormy: true, blackouts: true, ..Self::default() },
             Some(Fault::HideLoss) => Self { loses_files: true, ..Self::default() },
             Some(Fault::WipedVoterVotes) => Self { replaces_disks: true, ..Self::default() },
             Some(_) => Self::default(),

@@ -229,6 +229,33 @@ fn syncs_in_the_background_when_a_log_has_rolled() {
 }
 
 #[test]
+fn syncs_when_a_reassignment_removes_the_other_copy() {
+    let node = Node::new();
+    let manager = node.start();
+    let replica = node.create_replicated(&manager, "a", &[1, 2]);
+    manager.append(&replica, &batch(1), &ONE).expect("appended");
+    let change = PartitionChangeRecord {
+        topic_id: replica.id().topic.0,
+        partition_id: 0,
+        replicas: Some(vec![1]),
+        isr: Some(vec![1]),
+        leader: 1,
+        leader_recovery_state: -1,
+        ..Default::default()
+    };
+    node.apply(&manager, change);
+    // The flusher leaves such a small log alone. Only a new high watermark causes a new file.
+    let is_synced = |_| {
+        std::thread::sleep(std::time::Duration::from_millis(10));
+        manager.append(&replica, &batch(1), &ONE).expect("appended");
+        manager.checkpoint();
+        let text = std::fs::read_to_string(node.path().join("recovery-point-offset-checkpoint"));
+        text.expect("reads") != "0\n1\na 0 0\n"
+    };
+    assert!((0..6_000).any(is_synced));
+}
+
+#[test]
 fn finds_offsets_by_position_and_timestamp() {
     let node = Node::new();
     let manager = node.start();
@@ -301,7 +328,7 @@ fn ignores_images_after_the_close() {
     let topic_id = replica.id().topic.0;
     drop(replica);
     manager.close(1).expect("closes");
-    let new_leader = PartitionChangeRecord { topic_id, leader: 1, ..Default::default() };
+    let new_leader = PartitionChangeRecord { topic_id, partition_id: 0, leader: 1, ..Default::default() };
     node.apply(&manager, new_leader);
     node.declare("b", 1);
     node.publish(&manager);

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, wrong};
@@ -13,7 +14,7 @@ pub(super) struct Durability {
     copied: BTreeSet<(Offset, LeaderEpoch)>,
     /// All records before this offset are acknowledged.
     acknowledged: Offset,
-    /// Nodes that lost unsynced records.
+    /// Nodes that lost unsynced records, or whose copy a reassignment took from a single replica.
     hit: BTreeSet<NodeId>,
     /// True if a node lost files.
     has_lost_files: bool,
@@ -92,6 +93,17 @@ impl Oracle {
         for tp in tps {
             self.damaged.insert(node);
             self.partitions.entry(*tp).or_default().durability.hit.insert(node);
+        }
+    }
+
+    /// Notes reassignments that leave one in-sync replica. Its power cut is then the loss of a second copy.
+    pub(super) fn note_removed_copies(&mut self, before: &Image, tps: &[TopicPartitionId]) {
+        for tp in tps {
+            let [old, after] = [before, &self.image].map(|it| it.partition_by_id(tp.topic, tp.partition));
+            if let Some((old, after)) = old.zip(after).filter(|(_, after)| after.isr.len() < 2) {
+                let removed = old.isr.iter().filter(|node| !after.is_replica(**node));
+                self.partitions.entry(*tp).or_default().durability.hit.extend(removed);
+            }
         }
     }
 
