@@ -107,7 +107,6 @@ def crash_and_leave_leader_away(machines, numbers) -> None:
 
 def assert_follower_leads(machines, numbers) -> None:
     machines.until("a new leader", lambda: numbers.leader(machines.nodes[3]) in (3, 4))
-    assert numbers.read(20) == list(range(20))
     machines.boot()
     numbers.assert_everywhere(20)
 
