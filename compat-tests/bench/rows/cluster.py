@@ -59,7 +59,9 @@ def _warm_up(run: Run, nodes: Brokers, cluster: Cluster) -> None:
     _create(nodes, cluster, "warm", 3)
     nodes.load("produce", topic="warm", partitions=3, size=1024, acks="all", count=run.scaled(600_000))
     if run.is_kafka:
-        nodes.load("latency", topic="warm", partitions=3, **run.paced(500, 20))
+        # A JVM compiles a method after 15,000 calls, whatever the scale is. Its compilers then work for a while.
+        nodes.load("latency", topic="warm", partitions=3, size=1024, rate=300, acks="all", seconds=80, warm=1)
+        until("the JVMs to compile their code", lambda: nodes.idle_percent(2) < 30, _PATIENCE)
 
 
 def many_partitions(run: Run) -> None:
