@@ -29,7 +29,7 @@ def three_nodes(run: Run) -> None:
 
 
 def replication(run: Run) -> None:
-    """Measures acks=all with 1 and with 100 partitions. Each row is measured twice, because Kafka starts slowly."""
+    """Measures acks=all with 1 and with 100 partitions. Each row is measured twice."""
     names = {1: "RF 3 acks=all, 1 partition", 100: "RF 3 acks=all, 100 partitions"}
     with run.three() as (nodes, cluster):
         for count in names:
@@ -43,9 +43,12 @@ def replication(run: Run) -> None:
             name = f"{names[count]}, 50/s x 1 KiB"
             run.record_latency(name, result, ("p50", "p99"))
             run.record(f"{name}: CPU per record, us", result["cpu"] / result["records"] * 1e6)
-        for count in [*names] * 2:
+        # Kafka gets faster during the first three loads of each kind.
+        for turn, count in enumerate([*names] * (5 if run.is_kafka else 2), -6 if run.is_kafka else 0):
             records = dict(partitions=count, size=1024, acks="all", count=run.scaled(300_000))
-            run.record_throughput(f"{names[count]}, 1 KiB", nodes.load("produce", topic=f"over-{count}", **records))
+            result = nodes.load("produce", topic=f"over-{count}", **records)
+            if turn >= 0:
+                run.record_throughput(f"{names[count]}, 1 KiB", result)
             os.sync()
 
 
