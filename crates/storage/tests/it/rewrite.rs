@@ -340,6 +340,16 @@ fn leaves_old_or_new_segments_after_a_crash() {
         assert!(content(&log.reader()) == expected(55, clean_to), "second start after step {step}");
     }
 
+    // A power cut keeps the new segment, and still restores an old one.
+    let files = TestDir::new();
+    copy_all(before.path(), files.path());
+    mark_as_replacing(&files);
+    interrupt(files.path(), 8, &new, &old);
+    let second = format!("topic-0/{:020}.log", old[1]);
+    fs::copy(before.path().join(&second), files.path().join(&second)).expect("copies");
+    let (_dir, log, _) = files.reopen(options(), &config());
+    assert!(content(&log.reader()) == expected(45, end));
+
     // After the last step, the checkpoint describes the new segments.
     let files = TestDir::new();
     copy_all(after.path(), files.path());
