@@ -5,6 +5,7 @@ import pytest
 from harness.disks import checks, disk, logs
 from harness.disks.client import Client, error_in, produce_body
 from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
+from harness.wire.connection import Connection, Request
 from harness.wire.raw import build_batch
 
 pytestmark = [
@@ -50,6 +51,25 @@ def test_keeps_records_when_restarted_after_failed_sync(new_machines, file_syste
     machines.cut_power(node)
     machines.boot()
     numbers.assert_everywhere(numbers.count)
+
+
+def test_ends_when_sync_fails_while_controller_waits(new_machines):
+    """A heartbeat to the node's own controller has no answer meanwhile."""
+    machines = new_machines("1", "xfs")
+    node, numbers = machines.nodes[1], Numbers(machines, [1])
+    machines.disks[node].sync()
+    machines.disks[node].refuse_writes()
+    machines.expect_end(node)
+    # These changes are larger than the blocks that the store has reserved.
+    rate = [{"Key": "producer_byte_rate", "Value": 1e9}]
+    users = ([{"EntityType": "user", "EntityName": f"{number:030000}"}] for number in range(200))
+    connection = Connection(node)
+    connection.send(*(Request("AlterClientQuotas", 0, {"Entries": [{"Entity": it, "Ops": rate}]}) for it in users))
+    machines.until("the wait for space", lambda: "waits for disk space" in node.log)
+    connection.close()
+    machines.watch(seconds=0.5)  # two heartbeats
+    numbers.client.ask(node, "Produce", 8, produce_body({PARTITION: numbers.next_batch(500_000)}))
+    machines.until("the end of the node", lambda: not node.alive())
 
 
 @pytest.mark.parametrize("file_system", disk.FILE_SYSTEMS)

@@ -6,6 +6,9 @@ use ottla_config::{BrokerConfig, Settings};
 use ottla_replica::ReplicaManager;
 use tokio::{sync::watch, time::Instant};
 
+/// Time between two checks of the log dirs while a heartbeat has no answer.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
 /// Watches the log dirs of a broker.
 pub struct DirWatch {
     replicas: Arc<ReplicaManager>,
@@ -50,6 +53,16 @@ impl DirWatch {
     /// Notes that a heartbeat has reported this number of failed dirs to the controller.
     pub fn reported(&mut self, dirs: usize) {
         self.reported = self.reported.max(dirs);
+    }
+
+    /// Waits until the process has to end. Returns the reason.
+    pub async fn until_fatal(&mut self) -> String {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            if let Some(why) = self.fatal(Instant::now()) {
+                return why;
+            }
+        }
     }
 
     /// Returns the reason to end the process, in Kafka's words. `None` if the process can continue.

@@ -295,7 +295,12 @@ impl Registration {
                 return why;
             }
             let failed = self.links.replicas.offline_dir_ids().len();
-            wait = match self.heartbeat(false).await {
+            // The controller of this process does not answer while its disk refuses writes.
+            let answer = tokio::select! {
+                answer = self.heartbeat(false) => answer,
+                why = dirs.until_fatal() => return why,
+            };
+            wait = match answer {
                 Ok(answer) => {
                     dirs.reported(failed);
                     logged.clear();
