@@ -9,6 +9,7 @@ use std::{
 
 use ottla_partition::recovery::{self, Expected, Judgement, Loss, judge};
 use ottla_types::{Offset, TopicPartition};
+use rustix::fs::{Advice, fadvise};
 
 use crate::{
     METADATA_TOPIC,
@@ -301,6 +302,8 @@ impl<'a> Rebuild<'a> {
         if checksums && (self.shared.witness.is_doubted() || &*self.partition.topic == METADATA_TOPIC) {
             size = witness::drop_cache(&file, &path)?.unwrap_or(size);
         }
+        // One large read is faster than the kernel's growing read-ahead. This is only a hint.
+        let _ = fadvise(&file, segment.size, None, Advice::WillNeed);
         let mut window = std::mem::take(&mut self.window);
         let mut scanner = Scanner::new(&file, size, if checksums { WHOLE } else { HEADERS }, &mut window);
         let read = |e| Fault::io("read", &path)(e);
