@@ -76,6 +76,7 @@ impl DecisionBuilder<'_, '_> {
     pub(crate) fn broker_lost(&mut self, id: NodeId, epoch: i64, since: Millis) {
         if self.check_broker_epoch(id, epoch).is_ok() && !self.soft.heartbeat_after(id, epoch, since) {
             self.soft.timers.cancel(&Timer::SessionTimeout(id));
+            self.soft.recovery.note_end(id, true);
             self.fence_stale(id);
         }
     }

@@ -6,7 +6,7 @@
 
 mod choice;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_metadata::{BrokerRegistration, Image, Partition, Topic};
 use ottla_partition::recovery::{LogReport, REPORTS_TAG, decode_reports};
@@ -32,8 +32,10 @@ type Reports = Option<BTreeMap<TopicPartitionId, LogReport>>;
 pub(crate) struct Recovery {
     /// Reports in the last heartbeat of each broker's current process.
     reports: BTreeMap<NodeId, Reports>,
-    /// Time of each broker's last heartbeat, unless the broker shuts down.
+    /// Time of each broker's last heartbeat.
     seen: BTreeMap<NodeId, Millis>,
+    /// Brokers whose process has ended on a running machine. Their silence is no sign of a power cut.
+    ended: BTreeSet<NodeId>,
     /// Time of the last heartbeat before each broker's latest crash.
     crashed: BTreeMap<NodeId, Millis>,
     /// Leader epoch of each partition that waits for absent replicas, and the begin of the wait.
@@ -51,9 +53,18 @@ impl Recovery {
         self.crashed.extend(self.seen.get(&node).map(|seen| (node, *seen)));
     }
 
-    /// True if `node` has crashed within `ms` of the last heartbeat of `absent`.
+    /// Notes whether a broker shuts down, or its machine has closed its connections.
+    pub(crate) fn note_end(&mut self, node: NodeId, has_ended: bool) {
+        match has_ended {
+            true => self.ended.insert(node),
+            false => self.ended.remove(&node),
+        };
+    }
+
+    /// True if `node` has crashed within `ms` of the last heartbeat of `absent`, which may have lost power.
     fn crashed_with(&self, node: NodeId, absent: NodeId, ms: i64) -> bool {
-        let times = self.crashed.get(&node).zip(self.seen.get(&absent));
+        let times =
+            self.crashed.get(&node).zip(self.seen.get(&absent)).filter(|_| !self.ended.contains(&absent));
         times.is_some_and(|(crashed, seen)| crashed.0.abs_diff(seen.0) <= ms.unsigned_abs())
     }
 
@@ -91,11 +102,8 @@ impl DecisionBuilder<'_, '_> {
         let field = request.unknown_tagged_fields.get(&REPORTS_TAG);
         let reports: Reports = field.map(|bytes| decode_reports(bytes).into_iter().flatten().collect());
         let has_reports = reports.as_ref().is_some_and(|reports| !reports.is_empty());
-        match request.want_shut_down {
-            // Silence after a shutdown is no sign of a crash.
-            true => self.soft.recovery.seen.remove(&broker.id),
-            false => self.soft.recovery.seen.insert(broker.id, self.ctx.now),
-        };
+        self.soft.recovery.seen.insert(broker.id, self.ctx.now);
+        self.soft.recovery.note_end(broker.id, request.want_shut_down);
         let is_first = self.soft.recovery.reports.insert(broker.id, reports).is_none();
         // A new controller learns only now whether a last known leader can report.
         if has_reports || (is_first && !broker.fenced && field.is_none()) {
