@@ -1,5 +1,6 @@
 """Runs Kafka's cluster tools, and compares their output with transcripts that were recorded from Kafka."""
 
+import difflib
 import os
 import re
 from pathlib import Path
@@ -105,7 +106,8 @@ class Transcript:
             assert settings.TARGET == "kafka", "transcripts are recorded from Kafka: TARGET=kafka"
             file.parent.mkdir(exist_ok=True)
             file.write_text(text)
-        assert text.splitlines() == file.read_text().splitlines()
+        difference = "\n".join(difflib.unified_diff(file.read_text().splitlines(), text.splitlines(), lineterm=""))
+        assert not difference, f"the output differs from {file}:\n{difference}"
 
 
 def metadata_records(tools, node) -> list[tuple[int, str]]:
