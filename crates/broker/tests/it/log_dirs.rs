@@ -9,7 +9,7 @@ use std::{
 use ottla_protocol::{
     StrBytes,
     messages::{
-        AlterReplicaLogDirsRequest, DescribeLogDirsRequest, MetadataRequest,
+        AlterReplicaLogDirsRequest, DescribeLogDirsRequest, MetadataRequest, ProduceRequest,
         alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic},
         metadata_request::MetadataRequestTopic,
     },
@@ -18,7 +18,7 @@ use ottla_records::Producer;
 
 use crate::support::{
     Client, Home, Node, TIMEOUT,
-    requests::{batch, create_topic, produce, read_all, topic_name},
+    requests::{PRODUCE, batch, create_topic, produce, produce_request, read_all, topic_name},
 };
 
 const TOPIC: &str = "spread";
@@ -163,7 +163,11 @@ fn exits_when_the_metadata_log_dir_has_failed() {
     create_topic(&mut client, TOPIC, 2, &[]);
     let fails = described(&mut client)[0].1[0];
     pull(&dirs.path("a").join(format!("{TOPIC}-{fails}")), &dirs.path("gone"));
-    assert_eq!(produce(&mut client, TOPIC, fails, plain("lost")).error_code, STORAGE_ERROR);
+    client.send(PRODUCE, &produce_request(TOPIC, fails, plain("lost"), -1)).expect("sent");
+    // The process ends at once, perhaps before it has answered.
+    if let Some(answer) = client.try_receive::<ProduceRequest>(PRODUCE) {
+        assert_eq!(answer.responses[0].partition_responses[0].error_code, STORAGE_ERROR);
+    }
     let (status, output) = node.end();
     assert_eq!(status.code(), Some(1), "{output}");
     assert!(output.contains("Shutdown broker because the metadata log dir"), "{output}");
