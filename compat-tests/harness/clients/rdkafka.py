@@ -141,7 +141,19 @@ def commit(bootstrap: str, group: str, *places: TopicPartition) -> None:
 def end_offsets(client: Consumer, topic: str) -> dict[int, int]:
     """Returns the high watermark of each partition."""
     partitions = client.list_topics(topic, timeout=settings.PATIENCE).topics[topic].partitions
-    return {p: client.get_watermark_offsets(TopicPartition(topic, p), timeout=settings.PATIENCE)[1] for p in partitions}
+
+    def marks(partition: int) -> tuple[int, int] | None:
+        try:
+            return client.get_watermark_offsets(TopicPartition(topic, partition), timeout=settings.PATIENCE)
+        except KafkaException as error:
+            # A new leader gives this answer until its followers have fetched (KIP-207).
+            if error.args[0].code() != KafkaError.OFFSET_NOT_AVAILABLE:
+                raise
+            return None
+
+    return {
+        partition: until(f"the end of {topic}-{partition}", lambda: marks(partition))[1] for partition in partitions
+    }
 
 
 def read_all(bootstrap: str, topic: str, **config) -> list[Message]:
