@@ -146,9 +146,12 @@ impl LogLevels {
     /// True if there is a logger with this name.
     pub fn has(&self, logger: &str) -> bool {
         let is_below = |name: &str, dot| logger.strip_prefix(name).is_some_and(|rest| rest.starts_with(dot));
-        self.all().contains_key(logger)
-            || PACKAGES.iter().any(|package| is_below(package, "."))
-            || MODULES.iter().any(|(module, _)| is_below(module, "::"))
+        logger == ROOT_LOGGER
+            || self.own.contains_key(logger)
+            || PACKAGES.iter().any(|package| logger == *package || is_below(package, "."))
+            || MODULES.iter().any(|(module, kafkas)| {
+                logger == *module || kafkas.contains(&logger) || is_below(module, "::")
+            })
     }
 
     /// Returns the level of a logger: its own one, else that of the nearest logger above it.
