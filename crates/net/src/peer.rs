@@ -11,13 +11,15 @@ mod security;
 
 use std::{io, ops::RangeInclusive, sync::Arc, time::Duration};
 
+use bytes::Bytes;
+use futures::{FutureExt, future::BoxFuture};
 use ottla_metrics::Channel;
 use ottla_protocol::{DecodeError, EncodeError, Request};
 use rustix::net::sockopt;
 use tokio::{
     net::TcpStream,
     sync::Mutex,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep_until, timeout, timeout_at},
 };
 use tracing::debug;
 
@@ -27,7 +29,7 @@ pub use security::PeerSecurity;
 pub(crate) use security::connect;
 
 use crate::BufferPool;
-use link::Link;
+use link::{Encoded, Link};
 
 /// First API key of Ottla's own APIs. ApiVersions does not list them.
 const PRIVATE_KEYS: i16 = 30_000;
@@ -173,22 +175,42 @@ impl Peer {
         request: impl FnOnce(i16) -> R,
     ) -> Result<(i16, R::Response), PeerError> {
         let deadline = Instant::now() + limit;
-        let Ok(link) = tokio::time::timeout_at(deadline, self.link()).await else {
-            return Err(PeerError::TimedOut);
-        };
-        let link = link?;
+        let link = self.link_until(deadline).await?;
         let version = link.version(R::KEY, &versions).ok_or(PeerError::Unsupported { api: R::KEY })?;
-        let request = request(version);
-        let answer = link.ask(version, &self.0.options.client_id, &request);
-        match tokio::time::timeout_at(deadline, answer).await {
-            Ok(answer) => Ok((version, answer?)),
-            Err(_) => {
-                // Answers come in order, so the answers to later requests would not come either.
-                debug!("{self:?}: no answer to API key {} in time", R::KEY);
-                link.close();
-                Err(PeerError::TimedOut)
+        let encoded = link.encode(version, &self.0.options.client_id, &request(version))?;
+        let body = self.answer_until(deadline, &link, encoded).await?;
+        Ok((version, link.decode::<R>(version, body)?))
+    }
+
+    // The next two futures are boxed. Otherwise the compiler would repeat their code for each request type and crate.
+
+    fn link_until(&self, deadline: Instant) -> BoxFuture<'_, Result<Arc<Link>, PeerError>> {
+        async move {
+            match self.open_link() {
+                Some(link) => Ok(link),
+                // The state of a handshake is large, so only a new connection allocates it.
+                None => timeout_at(deadline, self.link().boxed()).await.unwrap_or(Err(PeerError::TimedOut)),
             }
         }
+        .boxed()
+    }
+
+    fn answer_until<'a>(
+        &'a self,
+        deadline: Instant,
+        link: &'a Link,
+        request: Encoded,
+    ) -> BoxFuture<'a, Result<Bytes, PeerError>> {
+        async move {
+            let key = request.key;
+            timeout_at(deadline, link.exchange(request)).await.unwrap_or_else(|_| {
+                // Answers come in order, so the answers to later requests would not come either.
+                debug!("{self:?}: no answer to API key {key} in time");
+                link.close();
+                Err(PeerError::TimedOut)
+            })
+        }
+        .boxed()
     }
 
     /// Closes the connection. Requests in flight fail with [`PeerError::Disconnected`], and the next request
@@ -204,9 +226,6 @@ impl Peer {
     }
 
     async fn link(&self) -> Result<Arc<Link>, PeerError> {
-        if let Some(link) = self.open_link() {
-            return Ok(link);
-        }
         let mut attempts = self.0.state.lock().await;
         // Another caller may have connected meanwhile.
         if let Some(link) = self.open_link() {

@@ -10,6 +10,7 @@
 mod auto_create;
 mod catch_up;
 mod forward;
+mod search;
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
@@ -21,10 +22,7 @@ use ottla_metrics::Metrics;
 use ottla_net::peer::{Peer, PeerError, PeerOptions};
 use ottla_types::{ErrorCode, NodeId};
 use parking_lot::Mutex;
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep, timeout_at},
-};
+use tokio::{sync::watch, time::timeout_at};
 use tracing::{debug, warn};
 
 use crate::{
@@ -33,6 +31,7 @@ use crate::{
     support::log_once::LogOnce,
 };
 pub(crate) use forward::Forwarded;
+use search::{Search, Target};
 
 /// Parts that [`Controllers`] needs to find the active controller.
 pub struct ControllerAccess {
@@ -190,54 +189,26 @@ impl Inner {
     }
 
     async fn search<Q: Question>(&self, question: &Q) -> Result<Q::Answer, ErrorCode> {
-        let channel = question.channel();
-        let deadline = Instant::now() + channel.timeout();
-        let mut leader = self.access.leader.clone();
-        let mut status = self.access.quorum.as_ref().map(|quorum| quorum.status());
+        let mut search = Search::new(self, question.channel());
         loop {
-            let address = leader.borrow_and_update().clone();
-            if let Some(status) = &mut status {
-                status.borrow_and_update();
-            }
-            let answer = if let Some(quorum) = self.active_quorum() {
-                // The quorum's task has ended, so nothing changes its status any more.
-                if quorum.status().has_changed().is_err() {
-                    return Err(ErrorCode::NOT_CONTROLLER);
+            let answer = match search.target()? {
+                Target::Here(quorum) => question.ask_here(quorum).await,
+                Target::Peer(address, peer) => {
+                    let answer = timeout_at(search.deadline, question.ask_peer(&peer)).await;
+                    let answer = answer.map_err(|_| ErrorCode::REQUEST_TIMED_OUT)?;
+                    answer.unwrap_or_else(|error| Err(code_of(&address, &error)))
                 }
-                question.ask_here(&**quorum).await
-            } else if let Some(address) = address.filter(|address| address.id != self.access.node_id) {
-                let peer = self.connections.at(channel, &address.host, address.port);
-                let answer = timeout_at(deadline, question.ask_peer(&peer)).await;
-                let answer = answer.map_err(|_| ErrorCode::REQUEST_TIMED_OUT)?;
-                answer.unwrap_or_else(|error| Err(code_of(&address, &error)))
-            } else {
-                Err(ErrorCode::NOT_CONTROLLER)
+                Target::Unknown => Err(ErrorCode::NOT_CONTROLLER),
             };
-            match answer {
-                Err(ErrorCode::NOT_CONTROLLER) => {}
-                Ok(answer) => {
-                    if question.changes_metadata() {
-                        self.catch_up().await;
-                    }
-                    return Ok(answer);
-                }
-                refused => return refused,
+            if answer.is_ok() && question.changes_metadata() {
+                self.catch_up().await;
             }
-            let news = async {
-                tokio::select! {
-                    // After an error, the sender is gone and only the timer is left.
-                    Ok(()) = leader.changed() => {}
-                    Some(Ok(())) = changed(status.as_mut()) => {}
-                    () = sleep(RETRY) => {}
-                }
-            };
-            timeout_at(deadline, news).await.map_err(|_| ErrorCode::NOT_CONTROLLER)?;
+            if !matches!(answer, Err(ErrorCode::NOT_CONTROLLER)) {
+                return answer;
+            }
+            search.pause().await?;
         }
     }
-}
-
-async fn changed<T>(watch: Option<&mut watch::Receiver<T>>) -> Option<Result<(), watch::error::RecvError>> {
-    Some(watch?.changed().await)
 }
 
 /// Returns the code for a request without an answer. `NOT_CONTROLLER` means that another attempt may succeed.

@@ -42,6 +42,15 @@ const RENEWAL: f64 = 0.8;
 
 type Answer = Result<Bytes, PeerError>;
 
+/// A request of any API, as bytes.
+pub(super) struct Encoded {
+    pub(super) key: i16,
+    frame: Bytes,
+    correlation_id: i32,
+    /// True if the header of the answer has tagged fields (KIP-482).
+    answer_has_tags: bool,
+}
+
 /// A request that waits to be written.
 struct Outgoing {
     frame: Bytes,
@@ -158,7 +167,7 @@ impl Link {
 
     /// Sends a request that every peer answers, and waits for the answer.
     pub(super) async fn probe(&self, client_id: &str) -> Result<(), PeerError> {
-        self.exchange(0, client_id, &ApiVersionsRequest::default()).await.map(drop)
+        self.exchange(self.encode(0, client_id, &ApiVersionsRequest::default())?).await.map(drop)
     }
 
     /// Returns the highest version of an API within `ours` that both sides support.
@@ -178,20 +187,32 @@ impl Link {
         client_id: &str,
         request: &R,
     ) -> Result<R::Response, PeerError> {
-        let mut body = self.exchange(version, client_id, request).await?;
+        let body = self.exchange(self.encode(version, client_id, request)?).await?;
+        self.decode::<R>(version, body)
+    }
+
+    /// Encodes a request with the next correlation id.
+    pub(super) fn encode<R: Request>(
+        &self,
+        version: i16,
+        client_id: &str,
+        request: &R,
+    ) -> Result<Encoded, PeerError> {
+        let correlation_id = self.correlation_ids.fetch_add(1, Ordering::Relaxed);
+        let frame = encode_request(version, correlation_id, Some(client_id), request)?;
+        let answer_has_tags = R::Response::header_version(version) >= 1;
+        Ok(Encoded { key: R::KEY, frame, correlation_id, answer_has_tags })
+    }
+
+    /// Decodes the body of an answer. Closes the connection if the body is malformed.
+    pub(super) fn decode<R: Request>(&self, version: i16, mut body: Bytes) -> Result<R::Response, PeerError> {
         let answer = ottla_protocol::decode_response(R::KEY, version, &mut body);
         Ok(answer.inspect_err(|_| self.close())?)
     }
 
     /// Sends a request and returns the body of its answer.
-    async fn exchange<R: Request>(
-        &self,
-        version: i16,
-        client_id: &str,
-        request: &R,
-    ) -> Result<Bytes, PeerError> {
-        let correlation_id = self.correlation_ids.fetch_add(1, Ordering::Relaxed);
-        let frame = encode_request(version, correlation_id, Some(client_id), request)?;
+    pub(super) async fn exchange(&self, request: Encoded) -> Result<Bytes, PeerError> {
+        let Encoded { frame, correlation_id, answer_has_tags, .. } = request;
         let (reply, answer) = oneshot::channel();
         self.metrics.requests.add(1);
         self.metrics.bytes_out.add(frame.len() as u64);
@@ -202,7 +223,7 @@ impl Link {
         self.previous.lock().take();
         self.metrics.responses.add(1);
         self.metrics.bytes_in.add(frame.len() as u64);
-        if R::Response::header_version(version) >= 1 {
+        if answer_has_tags {
             let tags = tag_section_len(&frame, &Limits::KAFKA).inspect_err(|_| self.close());
             frame.advance(tags.map_err(DecodeError::from)?);
         }
@@ -234,7 +255,7 @@ impl Link {
         if version >= 5 {
             request = request.with_node_id(-1);
         }
-        let mut body = self.exchange(version, client_id, &request).await?;
+        let mut body = self.exchange(self.encode(version, client_id, &request)?).await?;
         let refused =
             body.first_chunk::<2>().is_some_and(|code| i16::from_be_bytes(*code) == UNSUPPORTED_VERSION);
         let version = if refused { 0 } else { version };

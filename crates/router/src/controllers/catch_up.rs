@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use futures::{FutureExt, TryFutureExt, future::BoxFuture};
 use ottla_net::peer::PeerError;
 use ottla_protocol::messages::{
     DescribeQuorumRequest, DescribeQuorumResponse, TopicName,
@@ -20,17 +21,18 @@ use super::{Channel, Inner, RETRY};
 const LAG: Duration = Duration::from_secs(1);
 
 impl Inner {
-    /// Waits until this node's image has everything that is committed now.
-    pub(super) async fn catch_up(&self) {
+    /// Waits until this node's image has everything that is committed now. Boxed, so that all request types share the code.
+    pub(super) fn catch_up(&self) -> BoxFuture<'_, ()> {
         let caught_up = async {
             if let Some(end) = self.high_watermark().await {
                 self.access.image.watch().until(|image| image.position.offset + 1 >= end).await;
             }
         };
-        if timeout(LAG, caught_up).await.is_err() {
+        let give_up = |_| {
             self.access.metrics.catch_up_timeouts.add(1);
             debug!("Answering a change before this node has applied it: the image lags by more than {LAG:?}");
-        }
+        };
+        timeout(LAG, caught_up).unwrap_or_else(give_up).boxed()
     }
 
     /// Requests the high watermark of the metadata log from the active controller. Returns `None` if the controller refuses,
