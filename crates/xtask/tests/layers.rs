@@ -155,6 +155,7 @@ fn sources_have_no_unfinished_marks() {
         concat!("FIX", "ME"),
         concat!("TO", "DO"),
         concat!("XX", "X:"),
+        concat!("#[ig", "nore"),
         concat!("dbg", "!("),
         concat!("todo", "!("),
         concat!("unimplemented", "!("),

@@ -28,9 +28,6 @@ use crate::support::{
     },
 };
 
-/// One out of this many single-byte changes is sent. The number is prime, so that over all requests each
-/// position and each kind of change occurs.
-const STRIDE: usize = 101;
 /// Number of changed requests that are sent on one connection before an answer is read.
 const AT_ONCE: usize = 24;
 /// First possible position of a request's body: after length, key, version and correlation id.
@@ -149,10 +146,17 @@ fn truncations(frame: &[u8]) -> impl Iterator<Item = Vec<u8>> + '_ {
     })
 }
 
-/// Returns copies of the frame with one changed byte, for one in [`STRIDE`] of all changes. `at` counts over
+/// Returns the distance between the single-byte changes that are sent. `scripts/test fuzz` sets a smaller one.
+/// The number is prime, so that over all requests each position and each kind of change occurs.
+#[expect(clippy::disallowed_methods, reason = "the long run sets the size of this test")]
+fn stride() -> usize {
+    std::env::var("MUTATION_STRIDE").map_or(503, |number| number.parse().expect("a number"))
+}
+
+/// Returns copies of the frame with one changed byte, for one in [`stride`] of all changes. `at` counts over
 /// all frames.
 fn changes<'a>(frame: &'a [u8], at: &'a mut usize) -> impl Iterator<Item = Vec<u8>> + 'a {
-    let end = (frame.len() - HEAD) * 255;
+    let (end, stride) = ((frame.len() - HEAD) * 255, stride());
     std::iter::from_fn(move || {
         if *at >= end {
             *at -= end;
@@ -160,7 +164,7 @@ fn changes<'a>(frame: &'a [u8], at: &'a mut usize) -> impl Iterator<Item = Vec<u
         }
         let mut changed = frame.to_vec();
         changed[HEAD + *at / 255] ^= 1 + (*at % 255) as u8;
-        *at += STRIDE;
+        *at += stride;
         Some(changed)
     })
 }

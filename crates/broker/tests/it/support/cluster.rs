@@ -2,9 +2,8 @@
 
 use std::{
     collections::BTreeMap,
-    net::{SocketAddr, TcpListener},
+    net::{SocketAddr, TcpListener, UdpSocket},
     path::PathBuf,
-    sync::atomic::{AtomicU32, Ordering},
     time::Duration,
 };
 
@@ -17,16 +16,15 @@ pub const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 const FIRST_PORT: u16 = 12_000;
 const PORTS: u32 = 12_000;
 
-/// Returns ports that were free a moment ago. This process gets each port only once.
+/// Returns ports that were free a moment ago. No other test gets them until this process ends.
 pub fn ports<const N: usize>() -> [u16; N] {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let start = std::process::id().wrapping_mul(101);
-    let mut candidates = std::iter::repeat_with(|| {
-        let at = start.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % PORTS;
-        FIRST_PORT + u16::try_from(at).expect("a port")
-    });
-    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    std::array::from_fn(|_| candidates.find(is_free).expect("they do not end"))
+    let start = std::process::id().wrapping_mul(101) % PORTS;
+    let mut candidates =
+        (start..start + PORTS).map(|at| FIRST_PORT + u16::try_from(at % PORTS).expect("a port"));
+    // The UDP port of the same number is a lock among test processes. It also holds while a node is stopped.
+    let lock = |port: u16| UdpSocket::bind(("127.0.0.1", port)).map(std::mem::forget).is_ok();
+    let is_free = |port: &u16| lock(*port) && TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    std::array::from_fn(|_| candidates.find(is_free).expect("a free port"))
 }
 
 /// Directory and configuration of a node. They outlive its process.
