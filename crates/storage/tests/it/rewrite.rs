@@ -269,13 +269,7 @@ fn mark_as_replacing(files: &TestDir) {
 
 fn copy_all(from: &Path, to: &Path) {
     for name in ["", "topic-0", support::STORE] {
-        let from = from.join(name);
-        fs::create_dir_all(to.join(name)).expect("creates");
-        for entry in fs::read_dir(&from).expect("lists").map(|entry| entry.expect("lists")) {
-            if entry.file_type().expect("a type").is_file() {
-                fs::copy(entry.path(), to.join(name).join(entry.file_name())).expect("copies");
-            }
-        }
+        support::copy(&from.join(name), &to.join(name));
     }
 }
 

@@ -2,7 +2,10 @@
 #![allow(dead_code, missing_docs, unreachable_pub, reason = "each test file uses a part")]
 
 use std::{
+    collections::BTreeSet,
+    fs,
     os::unix::fs::FileExt,
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicI64, Ordering},
@@ -49,7 +52,7 @@ impl TestDir {
         Self { temporary, clock: Arc::default() }
     }
 
-    pub fn path(&self) -> &std::path::Path {
+    pub fn path(&self) -> &Path {
         self.temporary.path()
     }
 
@@ -68,12 +71,23 @@ impl TestDir {
     }
 }
 
-/// Copies a directory's files, but no directories in it.
-pub fn copy(from: &std::path::Path, to: &std::path::Path) {
-    std::fs::create_dir_all(to).expect("creates");
-    for entry in std::fs::read_dir(from).expect("lists") {
-        let entry = entry.expect("lists");
-        std::fs::copy(entry.path(), to.join(entry.file_name())).expect("copies");
+/// Copies a directory's files, but no directories in it. RocksDB replaces files in the background, so the copy begins again
+/// until no file has changed meanwhile.
+pub fn copy(from: &Path, to: &Path) {
+    let list = || {
+        let files = fs::read_dir(from).expect("lists").map(|entry| entry.expect("lists").path());
+        let files = files.filter(|file| !file.is_dir());
+        files.map(|file| (file.metadata().ok().map(|found| found.len()), file)).collect::<BTreeSet<_>>()
+    };
+    fs::create_dir_all(to).expect("creates");
+    loop {
+        let files = list();
+        let target = |file: &Path| to.join(file.file_name().expect("has a name"));
+        let copied = files.iter().try_for_each(|(_, file)| fs::copy(file, target(file)).map(drop));
+        if list() == files {
+            return copied.expect("copies");
+        }
+        files.iter().for_each(|(_, file)| drop(fs::remove_file(target(file))));
     }
 }
 
