@@ -1,8 +1,10 @@
 """Fixtures for the broker under test, topics and JVMs. Also reports tests that do not apply to the target."""
 
+import functools
 import itertools
 import os
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -120,6 +122,13 @@ def is_wanted(item, config) -> bool:
     return not long or bool(config.option.keyword) or item.path in files
 
 
+@functools.cache
+def has_root() -> bool:
+    """True if this process may mount and change networks. Root in most containers may not."""
+    probe = ["unshare", "--mount", "--net", "true"]
+    return os.geteuid() == 0 and subprocess.run(probe, capture_output=True).returncode == 0
+
+
 def pytest_collection_modifyitems(config, items):
     config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item, config)])
     items[:] = [item for item in items if is_wanted(item, config)]
@@ -130,7 +139,7 @@ def pytest_collection_modifyitems(config, items):
             assert not item.get_closest_marker("xdist_group"), f"{item.nodeid} is heavy: remove its xdist_group"
             item.add_marker(pytest.mark.xdist_group("heavy"))
         for mark in item.iter_markers("root"):
-            if os.geteuid() != 0:
+            if not has_root():
                 (reason,) = [*mark.args, *mark.kwargs.values()]
                 item.add_marker(pytest.mark.skip(reason=f"{NOT_APPLICABLE}needs root: {reason}"))
         for mark in item.iter_markers("only"):

@@ -16,6 +16,7 @@ const ONE: AppendOptions<'static> =
 const CHILD: &str = "OTTLA_REPLICA_FULL_DISK";
 
 /// Runs one test of this file again, with temporary directories on a disk of 96 MB.
+/// The names of the callers end with `_a_small_disk`, so that `scripts/test` can leave them out without user namespaces.
 fn on_a_small_disk(test: &str) {
     let disk = tempfile::tempdir().expect("a temporary directory");
     let script = "mount -t tmpfs -o size=96m tmpfs \"$0\" && exec \"$@\"";
@@ -48,7 +49,7 @@ fn write_other_file(node: &Node, bytes: u64) {
 }
 
 #[test]
-fn closes_cleanly_on_a_full_disk() {
+fn closes_cleanly_after_filling_a_small_disk() {
     on_a_small_disk("child_closes_on_a_full_disk");
 }
 
@@ -73,7 +74,7 @@ fn child_closes_on_a_full_disk() {
 }
 
 #[test]
-fn compacts_single_segments_on_a_nearly_full_disk() {
+fn compacts_single_segments_on_a_small_disk() {
     on_a_small_disk("child_compacts_on_a_nearly_full_disk");
 }
 
@@ -117,7 +118,7 @@ fn compacted(node: &Node, manager: &Arc<ReplicaManager>, segment_bytes: &str, ke
 }
 
 #[test]
-fn compacts_a_segment_larger_than_the_free_space() {
+fn compacts_segment_larger_than_room_on_a_small_disk() {
     on_a_small_disk("child_compacts_a_large_segment");
 }
 

@@ -14,6 +14,7 @@ use support::{TestDir, batch, meta, partition, read_all, simple, topic_id};
 const DISK: &str = "OTTLA_STORAGE_FULL_DISK";
 
 /// Runs one test of this file again, with a disk of `megabytes` MB.
+/// The names of the callers end with `_a_small_disk`, so that `scripts/test` can leave them out without user namespaces.
 fn on_a_small_disk(test: &str, megabytes: u32) {
     let files = TestDir::new();
     let script = format!("mount -t tmpfs -o size={megabytes}m tmpfs \"$0\" && exec \"$@\"");
@@ -29,7 +30,7 @@ fn on_a_small_disk(test: &str, megabytes: u32) {
 }
 
 #[test]
-fn goes_on_after_a_full_disk() {
+fn goes_on_after_filling_a_small_disk() {
     on_a_small_disk("child_fills_the_disk", 24);
 }
 
@@ -88,7 +89,7 @@ fn child_fills_the_disk() {
 }
 
 #[test]
-fn compaction_leaves_the_end_of_the_disk_free() {
+fn compaction_leaves_room_on_a_small_disk() {
     on_a_small_disk("child_compacts_until_the_disk_is_nearly_full", 64);
 }
 
@@ -126,7 +127,7 @@ fn child_compacts_until_the_disk_is_nearly_full() {
 }
 
 #[test]
-fn store_goes_on_after_a_full_disk() {
+fn store_goes_on_after_filling_a_small_disk() {
     on_a_small_disk("child_fills_the_disk_of_the_store", 24);
 }
 
@@ -162,7 +163,7 @@ fn fill_with_zeros(path: &Path) {
 }
 
 #[test]
-fn truncates_completely_or_not_at_all_on_a_full_disk() {
+fn truncates_all_or_nothing_after_filling_a_small_disk() {
     on_a_small_disk("child_truncates_on_a_full_disk", 64);
 }
 
