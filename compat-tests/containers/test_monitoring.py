@@ -120,10 +120,11 @@ def test_each_alert_finds_its_series(prometheus, load):
     until("all alerts", lambda: all(rule["health"] == "ok" for rule in rules(prometheus)))
     assert len(rules(prometheus)) > 5
     for rule in rules(prometheus):
-        # Without the comparison, the query has series also while there is nothing to report.
-        value, compared = re.subn(r" (==|!=|<|>) [\d.]+$", "", rule["query"])
-        assert compared == 1, rule["query"]
-        found(prometheus, load, value)
+        for condition in rule["query"].split(" and "):
+            # Without the comparison, the query has series also while there is nothing to report.
+            value, compared = re.subn(r" (==|!=|<|>) [\d.]+$", "", condition)
+            assert compared == 1, rule["query"]
+            found(prometheus, load, value)
     assert [rule["name"] for rule in rules(prometheus) if rule["state"] == "firing"] == []
 
 
