@@ -146,7 +146,8 @@ def test_readers_go_on_while_segments_are_deleted_and_compacted(new_broker):
         try:
             for first in range(0, 4_800, 400):
                 # Compaction removes records of the few keys that repeat. Retention removes the others.
-                records = [compaction.record(n, keys=40 if n % 2 else 1_000_000) for n in range(first, first + 400)]
+                # The keys that repeat come first, because compaction never reaches the active segment.
+                records = [compaction.record(first + n, keys=40 if n < 200 else 1_000_000) for n in range(400)]
                 sent = compaction.produce(broker.bootstrap, name, records)
                 written = {message.key(): message.offset() for message in sent}
                 seen = read(tail, lambda ends: ends.get(0) == first + 399)
