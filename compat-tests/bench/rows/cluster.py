@@ -36,7 +36,6 @@ def replication(run: Run) -> None:
             _create(nodes, cluster, f"over-{count}", count)
         _warm_up(run, nodes, cluster)
         # Latencies come first, so that the disk has nothing left to write from other loads.
-        os.sync()
         for count in [*names] * 2:
             # Kafka falls behind at 200 records per second on two slow processors.
             result = nodes.load("latency", topic=f"over-{count}", partitions=count, **run.paced(50, 10))
@@ -65,6 +64,8 @@ def _warm_up(run: Run, nodes: Brokers, cluster: Cluster) -> None:
         # A JVM compiles a method after 15,000 calls, whatever the scale is. Its compilers then work for a while.
         nodes.load("latency", topic="warm", partitions=3, size=1024, rate=300, acks="all", seconds=80, warm=1)
         until("the JVMs to compile their code", lambda: nodes.idle_percent(2) < 30, _PATIENCE)
+    # The nodes share one disk. Its next sync would stall the controllers, and slow down the measured load.
+    os.sync()
 
 
 def many_partitions(run: Run) -> None:
