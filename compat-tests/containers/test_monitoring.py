@@ -120,7 +120,7 @@ def test_each_alert_finds_its_series(prometheus, load):
     until("all alerts", lambda: all(rule["health"] == "ok" for rule in rules(prometheus)))
     assert len(rules(prometheus)) > 5
     for rule in rules(prometheus):
-        for condition in rule["query"].split(" and "):
+        for condition in re.split(r" (?:or|and|and on ?\(.*?\)) (?!on\b)", rule["query"]):
             # Without the comparison, the query has series also while there is nothing to report.
             value, compared = re.subn(r" (==|!=|<|>) [\d.]+$", "", condition)
             assert compared == 1, rule["query"]

@@ -31,6 +31,29 @@ groups:
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         annotations:
           summary: "{{ $value }} log directories of {{ $labels.instance }} have failed"
+      - alert: LogDirectoryFull
+        expr: ottla_log_dir_full == 1
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes, because {{ $labels.logDirectory }} is full. Delete records or topics"
+      - alert: LogDirectoryAlmostFull
+        expr: ottla_log_dir_free_bytes / ottla_log_dir_size_bytes < 0.1
+        for: 5m
+        annotations:
+          summary: "Only {{ $value | humanizePercentage }} of {{ $labels.logDirectory }} on {{ $labels.instance }} is free"
+      - alert: LogDirectoryHangs
+        expr: ottla_log_dir_hung == 1
+        annotations:
+          summary: "The disk of {{ $labels.logDirectory }} on {{ $labels.instance }} does not answer"
+      # The second half covers damage that a broker finds before the first scrape.
+      - alert: DamageFound
+        expr: increase(ottla_log_dir_damage_found_total[1h]) > 0 or ottla_log_dir_damage_found_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged records in {{ $labels.logDirectory }}. Check the disk"
+      - alert: DamageNotRepaired
+        expr: ottla_replicas_damaged > 0
+        for: 10m
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} stay damaged. The broker's log names the offsets and the remedy"
       - alert: ReplicasHaveLostRecords
         expr: ottla_replica_losses_total > 0 and time() - process_start_time_seconds < 3600
         annotations:

@@ -67,7 +67,7 @@ def test_own_dashboard_and_alerts_find_their_metrics(monitored):
     panels = json.loads((OWN / "grafana-dashboard.json").read_text())["panels"]
     queries = [target["expr"] for panel in panels for target in panel["targets"]]
     queries += re.findall(r"expr: (.*)", (OWN / "alerts.yml").read_text())
-    asked = set(re.findall(r"\b(?:kafka|process)_\w+", " ".join(queries)))
+    asked = set(re.findall(r"\b(?:kafka|ottla|process)_\w+", " ".join(queries)))
     use(monitored.broker, "own")
     assert len(asked) > 15 and asked <= {name for name, _ in monitored.samples()}
 
