@@ -1,7 +1,7 @@
-"""Real file systems in image files, which can lose power and refuse writes. This needs root and loop devices.
+"""Real file systems in image files, which can lose power, refuse writes, hang and fill.
 
 A power cut is the shutdown ioctl without a flush of the journal. Only data that has reached the device stays. A drive
-that reorders or tears writes in its own cache is not modelled.
+that reorders or tears writes in its own cache is not modelled. The disks need root and loop devices.
 """
 
 import ctypes
@@ -21,6 +21,8 @@ FILE_SYSTEMS = {"ext4": (128, ("mkfs.ext4", "-q", "-b", "4096")), "xfs": (300, (
 #: EXT4_IOC_SHUTDOWN, which is also XFS_IOC_GOINGDOWN, and its flag NOLOGFLUSH.
 _SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
 _CLONE_FS, _CLONE_NEWNS, _SYNC_FILE_RANGE_WRITE = 0x200, 0x20000, 2
+#: The longest freeze in seconds. Then the file system thaws, even if the test itself waits for the disk.
+_LONGEST_FREEZE = 600
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -28,10 +30,13 @@ class NoDisks(Exception):
     """Image files cannot be mounted here. The text has the reason and the remedy."""
 
 
-def _attempt(*command: str | Path) -> subprocess.CompletedProcess:
+def _environment() -> dict[str, str]:
     # The tools are in sbin, which is not in every PATH.
-    environment = os.environ | {"PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin"}
-    return subprocess.run(command, capture_output=True, text=True, env=environment)
+    return os.environ | {"PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin"}
+
+
+def _attempt(*command: str | Path) -> subprocess.CompletedProcess:
+    return subprocess.run(command, capture_output=True, text=True, env=_environment())
 
 
 def _run(*command: str | Path) -> None:
@@ -88,7 +93,7 @@ class Disk:
 
     def __init__(self, place: Path, file_system: str):
         self.place, self.file_system = place, file_system
-        self.memory = place.with_name("device")
+        self.memory = place.with_name(f"{place.name}-device")
         self.image = self.memory / "image"
         self.megabytes, self._mkfs = FILE_SYSTEMS[file_system]
         self._reserved = False
@@ -98,14 +103,17 @@ class Disk:
     def create(self) -> None:
         """Formats and mounts the empty file system."""
         self.place.mkdir()
-        self.memory.mkdir()
-        _run("mount", "-t", "tmpfs", "-o", f"size={self.megabytes + 1}m", "tmpfs", self.memory)
+        self._create_device()
         self.image.touch()
         os.truncate(self.image, self.megabytes << 20)
         _run(*self._mkfs, self.image)
         self._mount()
         shutil.rmtree(self.place / "lost+found", ignore_errors=True)
         self.sync()
+
+    def _create_device(self) -> None:
+        self.memory.mkdir()
+        _run("mount", "-t", "tmpfs", "-o", f"size={self.megabytes + 1}m", "tmpfs", self.memory)
 
     def _mount(self) -> None:
         # Without `noinit_itable`, ext4 fills its inode tables in the background.
@@ -162,6 +170,35 @@ class Disk:
             self.remount()
         probe.unlink(missing_ok=True)
 
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Lets all writes hang until the block ends. A process that waits for the disk cannot be killed meanwhile.
+
+        Another process thaws the file system when its input ends, so also if this one is killed."""
+        # On a plain directory, the command would freeze the machine's own file system.
+        assert os.path.ismount(self.place), f"{self.place} is not mounted"
+        script = f'trap "" PIPE TERM; fsfreeze -f "$0" || exit; echo; read -t {_LONGEST_FREEZE}; fsfreeze -u "$0"'
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        command = ["bash", "-c", script, self.place]
+        with subprocess.Popen(command, env=_environment(), start_new_session=True, **pipes) as guard:
+            assert guard.stdout.readline(), f"freezing {self.place} failed"
+            yield
+        assert guard.returncode == 0, f"thawing {self.place} failed"
+
+    @contextmanager
+    def filled(self) -> Iterator[None]:
+        """Lets another file take all free space until the block ends."""
+        filler, size, step = self.place / "filler", 0, self.megabytes << 20
+        with _opened(filler, os.O_WRONLY | os.O_CREAT) as descriptor:
+            while step >= 4096:
+                try:
+                    os.posix_fallocate(descriptor, size, step)
+                    size += step
+                except OSError:
+                    step //= 2
+        yield
+        filler.unlink()
+
     def close(self) -> None:
         """Unmounts the disk, which frees its image and its loop device. Only empty directories are removed."""
         self._refusal.close()
@@ -169,6 +206,22 @@ class Disk:
             _unmount(place)
             if place.exists():
                 place.rmdir()
+
+
+class LayeredDisk(Disk):
+    """A disk whose image is in another file system. A freeze stops its device, but not its page cache."""
+
+    def _create_device(self) -> None:
+        self._below = Disk(self.memory, "ext4")
+        self._below.megabytes = 2 * self.megabytes
+        self._below.create()
+
+    def frozen(self):
+        return self._below.frozen()
+
+    def close(self) -> None:
+        super().close()
+        Disk(self.memory, "ext4").close()
 
 
 def _is_mounted(place: Path) -> bool:

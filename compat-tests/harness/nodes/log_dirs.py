@@ -2,6 +2,9 @@
 
 from pathlib import Path
 
+from harness.waiting import until
+from harness.wire.connection import Connection
+
 
 def second_dir(node) -> Path:
     return node.directory / "second"
@@ -15,3 +18,21 @@ def start_with_two_dirs(cluster) -> None:
         }
         node.configure()
     cluster.start()
+
+
+def move(broker, topic: str, partitions: list[int], log_dir: Path) -> None:
+    """Moves a broker's replicas to one of its log dirs, and waits until they are only there."""
+    with Connection(broker) as connection:
+
+        def accepted() -> bool:
+            wanted = {"Path": str(log_dir), "Topics": [{"Name": topic, "Partitions": partitions}]}
+            [result] = connection.ask("AlterReplicaLogDirs", 1, {"Dirs": [wanted]})["Results"]
+            return not any(partition["ErrorCode"] for partition in result["Partitions"])
+
+        def places() -> set[tuple[str, bool]]:
+            answer = connection.ask("DescribeLogDirs", 1, {"Topics": [{"Topic": topic, "Partitions": partitions}]})
+            listed = [(one["LogDir"], found) for one in answer["Results"] for found in one["Topics"]]
+            return {(path, replica["IsFutureKey"]) for path, found in listed for replica in found["Partitions"]}
+
+        until(f"the move of {topic} to begin", accepted)
+        until(f"{topic} to be in {log_dir}", lambda: places() == {(str(log_dir), False)})

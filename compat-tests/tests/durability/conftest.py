@@ -8,6 +8,7 @@ import pytest
 from harness.disks import campaign
 from harness.disks.disk import NoDisks
 from harness.disks.machines import Machines
+from harness.disks.watched import WatchedMachines
 
 
 @contextmanager
@@ -43,3 +44,18 @@ def run_campaign(tmp_path):
             return campaign.run(plan, tmp_path)
 
     return run
+
+
+@pytest.fixture
+def new_watched(tmp_path):
+    """Starts the test's cluster with the arguments of `WatchedMachines`."""
+    with ExitStack() as stack:
+
+        def make(layout: str, **options) -> WatchedMachines:
+            with _if_applicable():
+                machines = stack.enter_context(WatchedMachines(tmp_path, layout, **options))
+            machines.boot()
+            machines.until_voting(*machines.controllers)
+            return machines
+
+        yield make

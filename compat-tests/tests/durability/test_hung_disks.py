@@ -1,0 +1,254 @@
+"""A disk that does not answer stops only its own replicas. They return by themselves. Nodes have two worker threads."""
+
+import time
+from collections import defaultdict
+
+import pytest
+
+from harness.disks import checks, logs
+from harness.disks.client import GROUP, Client, error_in, produce_body
+from harness.disks.disk import Disk, LayeredDisk
+from harness.disks.logs import Partition
+from harness.disks.watched import ANSWERS, HANGS, WatchedMachines
+from harness.nodes import log_dirs, view
+from harness.nodes.cluster import Node
+from harness.wire import requests
+from harness.wire.connection import Connection, Request
+from harness.wire.raw import build_batch
+
+pytestmark = [
+    pytest.mark.only("ottla", reason="Kafka does not notice a hung disk"),
+    pytest.mark.root("freezes file systems on loop devices"),
+]
+
+HANG_TIMEOUT, SESSION = "ottla.log.dir.hang.timeout.ms", "broker.session.timeout.ms"
+SHORT = {HANG_TIMEOUT: "2000", SESSION: "4000"}
+#: The default times. They replace the short ones of `Machines`.
+DEFAULT = {
+    SESSION: "9000",
+    "broker.heartbeat.interval.ms": "2000",
+    "controller.quorum.election.timeout.ms": "1000",
+    "controller.quorum.fetch.timeout.ms": "2000",
+}
+OFFSETS = "__consumer_offsets"
+#: The names of these groups put them into partitions 0 and 1 of the offsets topic.
+HUNG_GROUP, GOOD_GROUP = "b", "a"
+#: The victim leads all but the last partition of each list.
+HUNG, GOOD = [("hung", index) for index in range(4)], [("good", 0), ("good", 1)]
+KAFKA_STORAGE_ERROR = 56
+
+
+class Scene:
+    """Topics on the victim's last disk, which will hang, and the values that each partition must have in the end."""
+
+    def __init__(self, machines: WatchedMachines, victim: Node):
+        self.machines, self.victim, self.client = machines, victim, Client(machines)
+        self.disk = machines.second_disks.get(victim, machines.disks[victim])
+        self.other, third = (node for node in machines.brokers if node is not victim)
+        self.leads = [victim.number, self.other.number, third.number]
+        self.follows = [self.other.number, victim.number, third.number]
+        self.topics: set[str] = set()
+        self.values: dict[Partition, list[bytes]] = defaultdict(list)
+        #: Requests that were sent to the hung disk, each with its route and its connection.
+        self.stuck: list[tuple[tuple, Request, Connection]] = []
+        self.client.create(OFFSETS, [self.leads] * 2, {"cleanup.policy": "compact"})
+        self.create("hung", [self.leads] * 3 + [self.follows])
+        self.create("doomed", [self.leads])
+        self.create("lonely", [[victim.number]])
+        if victim in machines.second_disks:
+            # A write to this topic fails if the victim drops out of the in-sync replicas.
+            self.create("good", [self.leads, self.follows], {"min.insync.replicas": "3"})
+            for topic, indexes in {"hung": [0, 1, 2, 3], "doomed": [0], "lonely": [0], OFFSETS: [0]}.items():
+                log_dirs.move(victim, topic, indexes, self.disk.place)
+            for topic, indexes in {"good": [0, 1], OFFSETS: [1]}.items():
+                log_dirs.move(victim, topic, indexes, victim.data)
+        for partition in checks.until_in_sync(machines, self.client, self.topics):
+            if partition[0] not in (OFFSETS, "doomed"):
+                self.write(partition)
+        for group in (HUNG_GROUP, GOOD_GROUP):
+            self.client.insist((GROUP, group), *requests.offset_commit(7, group, "hung", 1))
+        # The victim cannot ask for producer ids when its metadata hangs.
+        self._ids = [self.client.insist((), "InitProducerId", 1, {"TransactionalId": None}) for _ in range(8)]
+
+    def create(self, topic: str, replicas: list[list[int]], config: dict[str, str] | None = None) -> None:
+        self.client.create(topic, replicas, config)
+        self.topics.add(topic)
+
+    def _request(self, partition: Partition, **producer: int) -> Request:
+        self.values[partition].append(b"%d" % len(self.values[partition]))
+        return Request("Produce", 8, produce_body({partition: build_batch(self.values[partition][-1:], **producer)}))
+
+    def write(self, partition: Partition) -> None:
+        """Writes to the partition's leader with acks=all, and repeats that after errors."""
+        self.client.insist(partition, *self._request(partition))
+
+    def states(self) -> dict[Partition, tuple[int, int, set[int]]]:
+        """Returns the leader, its epoch and the in-sync replicas of each partition, as a healthy node sees them."""
+        found = self.client.partitions(self.other)
+        return {key: (one["LeaderId"], one["LeaderEpoch"], set(one["IsrNodes"])) for key, one in found.items()}
+
+    def send_to_hung_disk(self) -> None:
+        """Lets eight producers and two members of a group wait for the disk, each on its own connection."""
+        for partition, producer in zip(HUNG * 2, self._ids):
+            request = self._request(partition, producer_id=producer["ProducerId"], epoch=0, sequence=0)
+            self._send(self.other if partition == HUNG[-1] else self.victim, partition, request)
+        for _ in range(2):
+            self._send(self.victim, (GROUP, HUNG_GROUP), requests.offset_commit(7, HUNG_GROUP, "hung", 2))
+
+    def _send(self, node: Node, route: tuple, request: Request) -> None:
+        self.stuck.append((route, request, Connection(node)))
+        self.stuck[-1][2].send(request)
+
+    def repeat_stuck_requests(self) -> None:
+        """Sends them to the new leaders, as clients do after a timeout."""
+        for route, request, _ in self.stuck:
+            self.client.insist(route, *request)
+
+    def use_good_dir(self) -> None:
+        """Writes with the victim as leader, follower and coordinator. The first attempt must succeed."""
+        asked = [(self.victim, self._request(GOOD[0])), (self.other, self._request(GOOD[1]))]
+        for node, request in [*asked, (self.victim, requests.offset_commit(7, GOOD_GROUP, "hung", 2))]:
+            with Connection(node) as connection:
+                assert error_in(answer := connection.ask(*request)) == 0, answer
+
+    def until_withdrawn(self, began: float) -> None:
+        """Waits until the hung replicas neither lead nor count as in sync."""
+
+        def withdrawn() -> bool:
+            states = [self.states()[partition] for partition in [*HUNG, (OFFSETS, 0)]]
+            return all(leader in isr and self.victim.number not in isr for leader, _, isr in states)
+
+        self.machines.until("other leaders", withdrawn)
+        print(f"The leaders have moved after {time.monotonic() - began:.1f} s.")
+
+    def assert_reported(self) -> None:
+        """The log, the pages and the alert must show the hung dir, and no other one."""
+        machines, victim = self.machines, self.victim
+        machines.until("a line about the hung dir", lambda: f"Log dir {self.disk.place}{HANGS}" in victim.log)
+        assert (machines.status(victim, "/health/live"), machines.status(victim, "/health/ready")) == (200, 503)
+        assert machines.alerted(victim, "LogDirectoryHangs") == {self.disk.place}
+
+    def assert_recovered(self) -> None:
+        """All replicas must be in sync and have each value once. No node may have ended."""
+        machines, victim = self.machines, self.victim
+        for *_, connection in self.stuck:
+            with connection:
+                connection.response()
+        machines.until("the node to be ready", lambda: machines.status(victim, "/health/ready") == 200)
+        assert machines.alerted(victim, "LogDirectoryHangs") == set()
+        partitions = checks.until_in_sync(machines, self.client, self.topics)
+        for partition in list(self.values):
+            self.write(partition)
+            reading = checks.read_to(machines, self.client, partition, len(self.values[partition]))
+            assert sorted(record.value for record in reading.records) == sorted(self.values[partition]), partition
+        for partition in set(partitions) - {("lonely", 0)}:
+            machines.until(f"equal replicas of {partition}", lambda: self._are_equal(partition))
+        assert self.client.committed_offset(HUNG_GROUP, HUNG[0]) == 2
+
+    def _are_equal(self, partition: Partition) -> bool:
+        pattern = "*/{}-{}/*.log".format(*partition)
+        first, *others = (logs.read(sorted(node.directory.glob(pattern))) for node in self.machines.brokers)
+        return others == [first, first]
+
+
+def two_dirs(new_watched, times: dict[str, str]) -> Scene:
+    machines = new_watched("3", overrides=times, two_dirs=(1,))
+    return Scene(machines, machines.nodes[1])
+
+
+@pytest.mark.parametrize("times", [SHORT, pytest.param(DEFAULT, marks=pytest.mark.long)], ids=["short", "default"])
+def test_moves_only_its_leaders_when_second_dir_hangs(new_watched, times):
+    scene = two_dirs(new_watched, times)
+    machines, victim, before = scene.machines, scene.victim, scene.states()
+    with scene.disk.frozen():
+        began = time.monotonic()
+        scene.send_to_hung_disk()
+        scene.use_good_dir()
+        scene.until_withdrawn(began)
+        scene.assert_reported()
+        scene.repeat_stuck_requests()
+
+        scene.client.delete("doomed")
+        scene.topics.remove("doomed")
+        # The hung dir would get some of these replicas if only their number counted.
+        scene.create("new", [scene.leads] * 8, {"min.insync.replicas": "3"})
+        for index in range(8):
+            scene.write(("new", index))
+        machines.until("the deletion on the victim", lambda: not scene.client.partitions(victim, "doomed"))
+
+        # A broker without heartbeats would be fenced in this time.
+        machines.watch(scene.use_good_dir, seconds=began + int(times[SESSION]) / 1000 + 1 - time.monotonic())
+        assert [scene.states()[partition] for partition in GOOD] == [before[partition] for partition in GOOD]
+    scene.assert_recovered()
+    assert f"Log dir {scene.disk.place}{ANSWERS}" in victim.log
+    machines.until("the deleted topic's files to go", lambda: not (scene.disk.place / "doomed-0").exists())
+
+
+def test_serves_good_dir_when_hang_is_not_noticed_yet(new_watched):
+    scene = two_dirs(new_watched, DEFAULT | {HANG_TIMEOUT: "3600000"})
+    with scene.disk.frozen():
+        scene.send_to_hung_disk()
+        # The periodic jobs meet the hung disk in this time, too.
+        scene.machines.watch(scene.use_good_dir, seconds=2)
+        assert scene.machines.alerted(scene.victim, "LogDirectoryHangs") == set()
+    scene.repeat_stuck_requests()
+    scene.assert_recovered()
+
+
+@pytest.mark.parametrize(
+    "is_active, disk, times",
+    [
+        pytest.param(True, Disk, SHORT, id="active-controller"),
+        pytest.param(False, Disk, SHORT, id="other-voter", marks=pytest.mark.long),
+        pytest.param(True, Disk, DEFAULT, id="default", marks=pytest.mark.long),
+        pytest.param(False, LayeredDisk, SHORT, id="device", marks=pytest.mark.long),
+        pytest.param(True, LayeredDisk, DEFAULT, id="device-default", marks=pytest.mark.long),
+    ],
+)
+def test_moves_leaders_when_the_only_dir_hangs(new_watched, is_active, disk, times):
+    """The dir also has the node's metadata log."""
+    machines = new_watched("3", overrides=times, disk=disk)
+    active = machines.until("an active controller", lambda: view.active_controller(machines))
+    scene = Scene(machines, machines.nodes[active if is_active else active % 3 + 1])
+    with scene.disk.frozen():
+        began = time.monotonic()
+        scene.send_to_hung_disk()
+        scene.until_withdrawn(began)
+        scene.assert_reported()
+        scene.repeat_stuck_requests()
+        creation = requests.create_topic(4, "new", [scene.follows])
+        assert error_in(scene.client.ask(scene.other, *creation)) == 0
+        scene.topics.add("new")
+    scene.assert_recovered()
+    assert f"Log dir {scene.disk.place}{ANSWERS}" in scene.victim.log
+
+
+def test_refuses_requests_when_a_single_node_hangs(new_watched):
+    machines = new_watched("1", overrides=SHORT)
+    node, client, partition = machines.nodes[1], Client(machines), HUNG[0]
+    client.create("hung", [[1]])
+    client.produce(partition, build_batch([b"before"]))
+    with Connection(node) as stuck:
+        with machines.disks[node].frozen():
+            stuck.send(requests.produce(8, "hung", build_batch([b"stuck"])))
+            machines.until("a line about the hung dir", lambda: HANGS in node.log)
+            for request in (requests.produce(8, "hung", build_batch([b"refused"])), requests.fetch(11, "hung")):
+                assert error_in(client.ask(node, *request)) == KAFKA_STORAGE_ERROR, request.api
+        is_acknowledged = error_in(stuck.response()) == 0
+    end = client.produce(partition, build_batch([b"after"])) + 1
+    values = [record.value for record in checks.read_to(machines, client, partition, end).records]
+    assert values == [b"before", b"stuck", b"after"] or (values == [b"before", b"after"] and not is_acknowledged)
+
+
+def test_fails_no_write_when_the_disk_stalls_for_4_s(new_watched):
+    machines = new_watched("3", overrides=DEFAULT)
+    scene = Scene(machines, machines.nodes[machines.until("a controller", lambda: view.active_controller(machines))])
+    before = scene.states()
+    with scene.disk.frozen():
+        scene.send_to_hung_disk()
+        machines.watch(seconds=4)
+    assert [error_in(connection.response()) for *_, connection in scene.stuck] == [0] * len(scene.stuck)
+    scene.stuck.clear()
+    scene.assert_recovered()
+    assert scene.states() == before
+    assert HANGS not in scene.victim.log
