@@ -19,13 +19,22 @@ from harness.disks.client import Client
 from harness.disks.load import COMPACTED, Load, placement
 from harness.disks.logs import Partition
 from harness.disks.machines import Machines
+from harness.disks.watched import HANGS, IS_FULL
 from harness.nodes import retention
 from harness.nodes.cluster import Node
 
 #: The faults for one node and for three, and how often each is in a shuffled deck. With three nodes, they hit one
 #: node, unless their name says otherwise.
 DECKS = {
-    1: {"cut": 3, "kill and cut": 3, "restart and cut": 1, "cut in recovery": 2, "failed sync": 2},
+    1: {
+        "cut": 3,
+        "kill and cut": 3,
+        "restart and cut": 1,
+        "cut in recovery": 2,
+        "failed sync": 2,
+        "hung disk": 1,
+        "full disk": 1,
+    },
     3: {
         "cut": 2,
         "kill and cut": 1,
@@ -36,6 +45,8 @@ DECKS = {
         "lost voter": 1,
         "cut all": 3,
         "cut all in recovery": 1,
+        "hung disk": 1,
+        "full disk": 1,
     },
 }
 #: The load gets new topics after this many rounds, so that the cost of the checks does not grow.
@@ -75,7 +86,7 @@ class Outcome:
 
 def run(plan: Plan, directory: Path, say: Callable[[str], None] = print) -> Outcome:
     """Runs rounds until the planned number of cuts, or the first anomaly. Then `directory` has the evidence."""
-    overrides = BUSY | {"ottla.acks.all.fsync": plan.fsync}
+    overrides = BUSY | {"ottla.acks.all.fsync": plan.fsync, "ottla.log.dir.hang.timeout.ms": "2000"}
     with Machines(directory, str(plan.nodes), plan.file_system, overrides) as machines:
         campaign = Campaign(plan, machines, say)
         try:
@@ -202,6 +213,28 @@ class Campaign:
         self._boot()
         self._cut(victim)
 
+    def _hung_disk(self, victim: Node) -> None:
+        """The disk returns at any time after the node has noticed the hang. A cut then shows what it has synced."""
+        self._flow()
+        before = victim.log.count(HANGS)
+        with self.machines.disks[victim].frozen():
+            self.machines.until(f"{victim} to notice the hang", lambda: victim.log.count(HANGS) > before)
+            self.machines.watch(seconds=self.dice.uniform(0, 4))
+        self._recover_and_cut(victim)
+
+    def _full_disk(self, victim: Node) -> None:
+        """The node may have to start on the full disk."""
+        self._flow()
+        before = victim.log.count(IS_FULL)
+        with self.machines.disks[victim].filled():
+            self.machines.until(f"{victim} to notice the full disk", lambda: victim.log.count(IS_FULL) > before)
+            self.machines.watch(seconds=self.dice.uniform(0, 2))
+            if self.dice.random() < 0.5:
+                self.notes.append("start on the full disk")
+                self.machines.kill(victim)
+                self._boot()
+        self._recover_and_cut(victim)
+
     def _lost_files(self, victim: Node) -> None:
         self._stop_somehow(victim)
         internal = [(topic, index) for topic in sorted(checks.INTERNAL) for index in (0, 1)]
@@ -240,6 +273,13 @@ class Campaign:
         began = time.monotonic()
         self.machines.boot()
         self.start_time = time.monotonic() - began
+
+    def _recover_and_cut(self, victim: Node) -> None:
+        """All replicas must return without a restart."""
+        self._flow()
+        self.load.finish()
+        checks.until_in_sync(self.machines, self.client, self.load.ledger.topics)
+        self._cut(victim)
 
     def _stop_somehow(self, victim: Node) -> None:
         self._flow()

@@ -39,3 +39,10 @@ def test_keeps_the_promise_in_a_few_rounds(run_campaign, plan):
 def test_keeps_the_promise_in_a_mix_of_all_faults(run_campaign, nodes, fsync, cuts, file_system):
     outcome = run_campaign(Plan(nodes, file_system, cuts, seed=2, fsync=fsync))
     assert not outcome.found, outcome.report()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("nodes, file_system", [(1, "ext4"), (3, "xfs")])
+def test_keeps_the_promise_when_disks_hang_and_fill(run_campaign, nodes, file_system):
+    outcome = run_campaign(Plan(nodes, file_system, cuts=8, seed=3, faults=("hung disk", "full disk")))
+    assert not outcome.found, outcome.report()
