@@ -103,7 +103,7 @@ def varint(value: int) -> bytes:
 
 
 def build_batch(
-    values: list[bytes],
+    values: list[bytes | None],
     *,
     producer_id: int = -1,
     epoch: int = -1,
@@ -119,7 +119,8 @@ def build_batch(
     records = b""
     for delta, value in enumerate(values):
         packed_key = varint(-1) if key is None else varint(len(key)) + key
-        body = b"\0" + varint(0) + varint(delta) + packed_key + varint(len(value)) + value + varint(0)
+        packed_value = varint(-1) if value is None else varint(len(value)) + value
+        body = b"\0" + varint(0) + varint(delta) + packed_key + packed_value + varint(0)
         records += varint(len(body)) + body
     number = len(values) if count is None else count
     covered = (
