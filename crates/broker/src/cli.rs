@@ -13,7 +13,7 @@ use lexopt::{Arg, Parser, ValueExt};
 pub use configuration::{check_config, load_config, print_config};
 pub use security::check_security;
 pub use signals::stop;
-pub use storage::{FormatArgs, Quorum, StorageCommand};
+pub use storage::{CheckArgs, FormatArgs, Quorum, StorageCommand};
 
 /// The command to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub enum Cli {
     Serve(ServeArgs),
     /// Run the storage tool.
     Storage(StorageCommand),
+    /// Verify a log directory.
+    Check(CheckArgs),
     /// Print this usage and explanation, and exit 0.
     Help(&'static str, &'static str),
     /// Print the version and exit 0.
@@ -77,7 +79,7 @@ const USAGE: &str = "\
 ottla [-h] [--version] [--check-config | --print-config]
              [--auto-format] [--override KEY=VALUE]...
              [SERVER.PROPERTIES]
-       ottla storage {info,format,random-uuid} ...
+       ottla storage {info,format,random-uuid,check} ...
        ottla tools";
 
 const HELP: &str = "\

@@ -21,6 +21,7 @@ fn main() -> ExitCode {
             let outcome = storage_tool::run(&command, &environment, &mut StdRng::from_os_rng());
             print(&outcome.out, &outcome.err, outcome.code)
         }
+        Ok(cli::Cli::Check(args)) => storage_tool::check::run(&args, Arc::new(SystemClock::new())),
         Ok(cli::Cli::Help(usage, text)) => show(&format!("usage: {usage}\n\n{text}")),
         Ok(cli::Cli::Tools) => {
             let names: Vec<_> = TOOLS.iter().map(|tool| tool.name).chain(["kafka-storage"]).collect();
@@ -75,7 +76,7 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         runtime.enable_all().thread_name("ottla-worker");
         scheduling::by_load(&mut runtime, &clock);
-        runtime.build()?.block_on(async {
+        ottla_net::blocking::runtime(&mut runtime)?.block_on(async {
             let stop = cli::stop()?;
             Server::run(&loaded, clock, std::pin::pin!(stop)).await
         })

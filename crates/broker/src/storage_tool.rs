@@ -1,6 +1,7 @@
 //! `ottla storage`: shows and formats log directories, with the output of kafka-storage.sh. Also formats
 //! directories when the broker starts.
 
+pub mod check;
 mod format;
 mod identity;
 mod info;

@@ -219,6 +219,11 @@ fields! {
         log_retention_check_interval_ms: i64 = "log.retention.check.interval.ms";
         acks_all_fsync: AcksAllFsync = "ottla.acks.all.fsync";
         write_mode: WriteMode = "ottla.log.write.mode";
+        hang_timeout_ms: i64 = "ottla.log.dir.hang.timeout.ms";
+        /// Bytes per second for each log dir. 0 turns the scrub off.
+        scrub_rate: i64 = "ottla.log.scrub.bytes.per.second";
+        scrub_interval_ms: i64 = "ottla.log.scrub.interval.ms";
+        verify_interval_ms: i64 = "ottla.log.verify.interval.ms";
         /// Each log dir has a cache of this size.
         tail_cache_bytes: i64 = "ottla.tail.cache.bytes";
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_metadata::{LeaderRecoveryState, Partition};
+use ottla_metadata::{LeaderRecoveryState, Partition, directory::WITHDRAWN};
 use ottla_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerId, alter_partition_request,
     alter_partition_response,
@@ -115,7 +115,9 @@ impl DecisionBuilder<'_, '_> {
             member.broker_epoch != -1 && registered != Some(member.broker_epoch)
         });
         let absent = |node: &NodeId| !self.image().broker(*node).is_some_and(|broker| broker.is_active());
-        if stale || isr.iter().any(absent) {
+        let is_withdrawn =
+            |node: &NodeId| !partition.is_in_sync(*node) && partition.directory_of(*node) == Some(WITHDRAWN);
+        if stale || isr.iter().any(absent) || isr.iter().any(is_withdrawn) {
             return Err(ErrorCode::INELIGIBLE_REPLICA);
         }
         Ok(())

@@ -79,28 +79,32 @@ impl DecisionBuilder<'_, '_> {
             return answer;
         }
         let broker = self.image().broker(id).cloned().expect("the broker epoch was checked");
-        let mut left: Vec<(Arc<Topic>, i32, Uuid)> = Vec::new();
+        let mut moved: Vec<(Arc<Topic>, i32, Uuid)> = Vec::new();
         for dir in &request.directories {
-            let offline = !broker.has_online_dir(dir.id);
             let mut topics = Vec::with_capacity(dir.topics.len());
             for wanted in &dir.topics {
-                topics.push(self.assign_topic(id, dir.id, wanted, offline.then_some(&mut left)));
+                topics.push(self.assign_topic(id, dir.id, wanted, &mut moved));
             }
             answer.directories.push(response::DirectoryData::default().with_id(dir.id).with_topics(topics));
         }
-        for (topic, index, dir) in left {
-            self.remove_from_isr(&topic, index, id, dir);
+        for (topic, index, dir) in moved {
+            if broker.has_online_dir(dir) {
+                // A replica that has returned may be the leader that its partition lacks.
+                self.change(&topic, index, |_| {});
+            } else {
+                self.remove_from_isr(&topic, index, id, dir);
+            }
         }
         answer
     }
 
-    /// Records the log dir of one topic's replicas. Adds replicas in an offline dir to `left`, if given.
+    /// Records the log dir of one topic's replicas. Adds them to `moved`.
     fn assign_topic(
         &mut self,
         broker: NodeId,
         dir: Uuid,
         wanted: &request::TopicData,
-        mut left: Option<&mut Vec<(Arc<Topic>, i32, Uuid)>>,
+        moved: &mut Vec<(Arc<Topic>, i32, Uuid)>,
     ) -> response::TopicData {
         let topic = self.image().topic_by_id(TopicId(wanted.topic_id)).cloned();
         let mut answer = response::TopicData::default().with_topic_id(wanted.topic_id);
@@ -113,9 +117,7 @@ impl DecisionBuilder<'_, '_> {
                     Some(old) if !old.is_replica(broker) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
                     Some(_) => {
                         self.change(topic, index, |change| change.directory = Some((broker, dir)));
-                        if let Some(left) = left.as_deref_mut() {
-                            left.push((Arc::clone(topic), index, dir));
-                        }
+                        moved.push((Arc::clone(topic), index, dir));
                         ErrorCode::NONE
                     }
                 },

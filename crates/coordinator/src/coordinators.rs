@@ -12,6 +12,7 @@ use ottla_groups::Groups;
 use ottla_machine::ShardState;
 use ottla_metadata::{Image, ImageCell};
 use ottla_metrics::RecentTimes;
+use ottla_replica::DiskState;
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, TopicId, partition_for_key};
 use parking_lot::{Mutex, RwLock};
 
@@ -21,6 +22,9 @@ use crate::{
     load::load_with_retries,
     timer::{self, Alarm},
 };
+
+/// Time in ms until the timers of a shard with a stalled disk are looked at again.
+const STALLED_MS: i64 = 500;
 
 /// The coordinators of one kind on this broker.
 pub struct Coordinators<C: Kind = Groups> {
@@ -121,8 +125,14 @@ impl<C: Kind> Coordinators<C> {
     /// Returns the number of partitions in a state.
     #[must_use]
     pub fn partitions_in(&self, state: ShardState) -> usize {
-        let shards = self.shards.read();
-        shards.led.values().filter(|shard| shard.with_shard(|shard| shard.state()) == state).count()
+        self.unstalled().iter().filter(|shard| shard.with_shard(|shard| shard.state()) == state).count()
+    }
+
+    /// Returns the shards, except those that a stalled disk keeps locked.
+    fn unstalled(&self) -> Vec<Arc<Driver<C>>> {
+        let mut shards = self.shards.read().all();
+        shards.retain(|shard| !shard.is_stuck(DiskState::Stalls));
+        shards
     }
 
     /// Returns the recent times for loading a partition.
@@ -140,7 +150,11 @@ impl<C: Kind> Coordinators<C> {
     /// Submits a command to the shards of all partitions.
     pub(crate) fn submit_to_all(&self, command: &C::Command) -> Vec<Pending<C::Answer>> {
         let shards = self.shards.read().all();
-        shards.iter().map(|shard| shard.submit(command.clone())).collect()
+        let submit = |shard: &Arc<Driver<C>>| match shard.is_stuck(DiskState::Stalls) {
+            true => Pending::Now(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
+            false => shard.submit(command.clone()),
+        };
+        shards.iter().map(submit).collect()
     }
 
     /// Follows the cluster's metadata. Call this after the replicas have applied the same image.
@@ -150,11 +164,20 @@ impl<C: Kind> Coordinators<C> {
         let _applying = self.applying.lock();
         let before = self.world.image.get();
         self.world.image.publish(image.clone());
+        self.drop_hung_shards();
         self.follow_leadership(image);
         if let Some(command) = C::on_change(&before, image) {
-            for shard in self.shards.read().all() {
-                shard.notify(command.clone());
-            }
+            let shards = self.shards.read().all();
+            shards.iter().for_each(|shard| shard.notify(command.clone()));
+        }
+    }
+
+    /// Drops the shards that a hung disk keeps locked. They are loaded again if this broker still leads them.
+    fn drop_hung_shards(&self) {
+        let shards = self.shards.read().all();
+        for shard in shards.into_iter().filter(|shard| shard.is_stuck(DiskState::Hangs)) {
+            self.shards.write().led.remove(&shard.partition);
+            self.world.runtime.spawn_blocking(move || shard.close(ErrorCode::NOT_COORDINATOR));
         }
     }
 
@@ -219,14 +242,18 @@ impl<C: Kind> Coordinators<C> {
 
     /// Returns the earliest deadline of all shards.
     pub(crate) fn deadline(&self) -> Option<Millis> {
-        let shards = self.shards.read();
-        shards.led.values().filter_map(|shard| shard.deadline()).min()
+        let shards = self.shards.read().all();
+        let deadline = |shard: &Arc<Driver<C>>| match shard.is_stuck(DiskState::Stalls) {
+            true => Some(self.now().plus(STALLED_MS)),
+            false => shard.deadline(),
+        };
+        shards.iter().filter_map(deadline).min()
     }
 
     /// Runs the timers whose time has come, in every shard.
     pub(crate) fn on_deadline(&self) {
         let now = self.now();
-        for shard in self.shards.read().all() {
+        for shard in self.unstalled() {
             if shard.deadline().is_some_and(|at| at <= now) {
                 shard.on_deadline();
             }

@@ -12,8 +12,10 @@ use ottla_groups::Answer;
 use ottla_machine::{Ctx, DecisionOf, Shard, Token};
 use ottla_metadata::ImageCell;
 use ottla_metrics::RecentTimes;
+use ottla_net::blocking;
+use ottla_replica::DiskState;
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::{Durable, Kind, TopicLog, timer::Alarm};
@@ -95,9 +97,23 @@ impl<C: Kind> Driver<C> {
         Self { partition, world, state: Mutex::new(state) }
     }
 
+    /// Locks the shard. The holder of the lock may wait for a disk.
+    fn lock(&self) -> MutexGuard<'_, State<C>> {
+        blocking::lock(&self.state)
+    }
+
+    /// True if the shard is locked while its disk is in `state` or worse. Waits until one of the two is known.
+    pub(crate) fn is_stuck(&self, state: DiskState) -> bool {
+        self.lock_unless(state).is_none()
+    }
+
+    fn lock_unless(&self, state: DiskState) -> Option<MutexGuard<'_, State<C>>> {
+        blocking::lock_unless(&self.state, || self.world.log.disk_state(self.partition) >= state)
+    }
+
     /// Gives access to the shard, for calls that decide nothing.
     pub(crate) fn with_shard<R>(&self, work: impl FnOnce(&mut Shard<C>) -> R) -> R {
-        work(&mut self.state.lock().shard)
+        work(&mut self.lock().shard)
     }
 
     /// Returns when [`on_deadline`](Self::on_deadline) must be called next.
@@ -107,7 +123,7 @@ impl<C: Kind> Driver<C> {
 
     /// Starts to lead with a loaded core. Does nothing if leadership was lost meanwhile.
     pub(crate) fn lead(self: &Arc<Self>, core: C) {
-        let state = &mut *self.state.lock();
+        let state = &mut *self.lock();
         if let Some((decision, kept)) = self.world.with_ctx(|ctx| state.shard.lead(ctx, core)) {
             self.carry_out(state, decision, None);
             self.notify_all(state, kept);
@@ -116,7 +132,7 @@ impl<C: Kind> Driver<C> {
 
     /// Ends leadership. All waiting requests fail with `error`; their records stay in the log.
     pub(crate) fn close(&self, error: ErrorCode) {
-        let state = &mut *self.state.lock();
+        let state = &mut *self.lock();
         state.shard.close(error);
         state.appends.clear();
         for (_, waiting) in state.waiting.drain() {
@@ -127,7 +143,10 @@ impl<C: Kind> Driver<C> {
 
     /// Decides on a command. Commands take effect in the order of the calls.
     pub(crate) fn submit(self: &Arc<Self>, command: C::Command) -> Pending<C::Answer> {
-        let state = &mut *self.state.lock();
+        let Some(mut state) = self.lock_unless(DiskState::Hangs) else {
+            return Pending::Now(Err(ErrorCode::NOT_COORDINATOR));
+        };
+        let state = &mut *state;
         let token = state.new_token();
         match self.world.with_ctx(|ctx| state.shard.decide(ctx, token, command)) {
             Ok(decision) => match self.carry_out(state, decision, Some(token)) {
@@ -140,12 +159,12 @@ impl<C: Kind> Driver<C> {
 
     /// Decides on an event that no client waits for.
     pub(crate) fn notify(self: &Arc<Self>, command: C::Command) {
-        self.notify_all(&mut self.state.lock(), vec![command]);
+        self.notify_all(&mut self.lock(), vec![command]);
     }
 
     /// Runs timers whose time has come, and fails requests that waited too long.
     pub(crate) fn on_deadline(self: &Arc<Self>) {
-        let state = &mut *self.state.lock();
+        let state = &mut *self.lock();
         let now = self.world.clock.ticks();
         let commands = state.shard.due(now);
         self.notify_all(state, commands);
@@ -212,10 +231,10 @@ impl<C: Kind> Driver<C> {
             if durable.await.is_err() {
                 // All waiting requests fail now. If leadership is lost, the next metadata closes the shard.
                 // Else the log may recover.
-                self.state.lock().send_answers(Millis(i64::MAX), None);
+                self.lock().send_answers(Millis(i64::MAX), None);
                 self.wait_until_settled().await;
             }
-            let state = &mut *self.state.lock();
+            let state = &mut *self.lock();
             state.shard.commit(position);
             self.start_work(state);
             state.send_answers(self.world.clock.ticks(), None);
@@ -223,7 +242,7 @@ impl<C: Kind> Driver<C> {
     }
 
     fn next_append(&self) -> Option<(u64, Durable)> {
-        let state = &mut *self.state.lock();
+        let state = &mut *self.lock();
         let next = state.appends.pop_front();
         state.is_watched = next.is_some();
         next
@@ -246,7 +265,7 @@ impl<C: Kind> Driver<C> {
     /// Number of appends that wait to be durable.
     #[cfg(test)]
     pub(crate) fn appends(&self) -> usize {
-        self.state.lock().appends.len()
+        self.lock().appends.len()
     }
 }
 

@@ -56,4 +56,10 @@ pub trait TopicLog: Send + Sync + 'static {
     /// # Errors
     /// If this broker has no replica of the partition. After an item that is an error, no more items follow.
     fn batches(&self, partition: i32, from: Offset) -> Result<BatchIterator, ErrorCode>;
+
+    /// Returns the state of the disk that holds a partition.
+    fn disk_state(&self, partition: i32) -> ottla_replica::DiskState {
+        let _ = partition;
+        ottla_replica::DiskState::Answers
+    }
 }

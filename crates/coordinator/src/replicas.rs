@@ -3,7 +3,7 @@
 use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_replica::{AppendOptions, Origin, Replica, ReplicaManager, Ticket};
+use ottla_replica::{AppendOptions, DiskState, Origin, Replica, ReplicaManager, Ticket};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::{BatchIterator, Durable, TopicLog};
@@ -45,6 +45,11 @@ impl TopicLog for ReplicasLog {
 
     fn settled(&self, partition: i32, epoch: LeaderEpoch) -> Result<Option<Durable>, ErrorCode> {
         Ok(durable(self.replicas.settle(&self.replica(partition)?, epoch)?))
+    }
+
+    fn disk_state(&self, partition: i32) -> DiskState {
+        // A shard whose replica is removed can still be locked by an append to a hung disk.
+        self.replica(partition).map_or(DiskState::Hangs, |replica| replica.disk_state())
     }
 
     fn commit_timeout(&self) -> Duration {

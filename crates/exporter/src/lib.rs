@@ -200,7 +200,8 @@ impl Exporter {
     }
 
     fn is_ready(&self) -> bool {
-        self.state.load(Ordering::Relaxed) == State::Running as u8
+        let hangs = |broker: &Broker| broker.replicas.dir_status().iter().any(|dir| dir.hangs);
+        self.state.load(Ordering::Relaxed) == State::Running as u8 && !self.broker.get().is_some_and(hangs)
     }
 
     async fn update_rates(self: Arc<Self>) {

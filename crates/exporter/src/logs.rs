@@ -1,7 +1,22 @@
 //! Syncs and compaction of logs: Kafka's `LogFlushStats`, `LogCleaner` and `LogCleanerManager`.
 
 use ottla_metrics::{Labels, QUANTILES, Text, Timings};
-use ottla_replica::{CleanerStatus, ReplicaManager};
+use ottla_replica::{CleanerStatus, DirStatus, ReplicaManager};
+
+/// Name of a metric of log dirs, its help, and its value if it is known.
+type OfDir = (&'static str, &'static str, fn(&DirStatus) -> Option<f64>);
+
+const OF_DIRS: [OfDir; 9] = [
+    ("size_bytes", "Size of the volume", |dir| dir.space.map(|(total, _)| total as f64)),
+    ("free_bytes", "Free space of the volume", |dir| dir.space.map(|(_, free)| free as f64)),
+    ("full", "1 if writes are refused because the disk is full", |dir| Some(dir.is_full.into())),
+    ("hung", "1 if the disk does not answer", |dir| Some(dir.hangs.into())),
+    ("scrub_progress_ratio", "Verified share of the scrub's last pass", |dir| Some(dir.scrub_progress)),
+    ("scrubbed_bytes_total", "Bytes that the scrub has verified", |dir| Some(dir.scrubbed_bytes as f64)),
+    ("scrub_passes_total", "Passes that the scrub has completed", |dir| Some(dir.scrub_passes as f64)),
+    ("damage_found_total", "Damaged ranges that were found", |dir| Some(dir.damage_found as f64)),
+    ("damage_repaired_total", "Damaged ranges that were repaired", |dir| Some(dir.damage_repaired as f64)),
+];
 
 pub(crate) fn write_flushes(text: &mut Text, flushes: &Timings) {
     let name = "kafka_log_logflushstats_logflushrateandtimems";
@@ -21,6 +36,17 @@ pub(crate) fn write_dirs(text: &mut Text, replicas: &ReplicaManager) {
         let offline = u8::from(replicas.is_dir_offline(&path));
         family.sample(&Labels::new(&[("logDirectory", &path.display())]), offline);
     }
+    let dirs = replicas.dir_status();
+    for (name, help, value) in OF_DIRS {
+        let name = format!("ottla_log_dir_{name}");
+        let mut family =
+            if name.ends_with("_total") { text.counter(&name, help) } else { text.gauge(&name, help) };
+        for (dir, value) in dirs.iter().filter_map(|dir| Some((dir, value(dir)?))) {
+            family.sample(&Labels::new(&[("logDirectory", &dir.path.display())]), value);
+        }
+    }
+    text.gauge("ottla_replicas_damaged", "Replicas with damaged batches that are not repaired yet")
+        .value(dirs.iter().map(|dir| dir.damaged_replicas).sum::<usize>());
 }
 
 pub(crate) fn write_cleaner(text: &mut Text, status: &CleanerStatus) {

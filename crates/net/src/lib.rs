@@ -10,6 +10,7 @@
 
 mod accept_rate;
 mod admission;
+pub mod blocking;
 mod connection;
 mod end;
 mod frame;

@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::{Frame, Part, memory::Memory};
+use crate::{Frame, Part, blocking::on_disk, memory::Memory};
 use encrypted::Encrypted;
 
 mod encrypted;
@@ -198,12 +198,16 @@ impl Transport {
         len: usize,
         limits: WriteLimits<'_>,
     ) -> io::Result<()> {
-        read_ahead(file, offset, len);
         let (mut at, end) = (offset, offset + len as u64);
         while at < end {
             let left = usize::try_from(end - at).unwrap_or(usize::MAX);
             let sent = self.stream.try_io(Interest::WRITABLE, || {
-                rustix::fs::sendfile(&self.stream, &**file, Some(&mut at), left).map_err(io::Error::from)
+                on_disk(|| {
+                    if at == offset {
+                        read_ahead(file, offset, len);
+                    }
+                    rustix::fs::sendfile(&self.stream, &**file, Some(&mut at), left).map_err(io::Error::from)
+                })
             });
             match sent {
                 // The log was truncated during the write, so the frame cannot be completed.
@@ -245,7 +249,7 @@ fn read_ahead(file: &File, offset: u64, len: usize) {
 
 fn read_range(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
     let mut buf = vec![0; len];
-    std::os::unix::fs::FileExt::read_exact_at(file, &mut buf, offset)?;
+    on_disk(|| std::os::unix::fs::FileExt::read_exact_at(file, &mut buf, offset))?;
     Ok(buf)
 }
 

@@ -11,6 +11,7 @@ mod machine;
 mod on_demand;
 mod producers;
 pub mod recovery;
+pub mod repair;
 mod replication;
 pub mod retention;
 mod verifications;

@@ -202,6 +202,7 @@ impl Partition {
                 }
             }
             Event::LeaderAnswered => out.truncate_to = self.hole(),
+            Event::StartOver => self.start_over(out),
             Event::LeaderProgress { high_watermark, log_start } => {
                 self.leader_progress(high_watermark, log_start, out)
             }

@@ -253,6 +253,18 @@ impl ProducerTable {
         self.transactions.aborted.retain(|ended| !gone.contains(&ended.first_offset));
     }
 
+    /// Returns the aborted transactions in this table, ordered by last offset.
+    pub fn all_aborted(&self) -> &[AbortedTransaction] {
+        &self.transactions.aborted
+    }
+
+    /// Removes aborted transactions whose markers are before `end`, because the driver has stored them elsewhere.
+    pub fn release_aborted(&mut self, end: Offset) {
+        let aborted = &mut self.transactions.aborted;
+        aborted.drain(..aborted.partition_point(|ended| ended.last_offset < end));
+        aborted.shrink_to(2 * aborted.len());
+    }
+
     /// Returns the producers as they were before the batch at `offset`, without transactions. A log whose
     /// start moves to `offset` stores them, because its remaining batches do not contain these producers.
     pub fn before(&self, offset: Offset) -> Self {

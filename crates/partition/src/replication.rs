@@ -250,6 +250,11 @@ impl Leader {
             }
         }
         if is_newer {
+            // The controller has removed these replicas, so the high watermark need not wait for their return.
+            let has_left = |remote: &&mut RemoteReplica| {
+                self.isr.contains(&remote.broker) && !term.isr.contains(&remote.broker)
+            };
+            self.remotes.iter_mut().filter(has_left).for_each(|remote| remote.last_caught_up = LONG_AGO);
             self.isr = term.isr;
             self.pending = None;
         }
@@ -315,6 +320,10 @@ impl Leader {
         let Some(remote) = self.remotes.iter_mut().find(|remote| remote.broker == fetch.broker) else {
             return false;
         };
+        if fetch.offset < remote.log_end && !self.isr.contains(&fetch.broker) {
+            // The follower has started over, and is not about to join.
+            remote.last_caught_up = LONG_AGO;
+        }
         remote.fetched(now, fetch, leader_end);
         true
     }

@@ -1,9 +1,12 @@
 //! Rules of retention (`cleanup.policy=delete`): which segments at the head of a log are deleted.
 //!
 //! Only whole segments are deleted, oldest first. The rules are those of Kafka's
-//! `UnifiedLog.deleteOldSegments`, except for empty segments.
+//! `UnifiedLog.deleteOldSegments`, except for empty segments and logs without records.
 
 use ottla_types::{Millis, Offset};
+
+/// Distance in ms from which a timestamp counts as in the future.
+const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// State of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +62,10 @@ impl StoredLog<'_> {
     /// A timestamp in the future counts as new, so its segment and all later ones stay.
     pub fn expired(&self, limits: RetentionLimits, now: Millis) -> Option<Expired> {
         let mut gone = self.segments.partition_point(|segment| segment.base <= self.log_start).max(1) - 1;
+        if self.log_start == self.log_end && self.deletable(gone).is_some() {
+            // All records are deleted. Kafka keeps the active segment, but a full disk needs its space.
+            gone += 1;
+        }
         let size: u64 = self.segments[gone..].iter().map(|segment| segment.size).sum();
         let mut excess = u64::try_from(limits.bytes).ok().and_then(|limit| size.checked_sub(limit));
         while let Some(left) = self.deletable(gone).and_then(|segment| excess?.checked_sub(segment.size)) {
@@ -72,6 +79,14 @@ impl StoredLog<'_> {
             log_start: self.end_of(gone - 1).max(self.log_start),
             roll: gone == self.segments.len(),
         })
+    }
+
+    /// Returns the oldest segment with records after the log start, if only a timestamp in the future lets it stay.
+    pub fn waits_for_future(&self, limits: RetentionLimits, now: Millis) -> Option<&StoredSegment> {
+        let first = self.segments.partition_point(|segment| segment.base <= self.log_start).max(1) - 1;
+        let oldest = self.segments[first..].iter().find(|segment| segment.size > 0)?;
+        // Clocks of producers are often a little ahead.
+        (limits.ms >= 0 && oldest.newest.since(now) > CLOCK_SKEW_MS).then_some(oldest)
     }
 
     /// Returns the number of the first segment that stays by its age. The search begins at segment `first`.

@@ -23,8 +23,10 @@ pub struct View {
     pub epoch_start: Offset,
     /// True if this broker leads.
     pub is_leader: bool,
-    /// True if the log has aborted transactions.
+    /// True if the table of producers has aborted transactions. The store may have older ones.
     pub has_aborted: bool,
+    /// True if the replica has lost records, and has not fetched them again yet.
+    pub has_loss: bool,
 }
 
 /// The position of a reader, from one partition of a Fetch request.
@@ -58,6 +60,7 @@ impl View {
             epoch_start: partition.epochs().latest().map_or(0, |(_, start)| start),
             is_leader,
             has_aborted: partition.producers().has_aborted(),
+            has_loss: partition.loss().is_some(),
         }
     }
 
@@ -120,6 +123,7 @@ mod tests {
         epoch_start: 12,
         is_leader: true,
         has_aborted: false,
+        has_loss: false,
     };
     const POSITION: FetchPosition =
         FetchPosition { from: 15, current_leader_epoch: -1, last_fetched_epoch: -1, leader_only: true };

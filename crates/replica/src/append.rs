@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_config::{AcksAllFsync, TopicConfig};
+use ottla_net::blocking::aside;
 use ottla_partition::{Admitted, BatchInfo, Effects, Origin, Role};
 use ottla_records::{
     ProduceRules, Validated, check_produce,
@@ -15,7 +16,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tracing::debug;
 
-use crate::{Replica, Ticket, aside, dirs::Dir, load::transaction_end, replica::Owned, ticket::Pending};
+use crate::{DiskState, Replica, Ticket, dirs::Dir, load::transaction_end, replica::Owned, ticket::Pending};
 
 /// Maximum decompressed size of a batch in bytes. Larger batches are refused.
 const MAX_UNCOMPRESSED: u64 = 1 << 30;
@@ -152,7 +153,7 @@ impl Replica {
             return Err(disk_full(&self.place().dir));
         }
         let (now, bytes) = (self.clock.ticks(), validated.batch.bytes.len());
-        let (appended, wakeup) = self.with(|owned| {
+        let written = self.with_unless(DiskState::Hangs, |owned| {
             if options.leader_epoch.is_some_and(|epoch| owned.partition.role() != Role::Leader(epoch)) {
                 return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
@@ -169,8 +170,7 @@ impl Replica {
                     let log = owned.log.as_mut();
                     let log = log.ok_or(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
                     self.write(log, &validated, (base_offset, leader_epoch), options)?;
-                    owned.uncommitted_bytes += bytes;
-                    owned.unannounced_bytes += bytes;
+                    owned.count_appended(bytes);
                     let mut effects = Effects::default();
                     owned.partition.appended((now, wall), &facts, (options.origin, end), &mut effects);
                     let wakeup = self.publish(owned, &effects);
@@ -190,22 +190,25 @@ impl Replica {
                 log_start: owned.partition.log_start(),
                 ticket: if options.acks == -1 { self.ticket(owned, end) } else { Ticket::DONE },
             };
-            Ok::<_, ProduceRefusal>((appended, wakeup))
-        })?;
+            Ok((appended, wakeup))
+        });
+        let (appended, wakeup) =
+            written.unwrap_or(Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR)))?;
         self.wake(wakeup);
-        self.agenda.appended(bytes);
+        self.place().dir.agenda.appended(bytes);
         Ok(appended)
     }
 
     /// Returns a ticket for all records in the log. See `ReplicaManager::settle`.
     pub(crate) fn settle(&self, epoch: LeaderEpoch) -> Result<Ticket, ErrorCode> {
-        self.with(|owned| {
+        let ticket = |owned: &mut Owned| {
             if owned.partition.role() != Role::Leader(epoch) {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
             let end = owned.partition.log_end();
             Ok(self.ticket(owned, end))
-        })
+        };
+        self.with_unless(DiskState::Hangs, ticket).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
     /// Returns a ticket for the acks=all acknowledgement of all records before `end`.
@@ -246,7 +249,7 @@ impl Replica {
         if owned.unsynced_records >= settings.flush_messages {
             owned.unsynced_records = 0;
             if let Some(log) = &mut owned.log {
-                self.place().dir.check(log.flush());
+                self.on_disk(|| log.flush());
             }
         } else if settings.flush_ms != i64::MAX {
             self.plan_sync(now.plus(settings.flush_ms));
@@ -261,10 +264,10 @@ impl Replica {
         options: &AppendOptions<'_>,
     ) -> Result<(), ProduceRefusal> {
         let (stamped, place) = ([validated.stamp(base_offset, leader_epoch)], self.place());
-        let written = match options.frame {
+        let written = place.dir.activity.run(|| match options.frame {
             Some(frame) if !validated.recompressed => log.append_pinned(&stamped, &frame.pin(&place.dir)),
             _ => log.append(&stamped),
-        };
+        });
         written.map(drop).map_err(|fault| {
             place.dir.fail(&fault);
             if fault.is_disk_full() {

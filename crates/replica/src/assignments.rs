@@ -19,7 +19,9 @@ use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::watch};
 use uuid::Uuid;
 
-use crate::{ControllerLink, controller::Signal, registry::Registry};
+use crate::{
+    ControllerLink, DiskState, Replica, controller::Signal, registry::Registry, replica::Withdrawal,
+};
 
 /// Maximum number of replicas in a request, as in Kafka. More replicas wait for the next request.
 const MAX_REPLICAS: usize = 2_250;
@@ -128,6 +130,27 @@ impl Assignments {
         }
     }
 
+    /// Reports the dir of a replica's log, or that the replica has withdrawn.
+    pub(crate) fn report(&self, replica: &Replica) {
+        // The dir is read under the lock, so that the last report has the last state.
+        let add =
+            |pending: &mut Pending| replica.reported_dir().is_some_and(|dir| pending.add(replica.id(), dir));
+        if self.has_dirs() && self.update(add) {
+            self.signal.wake();
+        }
+    }
+
+    /// Adds or removes a reason for a replica's withdrawal, and reports a change.
+    pub(crate) fn set_withdrawn(&self, replica: &Replica, reason: Withdrawal, applies: bool) {
+        let before = match applies {
+            true => replica.withdrawals.fetch_or(reason as u8, Ordering::AcqRel),
+            false => replica.withdrawals.fetch_and(!(reason as u8), Ordering::AcqRel),
+        };
+        if (before & reason as u8 != 0) != applies {
+            self.report(replica);
+        }
+    }
+
     /// Waits until the controller knows the dirs of all replicas.
     pub(crate) async fn finished(&self) {
         // Fails only if the sender is dropped, and `self` holds it.
@@ -148,7 +171,10 @@ impl Assignments {
 
     /// Lets a move to `dir` complete, because the controller knows the new dir.
     fn confirm(&self, id: TopicPartitionId, dir: Uuid) {
-        let future = self.registry.by_id(id).and_then(|replica| replica.with(|owned| owned.future.clone()));
+        let future = self
+            .registry
+            .by_id(id)
+            .and_then(|replica| replica.with_unless(DiskState::Stalls, |owned| owned.future.clone())?);
         if let Some(future) = future.filter(|future| future.dir.id() == Some(dir)) {
             future.assigned.store(true, Ordering::Release);
         }

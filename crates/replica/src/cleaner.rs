@@ -4,7 +4,7 @@
 //! for `log.cleaner.backoff.ms`. The rules are in `ottla_partition::compaction`. Leaders and followers clean
 //! their own logs.
 //!
-//! A log that cannot be cleaned is reported once and stays unchanged. The threads continue with other logs.
+//! A log that cannot be cleaned waits for a repair, or for room on its disk. The threads continue with other logs.
 
 mod pace;
 mod run;
@@ -19,7 +19,7 @@ use std::{
 
 use ottla_partition::compaction::{Dirtiness, LogFacts, SegmentFacts, assess};
 use ottla_storage::{Fault, SealedSegment};
-use ottla_types::{Millis, TopicPartition, TopicPartitionId};
+use ottla_types::{Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 
 pub use self::status::CleanerStatus;
@@ -29,7 +29,7 @@ use self::{
     status::LastCleaning,
 };
 use crate::{
-    HostedTopic, Replica,
+    DiskState, HostedTopic, Replica,
     dirs::Dirs,
     registry::Registry,
     replica::{Owned, Place},
@@ -40,24 +40,49 @@ use crate::{
 /// Time in ms until a log is tried again after an error that may be temporary, such as a full disk.
 const RETRY_MS: i64 = 300_000;
 
+/// Additional free bytes after which a log that did not fit is tried again at once.
+const MORE_ROOM: u64 = 1 << 20;
+
 /// Cleans logs.
 pub(crate) struct Cleaner {
     registry: Arc<Registry>,
     dirs: Arc<Dirs>,
+    /// Logs to clean, each with its share of dirty bytes. The dirtiest is last.
+    due: Mutex<Vec<(f64, TopicPartitionId)>>,
+    /// Never locked while a disk is used, because metrics need it.
     backlog: Mutex<Backlog>,
     pace: Pace,
     /// `None` after [`stop`](Self::stop).
     threads: Mutex<Option<Vec<Worker>>>,
 }
 
-/// Logs to clean.
+/// A failed cleaning, and the state of its log dir at its begin.
+#[derive(Clone, Copy)]
+struct Failure {
+    /// Time of the next attempt, unless the dir changes before.
+    retry: Millis,
+    /// Number of repairs in the dir.
+    repairs: u64,
+    /// Free bytes of the disk, and the end of the log's sealed segments. `None` if space was not the cause.
+    space: Option<(u64, Offset)>,
+}
+
+impl Failure {
+    fn lasts(&self, place: &Place, now: Millis) -> bool {
+        let (dir, free) = (&place.dir, place.dir.space().measured().map_or(0, |(_, free)| free));
+        // New segments may shrink, even if older ones cannot.
+        let has_changed =
+            |(before, sealed)| free >= before + MORE_ROOM || place.reader.sealed_end() != sealed;
+        self.retry > now && dir.counts.repaired.get() == self.repairs && !self.space.is_some_and(has_changed)
+    }
+}
+
+/// Results of the last search for logs to clean, and of the last cleanings.
 struct Backlog {
     /// Time at which `due` was filled.
     listed: Millis,
-    /// Logs to clean, each with its share of dirty bytes. The dirtiest is last.
-    due: Vec<(f64, TopicPartitionId)>,
-    /// Logs that could not be cleaned, each with the time of the next attempt.
-    failed: HashMap<TopicPartitionId, Millis>,
+    /// Logs that could not be cleaned.
+    failed: HashMap<TopicPartitionId, Failure>,
     /// Largest share of dirty bytes of a log, when `due` was filled.
     max_ratio: f64,
     last: LastCleaning,
@@ -94,14 +119,13 @@ impl Cleaner {
     pub(crate) fn new(registry: Arc<Registry>, dirs: Arc<Dirs>) -> Self {
         let backlog = Backlog {
             listed: registry.clock.ticks(),
-            due: Vec::new(),
             failed: HashMap::new(),
             max_ratio: 0.0,
             last: LastCleaning::default(),
         };
         let threads = Mutex::new(Some(Vec::new()));
         let (backlog, pace) = (Mutex::new(backlog), Pace::default());
-        Self { registry, dirs, backlog, pace, threads }
+        Self { registry, dirs, due: Mutex::default(), backlog, pace, threads }
     }
 
     /// Starts the first thread, unless `log.cleaner.enable` is false. Each thread starts the next one.
@@ -165,8 +189,11 @@ impl Cleaner {
             pace: &self.pace,
             alarm,
             rest: Rest::new(busy_since),
+            skipped: Default::default(),
         };
-        let started = self.registry.clock.monotonic();
+        let (started, dir) = (self.registry.clock.monotonic(), &log.place.dir);
+        let repairs = dir.counts.repaired.get();
+        let space = dir.storage.space().ok().map(|(_, free)| (free, log.place.reader.sealed_end()));
         match run.clean() {
             Ok(Some(cleaned)) => {
                 let time = self.registry.clock.monotonic().saturating_sub(started);
@@ -174,8 +201,10 @@ impl Cleaner {
             }
             Ok(None) => {}
             Err(fault) => {
-                if let Some(wait) = report(&replica.name, &log.place, &fault) {
-                    self.backlog.lock().failed.insert(replica.id(), self.registry.clock.ticks().plus(wait));
+                if let Some(wait) = report(&replica, &log.place, &fault) {
+                    let (retry, space) =
+                        (self.registry.clock.ticks().plus(wait), space.filter(|_| is_full(&fault)));
+                    self.backlog.lock().failed.insert(replica.id(), Failure { retry, repairs, space });
                 }
             }
         }
@@ -185,11 +214,11 @@ impl Cleaner {
 
     fn take_dirtiest(&self) -> Option<(Arc<Replica>, Taken)> {
         let (now, wall) = (self.registry.clock.ticks(), self.registry.clock.wall());
-        let mut backlog = self.backlog.lock();
-        if backlog.due.is_empty() || now.since(backlog.listed) >= self.registry.config().cleaner.backoff_ms {
-            self.list_due(&mut backlog, now, wall);
+        let (mut due, listed) = (self.due.lock(), self.backlog.lock().listed);
+        if due.is_empty() || now.since(listed) >= self.registry.config().cleaner.backoff_ms {
+            *due = self.list_due(now, wall);
         }
-        while let Some((_, id)) = backlog.due.pop() {
+        while let Some((_, id)) = due.pop() {
             let Some(replica) = self.registry.by_id(id) else { continue };
             if let Some(log) = Taken::new(&replica, wall) {
                 return Some((replica, log));
@@ -200,11 +229,16 @@ impl Cleaner {
 
     /// Lists the logs that are due. Also writes the offsets up to which logs are cleaned. Runs at intervals
     /// and not for each cleaning, because there can be many logs.
-    fn list_due(&self, backlog: &mut Backlog, now: Millis, wall: Millis) {
-        for dir in self.dirs.online() {
+    fn list_due(&self, now: Millis, wall: Millis) -> Vec<(f64, TopicPartitionId)> {
+        for dir in self.dirs.online().filter(|dir| dir.activity.state() == DiskState::Answers) {
             dir.check(dir.storage.write_cleaned_offsets());
         }
-        backlog.failed.retain(|id, retry| *retry > now && self.registry.by_id(*id).is_some());
+        let failed = {
+            let (failed, by_id) = (&mut self.backlog.lock().failed, |id| self.registry.by_id(id));
+            failed
+                .retain(|id, failure| by_id(*id).is_some_and(|replica| failure.lasts(&replica.place(), now)));
+            failed.clone()
+        };
         let topics = self.registry.topics();
         let replicas = topics.iter().filter(|topic| is_compacted(topic)).flat_map(|topic| topic.replicas());
         let mut max_ratio = 0.0;
@@ -212,14 +246,14 @@ impl Cleaner {
             let id = replica.id();
             let found = dirtiness(replica, wall)?;
             max_ratio = f64::max(max_ratio, found.ratio);
-            let wanted =
-                found.due && !backlog.failed.contains_key(&id) && replica.with(|owned| is_free(owned));
+            let wanted = found.due && !failed.contains_key(&id) && replica.with(|owned| is_free(owned));
             wanted.then_some((found.ratio, id))
         };
-        backlog.due = replicas.filter_map(due).collect();
-        backlog.max_ratio = max_ratio;
-        backlog.due.sort_by(|(a, _), (b, _)| a.total_cmp(b));
-        backlog.listed = now;
+        let mut due: Vec<_> = replicas.filter_map(due).collect();
+        due.sort_by(|(a, _), (b, _)| a.total_cmp(b));
+        let mut backlog = self.backlog.lock();
+        (backlog.max_ratio, backlog.listed) = (max_ratio, now);
+        due
     }
 }
 
@@ -234,7 +268,11 @@ fn dirtiness(replica: &Replica, now: Millis) -> Option<Dirtiness> {
     let cleaned_to = place.reader.cleaned_to();
     // Most logs are clean. This check avoids listing their segments.
     let is_clean = place.reader.sealed_end() <= cleaned_to.unwrap_or(view.log_start);
-    if is_clean || !settings.cleanup_compact || !replica.is_in_service() {
+    if is_clean
+        || !settings.cleanup_compact
+        || !replica.is_in_service()
+        || replica.disk_state() != DiskState::Answers
+    {
         return None;
     }
     let facts = |segment: ottla_storage::SegmentInfo| SegmentFacts {
@@ -255,17 +293,23 @@ fn dirtiness(replica: &Replica, now: Millis) -> Option<Dirtiness> {
 }
 
 /// Logs why a log was not cleaned. Returns the time until the next attempt, in ms.
-fn report(name: &TopicPartition, place: &Place, fault: &Fault) -> Option<i64> {
+fn report(replica: &Replica, place: &Place, fault: &Fault) -> Option<i64> {
+    let name = &replica.name;
     if place.reader.is_removed() || place.dir.is_offline() {
         return None;
     }
     match fault {
-        Fault::Segment { .. } | Fault::Damaged { .. } | Fault::Broken { .. } => {
+        _ if fault.unreadable_segment().is_some() => {
+            tracing::error!("{name} is not compacted until it is repaired: {fault}");
+            replica.fail(fault);
+            Some(i64::MAX / 2)
+        }
+        Fault::Damaged { .. } | Fault::Broken { .. } => {
             tracing::error!("{name} is not compacted any more until the broker restarts: {fault}");
             Some(i64::MAX / 2)
         }
         // A failed sync is harmless here: only the new segment was synced, and that segment is dropped.
-        Fault::Io { source, .. } if is_full(source) => {
+        _ if is_full(fault) => {
             tracing::warn!("{name} is compacted later because its disk is full: {fault}");
             Some(RETRY_MS)
         }
@@ -276,6 +320,7 @@ fn report(name: &TopicPartition, place: &Place, fault: &Fault) -> Option<i64> {
     }
 }
 
-fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+fn is_full(fault: &Fault) -> bool {
+    const FULL: [io::ErrorKind; 2] = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
+    matches!(fault, Fault::Io { source, .. } if FULL.contains(&source.kind()))
 }

@@ -60,8 +60,7 @@ impl Replica {
 
     /// Syncs the new log starts of the replica's log dir to disk. False if the disk fails.
     pub(crate) fn sync_log_start(&self) -> bool {
-        let place = self.place();
-        place.dir.check(place.dir.storage.sync_store()).is_some()
+        self.on_disk(|| self.place().dir.storage.sync_store()).is_some()
     }
 
     /// Returns the lowest log start of all replicas on active brokers; -1 if this broker does not lead.

@@ -1,10 +1,14 @@
 //! DescribeLogDirs: the contents of each log dir.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::atomic::Ordering};
 
 use ottla_types::TopicPartition;
 
-use crate::{dirs::Dirs, registry::Registry, settings::is_cordoned};
+use crate::{
+    dirs::{Dir, Dirs},
+    registry::Registry,
+    settings::is_cordoned,
+};
 
 /// An online log dir.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +38,50 @@ pub struct DescribedLog {
     pub is_future: bool,
 }
 
+/// Health of an online log dir. Counts begin at the start of the process.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DirStatus {
+    /// Path of the dir.
+    pub path: PathBuf,
+    /// Size of the volume and its free space in bytes; `None` if they are not known.
+    pub space: Option<(u64, u64)>,
+    /// True if producers are refused because the disk is full.
+    pub is_full: bool,
+    /// True if the disk does not answer.
+    pub hangs: bool,
+    /// Verified share of the scrub's present pass, from 0 to 1. It stays 1 until the next pass.
+    pub scrub_progress: f64,
+    /// Bytes that the scrub has verified.
+    pub scrubbed_bytes: u64,
+    /// Passes that the scrub has completed.
+    pub scrub_passes: u64,
+    /// Damaged ranges that were found.
+    pub damage_found: u64,
+    /// Damaged ranges that were repaired or deleted.
+    pub damage_repaired: u64,
+    /// Replicas whose repair is not complete.
+    pub damaged_replicas: usize,
+}
+
+impl DirStatus {
+    /// Reads only memory, so a hung disk does not delay it.
+    pub(crate) fn of(dir: &Dir) -> Self {
+        let counts = &dir.counts;
+        Self {
+            path: dir.path().to_path_buf(),
+            space: dir.space().measured(),
+            is_full: !dir.space().accepts(false),
+            hangs: dir.hangs(),
+            scrub_progress: f64::from_bits(counts.progress.load(Ordering::Relaxed)),
+            scrubbed_bytes: counts.scrubbed.get(),
+            scrub_passes: counts.passes.get(),
+            damage_found: counts.found.get(),
+            damage_repaired: counts.repaired.get(),
+            damaged_replicas: counts.damaged.load(Ordering::Relaxed),
+        }
+    }
+}
+
 /// Describes the online log dirs, in the order of `log.dirs`. `wanted` picks the partitions.
 pub(crate) fn describe(
     dirs: &Dirs,
@@ -43,7 +91,7 @@ pub(crate) fn describe(
     let config = registry.config();
     let mut positions = vec![None; dirs.opened().len()];
     let mut described = Vec::with_capacity(dirs.opened().len());
-    for dir in dirs.online() {
+    for dir in dirs.online().filter(|dir| !dir.hangs()) {
         let space = dir.storage.space().inspect_err(|fault| tracing::warn!("{fault}")).ok();
         positions[dir.number] = Some(described.len());
         described.push(DescribedDir {
@@ -55,7 +103,7 @@ pub(crate) fn describe(
         });
     }
     registry.each(|replica| {
-        if !wanted(&replica.name) {
+        if !wanted(&replica.name) || replica.place().dir.hangs() {
             return;
         }
         let (view, place) = (replica.view(), replica.place());

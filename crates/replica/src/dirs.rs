@@ -4,30 +4,75 @@
 //! works. A replica whose log may be in an offline dir is not recreated elsewhere (KIP-112, KIP-858).
 
 use std::{
+    collections::BTreeSet,
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
 };
 
 use ottla_config::{AcksAllFsync, BrokerConfig};
 use ottla_metadata::directory;
+use ottla_metrics::Counter;
 use ottla_storage::{Fault, Log, LogConfig, LogDir};
-use ottla_types::{ErrorCode, TopicId, TopicPartition};
+use ottla_types::{ErrorCode, Offset, TopicId, TopicPartition, TopicPartitionId};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::{ReplicaOptions, disk_space::DiskSpace, settings::is_cordoned, sync::Syncer, worker::Alarm};
+use crate::{
+    Replica, ReplicaOptions,
+    agenda::Agenda,
+    disk_space::DiskSpace,
+    hang::{Activity, DiskState},
+    settings::is_cordoned,
+    sync::Syncer,
+    worker::{Alarm, Worker},
+};
 
-/// A log dir with its sync thread.
+/// A log dir with its threads.
 pub(crate) struct Dir {
     /// Position among the opened log dirs.
     pub(crate) number: usize,
     pub(crate) storage: LogDir,
     pub(crate) syncer: Syncer,
     pub(crate) acks_all_fsync: AcksAllFsync,
+    /// Work that appends leave to the upkeep thread.
+    pub(crate) agenda: Agenda<Replica>,
+    pub(crate) activity: Activity,
+    pub(crate) threads: Threads,
+    pub(crate) counts: Counts,
+    /// Replicas whose reads have failed, with the base offset of the segment.
+    suspects: Mutex<BTreeSet<(TopicPartitionId, Offset)>>,
     health: Arc<Health>,
+}
+
+/// Threads that wait for the disk of one dir, and so must not serve other dirs.
+#[derive(Default)]
+pub(crate) struct Threads {
+    pub(crate) upkeep: Worker,
+    pub(crate) flusher: Worker,
+    pub(crate) scrub: Worker,
+    probe: Worker,
+}
+
+impl Threads {
+    pub(crate) fn stop(&self) {
+        [&self.upkeep, &self.flusher, &self.scrub, &self.probe].into_iter().for_each(Worker::stop);
+    }
+}
+
+/// Numbers about the scrub and repairs. See [`DirStatus`](crate::DirStatus).
+#[derive(Default)]
+pub(crate) struct Counts {
+    pub(crate) scrubbed: Counter,
+    pub(crate) passes: Counter,
+    /// Bits of an `f64`.
+    pub(crate) progress: AtomicU64,
+    pub(crate) found: Counter,
+    pub(crate) repaired: Counter,
+    pub(crate) damaged: AtomicUsize,
 }
 
 /// State of a dir that its sync thread shares.
@@ -37,11 +82,12 @@ struct Health {
     reported: AtomicBool,
     space: DiskSpace,
     path: PathBuf,
-    alarm: Arc<Alarm>,
+    watchdog: Arc<Alarm>,
+    upkeep: Arc<Alarm>,
 }
 
 impl Dir {
-    /// Starts the dir's sync thread. `alarm` wakes the upkeep thread when the dir fails.
+    /// Starts the dir's sync thread. `alarm` wakes the watchdog when the dir fails.
     pub(crate) fn open(
         number: usize,
         storage: LogDir,
@@ -49,17 +95,63 @@ impl Dir {
         alarm: &Arc<Alarm>,
     ) -> Result<Self, Fault> {
         let path = storage.path().to_path_buf();
+        let threads = Threads::default();
         let health = Arc::new(Health {
             offline: AtomicBool::new(false),
             reported: AtomicBool::new(false),
             space: DiskSpace::default(),
             path: path.clone(),
-            alarm: Arc::clone(alarm),
+            watchdog: Arc::clone(alarm),
+            upkeep: Arc::clone(&threads.upkeep.alarm),
         });
         let shared = Arc::clone(&health);
         let syncer = Syncer::start(&format!("log-sync-{number}"), move |fault| shared.fail(fault))
             .map_err(|source| Fault::Io { op: "start the sync thread for", path, source })?;
-        Ok(Self { number, storage, syncer, acks_all_fsync: options.config.dirs.acks_all_fsync, health })
+        Ok(Self {
+            number,
+            storage,
+            syncer,
+            acks_all_fsync: options.config.dirs.acks_all_fsync,
+            agenda: Agenda::new(Arc::clone(&threads.upkeep.alarm), options.checkpoint_bytes),
+            activity: Activity::default(),
+            threads,
+            counts: Counts::default(),
+            suspects: Mutex::default(),
+            health,
+        })
+    }
+
+    /// True from the hang of the disk until its replicas are in service again.
+    pub(crate) fn hangs(&self) -> bool {
+        self.activity.state() > DiskState::Stalls
+    }
+
+    /// Begins a probe of the disk, and returns its number. `None` if no thread can be started.
+    pub(crate) fn probe(self: &Arc<Self>) -> Option<u64> {
+        let (dir, worker) = (Arc::clone(self), &self.threads.probe);
+        let work = move || {
+            while dir.threads.probe.alarm.sleep(std::time::Duration::from_secs(3_600)) {
+                dir.activity.probe_if_asked(|| dir.storage.probe());
+            }
+        };
+        worker
+            .start(&format!("log-probe-{}", self.number), work)
+            .ok()
+            .filter(|()| !worker.alarm.is_stopped())?;
+        let number = self.activity.ask_for_probe();
+        worker.alarm.ring();
+        Some(number)
+    }
+
+    /// Asks the scrub's thread to look at a segment whose read has failed.
+    pub(crate) fn suspect(&self, id: TopicPartitionId, segment: Offset) {
+        if self.suspects.lock().insert((id, segment)) {
+            self.threads.scrub.alarm.ring();
+        }
+    }
+
+    pub(crate) fn take_suspects(&self) -> BTreeSet<(TopicPartitionId, Offset)> {
+        std::mem::take(&mut self.suspects.lock())
     }
 
     pub(crate) fn is_offline(&self) -> bool {
@@ -71,7 +163,7 @@ impl Dir {
     }
 
     /// Takes the dir offline: nothing more is written to it, and no append in it is acknowledged. A dir stays
-    /// online if its disk is full, or if the process is out of file descriptors.
+    /// online if its disk is full, if a segment is damaged, or if the process is out of file descriptors.
     pub(crate) fn fail(&self, fault: &Fault) {
         self.health.fail(fault);
     }
@@ -118,11 +210,14 @@ impl Health {
         }
         if fault.is_disk_full() {
             self.space.write_failed();
-            return self.alarm.ring();
+            return self.upkeep.ring();
+        }
+        if fault.unreadable_segment().is_some() {
+            return;
         }
         if !self.offline.swap(true, Ordering::AcqRel) {
             tracing::error!("Log dir {} goes offline: {fault}", self.path.display());
-            self.alarm.ring();
+            self.watchdog.ring();
         }
     }
 }
@@ -160,6 +255,18 @@ impl Dirs {
         self.opened.iter().filter(|dir| !dir.is_offline())
     }
 
+    /// Waits until each disk has answered a probe, or hangs. The caller can then use the dirs that do not hang.
+    /// With one dir, there is no other one to protect.
+    pub(crate) fn settle(&self) {
+        if self.opened.len() > 1 {
+            let probes: Vec<_> = self.online().filter_map(|dir| Some((dir, dir.probe()?))).collect();
+            for (dir, number) in probes {
+                let gives_up = || dir.hangs() || dir.is_offline() || dir.threads.probe.alarm.is_stopped();
+                dir.activity.wait_for_probe(number, gives_up);
+            }
+        }
+    }
+
     /// Returns the `directory.id` of every opened dir that `wanted` picks.
     pub(crate) fn ids(&self, wanted: impl Fn(&Dir) -> bool) -> Vec<Uuid> {
         self.opened.iter().filter(|dir| wanted(dir)).filter_map(|dir| dir.id()).collect()
@@ -194,7 +301,7 @@ impl Dirs {
         // Compared as text, because Kafka accepts no other spelling of the same path.
         let same = |dir: &Path| dir.as_os_str() == path.as_os_str();
         match self.opened.iter().find(|dir| same(dir.path())) {
-            Some(dir) if !dir.is_offline() => Ok(dir),
+            Some(dir) if !dir.is_offline() && !dir.hangs() => Ok(dir),
             None if !self.unopened.iter().any(|dir| same(dir)) => Err(ErrorCode::LOG_DIR_NOT_FOUND),
             _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),
         }
@@ -202,7 +309,7 @@ impl Dirs {
 
     /// Chooses the dir for a replica without a log. Takes the dir that the controller has assigned, else
     /// `preferred`, else the dir with the fewest logs by `counts`. Cordoned dirs come last, and full ones before
-    /// them. `None` if the log may be in an offline dir.
+    /// them. `None` if the log may be in an offline dir, or if the chosen dir hangs.
     pub(crate) fn choose(
         &self,
         config: &BrokerConfig,
@@ -217,11 +324,12 @@ impl Dirs {
             return None;
         }
         let rank = |dir: &&Arc<Dir>| {
-            (is_cordoned(config, dir.path()), !dir.space().accepts(false), counts[dir.number])
+            (dir.hangs(), is_cordoned(config, dir.path()), !dir.space().accepts(false), counts[dir.number])
         };
         chosen
             .or_else(|| self.online().find(|dir| Some(dir.number) == preferred))
             .or_else(|| self.online().min_by_key(rank))
+            .filter(|dir| !dir.hangs())
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
     collections::HashMap,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU8, Ordering},
+        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering},
     },
 };
 
@@ -38,12 +38,14 @@ pub(crate) struct DiskSpace {
     reserved: AtomicBool,
     /// True if the disk lacked inodes when it was last found full.
     lacked_inodes: AtomicBool,
+    /// Size of the volume and its free space at the last check, in bytes.
+    measured: [AtomicU64; 2],
 }
 
 impl Default for DiskSpace {
     fn default() -> Self {
-        let (reserved, lacked_inodes) = Default::default();
-        Self { accepts: AtomicU8::new(Accepts::All as u8), reserved, lacked_inodes }
+        let (reserved, lacked_inodes, measured) = Default::default();
+        Self { accepts: AtomicU8::new(Accepts::All as u8), reserved, lacked_inodes, measured }
     }
 }
 
@@ -52,6 +54,12 @@ impl DiskSpace {
     pub(crate) fn accepts(&self, needed: bool) -> bool {
         let most = if needed { Accepts::Needed } else { Accepts::All };
         self.accepts.load(Ordering::Relaxed) <= most as u8
+    }
+
+    /// Returns the size of the volume and its free space at the last check, in bytes. `None` before the first one.
+    pub(crate) fn measured(&self) -> Option<(u64, u64)> {
+        let [total, free] = self.measured.each_ref().map(|bytes| bytes.load(Ordering::Relaxed));
+        (total > 0).then_some((total, free))
     }
 
     /// Notes that a write failed because the disk is full.
@@ -99,6 +107,8 @@ pub(crate) fn check(dir: &Dir) -> Option<Full> {
             return None;
         }
     };
+    space.measured[1].store(free, Ordering::Relaxed);
+    space.measured[0].store(total, Ordering::Relaxed);
     let lacks_inodes = matches!(dir.storage.free_inodes(), Ok(Some(..FEW_INODES)));
     let accepts = decide(accepted_all, reserved, free, reserve, lacks_inodes);
     if accepts == Accepts::All {
@@ -137,11 +147,8 @@ pub(crate) fn report(dir: &Dir, full: &Full, registry: &Registry, unhosted: &Log
     for (name, (_, found)) in unhosted.found.iter().filter(|(_, (own, _))| own.number == dir.number) {
         *topics.entry(Arc::clone(&name.topic)).or_default() += found.log.reader().size();
     }
-    registry.each(|replica| {
-        let place = replica.place();
-        if place.dir.number == dir.number {
-            *topics.entry(Arc::clone(&replica.name.topic)).or_default() += place.reader.size();
-        }
+    registry.each_in(dir, |replica| {
+        *topics.entry(Arc::clone(&replica.name.topic)).or_default() += replica.size()
     });
     let mut topics: Vec<_> = topics.into_iter().collect();
     topics.sort_by(|(a, a_size), (b, b_size)| (b_size, a).cmp(&(a_size, b)));

@@ -5,27 +5,27 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use crate::{registry::Registry, worker::Worker};
+use crate::{dirs::Dir, registry::Registry};
 
 /// Time between two passes. The kernel writes dirty pages of about this age anyway, so a sync has little to do.
 const INTERVAL: Duration = Duration::from_secs(30);
 /// Unsynced bytes from which a log is synced although it has not rolled. Fewer are quickly verified.
 const MIN_BYTES: u64 = 1 << 20;
 
-/// Starts the thread.
-pub(crate) fn start(worker: &Worker, registry: Arc<Registry>) -> io::Result<()> {
-    let alarm = Arc::clone(&worker.alarm);
-    worker.start("log-flusher", move || {
+/// Starts the thread of a dir.
+pub(crate) fn start(dir: &Arc<Dir>, registry: Arc<Registry>) -> io::Result<()> {
+    let (own, alarm) = (Arc::clone(dir), Arc::clone(&dir.threads.flusher.alarm));
+    dir.threads.flusher.start(&format!("log-flusher-{}", dir.number), move || {
         while alarm.sleep(INTERVAL) {
-            flush(&registry, &|| alarm.is_stopped());
+            flush(&own, &registry, &|| alarm.is_stopped());
         }
     })
 }
 
 /// Syncs the logs that are due, one after the other, until `is_stopped` returns true.
-pub(crate) fn flush(registry: &Registry, is_stopped: &dyn Fn() -> bool) {
+pub(crate) fn flush(dir: &Dir, registry: &Registry, is_stopped: &dyn Fn() -> bool) {
     let mut due = Vec::new();
-    registry.each(|replica| {
+    registry.each_in(dir, |replica| {
         if replica.place().reader.is_sync_due(MIN_BYTES) {
             due.push(Arc::clone(replica));
         }

@@ -137,6 +137,11 @@ impl Replica {
                 return Err(FollowError::OutOfDate);
             }
             let mut effects = Effects::default();
+            if std::mem::take(&mut owned.must_start_over) && owned.partition.loss().is_some() {
+                owned.partition.on(now, Event::StartOver, &mut effects);
+                self.perform(owned, &mut effects);
+                return Ok((Err(FollowError::OutOfDate), self.publish(owned, &effects), 0));
+            }
             owned.partition.on(now, Event::LeaderAnswered, &mut effects);
             if effects.truncate_to.is_some() {
                 self.perform(owned, &mut effects);
@@ -156,8 +161,7 @@ impl Replica {
                     owned.partition.replicated(wall, facts, epoch, *transaction_end, &mut effects);
                 }
             }
-            owned.uncommitted_bytes += bytes;
-            owned.unannounced_bytes += bytes;
+            owned.count_appended(bytes);
             if written.is_ok() {
                 let (high_watermark, log_start) = (sent.high_watermark, sent.log_start);
                 owned.partition.on(now, Event::LeaderProgress { high_watermark, log_start }, &mut effects);
@@ -171,7 +175,7 @@ impl Replica {
             Ok((written.map(|()| owned.partition.position()), wakeup, bytes))
         })?;
         self.wake(wakeup);
-        self.agenda.appended(bytes);
+        self.place().dir.agenda.appended(bytes);
         self.traffic.add(Flow::ReplicationBytesIn, bytes);
         result
     }
@@ -223,7 +227,7 @@ impl Replica {
         let log = owned.log.as_mut().ok_or(FollowError::OutOfDate)?;
         let stamped: SmallVec<[Stamped; 4]> = parsed.iter().map(|(stamped, ..)| stamped.clone()).collect();
         let dir = &self.place().dir;
-        log.append_pinned(&stamped, &sent.frame.pin(dir)).map(drop).map_err(|fault| {
+        dir.activity.run(|| log.append_pinned(&stamped, &sent.frame.pin(dir))).map(drop).map_err(|fault| {
             dir.fail(&fault);
             match fault {
                 _ if dir.is_offline() => FollowError::Offline,

@@ -181,6 +181,11 @@ fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyE
     }
     let history = old.history().map_err(|fault| CopyError::Read(ReadError::Fault(fault)))?;
     log.set_history(&history).map_err(CopyError::Write)?;
+    let aborted = source.aborted(source.log_start()..Offset::MAX, source.aborted_end());
+    for step in aborted.map_err(|fault| CopyError::Read(fault.into()))?.chunks(crate::producers::ABORTED_STEP)
+    {
+        log.store_aborted(step).map_err(CopyError::Write)?;
+    }
     log.update_config(Arc::clone(old.config()));
     log.set_high_watermark(partition.high_watermark());
     log.set_producer_snapshot(end, crate::load::snapshot_of(partition));

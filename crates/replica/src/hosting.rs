@@ -18,7 +18,8 @@ use ottla_storage::Log;
 use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
 
 use crate::{
-    HostedTopic, Replica, dirs::Dir, fetcher::Following, load::Logs, parts::Parts, settings::log_config,
+    DiskState, HostedTopic, Replica, dirs::Dir, fetcher::Following, load::Logs, parts::Parts,
+    replica::Withdrawal, settings::log_config,
 };
 
 /// A change of a partition's leadership by this broker.
@@ -60,8 +61,10 @@ pub(crate) struct Hosting {
     /// Logs without a replica. A future log stays here while the log that it copies may be in an offline dir.
     /// Damaged logs stay until an operator has looked at them. They are neither served nor recreated.
     logs: Logs,
-    /// Partitions without a replica because file descriptors ran out. Upkeep tries again.
+    /// Partitions without a replica because file descriptors ran out, or a disk hangs. Upkeep tries again.
     refused: HashSet<TopicPartition>,
+    /// Removed replicas whose disks hang, with the error for waiting acknowledgements.
+    unremoved: Vec<(Arc<Replica>, ErrorCode)>,
     /// Numbers of the dirs that AlterReplicaLogDirs has chosen for replicas that do not exist yet.
     preferred: HashMap<TopicPartition, usize>,
     /// Registered brokers of the image.
@@ -87,6 +90,7 @@ impl Hosting {
             parts,
             logs,
             refused: HashSet::new(),
+            unremoved: Vec::new(),
             preferred: HashMap::new(),
             brokers: Brokers::default(),
             listeners: Vec::new(),
@@ -146,7 +150,7 @@ impl Hosting {
         if brokers_changed {
             // This event can complete acknowledgements. It follows the deletions, so that appends to removed
             // replicas fail.
-            for replica in in_sync.leaders() {
+            for replica in in_sync.leaders().iter().filter(|replica| !replica.place().dir.hangs()) {
                 replica.on(Event::Brokers(self.brokers.clone()));
             }
             replication.update_brokers(image);
@@ -191,6 +195,39 @@ impl Hosting {
         let image = self.parts.registry.image();
         self.host(topics.into_iter().filter_map(|name| image.topic(name)).map(|topic| (Some(topic), topic)));
         self.parts.registry.next_generation();
+        self.report_changes();
+    }
+
+    /// Puts the replicas of a dir into service again after a hang, and applies the metadata that they have missed.
+    pub(crate) fn resume(&mut self, dir: &Dir) {
+        let Parts { registry, assignments, .. } = self.parts.clone();
+        tracing::info!(
+            "Log dir {} answers again. Its replicas return to their in-sync sets",
+            dir.path().display()
+        );
+        dir.activity.set_state(DiskState::Answers);
+        if self.closed {
+            return;
+        }
+        for (replica, why) in std::mem::take(&mut self.unremoved) {
+            self.delete(&replica, why);
+        }
+        let (image, mut replicas) = (registry.image(), Vec::new());
+        registry.each_in(dir, |replica| replicas.push(Arc::clone(replica)));
+        let topics: HashSet<TopicId> = replicas.iter().map(|replica| replica.topic_id).collect();
+        self.apply_topic_configs(&image, &image, true);
+        self.host(topics.into_iter().filter_map(|id| image.topic_by_id(id)).map(|topic| (None, topic)));
+        for replica in replicas {
+            assignments.set_withdrawn(&replica, Withdrawal::Hang, false);
+            let view = replica.view();
+            if !view.is_leader {
+                // The fetchers have given up these replicas.
+                self.changes
+                    .following
+                    .push((replica, Following { leader: view.leader, leader_epoch: view.leader_epoch }));
+            }
+        }
+        registry.next_generation();
         self.report_changes();
     }
 
@@ -242,6 +279,13 @@ impl Hosting {
             self.changes.leadership.push(Leadership::new(replica, None));
         }
         self.changes.following.push((Arc::clone(replica), Following::NONE));
+        self.delete(replica, why);
+    }
+
+    fn delete(&mut self, replica: &Arc<Replica>, why: ErrorCode) {
+        if replica.place().dir.hangs() {
+            return self.unremoved.push((Arc::clone(replica), why));
+        }
         if let Some(future) = replica.with(|owned| owned.future.take())
             && let Some(log) = future.take()
         {
@@ -298,7 +342,7 @@ impl Hosting {
                 None
             };
             let before = before.and_then(|topic| topic.partition(number));
-            if let Some(replica) = &replica
+            if let Some(replica) = replica.as_ref().filter(|replica| !replica.place().dir.hangs())
                 && (is_new || before.is_none_or(|before| !Arc::ptr_eq(before, assigned)))
             {
                 let leader_epoch = assigned.leader_epoch;
@@ -332,7 +376,7 @@ impl Hosting {
 
     /// Reports the log's dir to the controller if the controller has assigned another one.
     fn check_dir(&self, replica: &Replica, assigned: &Assigned) {
-        let (here, assigned) = (replica.place().dir.id(), assigned.directory_of(self.parts.registry.node));
+        let (here, assigned) = (replica.reported_dir(), assigned.directory_of(self.parts.registry.node));
         let (Some(here), Some(assigned)) = (here, assigned) else { return };
         if here == assigned || replica.is_offline() {
             return;
@@ -340,7 +384,7 @@ impl Hosting {
         let future = replica.with(|owned| owned.future.clone());
         // A move to the assigned dir needs no correction.
         if future.is_none_or(|future| future.dir.id() != Some(assigned)) {
-            self.parts.assignments.assign(replica.id(), here);
+            self.parts.assignments.report(replica);
         }
     }
 
@@ -395,7 +439,7 @@ impl Hosting {
                 continue;
             }
             let settings = registry.config().topic(values);
-            for replica in topic.replicas() {
+            for replica in topic.replicas().filter(|replica| !replica.place().dir.hangs()) {
                 replica.settings.store(Arc::clone(&settings));
                 let config = log_config(&settings, replica.name.partition);
                 replica.with(|owned| owned.log.as_mut().map(|log| log.update_config(config)));

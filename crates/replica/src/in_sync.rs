@@ -20,7 +20,9 @@ use ottla_types::{ErrorCode, Millis, NodeId, TopicId, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use crate::{ControllerLink, Replica, controller::Signal, followed::Followed, registry::Registry};
+use crate::{
+    ControllerLink, DiskState, Replica, controller::Signal, dirs::Dir, followed::Followed, registry::Registry,
+};
 
 /// Wait before a retry, as in Kafka.
 const RETRY: Duration = Duration::from_millis(50);
@@ -73,9 +75,13 @@ impl InSync {
         self.signal.wake();
     }
 
-    /// Lets leaders propose smaller in-sync sets if followers lag.
-    pub(crate) fn check_lag(&self, now: Millis) {
-        for replica in self.leaders() {
+    /// Lets the leaders in a dir propose smaller in-sync sets if followers lag.
+    pub(crate) fn check_lag(&self, dir: &Dir, now: Millis) {
+        if !self.proposals.lock().is_empty() {
+            // Proposals of a stalled disk were left for later.
+            self.signal.wake();
+        }
+        for replica in self.leaders().into_iter().filter(|replica| replica.place().dir.number == dir.number) {
             // The contents of a failed dir are unknown, so the controller decides who is in sync.
             if !replica.is_offline() && replica.on_deadline(now) {
                 self.propose(replica.id());
@@ -86,13 +92,23 @@ impl InSync {
     /// Removes and returns the proposals that still wait for an answer.
     pub(crate) fn take(&self) -> Vec<(TopicPartitionId, IsrProposal)> {
         let waiting = std::mem::take(&mut *self.proposals.lock());
-        let pending = |id| self.registry.by_id(id)?.with(|owned| owned.partition.pending_isr().cloned());
+        let pending = |id| self.unlocked(id)?.with(|owned| owned.partition.pending_isr().cloned());
         waiting.into_iter().filter_map(|id| Some((id, pending(id)?))).collect()
+    }
+
+    /// Returns a replica, unless a stalled disk keeps it locked. Its proposal then waits, so that others need not.
+    fn unlocked(&self, id: TopicPartitionId) -> Option<Arc<Replica>> {
+        let replica = self.registry.by_id(id)?;
+        if replica.with_unless(DiskState::Stalls, |_| ()).is_none() {
+            self.proposals.lock().insert(id);
+            return None;
+        }
+        Some(replica)
     }
 
     /// Passes the controller's answer to the leader.
     pub(crate) fn answered(&self, id: TopicPartitionId, asked: IsrProposal, answer: IsrAnswer) {
-        let Some(replica) = self.registry.by_id(id) else { return };
+        let Some(replica) = self.unlocked(id) else { return };
         match &answer {
             // The leader has only reported the end of its recovery. After a crash, all partitions may do that.
             IsrAnswer::Decided { .. } if asked.isr.len() == asked.members_before => {}

@@ -18,13 +18,15 @@
 //! | `flusher` | syncs logs in the background |
 //! | `cleaner` | compacts logs |
 //! | `retention`, `deletion` | delete old segments, and records on request |
-//! | `upkeep` | runs periodic jobs |
+//! | `scrub`, `repair` | find damaged batches, and copy them from other replicas |
+//! | `hang`, `watchdog` | notice disks that do not answer |
+//! | `upkeep` | runs the periodic jobs of each log dir |
 //!
 //! The router checks permissions, keeps fetch sessions and encodes responses.
 
 mod agenda;
 mod append;
-mod aside;
+
 mod assignments;
 mod changes;
 mod cleaner;
@@ -38,6 +40,7 @@ mod flusher;
 mod follow;
 mod followed;
 mod future;
+mod hang;
 mod hosting;
 mod in_sync;
 mod leaderless;
@@ -48,10 +51,13 @@ mod offsets;
 mod options;
 mod parts;
 mod poll;
+mod producers;
 mod read;
 mod registry;
+mod repair;
 mod replica;
 mod retention;
+mod scrub;
 mod settings;
 mod sync;
 mod throttle;
@@ -59,15 +65,17 @@ mod ticket;
 mod traffic;
 mod transactions;
 mod upkeep;
+mod watchdog;
 mod worker;
 
 pub use append::{AppendOptions, Appended, FrameRef, ProduceRefusal};
-pub use aside::aside;
+
 pub use changes::{Changes, Mark};
 pub use cleaner::CleanerStatus;
 pub use controller::ControllerLink;
-pub use describe::{DescribedDir, DescribedLog};
+pub use describe::{DescribedDir, DescribedLog, DirStatus};
 pub use fetcher::{LeaderLink, LeaderLinks, LinkError, ReplicationParts};
+pub use hang::DiskState;
 pub use hosting::{Leadership, LeadershipListener};
 pub use manager::ReplicaManager;
 pub use offsets::{FoundOffset, Isolation, OffsetQuery};
@@ -80,6 +88,7 @@ pub use ottla_partition::{
 pub use poll::LongPoll;
 pub use read::{Fetched, ReadAs, ReadRequest};
 pub use registry::HostedTopic;
+pub use repair::REPAIR_TAG;
 pub use replica::Replica;
 pub use ticket::Ticket;
 pub use transactions::Verification;

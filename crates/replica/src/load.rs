@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use ottla_partition::{BatchInfo, Marker, Partition, ProducerTable, TransactionEnd};
 use ottla_records::{Batch, BatchHeader};
-use ottla_storage::{Fault, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader};
+use ottla_storage::{Fault, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader, ReadError};
 use ottla_types::{Clock, Millis, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
@@ -213,15 +213,22 @@ fn replay_batch(producers: &mut ProducerTable, header: &BatchHeader, control: Op
 }
 
 /// Rebuilds the producers of a log that was truncated, from its newest valid snapshot.
-pub(crate) fn replay(log: &Log) -> ProducerTable {
+pub(crate) fn replay(log: &Log) -> Result<ProducerTable, ReadError> {
     let reader = log.reader();
     let snapshot = log.producer_snapshot();
     let restored = snapshot.and_then(|(offset, bytes)| Some((offset, from_snapshot(&bytes)?)));
     let (from, mut producers) = restored.unwrap_or((reader.log_start(), ProducerTable::default()));
-    for batch in reader.batches_from(from.max(reader.log_start())).map_while(Result::ok) {
+    for batch in reader.batches_from(from.max(reader.log_start())) {
+        let batch = batch?;
         replay_batch(&mut producers, &batch.header, Some(&batch), Millis(i64::MAX));
     }
-    producers
+    Ok(producers)
+}
+
+/// Returns the error of a log dir for a failed [`replay`].
+pub(crate) fn unknown_producers(log: &Log, error: &ReadError) -> Fault {
+    let what = format!("the state of its producers cannot be read: {error}. Restart the broker to repair it");
+    Fault::Damaged { path: log.reader().path(), what }
 }
 
 /// Reads the end of a transaction from its control batch. `None` for control records of other types.

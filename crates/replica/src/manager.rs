@@ -4,7 +4,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_config::BrokerConfig;
-use ottla_metadata::Image;
+use ottla_metadata::{Image, TopicsDelta};
 use ottla_metrics::{Counter, Traffic};
 use ottla_partition::{Event, FollowerFetch, IsrAnswer, IsrProposal, recovery::LogReport};
 use ottla_storage::{Fault, Log, LogDir};
@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::{
-    AppendOptions, Appended, DescribedDir, FoundOffset, FrameRef, HostedTopic, Isolation, LeadershipListener,
-    OffsetQuery, ProduceRefusal, Replica, ReplicaOptions, ReplicationParts, Ticket,
+    AppendOptions, Appended, DescribedDir, DirStatus, FoundOffset, FrameRef, HostedTopic, Isolation,
+    LeadershipListener, OffsetQuery, ProduceRefusal, Replica, ReplicaOptions, ReplicationParts, Ticket,
     cleaner::{Cleaner, CleanerStatus},
     deletion,
     describe::describe,
@@ -25,8 +25,10 @@ use crate::{
     hosting::Hosting,
     load,
     parts::Parts,
+    scrub,
     settings::is_cordoned,
     upkeep::Upkeep,
+    watchdog,
     worker::{Alarm, Worker},
 };
 
@@ -37,9 +39,9 @@ const MAX_WALK_MS: i64 = 5_000;
 pub struct ReplicaManager {
     parts: Parts,
     hosting: Arc<Mutex<Hosting>>,
-    upkeep: Arc<Upkeep>,
-    upkeep_thread: Worker,
-    flusher: Worker,
+    /// One for each opened log dir.
+    upkeep: Vec<Arc<Upkeep>>,
+    watchdog: Worker,
     /// True if the start has found that records are missing which were on disk.
     started_with_loss: bool,
     losses: Arc<Counter>,
@@ -59,34 +61,35 @@ impl ReplicaManager {
         dirs: Vec<LogDir>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Fault> {
-        let upkeep_thread = Worker::default();
-        let (dirs, logs) = load::load(dirs, &options, &upkeep_thread.alarm, &*clock)?;
-        let path = dirs.first().map(|dir| dir.path().to_path_buf()).unwrap_or_default();
-        let parts = Parts::new(&options, dirs, clock, Arc::clone(&upkeep_thread.alarm));
+        let watchdog = Worker::default();
+        let (dirs, logs) = load::load(dirs, &options, &watchdog.alarm, &*clock)?;
+        let parts = Parts::new(&options, dirs, clock);
         let started_with_loss = logs.has_loss();
         let hosting = Arc::new(Mutex::new(Hosting::new(parts.clone(), logs)));
         let losses = hosting.lock().losses();
-        let upkeep = Arc::new(Upkeep::new(&options, parts.clone(), Arc::clone(&hosting)));
-        let op = "start the upkeep thread for";
-        upkeep.start(&upkeep_thread).map_err(|source| Fault::Io { op, path: path.clone(), source })?;
+        let upkeep = |dir: &Arc<_>| {
+            Arc::new(Upkeep::new(&options, parts.clone(), Arc::clone(dir), Arc::clone(&hosting)))
+        };
+        let upkeep = parts.dirs.opened().iter().map(upkeep).collect();
         let cleaner = Arc::new(Cleaner::new(Arc::clone(&parts.registry), Arc::clone(&parts.dirs)));
-        let op = "start the log cleaner for";
-        cleaner.start().map_err(|source| Fault::Io { op, path: path.clone(), source })?;
-        let (op, flusher) = ("start the log flusher for", Worker::default());
-        let started = flusher::start(&flusher, Arc::clone(&parts.registry));
-        started.map_err(|source| Fault::Io { op, path: path.clone(), source })?;
-        let op = "start log retention for";
-        parts.retention.start().map_err(|source| Fault::Io { op, path, source })?;
-        Ok(Arc::new(Self {
-            parts,
-            hosting,
-            upkeep,
-            upkeep_thread,
-            flusher,
-            started_with_loss,
-            losses,
-            cleaner,
-        }))
+        let manager = Self { parts, hosting, upkeep, watchdog, started_with_loss, losses, cleaner };
+        manager.start_threads().map_err(|source| {
+            let path =
+                manager.parts.dirs.opened().first().map(|dir| dir.path().to_path_buf()).unwrap_or_default();
+            Fault::Io { op: "start the threads for", path, source }
+        })?;
+        Ok(Arc::new(manager))
+    }
+
+    fn start_threads(&self) -> std::io::Result<()> {
+        for (dir, upkeep) in self.parts.dirs.opened().iter().zip(&self.upkeep) {
+            upkeep.start()?;
+            flusher::start(dir, Arc::clone(&self.parts.registry))?;
+            scrub::start(dir, &self.parts)?;
+        }
+        watchdog::start(&self.watchdog, self.parts.clone())?;
+        self.cleaner.start()?;
+        self.parts.retention.start()
     }
 
     /// Closes all logs and marks the dirs as clean. Pending syncs are completed first. Later requests find no
@@ -116,8 +119,8 @@ impl ReplicaManager {
         self.parts.in_sync.stop();
         self.parts.assignments.stop();
         self.parts.moves.stop();
-        self.upkeep_thread.stop();
-        self.flusher.stop();
+        self.watchdog.stop();
+        self.parts.dirs.opened().iter().for_each(|dir| dir.threads.stop());
         self.cleaner.stop();
         self.parts.retention.stop();
         self.parts.dirs.opened().iter().for_each(|dir| dir.syncer.stop());
@@ -175,7 +178,18 @@ impl ReplicaManager {
     /// Brings the replicas in line with an image. `config` is the broker's configuration in that image. Pass
     /// the same `Arc` while the configuration stays the same: a new one updates all replicas.
     pub fn apply_image(&self, image: &Arc<Image>, config: &Arc<BrokerConfig>) {
+        if self.parts.dirs.opened().len() > 1 && self.is_changed_by(image, config) {
+            // This thread must not be caught by a disk that has just begun to hang.
+            self.parts.dirs.settle();
+        }
         self.hosting.lock().apply(image, config);
+    }
+
+    fn is_changed_by(&self, image: &Image, config: &Arc<BrokerConfig>) -> bool {
+        let before = self.image();
+        let is_same =
+            Arc::ptr_eq(&before.brokers, &image.brokers) && Arc::ptr_eq(&before.configs, &image.configs);
+        !is_same || !Arc::ptr_eq(&self.config(), config) || !TopicsDelta::between(&before, image).is_empty()
     }
 
     /// Calls `listener` at every later change of leadership, and now for each partition that this broker
@@ -375,7 +389,14 @@ impl ReplicaManager {
     /// True if the log dir with this path is offline.
     #[must_use]
     pub fn is_dir_offline(&self, path: &Path) -> bool {
-        self.parts.dirs.at(path).is_err_and(|code| code == ErrorCode::KAFKA_STORAGE_ERROR)
+        let is_online = self.parts.dirs.online().any(|dir| dir.path().as_os_str() == path.as_os_str());
+        !is_online && self.parts.dirs.at(path).is_err_and(|code| code == ErrorCode::KAFKA_STORAGE_ERROR)
+    }
+
+    /// Returns the health of the online log dirs, in the order of `log.dirs`.
+    #[must_use]
+    pub fn dir_status(&self) -> Vec<DirStatus> {
+        self.parts.dirs.online().map(|dir| DirStatus::of(dir)).collect()
     }
 
     /// Returns the ids of the online log dirs.
@@ -425,7 +446,8 @@ impl ReplicaManager {
     /// Runs the periodic jobs that are due at `now` (monotonic). Returns the time until the next run. A
     /// background thread calls it; tests with their own clock can call it, too.
     pub fn upkeep(&self, now: Millis) -> Duration {
-        self.upkeep.run(now)
+        watchdog::handle_failed_dirs(&self.parts);
+        self.upkeep.iter().map(|upkeep| upkeep.run(now)).min().unwrap_or_default()
     }
 
     /// Deletes old segments now, as the periodic check does. Tests with their own clock can call it.
@@ -441,13 +463,15 @@ impl ReplicaManager {
 
     /// Syncs the logs that are due, as the flusher's thread does.
     pub fn flush_logs(&self) {
-        flusher::flush(&self.parts.registry, &|| false);
+        self.parts.dirs.online().for_each(|dir| flusher::flush(dir, &self.parts.registry, &|| false));
     }
 
     /// Writes all checkpoints now, also Kafka's files.
     pub fn checkpoint(&self) {
-        self.upkeep.checkpoint_logs();
-        self.upkeep.checkpoint_high_watermarks();
+        for upkeep in &self.upkeep {
+            upkeep.checkpoint_logs();
+            upkeep.checkpoint_high_watermarks();
+        }
     }
 }
 

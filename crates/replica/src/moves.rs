@@ -15,7 +15,7 @@ use ottla_storage::ReadError;
 use parking_lot::Mutex;
 
 use crate::{
-    Replica,
+    DiskState, Replica,
     assignments::Assignments,
     future::{CHUNK, CopyError, FutureLog},
     registry::Registry,
@@ -136,6 +136,9 @@ impl Moves {
 
     /// Copies up to `chunk` bytes. If the copy has caught up, it replaces the log.
     fn advance(&self, replica: &Arc<Replica>, chunk: usize) -> Step {
+        if replica.disk_state() != DiskState::Answers {
+            return Step::Waiting;
+        }
         let (future, cleaning) = replica.with(|owned| (owned.future.clone(), owned.cleaning.is_some()));
         let Some(future) = future else { return Step::Finished };
         let place = Arc::clone(&replica.place());
@@ -143,8 +146,8 @@ impl Moves {
             self.cancel(replica, false);
             return Step::Finished;
         }
-        if replica.has_lost_records() {
-            // A copy would hide the loss from the next start.
+        if replica.has_lost_records() || replica.withdrawals.load(Ordering::Acquire) != 0 {
+            // A copy would hide the loss from the next start, and its new dir would end the withdrawal.
             return Step::Waiting;
         }
         if cleaning {
@@ -158,10 +161,7 @@ impl Moves {
                 return Step::Finished;
             }
             Ok(_) | Err(CopyError::Read(ReadError::OutOfRange { .. })) => {}
-            Err(CopyError::Read(ReadError::Fault(fault))) if !place.reader.is_removed() => {
-                place.dir.fail(&fault)
-            }
-            Err(CopyError::Read(ReadError::Fault(_))) => {}
+            Err(CopyError::Read(ReadError::Fault(fault))) => replica.fail(&fault),
             Err(CopyError::Write(fault)) => future.dir.fail(&fault),
         }
         Step::Waiting

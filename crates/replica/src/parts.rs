@@ -5,8 +5,7 @@ use std::sync::Arc;
 use ottla_types::Clock;
 
 use crate::{
-    Replica, ReplicaOptions,
-    agenda::Agenda,
+    ReplicaOptions,
     assignments::Assignments,
     dirs::{Dir, Dirs},
     fetcher::Replication,
@@ -16,7 +15,6 @@ use crate::{
     registry::Registry,
     retention::Retention,
     throttle::Throttles,
-    worker::Alarm,
 };
 
 /// The parts of the replica manager. Each has its own state. A part uses only the parts above it in this
@@ -26,8 +24,6 @@ pub(crate) struct Parts {
     /// Replicas by topic, and the metadata image.
     pub(crate) registry: Arc<Registry>,
     pub(crate) dirs: Arc<Dirs>,
-    /// Work that appends leave to the upkeep thread.
-    pub(crate) agenda: Arc<Agenda<Replica>>,
     pub(crate) throttles: Arc<Throttles>,
     /// Proposals of in-sync sets.
     pub(crate) in_sync: Arc<InSync>,
@@ -43,19 +39,13 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// `alarm` wakes the upkeep thread.
-    pub(crate) fn new(
-        options: &ReplicaOptions,
-        dirs: Vec<Arc<Dir>>,
-        clock: Arc<dyn Clock>,
-        alarm: Arc<Alarm>,
-    ) -> Self {
+    pub(crate) fn new(options: &ReplicaOptions, dirs: Vec<Arc<Dir>>, clock: Arc<dyn Clock>) -> Self {
         let registry = Arc::new(Registry::new(Arc::clone(&options.config), clock));
         let throttles = Arc::new(Throttles::new(&options.config.replication_throttle));
         let assignments = Arc::new(Assignments::new(Arc::clone(&registry)));
         Self {
             dirs: Arc::new(Dirs::new(dirs, options.offline_dirs.clone())),
-            agenda: Arc::new(Agenda::new(alarm, options.checkpoint_bytes)),
+
             in_sync: Arc::new(InSync::new(Arc::clone(&registry), Arc::clone(&options.metrics))),
             leaderless: Arc::new(Leaderless::new(Arc::clone(&registry))),
             moves: Arc::new(Moves::new(Arc::clone(&registry), Arc::clone(&assignments))),

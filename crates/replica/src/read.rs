@@ -91,7 +91,10 @@ impl Replica {
         let slice = if from >= bound {
             Ok(Slice::default())
         } else {
-            self.read_log(|log| log.read(from, request.max_bytes, bound, request.at_least_one_batch))
+            let ReadRequest { max_bytes, at_least_one_batch, .. } = *request;
+            let cached = self.place().reader.read_cached(from, max_bytes, bound, at_least_one_batch);
+            cached
+                .map_or_else(|| self.read_log(|log| log.read(from, max_bytes, bound, at_least_one_batch)), Ok)
         };
         match slice {
             Ok(slice) => self.fetched(view, request, slice),
@@ -109,15 +112,16 @@ impl Replica {
     fn fetched(&self, view: View, request: &ReadRequest, slice: Slice) -> Fetched {
         let aborted = (request.reader == ReadAs::Committed).then(|| {
             // Most logs have no aborted transactions, and then no lock is needed.
-            if slice.is_empty() || !view.has_aborted {
-                return Vec::new();
-            }
-            self.with(|owned| owned.partition.producers().aborted(request.position.from, slice.end).collect())
+            let has_none = slice.is_empty() || (!view.has_aborted && self.place().reader.aborted_end() == 0);
+            if has_none { Some(Vec::new()) } else { self.aborted(request.position.from..slice.end) }
         });
+        if aborted == Some(None) {
+            return Fetched::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
+        }
         Fetched {
             records: slice.parts.into_iter().map(part).collect(),
             bytes: slice.bytes,
-            aborted,
+            aborted: aborted.flatten(),
             ..Fetched::empty(view, ErrorCode::NONE)
         }
     }

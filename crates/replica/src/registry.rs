@@ -15,7 +15,7 @@ use ottla_metrics::Traffic;
 use ottla_types::{Clock, NodeId, TopicId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
 
-use crate::Replica;
+use crate::{Replica, dirs::Dir};
 
 /// A topic of which this broker holds replicas.
 #[derive(Debug)]
@@ -146,6 +146,15 @@ impl Registry {
     /// Calls `f` with every replica.
     pub(crate) fn each(&self, f: impl FnMut(&Arc<Replica>)) {
         self.topics.load_full().by_id.values().flat_map(|topic| topic.replicas()).for_each(f);
+    }
+
+    /// Calls `f` with every replica whose log is in `dir`.
+    pub(crate) fn each_in(&self, dir: &Dir, mut f: impl FnMut(&Arc<Replica>)) {
+        self.each(|replica| {
+            if replica.place().dir.number == dir.number {
+                f(replica);
+            }
+        });
     }
 
     /// Replaces topics. A topic without replicas is removed. The caller holds the lock of `Hosting`.

@@ -5,29 +5,29 @@ mod waiting;
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, Ordering},
+    atomic::{AtomicBool, AtomicU8, Ordering},
 };
 
 use arc_swap::{ArcSwap, Guard};
 use ottla_config::TopicConfig;
 use ottla_metrics::Traffic;
+use ottla_net::blocking;
 use ottla_partition::{EpochEnd, Partition, ProducerState, RemoteReplica, View, WaitingAcks};
 use ottla_records::Batch;
-use ottla_storage::{Log, LogReader, ReadError};
+use ottla_storage::{Fault, Log, LogReader, ReadError};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, ProducerId, TopicId, TopicPartition,
     TopicPartitionId,
 };
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::waiting::Waiters;
 pub(crate) use self::waiting::Wakeup;
 use crate::{
-    agenda::Agenda,
+    DiskState,
     deletion::WaitingDeletions,
     dirs::Dir,
     future::FutureLog,
-    load,
     ticket::{Pending, Ticket},
 };
 
@@ -49,14 +49,17 @@ pub(crate) struct Owned {
     pub(crate) unannounced_bytes: usize,
     /// Records appended since the last sync for `flush.messages` or `flush.ms`.
     pub(crate) unsynced_records: i64,
+    /// Bytes appended since the last snapshot of the producers.
+    pub(crate) bytes_since_snapshot: usize,
+    /// True if the replica must give up all its records once a leader answers.
+    pub(crate) must_start_over: bool,
 }
 
 impl Owned {
-    /// Writes the producers' state into the log, for the next checkpoint.
-    pub(crate) fn snapshot_producers(&mut self) {
-        if let Some(log) = &mut self.log {
-            log.set_producer_snapshot(self.partition.log_end(), load::snapshot_of(&self.partition));
-        }
+    pub(crate) fn count_appended(&mut self, bytes: usize) {
+        self.uncommitted_bytes += bytes;
+        self.unannounced_bytes += bytes;
+        self.bytes_since_snapshot += bytes;
     }
 
     /// Fails all requests that wait for other replicas.
@@ -64,6 +67,13 @@ impl Owned {
         let deletions = self.deletions.drain(..).map(|(_, deletion)| deletion);
         self.acks.take_all().chain(deletions).for_each(|request| request.fail(code));
     }
+}
+
+/// Reason for which a replica leaves the in-sync set, and must not lead.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Withdrawal {
+    Hang = 1,
+    Repair = 2,
 }
 
 /// Location of a replica's log.
@@ -79,12 +89,14 @@ pub struct Replica {
     /// Counters of the topic on this broker.
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) agenda: Arc<Agenda<Self>>,
+
     /// Replaced when the log moves to another dir. Stored only under the lock.
     place: ArcSwap<Place>,
     pub(crate) settings: ArcSwap<TopicConfig>,
     waiters: Waiters,
     removed: AtomicBool,
+    /// The present reasons of [`Withdrawal`], as bits.
+    pub(crate) withdrawals: AtomicU8,
     /// True if the high watermark changed since Kafka's checkpoint files were written.
     high_watermark_changed: AtomicBool,
     /// True while the agenda holds a sync of this replica.
@@ -101,19 +113,20 @@ impl Replica {
         partition: Partition,
         settings: Arc<TopicConfig>,
         clock: Arc<dyn Clock>,
-        agenda: Arc<Agenda<Self>>,
     ) -> Arc<Self> {
         let view = View::of(&partition);
+        // The leader may have removed tombstones for records that this log still has.
+        let must_start_over = settings.cleanup_compact && view.has_loss && view.log_end > view.log_start;
         Arc::new(Self {
             name: log.partition().clone(),
             topic_id,
             traffic,
             clock,
-            agenda,
             place: ArcSwap::from_pointee(Place { dir, reader: log.reader() }),
             settings: ArcSwap::new(settings),
             waiters: Waiters::default(),
             removed: AtomicBool::new(false),
+            withdrawals: AtomicU8::new(0),
             high_watermark_changed: AtomicBool::new(false),
             sync_planned: AtomicBool::new(false),
             owned: Mutex::new(Owned {
@@ -126,6 +139,8 @@ impl Replica {
                 uncommitted_bytes: 0,
                 unannounced_bytes: 0,
                 unsynced_records: 0,
+                bytes_since_snapshot: 0,
+                must_start_over,
             }),
             view: Mutex::new(view),
         })
@@ -133,7 +148,37 @@ impl Replica {
 
     /// Calls `f` under the replica's lock.
     pub(crate) fn with<T>(&self, f: impl FnOnce(&mut Owned) -> T) -> T {
-        f(&mut self.owned.lock())
+        f(&mut self.lock())
+    }
+
+    /// Same as [`with`](Self::with). Returns `None` instead of waiting for the lock while the disk is in `state` or worse.
+    pub(crate) fn with_unless<T>(&self, state: DiskState, f: impl FnOnce(&mut Owned) -> T) -> Option<T> {
+        blocking::lock_unless(&self.owned, || self.disk_state() >= state).map(|mut owned| f(&mut owned))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Owned> {
+        blocking::lock(&self.owned)
+    }
+
+    /// Returns the state of the log's disk.
+    #[must_use]
+    pub fn disk_state(&self) -> DiskState {
+        self.place().dir.activity.state()
+    }
+
+    /// Handles an error of the log. A damaged segment is repaired. Otherwise the dir [fails](Dir::fail).
+    pub(crate) fn fail(&self, fault: &Fault) {
+        let place = self.place();
+        match fault.unreadable_segment() {
+            _ if place.reader.is_removed() => {}
+            Some(segment) => place.dir.suspect(self.id(), segment),
+            None => place.dir.fail(fault),
+        }
+    }
+
+    /// Runs an operation on the log's disk, and [handles](Self::fail) its error.
+    pub(crate) fn on_disk<T>(&self, work: impl FnOnce() -> Result<T, Fault>) -> Option<T> {
+        self.place().dir.activity.run(work).inspect_err(|fault| self.fail(fault)).ok()
     }
 
     /// Returns the current location of the log.
@@ -153,16 +198,23 @@ impl Replica {
         self.place.load_full()
     }
 
-    /// True if the log's dir has failed.
+    /// True if the log's dir has failed or hangs.
     #[must_use]
     pub fn is_offline(&self) -> bool {
-        self.place().dir.is_offline()
+        let dir = &self.place().dir;
+        dir.is_offline() || dir.hangs()
     }
 
     /// True if the replica has lost records that were on disk, and has not fetched them again yet.
     #[must_use]
     pub fn has_lost_records(&self) -> bool {
-        self.with(|owned| owned.partition.loss().is_some())
+        self.view().has_loss
+    }
+
+    /// Returns the dir that the controller must know for this replica.
+    pub(crate) fn reported_dir(&self) -> Option<uuid::Uuid> {
+        let is_withdrawn = self.withdrawals.load(Ordering::Acquire) != 0;
+        self.place().dir.id().map(|own| if is_withdrawn { ottla_metadata::directory::WITHDRAWN } else { own })
     }
 
     /// True if this broker still holds the replica and can read its log.
@@ -181,13 +233,13 @@ impl Replica {
     ) -> Result<T, ErrorCode> {
         loop {
             let place = self.place.load_full();
-            let fault = match read(&place.reader) {
+            let fault = match place.dir.activity.run(|| read(&place.reader)) {
                 Ok(value) => return Ok(value),
                 Err(ReadError::OutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
                 Err(ReadError::Fault(fault)) => fault,
             };
             if !place.reader.is_removed() {
-                place.dir.fail(&fault);
+                self.fail(&fault);
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
             }
             // A move that fails at its end puts the log back to its old place.
@@ -200,7 +252,7 @@ impl Replica {
     /// Plans a sync of the log, unless one is planned already.
     pub(crate) fn plan_sync(self: &Arc<Self>, at: Millis) {
         if !self.sync_planned.swap(true, Ordering::AcqRel) {
-            self.agenda.plan_sync(at, self.id(), self);
+            self.place().dir.agenda.plan_sync(at, self.id(), self);
         }
     }
 
@@ -290,6 +342,11 @@ impl Replica {
                     Err(error) => {
                         let now = replica.place_after_move();
                         if !place.reader.is_removed() || Arc::ptr_eq(&now, &place) {
+                            if let ReadError::Fault(fault) = &error
+                                && fault.unreadable_segment().is_some()
+                            {
+                                replica.fail(fault);
+                            }
                             return Some(Err(error));
                         }
                         place = now;
@@ -312,17 +369,20 @@ impl Replica {
         broker_epoch: i64,
         names_epoch: bool,
     ) -> Result<(), ErrorCode> {
-        self.with(|owned| owned.partition.check_follower(broker, broker_epoch, names_epoch))
+        // The follower's request has other partitions, which must not wait for this disk.
+        let check = |owned: &mut Owned| owned.partition.check_follower(broker, broker_epoch, names_epoch);
+        self.with_unless(DiskState::Stalls, check).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
     /// Returns the in-sync followers. Consumers may read from them (KIP-392). Empty on a follower.
     #[must_use]
     pub fn in_sync_followers(&self) -> Vec<RemoteReplica> {
-        self.with(|owned| {
+        self.with_unless(DiskState::Stalls, |owned| {
             let isr = owned.partition.isr();
             let remotes = owned.partition.remotes().iter();
             remotes.filter(|remote| isr.contains(&remote.broker)).copied().collect()
         })
+        .unwrap_or_default()
     }
 
     /// True if this follower is in sync and has all records, and no change of the in-sync set is pending.

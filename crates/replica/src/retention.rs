@@ -8,17 +8,17 @@
 
 mod files;
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::HashMap, io, sync::Arc, time::Duration};
 
 use ottla_config::TopicConfig;
 use ottla_partition::retention::{Expired, RetentionLimits, StoredLog, StoredSegment};
 use ottla_storage::{DetachedHead, LogReader, SegmentInfo};
-use ottla_types::{Millis, Offset};
+use ottla_types::{Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 
 use self::files::DeletedFiles;
 use crate::{
-    Replica,
+    DiskState, Replica,
     dirs::Dir,
     registry::Registry,
     replica::Owned,
@@ -35,6 +35,8 @@ pub(crate) struct Retention {
     registry: Arc<Registry>,
     checks: Mutex<Checks>,
     files: Mutex<DeletedFiles>,
+    /// Segments whose timestamps in the future were logged.
+    warned: Mutex<HashMap<TopicPartitionId, Offset>>,
     thread: Worker,
 }
 
@@ -53,6 +55,7 @@ impl Retention {
             registry,
             checks: Mutex::new(Checks { next, earliest: now }),
             files: Mutex::default(),
+            warned: Mutex::default(),
             thread: Worker::default(),
         }
     }
@@ -103,12 +106,27 @@ impl Retention {
     fn delete_old_segments(&self, alarm: &Alarm) -> Duration {
         let clock = &self.registry.clock;
         let (started, wall) = (clock.monotonic(), clock.wall());
-        let mut due = Vec::new();
+        let (mut due, mut warned) = (Vec::new(), self.warned.lock());
+        let before = std::mem::take(&mut *warned);
         self.registry.each(|replica| {
-            if replica.with(|owned| replica.expired(owned, wall)).is_some() {
-                due.push(Arc::clone(replica));
+            let check = |log: &StoredLog<'_>, limits| {
+                (log.expired(limits, wall), log.waits_for_future(limits, wall).copied())
+            };
+            match replica
+                .with_unless(DiskState::Stalls, |owned| replica.with_stored(owned, wall, check))
+                .flatten()
+            {
+                Some((Some(_), _)) => due.push(Arc::clone(replica)),
+                Some((None, Some(segment))) => {
+                    if before.get(&replica.id()) != Some(&segment.base) {
+                        replica.warn_of_future(&segment, wall);
+                    }
+                    warned.insert(replica.id(), segment.base);
+                }
+                _ => {}
             }
         });
+        drop(warned);
         let took = clock.monotonic().saturating_sub(started);
         // All log starts move first, so that one sync serves all logs of a dir.
         due.retain(|replica| !alarm.is_stopped() && replica.expire(wall).is_some());
@@ -145,9 +163,14 @@ impl Retention {
 }
 
 impl Replica {
-    /// Decides which segments must be deleted.
-    fn expired(&self, owned: &Owned, now: Millis) -> Option<Expired> {
-        if owned.log.is_none() || self.is_offline() {
+    /// Applies a rule of retention to the log. `None` if the log is not in service.
+    fn with_stored<T>(
+        &self,
+        owned: &Owned,
+        now: Millis,
+        rule: impl FnOnce(&StoredLog<'_>, RetentionLimits) -> T,
+    ) -> Option<T> {
+        if owned.log.is_none() || self.is_offline() || self.disk_state() != DiskState::Answers {
             return None;
         }
         let (limits, place) = (limits(&self.settings.load()), self.place());
@@ -162,13 +185,24 @@ impl Replica {
             log_end: partition.log_end(),
             high_watermark: partition.high_watermark(),
         };
-        log.expired(limits, now)
+        Some(rule(&log, limits))
+    }
+
+    fn warn_of_future(&self, segment: &StoredSegment, now: Millis) {
+        tracing::warn!(
+            "{}: retention waits for a timestamp in the future: {} has a record that is {} s ahead. This segment and all \
+             later ones stay. Correct the producer's clock, or lower message.timestamp.after.max.ms",
+            self.name,
+            self.place().reader.segment_path(segment.base).display(),
+            segment.newest.since(now) / 1000
+        );
     }
 
     /// Moves the log start past the segments that must be deleted.
     fn expire(&self, now: Millis) -> Option<()> {
         let wakeup = self.with(|owned| {
-            let Expired { log_start, roll } = self.expired(owned, now)?;
+            let Expired { log_start, roll } =
+                self.with_stored(owned, now, |log, limits| log.expired(limits, now))??;
             if roll {
                 self.place().dir.check(owned.log.as_mut()?.roll())?;
             }

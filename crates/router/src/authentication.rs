@@ -6,6 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures::FutureExt;
 use ottla_config::{BrokerConfig, SaslListener, SaslMechanism};
 use ottla_metadata::ImageCell;
+use ottla_net::blocking::aside;
 use ottla_net::{Frame, Outcome, kerberos};
 use ottla_protocol::{
     Encodable, StrBytes, api, header,
@@ -14,7 +15,6 @@ use ottla_protocol::{
         SaslHandshakeResponse,
     },
 };
-use ottla_replica::aside;
 use ottla_security::sasl::{Authentication, Failure, Random, Stage, Surroundings, scram::TokenCredentials};
 use ottla_types::{Clock, ErrorCode};
 use parking_lot::Mutex;

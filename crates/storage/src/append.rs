@@ -199,7 +199,8 @@ impl Log {
             let state = self.reader.state.read();
             (Arc::clone(&state.active().handle), state.active().size)
         };
-        let file = shared.files.get(&handle, position == 0, || self.reader.segment_path(handle.base))?;
+        // If the file was removed, the verification finds its earlier batches missing.
+        let file = shared.files.get(&handle, true, || self.reader.segment_path(handle.base))?;
         if position == 0 {
             self.begin_file(&file)?;
         }

@@ -12,7 +12,7 @@ use crate::{
     codec::{Reader, put_count},
     fault::Fault,
     files::{Handle, SealedIndex},
-    index::{CHUNK, Index},
+    index::{CHUNK, End, Index},
     names,
     reader::LogReader,
     state::{Segment, State, Stored},
@@ -21,7 +21,10 @@ use crate::{
 };
 
 /// Version of the encoding.
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
+
+/// Old version without `index_end` and `aborted_end`.
+const VERSION_WITHOUT_DIGEST: u8 = 2;
 /// Old version without the field `quiet`.
 const VERSION_WITHOUT_QUIET: u8 = 1;
 /// Stored size of a sealed segment that compaction was about to replace. A start must verify its file.
@@ -42,6 +45,10 @@ pub(crate) struct Checkpoint {
     /// Number of entries of the active segment's index, which is stored in chunks.
     pub(crate) index_entries: usize,
     pub(crate) index_interval: u32,
+    /// `None` in old versions, whose indexes have no digests.
+    pub(crate) index_end: Option<End>,
+    /// See [`LogReader::aborted_end`].
+    pub(crate) aborted_end: Offset,
     pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
     /// Segments in ascending order. The last one is active.
     pub(crate) segments: Vec<SegmentRecord>,
@@ -77,6 +84,8 @@ impl Checkpoint {
             quiet: snapshots.quiet,
             index_entries: state.index.len(),
             index_interval: state.index.interval(),
+            index_end: Some(state.index.end()),
+            aborted_end: state.aborted_end,
             epochs: state.epochs.clone(),
             segments: segments.collect(),
         }
@@ -115,14 +124,17 @@ impl Checkpoint {
                 out.extend_from_slice(&number.to_le_bytes());
             }
         }
+        self.index_end.unwrap_or_default().put(&mut out);
+        out.extend_from_slice(&self.aborted_end.to_le_bytes());
         out
     }
 
     /// Decodes a checkpoint. Returns `None` if the version is unknown or the bytes are damaged.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
-        let quiet = match reader.u8()? {
-            VERSION => {
+        let version = reader.u8()?;
+        let quiet = match version {
+            VERSION | VERSION_WITHOUT_DIGEST => {
                 let len = reader.count(1)?;
                 reader.bytes(len)?;
                 reader.u8()? == 1
@@ -147,6 +159,10 @@ impl Checkpoint {
             })
         };
         let segments: Vec<_> = (0..reader.count(40)?).map(|_| segment(&mut reader)).collect::<Option<_>>()?;
+        let (index_end, aborted_end) = match version {
+            VERSION => (Some(End::read(&mut reader)?), reader.i64()?),
+            _ => (None, 0),
+        };
         (!segments.is_empty() && reader.0.is_empty()).then_some(())?;
         Some(Self {
             topic_id,
@@ -158,6 +174,8 @@ impl Checkpoint {
             quiet,
             index_entries,
             index_interval,
+            index_end,
+            aborted_end,
             epochs,
             segments,
         })
@@ -169,17 +187,22 @@ pub(crate) struct Written {
     stored: Stored,
     snapshots: u32,
     sealed: Vec<(Arc<Handle>, Arc<Index>)>,
+    checkpoint: Checkpoint,
 }
 
 /// Adds the state of a log to `changes`. The caller holds the dir's checkpoint lock until it has committed
 /// the changes and called [`written`].
 pub(crate) fn describe(reader: &LogReader, state: &State, changes: &mut Changes<'_>) -> Written {
     let partition = reader.partition();
-    let checkpoint = Checkpoint::of(state, reader.topic_id());
+    let (mut checkpoint, snapshots) = (Checkpoint::of(state, reader.topic_id()), &state.snapshots);
+    let fits = reader.shared.has_room_for_producers(snapshots.unstored_bytes());
+    if !fits {
+        // The next start reads the producers from the log.
+        (checkpoint.latest_snapshot, checkpoint.synced_snapshot) = (None, None);
+    }
     changes.put(Family::Index, &names::checkpoint_key(partition), &checkpoint.to_bytes());
     describe_index(reader, state, changes);
-    let snapshots = &state.snapshots;
-    if snapshots.version != snapshots.stored_version {
+    if fits && snapshots.version != snapshots.stored_version {
         for (slot, snapshot) in [(0, &snapshots.latest), (1, &snapshots.synced)] {
             let key = names::snapshot_key(partition, slot);
             match snapshot {
@@ -199,7 +222,8 @@ pub(crate) fn describe(reader: &LogReader, state: &State, changes: &mut Changes<
     let active = state.active();
     let stored =
         Stored { base: active.base, entries: state.index.len(), generation: state.index.generation() };
-    Written { stored, snapshots: snapshots.version, sealed }
+    let snapshots = if fits { snapshots.version } else { snapshots.stored_version };
+    Written { stored, snapshots, sealed, checkpoint }
 }
 
 /// Adds the chunks of the active segment's index that changed since the last checkpoint.
@@ -288,7 +312,7 @@ pub(crate) fn write_before_replacement(reader: &LogReader, range: &Range<Offset>
     let done = {
         let state = reader.state.read();
         let done = describe(reader, &state, &mut changes);
-        let mut checkpoint = Checkpoint::of(&state, reader.topic_id());
+        let mut checkpoint = done.checkpoint.clone();
         for replaced in checkpoint.segments.iter_mut().filter(|segment| range.contains(&segment.base)) {
             replaced.size = UNVERIFIED;
             changes.delete(Family::Index, &names::sealed_key(partition, replaced.base));
@@ -304,6 +328,8 @@ pub(crate) fn write_before_replacement(reader: &LogReader, range: &Range<Offset>
 /// Writes the log start offset, which segments do not contain, and a snapshot of the producers before it.
 pub(crate) fn write_log_start(reader: &LogReader, offset: Offset, producers: &[u8]) -> Result<(), Fault> {
     let mut changes = reader.shared.store.changes();
+    // A deletion must work on a full disk. After a restart, these producers then count as new (KIP-360).
+    let producers = if reader.shared.has_room_for_producers(producers.len()) { producers } else { &[] };
     put_log_start(reader, offset, producers, &mut changes);
     reader.shared.commit_to_sync(changes)
 }
@@ -396,11 +422,13 @@ mod tests {
 
     #[test]
     fn decodes_older_encodings() {
+        let old = Checkpoint { index_end: None, aborted_end: 0, ..example() };
         let bytes = example().to_bytes();
-        let with_boot_id = [&[VERSION, 3, 0, 0, 0][..], b"one", &bytes[5..]].concat();
-        assert_eq!(Checkpoint::from_bytes(&with_boot_id), Some(example()));
+        let bytes = &bytes[..bytes.len() - 25];
+        let with_boot_id = [&[VERSION_WITHOUT_DIGEST, 3, 0, 0, 0][..], b"one", &bytes[5..]].concat();
+        assert_eq!(Checkpoint::from_bytes(&with_boot_id), Some(old.clone()));
         let without_quiet = [&[VERSION_WITHOUT_QUIET], &bytes[6..]].concat();
-        assert_eq!(Checkpoint::from_bytes(&without_quiet), Some(Checkpoint { quiet: false, ..example() }));
+        assert_eq!(Checkpoint::from_bytes(&without_quiet), Some(Checkpoint { quiet: false, ..old }));
     }
 
     fn example() -> Checkpoint {
@@ -414,6 +442,8 @@ mod tests {
             quiet: true,
             index_entries: 7,
             index_interval: 4096,
+            index_end: Some(End { relative: 30, position: 15, digest: 5, has_gaps: true }),
+            aborted_end: 70,
             epochs: vec![(0, 3), (4, 50)],
             segments: vec![
                 SegmentRecord { base: 0, size: 5, max_timestamp: 9, first_timestamp: 8, created: 7 },

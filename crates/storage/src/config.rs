@@ -1,6 +1,6 @@
 //! Settings of a log and of a log dir. The caller has already read and checked the values.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use ottla_config::WriteMode;
 use ottla_metrics::Timings;
@@ -52,6 +52,8 @@ pub struct DirOptions {
     pub recovery_threads: usize,
     /// Counts and times the syncs of logs.
     pub flushes: Arc<Timings>,
+    /// `ottla.log.verify.interval.ms`: reads skip the verification of bytes that were written or verified within this time.
+    pub verify_interval: Duration,
 }
 
 impl Default for DirOptions {
@@ -62,6 +64,7 @@ impl Default for DirOptions {
             max_open_files: 900,
             recovery_threads: 0,
             flushes: Arc::default(),
+            verify_interval: Duration::from_secs(30),
         }
     }
 }

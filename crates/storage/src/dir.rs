@@ -37,7 +37,7 @@ use crate::{
 
 mod checkpointing;
 mod logs;
-mod reserve;
+pub(crate) mod reserve;
 mod shared;
 
 /// One directory of `log.dirs`. Clones are cheap. The directory stays locked until the last clone and the
@@ -73,6 +73,7 @@ impl LogDir {
             store,
             clock,
             flushes: options.flushes,
+            verify_interval: options.verify_interval,
             files: Files::new(options.max_open_files),
             tail: TailCache::new(options.tail_bytes),
             dont_cache: AtomicBool::new(dont_cache),
@@ -110,6 +111,11 @@ impl LogDir {
     /// [`Fault`] if the disk fails.
     pub fn space(&self) -> Result<(u64, u64), Fault> {
         self.shared.space()
+    }
+
+    /// Writes and syncs one byte. The call takes as long as the disk hangs. Errors show in other operations, too.
+    pub fn probe(&self) {
+        self.shared.witness.probe();
     }
 
     /// Returns the identity that was written when the directory was formatted.

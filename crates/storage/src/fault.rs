@@ -113,6 +113,23 @@ impl Fault {
         }
     }
 
+    /// Returns the base offset of a segment that could not be read. Other segments may be intact.
+    #[must_use]
+    pub fn unreadable_segment(&self) -> Option<Offset> {
+        let path = match self {
+            Self::Segment { path, .. } => path,
+            Self::Io { op: "open" | "read", path, .. } if self.is_damage() || self.is_not_found() => path,
+            _ => return None,
+        };
+        crate::names::parse_segment(path.file_name()?.to_str()?).map(|(base, _)| base)
+    }
+
+    /// True if a file or directory does not exist.
+    #[must_use]
+    pub fn is_not_found(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
+    }
+
     /// True if the process or the machine is out of file descriptors. This is temporary and no failure of the
     /// disk.
     #[must_use]

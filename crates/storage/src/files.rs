@@ -14,7 +14,7 @@ use std::{
 use ottla_types::Offset;
 use parking_lot::Mutex;
 
-use crate::{fault::Fault, index::Index};
+use crate::{fault::Fault, index::Index, verify::Recent};
 
 /// Maximum number of files closed at a time when the system is out of file descriptors.
 const MADE_ROOM: usize = 8;
@@ -27,6 +27,8 @@ pub(crate) struct Handle {
     used: AtomicBool,
     /// The index of a sealed segment. The active segment's index is in the log's state.
     pub(crate) index: Mutex<SealedIndex>,
+    /// Bytes that reads need not verify.
+    pub(crate) recent: Mutex<Option<Box<Recent>>>,
 }
 
 /// Location of a sealed segment's index.
@@ -45,6 +47,7 @@ impl Handle {
             file: Mutex::new(None),
             used: AtomicBool::new(false),
             index: Mutex::new(SealedIndex::Stored(Weak::new())),
+            recent: Mutex::new(None),
         })
     }
 
@@ -84,7 +87,8 @@ impl Files {
                 return Ok(Arc::clone(file));
             }
             let path = path();
-            let file = self.with_room(|| open(&path, create).map_err(Fault::io("open", &path)))?;
+            let op = if create { "create" } else { "open" };
+            let file = self.with_room(|| open(&path, create).map_err(Fault::io(op, &path)))?;
             let file = Arc::new(file);
             *slot = Some(Arc::clone(&file));
             file

@@ -150,6 +150,8 @@ impl LogReader {
             state.truncations = state.truncations.wrapping_add(1);
             state.names_unsynced = true;
             state.recovery_point = state.recovery_point.max(state.segments[first].base);
+            let base = state.segments[first].base;
+            state.damage.retain(|damage| damage.segment >= base);
             state.segments.drain(..first).collect()
         };
         head.deletion.segments += dropped.len();
@@ -163,6 +165,14 @@ impl LogReader {
         let mut changes = self.shared.store.changes();
         for segment in &dropped {
             changes.delete(Family::Index, &names::sealed_key(self.partition(), segment.base));
+        }
+        let (aborted_end, first) = {
+            let state = self.state.read();
+            (state.aborted_end, state.segments[0].base)
+        };
+        if aborted_end > dropped[0].base {
+            let [from, to] = [0, first].map(|offset| names::aborted_key(self.partition(), offset));
+            changes.delete_range(Family::Index, &from, &to);
         }
         changes.commit()?;
         checkpoint::write_one(self, false, false)?;

@@ -1,12 +1,18 @@
 //! Sparse index of a segment in memory: offsets, positions and timestamps of some batches.
 //!
 //! At first there is one entry per interval of log. When the list reaches [`MAX_ENTRIES`], every second entry
-//! is removed and the interval doubles. So an index has at most 64 KiB, however large the segment is. Batches
+//! is removed and the interval doubles. So an index has at most 96 KiB, however large the segment is. Batches
 //! between two entries are found by reading headers.
 
+use std::ops::Range;
+
+use ottla_records::BatchHeader;
 use ottla_types::Offset;
 
-use crate::codec::{self, Reader};
+use crate::{
+    block::{Block, digest},
+    codec::{self, Reader},
+};
 
 /// Maximum number of entries per segment. Beyond it, every second entry is removed.
 pub(crate) const MAX_ENTRIES: usize = 4096;
@@ -14,7 +20,10 @@ pub(crate) const MAX_ENTRIES: usize = 4096;
 /// chunk.
 pub(crate) const CHUNK: usize = 128;
 /// Size of a stored entry in bytes.
-const WIDTH: usize = 16;
+const WIDTH: usize = 20;
+
+/// Maximum distance between two entries in bytes, whatever `index.interval.bytes` is. Reads verify whole blocks.
+const MAX_INTERVAL: u32 = 1 << 20;
 
 /// Location of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +34,35 @@ pub(crate) struct Entry {
     pub(crate) position: u32,
     /// Greatest timestamp of all earlier batches of the segment; -1 if there is none.
     pub(crate) max_before: i64,
+    /// Digest of the headers of all earlier batches of the segment.
+    pub(crate) digest: u32,
+}
+
+/// State of a segment after its last batch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct End {
+    /// Offset after the last batch, relative to the segment's base offset.
+    pub(crate) relative: u32,
+    /// Size of the segment in bytes.
+    pub(crate) position: u64,
+    /// Digest of all headers.
+    pub(crate) digest: u32,
+    /// True if offsets may be missing between batches.
+    pub(crate) has_gaps: bool,
+}
+
+impl End {
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.relative.to_le_bytes());
+        out.extend_from_slice(&self.position.to_le_bytes());
+        out.extend_from_slice(&self.digest.to_le_bytes());
+        out.push(u8::from(self.has_gaps));
+    }
+
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Option<Self> {
+        let (relative, position, digest) = (reader.u32()?, reader.u64()?, reader.u32()?);
+        Some(Self { relative, position, digest, has_gaps: reader.u8()? == 1 })
+    }
 }
 
 /// The index of one segment.
@@ -35,29 +73,39 @@ pub(crate) struct Index {
     /// Changes whenever existing entries are changed or removed. Stored chunks of another generation are
     /// invalid.
     generation: u32,
+    end: End,
 }
 
 impl Default for Index {
     fn default() -> Self {
-        Self { entries: Vec::new(), interval: 1024, generation: 0 }
+        Self { entries: Vec::new(), interval: 1024, generation: 0, end: End::default() }
     }
 }
 
 impl Index {
-    /// Adds an entry for the batch at `position` if the last entry is far enough away. `interval` is the
+    /// Adds the segment's next batch, with an entry if the last entry is far enough away. `interval` is the
     /// configured distance in bytes.
-    pub(crate) fn note(&mut self, relative: u32, position: u32, max_before: i64, interval: u32) {
-        let due = match self.entries.last() {
-            None => true,
-            Some(last) => position.saturating_sub(last.position) >= self.interval.max(interval),
+    pub(crate) fn note(
+        &mut self,
+        header: &BatchHeader,
+        (relative, position): (u32, u32),
+        max_before: i64,
+        interval: u32,
+    ) {
+        let interval = interval.min(MAX_INTERVAL);
+        let is_near = |last: &Entry| position.saturating_sub(last.position) < self.interval.max(interval);
+        if !self.entries.last().is_some_and(is_near) {
+            if self.entries.len() >= MAX_ENTRIES {
+                self.thin(interval);
+            }
+            self.entries.push(Entry { relative, position, max_before, digest: self.end.digest });
+        }
+        self.end = End {
+            relative: relative.saturating_add(header.last_offset_delta.unsigned_abs()).saturating_add(1),
+            position: u64::from(position) + header.size_in_bytes() as u64,
+            digest: digest(self.end.digest, header),
+            has_gaps: self.end.has_gaps || relative != self.end.relative,
         };
-        if !due {
-            return;
-        }
-        if self.entries.len() >= MAX_ENTRIES {
-            self.thin(interval);
-        }
-        self.entries.push(Entry { relative, position, max_before });
     }
 
     fn thin(&mut self, interval: u32) {
@@ -90,13 +138,38 @@ impl Index {
         after.checked_sub(1).map(|at| self.entries[at])
     }
 
-    /// Removes the entries at and after `position`.
-    pub(crate) fn truncate(&mut self, position: u64) {
-        let keep = self.entries.partition_point(|entry| u64::from(entry.position) < position);
-        if keep < self.entries.len() {
-            self.entries.truncate(keep);
-            self.generation = self.generation.wrapping_add(1);
-        }
+    /// Forgets the batch of `entry`, and all later ones.
+    pub(crate) fn rewind(&mut self, entry: Entry) {
+        self.entries.truncate(self.entries.partition_point(|kept| kept.position < entry.position));
+        self.generation = self.generation.wrapping_add(1);
+        let Entry { relative, position, digest, .. } = entry;
+        self.end = End { relative, position: position.into(), digest, ..self.end };
+    }
+
+    /// Returns the blocks with bytes in the range, in order. `base` is the segment's base offset.
+    pub(crate) fn blocks(&self, base: Offset, bytes: Range<u64>) -> impl DoubleEndedIterator<Item = Block> {
+        let begun = |at: u64| self.entries.partition_point(|entry| u64::from(entry.position) < at);
+        let first = begun(bytes.start + 1).saturating_sub(1);
+        let end = if bytes.start < self.end.position { begun(bytes.end) } else { 0 };
+        (first..end).map(move |number| {
+            let from = self.entries[number];
+            let to = self.entries.get(number + 1).map_or(self.end, |next| End {
+                relative: next.relative,
+                position: next.position.into(),
+                digest: next.digest,
+                ..self.end
+            });
+            Block {
+                bytes: from.position.into()..to.position,
+                offsets: base + i64::from(from.relative)..base + i64::from(to.relative),
+                digests: [from.digest, to.digest],
+                has_gaps: to.has_gaps,
+            }
+        })
+    }
+
+    pub(crate) fn end(&self) -> End {
+        self.end
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -127,16 +200,18 @@ impl Index {
 
     /// Decodes an index from its chunks in order. Returns `None` unless they hold exactly `len` ascending
     /// entries.
-    pub(crate) fn from_chunks(interval: u32, len: usize, chunks: &[u8]) -> Option<Self> {
+    pub(crate) fn from_chunks((interval, end): (u32, End), len: usize, chunks: &[u8]) -> Option<Self> {
         let entries = read_entries(Reader(chunks), len)?;
-        Some(Self { entries, interval, generation: 0 })
+        let is_inside = entries.last().is_none_or(|last| u64::from(last.position) < end.position);
+        is_inside.then_some(Self { entries, interval, generation: 0, end })
     }
 
     /// Encodes the whole index as one value.
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(8 + self.entries.len() * WIDTH);
+        let mut out = Vec::with_capacity(25 + self.entries.len() * WIDTH);
         out.extend_from_slice(&self.interval.to_le_bytes());
         codec::put_count(&mut out, self.entries.len());
+        self.end.put(&mut out);
         put_entries(&mut out, &self.entries);
         out
     }
@@ -146,7 +221,8 @@ impl Index {
         let mut reader = Reader(bytes);
         let interval = reader.u32()?;
         let len = reader.count(WIDTH)?;
-        Some(Self { entries: read_entries(reader, len)?, interval, generation: 0 })
+        let end = End::read(&mut reader)?;
+        Self::from_chunks((interval, end), len, reader.0)
     }
 }
 
@@ -155,6 +231,7 @@ fn put_entries(out: &mut Vec<u8>, entries: &[Entry]) {
         out.extend_from_slice(&entry.relative.to_le_bytes());
         out.extend_from_slice(&entry.position.to_le_bytes());
         out.extend_from_slice(&entry.max_before.to_le_bytes());
+        out.extend_from_slice(&entry.digest.to_le_bytes());
     }
 }
 
@@ -162,7 +239,8 @@ fn read_entries(mut reader: Reader<'_>, len: usize) -> Option<Vec<Entry>> {
     (len.checked_mul(WIDTH)? == reader.0.len()).then_some(())?;
     let mut entries: Vec<Entry> = Vec::with_capacity(len);
     for _ in 0..len {
-        let entry = Entry { relative: reader.u32()?, position: reader.u32()?, max_before: reader.i64()? };
+        let (relative, position) = (reader.u32()?, reader.u32()?);
+        let entry = Entry { relative, position, max_before: reader.i64()?, digest: reader.u32()? };
         let grows = entries.last().is_none_or(|last| {
             last.relative < entry.relative
                 && last.position < entry.position
@@ -186,8 +264,12 @@ mod tests {
 
     fn filled(batches: u32) -> Index {
         let mut index = Index::default();
+        let mut batch = ottla_records::BatchBuilder::new(0);
+        batch.append(0, None, None, &[]);
+        let header = BatchHeader::parse(&batch.build()).expect("a header");
+        let header = BatchHeader { batch_length: 4988, last_offset_delta: 1, ..header };
         for i in 0..batches {
-            index.note(i * 2, i * 5000, i64::from(i) - 1, 4096);
+            index.note(&header, (i * 2, i * 5000), i64::from(i) - 1, 4096);
         }
         index
     }
@@ -217,10 +299,10 @@ mod tests {
         let index = filled(300);
         assert_eq!(Index::from_bytes(&index.to_bytes()), Some(index.clone()));
         let chunks: Vec<u8> = (0..3).flat_map(|chunk| index.chunk_bytes(chunk)).collect();
-        assert_eq!(Index::from_chunks(index.interval(), 300, &chunks), Some(index.clone()));
-        assert_eq!(Index::from_chunks(index.interval(), 299, &chunks), None);
+        assert_eq!(Index::from_chunks((index.interval(), index.end()), 300, &chunks), Some(index.clone()));
+        assert_eq!(Index::from_chunks((index.interval(), index.end()), 299, &chunks), None);
         let mut bytes = index.to_bytes();
-        bytes[8..12].copy_from_slice(&u32::MAX.to_le_bytes());
+        bytes[25..29].copy_from_slice(&u32::MAX.to_le_bytes());
         assert_eq!(Index::from_bytes(&bytes), None);
         assert_eq!(Index::from_bytes(&[0xff; 12]), None);
     }
@@ -228,10 +310,15 @@ mod tests {
     #[test]
     fn removes_entries_behind_truncation() {
         let mut index = filled(10);
-        index.truncate(10_000);
-        assert_eq!(index.len(), 2);
-        assert_eq!(index.generation(), 1);
-        index.truncate(10_000);
-        assert_eq!(index.generation(), 1);
+        index.rewind(index.floor(4).expect("an entry"));
+        assert_eq!(index, Index { generation: 1, ..filled(2) });
+    }
+
+    #[test]
+    fn lists_blocks_that_overlap_a_range() {
+        let blocks = |bytes| filled(3).blocks(100, bytes).map(|block| block.offsets).collect::<Vec<_>>();
+        assert_eq!(blocks(4999..5001), [100..102, 102..104]);
+        assert_eq!(blocks(5000..20_000), [102..104, 104..106]);
+        assert_eq!(blocks(15_000..20_000), []);
     }
 }

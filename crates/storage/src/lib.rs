@@ -10,7 +10,9 @@
 //! start offset is an exception, because segments do not contain it. It is synced before the records are
 //! deleted. The note that a log has lost records is the other exception.
 
+mod aborted;
 mod append;
+mod block;
 mod blocks;
 mod checkpoint;
 mod codec;
@@ -40,8 +42,10 @@ mod read;
 mod reader;
 mod rebuild;
 mod recover;
+mod repair;
 mod rewrite;
 mod scan;
+mod scrub;
 mod sealed;
 mod seek;
 mod start;
@@ -53,6 +57,7 @@ mod text;
 mod time;
 mod transfers;
 mod truncate;
+mod verify;
 mod witness;
 mod write;
 
@@ -69,10 +74,13 @@ pub use ottla_config::WriteMode;
 pub use pin::Pin;
 pub use read::{Part, Slice};
 pub use reader::{Batches, LogReader, SegmentInfo, TimestampHit};
+pub use repair::Source;
 pub use rewrite::SegmentRewrite;
+pub use scrub::{ScrubPosition, Scrubbed};
 pub use sealed::{Piece, SealedSegment};
 pub use store::{Changes, Family, Pair, Store};
 pub use transfers::Transfers;
+pub use verify::Damage;
 
 /// Topic of the cluster's metadata log. Open it with [`LogDir::open_log`]; [`LogDir::load`] skips it.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";

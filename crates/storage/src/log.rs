@@ -204,7 +204,10 @@ impl Log {
         let shared = Arc::clone(&self.reader.shared);
         {
             let _checkpoint = shared.checkpointing.lock();
-            checkpoint::store_one(&self.reader, false, false)?;
+            // On a full disk, the old checkpoint is better than one without producers.
+            if shared.has_room_for_producers(self.reader.state.read().snapshots.unstored_bytes()) {
+                checkpoint::store_one(&self.reader, false, false)?;
+            }
             // There is no later checkpoint of this log.
             checkpoint::write_epochs(&self.reader)?;
         }

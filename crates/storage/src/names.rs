@@ -169,6 +169,17 @@ pub(crate) fn has_snapshot(dir: &Path) -> Result<bool, Fault> {
 /// Key of the record about the log dir itself.
 pub(crate) const DIR_KEY: &[u8] = b"d";
 
+/// Key of the scrub's progress.
+pub(crate) const SCRUB_KEY: &[u8] = b"r";
+
+/// First key of the aborted transactions, which come after all other keys.
+pub(crate) const ABORTED: &[u8] = b"z";
+
+/// Key of an aborted transaction whose marker has this offset.
+pub(crate) fn aborted_key(partition: &TopicPartition, marker: Offset) -> Vec<u8> {
+    key(ABORTED[0], partition, &marker.to_be_bytes())
+}
+
 fn key(family: u8, partition: &TopicPartition, rest: &[u8]) -> Vec<u8> {
     let name = partition.to_string();
     let mut key = Vec::with_capacity(3 + name.len() + rest.len());
@@ -228,7 +239,8 @@ pub(crate) fn chunk_key(partition: &TopicPartition, base: Offset, chunk: u32) ->
     key(b'a', partition, &rest)
 }
 
-/// Range of all keys of a log in one key family: `s` for sealed indexes, `a` for chunks of the active one.
+/// Range of all keys of a log in one key family: `s` for sealed indexes, `a` for chunks of the active one,
+/// `z` for aborted transactions.
 pub(crate) fn all_of(family: u8, partition: &TopicPartition) -> (Vec<u8>, Vec<u8>) {
     (key(family, partition, &[]), key(family, partition, &[0xff; 13]))
 }

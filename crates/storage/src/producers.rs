@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use ottla_records::BatchHeader;
 use ottla_types::Offset;
 
 use crate::{
@@ -11,6 +12,7 @@ use crate::{
     load::PartitionLoader,
     reader::LogReader,
     scan::{HEADERS, Scanner},
+    seek::View,
     state::Snapshots,
 };
 
@@ -41,7 +43,11 @@ pub(crate) fn restore(
     let restored = snapshots.latest.as_ref().filter(|(offset, bytes)| loader.restore(*offset, bytes));
     let from = restored.map_or(log_start, |(offset, _)| *offset);
     let whole = restored.is_none();
-    let seen = replay(reader, from..quiet_from, loader)?;
+    let seen = match known {
+        Some(_) => replay_verified(reader, from..quiet_from, loader)?,
+        // The start has just read these headers, and no index knows better ones.
+        None => replay(reader, from..quiet_from, loader)?,
+    };
     if whole {
         snapshots.latest = (!seen).then(|| (log_end, Bytes::new()));
         snapshots.synced = None;
@@ -85,6 +91,41 @@ fn valid_snapshots(
     Ok(snapshots)
 }
 
+/// Same as [`replay`], but skips damaged batches. [`LogReader::damage`] then has them.
+fn replay_verified(
+    reader: &LogReader,
+    offsets: Range<Offset>,
+    loader: &mut dyn PartitionLoader,
+) -> Result<bool, Fault> {
+    let mut seen = false;
+    for view in reader.views().iter().filter(|view| overlaps(view, &offsets)) {
+        let start = reader.start_for(view, offsets.start)?.map_or(0, |(position, _)| position);
+        reader.walk(view, (start, Offset::MAX), |scanner, at, header| {
+            if header.base_offset < offsets.end && header.next_offset() > offsets.start {
+                seen |= pass(reader, (scanner, view, at), header, loader)?;
+            }
+            Ok((header.next_offset() >= offsets.end).then_some(()))
+        })?;
+    }
+    Ok(seen)
+}
+
+fn overlaps(view: &View, offsets: &Range<Offset>) -> bool {
+    view.size > 0 && view.handle.base.max(offsets.start) < view.end.min(offsets.end)
+}
+
+/// Passes a batch to the loader. Returns true if it came from a producer with an id.
+fn pass(
+    reader: &LogReader,
+    (scanner, view, at): (&mut Scanner<'_>, &View, u64),
+    header: BatchHeader,
+    loader: &mut dyn PartitionLoader,
+) -> Result<bool, Fault> {
+    let control = header.is_control().then(|| reader.batch(scanner, view, at, header)).transpose()?;
+    loader.batch(&header, control.as_ref());
+    Ok(header.has_producer_id())
+}
+
 /// Passes every batch in `offsets` to the loader. Returns true if one of them came from a producer with an id.
 fn replay(
     reader: &LogReader,
@@ -92,10 +133,7 @@ fn replay(
     loader: &mut dyn PartitionLoader,
 ) -> Result<bool, Fault> {
     let (from, mut seen) = (offsets.start, false);
-    for view in reader.views() {
-        if view.end <= from || view.size == 0 || view.handle.base.max(from) >= offsets.end {
-            continue;
-        }
+    for view in reader.views().into_iter().filter(|view| overlaps(view, &offsets)) {
         let file = reader.open_segment(&view.handle)?;
         let mut window = Vec::new();
         let mut scanner = Scanner::new(&file, view.size, HEADERS, &mut window);
@@ -104,10 +142,7 @@ fn replay(
             && header.base_offset < offsets.end
         {
             if header.next_offset() > from {
-                seen |= header.has_producer_id();
-                let control =
-                    header.is_control().then(|| reader.batch(&mut scanner, &view, at, header)).transpose()?;
-                loader.batch(&header, control.as_ref());
+                seen |= pass(reader, (&mut scanner, &view, at), header, loader)?;
             }
             at += header.size_in_bytes() as u64;
         }

@@ -190,7 +190,9 @@ impl LogReader {
         *self.future.write() = None;
     }
 
-    pub(crate) fn segment_path(&self, base: Offset) -> PathBuf {
+    /// Returns the path of the segment file that begins at `base`.
+    #[must_use]
+    pub fn segment_path(&self, base: Offset) -> PathBuf {
         let mut path = self.path();
         path.push(names::segment(base));
         path
@@ -285,7 +287,8 @@ impl Iterator for Batches {
                     return Some(Ok(batch));
                 }
                 Some(Err(_)) => {
-                    let path = self.reader.path();
+                    let state = self.reader.state.read();
+                    let path = self.reader.segment_path(state.segments[state.segment_of(self.next)].base);
                     let what = "a batch cannot be parsed: check the disk for errors";
                     self.ready = ottla_records::batches(bytes::Bytes::new());
                     return Some(Err(crate::fault::Fault::Segment { path, position: 0, what }.into()));

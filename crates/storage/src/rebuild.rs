@@ -27,7 +27,9 @@ use crate::{
     start::Start,
     state::{NONE, Segment, State, Stored},
     store::Family,
-    text, witness,
+    text,
+    verify::Recent,
+    witness,
 };
 
 /// A log that is being rebuilt.
@@ -254,7 +256,7 @@ impl<'a> Rebuild<'a> {
         self.trusts_checkpoint = false;
         let relative = index::relative(base, valid_to).unwrap_or(0);
         let Some(entry) = index.floor(relative) else { return Ok(whole_segment) };
-        index.truncate(u64::from(entry.position));
+        index.rewind(entry);
         from.position = entry.position.into();
         from.expected = base + i64::from(entry.relative);
         from.max_timestamp = entry.max_before;
@@ -283,8 +285,10 @@ impl<'a> Rebuild<'a> {
             chunks.extend_from_slice(chunk);
             ControlFlow::Continue(())
         })?;
-        let within = |index: &Index| index.cut(record.size.saturating_sub(1), u64::MAX).is_none();
-        Ok(Index::from_chunks(checkpoint.index_interval, checkpoint.index_entries, &chunks).filter(within))
+        let end = checkpoint.index_end.filter(|end| end.position == record.size);
+        Ok(end.and_then(|end| {
+            Index::from_chunks((checkpoint.index_interval, end), checkpoint.index_entries, &chunks)
+        }))
     }
 
     /// Verifies the batches from the segment's current size on, up to the first damage.
@@ -296,6 +300,9 @@ impl<'a> Rebuild<'a> {
         next_base: Option<Offset>,
     ) -> Result<(), Fault> {
         let checksums = self.checksums(next_base);
+        if checksums {
+            *segment.handle.recent.lock() = Some(Recent::new(self.shared.clock.monotonic(), segment.size));
+        }
         let path = self.path(segment.base);
         let file = fs::File::open(&path).map_err(Fault::io("open", &path))?;
         // The metadata log can be opened after `LogDir::load`, and its unverified part is small.
@@ -404,6 +411,7 @@ impl<'a> Rebuild<'a> {
         state.names_unsynced =
             state.recovery_point < state.log_end || self.report.truncated_bytes > 0 || self.stale;
         state.unsynced_bytes = self.report.checked_bytes;
+        state.aborted_end = self.checkpoint.map_or(0, |known| known.aborted_end.min(state.recovery_point));
         state.segments = self.segments;
         state.index = self.index;
         state.stored = self.stored;

@@ -11,7 +11,7 @@ use std::{
     thread,
 };
 
-use ottla_partition::recovery::{Expected, Gaps};
+use ottla_partition::recovery::{Expected, Gaps, Loss};
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
@@ -134,8 +134,15 @@ pub(crate) fn read_topic_id(shared: &Shared, place: &Place) -> Result<Option<Top
     let (partition, dir) = (&place.partition, place.path(shared));
     let path = dir.join(names::PARTITION_METADATA);
     let text = text::read_optional(&path)?.unwrap_or_default();
-    if let Some(id) = text::parse_partition_metadata(&text).filter(|id| *id != TopicId::ZERO) {
-        return Ok(Some(id));
+    let written = text::parse_partition_metadata(&text).filter(|id| *id != TopicId::ZERO);
+    if written.is_none_or(|id| text.trim_end() != text::partition_metadata_text(id)) {
+        let known = stored_checkpoint(shared, partition)?.as_deref().and_then(Checkpoint::from_bytes);
+        if let Some(id) = mend_topic_id(&dir, &text, known.as_ref())? {
+            return Ok(Some(id));
+        }
+    }
+    if written.is_some() {
+        return Ok(written);
     }
     let start = checkpoint::read_log_start(&shared.store, partition, TopicId::ZERO)?.map(|(start, _)| start);
     let start = start.or_else(|| shared.texts.log_starts.get(partition).copied()).unwrap_or(0);
@@ -151,18 +158,39 @@ pub(crate) fn read_topic_id(shared: &Shared, place: &Place) -> Result<Option<Top
     Err(Fault::Damaged { path, what: what.into() })
 }
 
+/// Writes `partition.metadata` again if its `text` is a shortened or slightly changed one for the checkpoint's topic.
+/// Returns that topic's id then.
+fn mend_topic_id(dir: &Path, text: &str, checkpoint: Option<&Checkpoint>) -> Result<Option<TopicId>, Fault> {
+    let Some(id) = checkpoint.map(|known| known.topic_id).filter(|id| !id.is_zero()) else { return Ok(None) };
+    let (path, expected) = (dir.join(names::PARTITION_METADATA), text::partition_metadata_text(id));
+    // Two random ids differ in almost all characters.
+    if text.is_empty() || expected.chars().zip(text.chars()).filter(|(a, b)| a != b).count() > 2 {
+        return Ok(None);
+    }
+    tracing::error!(
+        "{} is damaged. It is written again with the topic id {id}. Check the disk",
+        path.display()
+    );
+    text::replace(&path, expected.as_bytes(), true).or_else(Fault::unless_temporary)?;
+    Ok(Some(id))
+}
+
 /// Opens one log and passes it to `loader`.
 pub(crate) fn load_one(
     shared: &Arc<Shared>,
     place: &Place,
     mut loader: Box<dyn PartitionLoader>,
-    topic_id: TopicId,
+    mut topic_id: TopicId,
 ) -> Result<LoadReport, Fault> {
     let config = loader.config();
     let (partition, dir) = (&place.partition, place.path(shared));
     let mut listing = leftovers::list(&dir)?;
     let stored = stored_checkpoint(shared, partition)?;
     let parsed = stored.as_deref().and_then(Checkpoint::from_bytes);
+    if parsed.as_ref().is_some_and(|known| known.topic_id != topic_id) && !topic_id.is_zero() {
+        topic_id = mend_topic_id(&dir, &text::partition_metadata_text(topic_id), parsed.as_ref())?
+            .unwrap_or(topic_id);
+    }
     // A log without its topic id cannot use the checkpoint, but it must have the synced records.
     let nameless = parsed.as_ref().filter(|_| topic_id.is_zero()).cloned();
     let checkpoint = parsed.filter(|parsed| is_valid(parsed, topic_id, &listing));
@@ -193,6 +221,11 @@ pub(crate) fn load_one(
     // The loss is stored first, because a new checkpoint hides it.
     log.note_loss(loss).or_else(Fault::unless_temporary)?;
     producers::restore(&log.reader(), checkpoint.as_ref(), quiet_from, &mut *loader)?;
+    if let Some(first) = log.reader().damage().first().filter(|_| &*partition.topic != METADATA_TOPIC) {
+        // The state of the producers is incomplete without these batches. A follower rebuilds it when it truncates.
+        let hole = Some(first.offsets.start);
+        log.note_loss(Some(Loss { synced: log.log_end(), hole })).or_else(Fault::unless_temporary)?;
+    }
     if let Some(stale) = stale {
         // Replace the stale checkpoint now, not at the next regular one. A start in between could mistake new
         // batches at the same offsets for the lost ones.

@@ -67,8 +67,9 @@ impl SegmentRewrite {
             return Err(Fault::Broken { path: reader.path() });
         }
         let path = reader.segment_path(base).with_extension("log.cleaned");
-        let needed = if old.len() > 1 { old.iter().map(SealedSegment::size).sum() } else { 0 };
-        reader.shared.check_room(&path, needed)?;
+        if old.len() > 1 {
+            reader.shared.check_room(&path, old.iter().map(SealedSegment::size).sum())?;
+        }
         let options = || File::options().read(true).write(true).create(true).truncate(true).open(&path);
         let file = reader.shared.files.with_room(|| options().map_err(Fault::io("create", &path)))?;
         drop(not_removed);
@@ -189,6 +190,7 @@ impl SegmentRewrite {
             let path = reader.segment_path(self.segment.base);
             fs::rename(swap, &path).map_err(Fault::io("rename", swap))?;
             state.segments.splice(place..place + self.old.len(), [segment]);
+            state.damage.retain(|damage| !self.range().contains(&damage.segment));
             state.truncations = state.truncations.wrapping_add(1);
             while state.tail.front().is_some_and(|batch| batch.base < self.end()) {
                 state.tail.pop_front();

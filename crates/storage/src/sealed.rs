@@ -10,8 +10,10 @@ use ottla_records::BatchHeader;
 use ottla_types::Offset;
 
 use crate::{
+    block::digest,
     fault::Fault,
     files::Handle,
+    index::Index,
     reader::LogReader,
     scan::{NOT_FOLLOWED, Scanner},
     state::{Segment, State},
@@ -136,7 +138,7 @@ impl SealedSegment {
         let file = self.reader.open_segment(&self.handle)?;
         forget_cached(&file, &self.reader.shared.dont_cache);
         // The buffer has `filled` bytes from `position` on.
-        let (mut position, mut filled) = (0, 0);
+        let (mut position, mut filled, mut sum) = (0, 0, 0);
         while position < self.size {
             let step = transfers.next_bytes();
             let got = self.read_step(&file, position + filled as u64, step, filled, buffer)?;
@@ -151,6 +153,7 @@ impl SealedSegment {
                     break;
                 }
                 len += header.size_in_bytes();
+                sum = digest(sum, &header);
             }
             if len > 0 {
                 let piece = Piece { bytes: &buffer[..len], segment: self, position };
@@ -163,7 +166,12 @@ impl SealedSegment {
                 return Err(self.damage(position, "the segment ends within a batch").into());
             }
         }
-        Ok(true)
+        // Checksums do not cover offsets and leader epochs. A copy would hide their damage.
+        let view = self.reader.views().into_iter().find(|view| Arc::ptr_eq(&view.handle, &self.handle));
+        match view.map(|view| self.reader.with_index(&view, Index::end)).transpose()? {
+            Some(end) if end.digest != sum => Err(self.reader.unreadable(self.handle.base, 0).into()),
+            _ => Ok(true),
+        }
     }
 
     /// Reads up to `step` bytes at `position` into the buffer, behind its first `filled` bytes. Steps of
@@ -184,7 +192,7 @@ impl SealedSegment {
         let got = read_once(file, out, position, &self.reader.shared.dont_cache)
             .map_err(|e| Fault::io("read", self.reader.segment_path(self.handle.base))(e))?;
         if got < wanted {
-            return Err(self.damage(position, "the file is shorter than before: restart the broker"));
+            return Err(self.damage(position, "the file is shorter than before"));
         }
         Ok(got)
     }

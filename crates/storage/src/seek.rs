@@ -15,7 +15,7 @@ use crate::{
     read::{Part, Slice},
     reader::LogReader,
     scan::{At, HEADERS, NOT_FOLLOWED, Scanner, WHOLE},
-    state::{NONE, State},
+    state::{NONE, Segment, State},
     store::Family,
     truncate::Cut,
 };
@@ -32,8 +32,8 @@ pub(crate) struct View {
     /// Base offset of the following segment, or the log end.
     pub(crate) end: Offset,
     pub(crate) max_timestamp: i64,
-    /// Position in the log's list of segments.
-    pub(crate) place: usize,
+    /// Value of `State::truncations` when the copy was made.
+    pub(crate) truncations: u32,
 }
 
 /// Location of a batch in a segment.
@@ -51,7 +51,7 @@ impl State {
             size: segment.size,
             end: self.segments.get(place + 1).map_or(self.log_end, |next| next.base),
             max_timestamp: segment.max_timestamp,
-            place,
+            truncations: self.truncations,
         })
     }
 }
@@ -67,7 +67,7 @@ impl LogReader {
     ///
     /// # Errors
     /// [`ReadError::OutOfRange`] if `from` is below the log start or beyond the log end; [`ReadError::Fault`]
-    /// if the disk fails.
+    /// if the disk fails, or if the first batch is damaged. A read ends before later damage.
     pub fn read(
         &self,
         from: Offset,
@@ -97,6 +97,20 @@ impl LogReader {
                 return Ok(result?);
             }
         }
+    }
+
+    /// Same as [`read`](Self::read), but only from memory. `None` if the disk is needed, or `from` is out of range.
+    #[must_use]
+    pub fn read_cached(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        upper_bound: Offset,
+        at_least_one_batch: bool,
+    ) -> Option<Slice> {
+        let (state, args) =
+            (self.state.read(), ReadArgs { from, max_bytes, upper_bound, at_least_one_batch });
+        (state.log_start..state.log_end).contains(&from).then(|| self.read_tail(&state, &args))?
     }
 
     /// Reads from the tail cache. Returns `None` if the cache does not reach back to `from`.
@@ -142,6 +156,13 @@ impl LogReader {
             return Ok(Slice::default());
         }
         self.note_miss(&found);
+        if args.max_bytes == 0 && !args.at_least_one_batch {
+            return Ok(Slice::default());
+        }
+        let wanted = found.position..found.position.saturating_add(args.max_bytes.max(1) as u64);
+        let whole = self.verified(&found.view, wanted)?;
+        let view = whole.map_err(|damage| self.unreadable(damage.segment, damage.bytes.start))?;
+        let found = Located { view, ..found };
         let file = self.open_segment(&found.view.handle)?;
         let end = if args.upper_bound >= found.view.end {
             found.view.size
@@ -237,17 +258,10 @@ impl LogReader {
         if first == offset {
             return Ok(Some(Located { view: view.clone(), position: start, offset }));
         }
-        let file = self.open_segment(&view.handle)?;
-        let mut window = Vec::new();
-        let mut scanner = Scanner::new(&file, view.size, HEADERS, &mut window);
-        let mut at = start;
-        while let Some(header) = self.header(&mut scanner, view, at)? {
-            if header.next_offset() > offset {
-                return Ok(Some(Located { view: view.clone(), position: at, offset: header.base_offset }));
-            }
-            at += header.size_in_bytes() as u64;
-        }
-        Ok(None)
+        self.walk(view, (start, offset), |_, position, header| {
+            let found = || Located { view: view.clone(), position, offset: header.base_offset };
+            Ok((header.next_offset() > offset).then(found))
+        })
     }
 
     /// Returns position and offset of the last indexed batch at or before `offset`.
@@ -346,58 +360,34 @@ impl LogReader {
         let file = self.open_segment(&view.handle)?;
         let mut window = Vec::new();
         let mut scanner = Scanner::new(&file, view.size, HEADERS, &mut window);
-        let (mut index, mut at, mut max) = (Index::default(), 0, NONE);
-        while let Some(header) = self.header(&mut scanner, view, at)? {
-            if let (Some(relative), Ok(position)) =
-                (index::relative(view.handle.base, header.base_offset), u32::try_from(at))
-            {
-                index.note(relative, position, max, 4096);
+        let (mut index, mut segment) = (Index::default(), Segment::new(view.handle.base, 0));
+        while let Some(header) = self.header(&mut scanner, view, segment.size)? {
+            let is_ordered = header.base_offset >= segment.base + i64::from(index.end().relative);
+            if !is_ordered || header.base_offset >= view.end || !segment.note(&mut index, &header, 4096) {
+                return Err(self.unreadable(segment.base, segment.size));
             }
-            max = max.max(header.max_timestamp);
-            at += header.size_in_bytes() as u64;
         }
         Ok(index)
     }
 
     /// Finds the cut that removes every batch at or after `offset`. `offset` must be greater than the first
-    /// segment's base offset.
-    pub(crate) fn cut_at(&self, offset: Offset) -> Result<Cut, Fault> {
-        let found = self.locate(offset)?;
-        let state = self.state.read();
-        let place = state.segment_of(offset);
-        let (view, position) = match found {
-            Some(found) if found.view.place == place => (found.view, found.position),
-            // The next batch begins a later segment, which is removed as a whole. So nothing is cut from this
-            // one.
-            _ => {
-                let view = state.view(place).expect("a log has a segment");
-                let size = view.size;
-                (view, size)
-            }
-        };
-        drop(state);
-        let mut index = {
-            let state = self.state.read();
-            let active = Arc::ptr_eq(&state.active().handle, &view.handle);
-            active.then(|| state.index.clone())
+    /// segment's base offset. `interval` is `index.interval.bytes`.
+    pub(crate) fn cut_at(&self, offset: Offset, interval: u32) -> Result<Cut, Fault> {
+        let place = self.state.read().segment_of(offset);
+        let view = self.state.read().view(place).expect("a log has a segment");
+        let (base, mut index) = (view.handle.base, self.with_index(&view, Index::clone)?);
+        let mut kept = Segment::new(base, 0);
+        let floor = index.floor(index::relative(base, offset).unwrap_or(u32::MAX));
+        let entry = floor.unwrap_or(index::Entry { relative: 0, position: 0, max_before: NONE, digest: 0 });
+        index.rewind(entry);
+        (kept.size, kept.max_timestamp) = (entry.position.into(), entry.max_before);
+        if floor.is_some() && base + i64::from(entry.relative) < offset {
+            self.walk(&view, (kept.size, Offset::MIN), |_, _, header| {
+                let goes_on = header.next_offset() <= offset && kept.note(&mut index, &header, interval);
+                Ok((!goes_on || header.next_offset() == offset).then_some(()))
+            })?;
         }
-        .map_or_else(|| self.sealed_index(&view).map(|index| (*index).clone()), Ok)?;
-        index.truncate(position);
-        let max_timestamp = self.max_timestamp_before(&view, &index, position)?;
-        Ok(Cut { segment: view.place, position, index, max_timestamp })
-    }
-
-    fn max_timestamp_before(&self, view: &View, index: &Index, position: u64) -> Result<i64, Fault> {
-        let Some(entry) = index.floor(u32::MAX) else { return Ok(NONE) };
-        let file = self.open_segment(&view.handle)?;
-        let mut window = Vec::new();
-        let mut scanner = Scanner::new(&file, position, HEADERS, &mut window);
-        let (mut at, mut max) = (u64::from(entry.position), entry.max_before);
-        while let Some(header) = self.header(&mut scanner, view, at)? {
-            max = max.max(header.max_timestamp);
-            at += header.size_in_bytes() as u64;
-        }
-        Ok(max)
+        Ok(Cut { segment: place, position: kept.size, index, max_timestamp: kept.max_timestamp })
     }
 
     /// Returns all segments, oldest first.

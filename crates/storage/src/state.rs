@@ -11,6 +11,7 @@ use crate::{
     files::Handle,
     index::{self, Index},
     tail::TailBatch,
+    verify::Damage,
 };
 
 /// Stands for a missing timestamp, as in Kafka's format.
@@ -42,7 +43,7 @@ impl Segment {
     pub(crate) fn note(&mut self, index: &mut Index, header: &BatchHeader, interval: u32) -> bool {
         let Some(relative) = index::relative(self.base, header.base_offset) else { return false };
         let Ok(position) = u32::try_from(self.size) else { return false };
-        index.note(relative, position, self.max_timestamp, interval);
+        index.note(header, (relative, position), self.max_timestamp, interval);
         if self.size == 0 {
             self.first_timestamp = header.max_timestamp;
         }
@@ -83,6 +84,13 @@ impl Snapshots {
             version: 1,
             stored_version: 0,
         }
+    }
+
+    /// Returns the number of bytes that the next checkpoint has to write.
+    pub(crate) fn unstored_bytes(&self) -> usize {
+        let changed =
+            [&self.latest, &self.synced].into_iter().filter(|_| self.version != self.stored_version);
+        changed.flatten().map(|(_, bytes)| bytes.len()).sum()
     }
 
     /// Replaces the latest snapshot, and keeps the old one if its batches are synced.
@@ -179,6 +187,10 @@ pub(crate) struct State {
     pub(crate) stored: Option<Stored>,
     /// True after a failed write or sync. The log then accepts no more writes.
     pub(crate) broken: bool,
+    /// Known damage, ordered by segment and position. No range is longer than a block.
+    pub(crate) damage: Vec<Damage>,
+    /// The store has the aborted transactions whose markers are before this offset.
+    pub(crate) aborted_end: Offset,
 }
 
 impl State {
@@ -200,6 +212,8 @@ impl State {
             snapshots: Snapshots::empty_at(offset),
             stored: None,
             broken: false,
+            damage: Vec::new(),
+            aborted_end: 0,
         }
     }
 

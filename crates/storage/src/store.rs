@@ -70,6 +70,8 @@ struct Inner {
     db: RwLock<Option<DB>>,
     /// True if a write failed because the disk was full.
     refuses_writes: AtomicBool,
+    /// True if the store was opened on a full disk. Its compactions would fail there, and stop all writes.
+    is_cramped: AtomicBool,
     path: PathBuf,
     syncs: AtomicUsize,
 }
@@ -88,11 +90,13 @@ impl Store {
     }
 
     fn open_with(path: &Path, options: &Options) -> Result<Self, Fault> {
-        let db = open_database(path, options)
+        let is_cramped = is_cramped(path);
+        let db = open_database(path, options, is_cramped)
             .map_err(|source| Fault::Store { path: path.to_path_buf(), source })?;
         let inner = Inner {
             db: RwLock::new(Some(db)),
             refuses_writes: AtomicBool::new(false),
+            is_cramped: AtomicBool::new(is_cramped),
             path: path.to_path_buf(),
             syncs: AtomicUsize::new(0),
         };
@@ -171,12 +175,23 @@ impl Store {
     /// Reads raft's keys and the first indexes, so that RocksDB verifies their checksums.
     pub(crate) fn verify(&self) -> Result<(), Fault> {
         for (family, mut budget) in [(Family::Raft, usize::MAX), (Family::Index, VERIFIED_INDEX_BYTES)] {
-            self.scan(family, &[], &[u8::MAX], |key, value| {
+            let end = if family == Family::Index { crate::names::ABORTED } else { &[u8::MAX] };
+            self.scan(family, &[], end, |key, value| {
                 budget = budget.saturating_sub(key.len() + value.len());
                 if budget == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;
         }
         Ok(())
+    }
+
+    /// Lets RocksDB compact again, because the disk has room.
+    pub(crate) fn resume_compactions(&self) -> Result<(), Fault> {
+        if !self.inner.is_cramped.swap(false, Ordering::Relaxed) {
+            return Ok(());
+        }
+        let resume =
+            |db: &DB, family| db.set_options_cf(column(db, family), &[("disable_auto_compactions", "false")]);
+        self.with(|db| resume(db, Family::Index).and_then(|()| resume(db, Family::Raft)))
     }
 
     /// Waits for the end of RocksDB's background work. Call it before the process ends.
@@ -214,7 +229,9 @@ impl Store {
         if refuses_writes.load(Ordering::Acquire) {
             // The old database must release its lock first.
             *db = None;
-            let opened = db_options().and_then(|options| open_database(path, &options));
+            let is_cramped = is_cramped(path);
+            self.inner.is_cramped.store(is_cramped, Ordering::Relaxed);
+            let opened = db_options().and_then(|options| open_database(path, &options, is_cramped));
             *db = Some(opened.map_err(|e| self.fault(e))?);
             refuses_writes.store(false, Ordering::Release);
         }
@@ -242,11 +259,20 @@ fn is_full(message: &str) -> bool {
     ["No space left on device", "Disk quota exceeded"].iter().any(|reason| message.contains(reason))
 }
 
-fn open_database(path: &Path, options: &Options) -> Result<DB, rocksdb::Error> {
+/// True if the disk has less room than the broker needs to accept records again.
+fn is_cramped(path: &Path) -> bool {
+    rustix::fs::statvfs(path).is_ok_and(|disk| {
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+        bytes(disk.f_bavail) < 3 * crate::dir::reserve::reserve_of(bytes(disk.f_blocks))
+    })
+}
+
+fn open_database(path: &Path, options: &Options, is_cramped: bool) -> Result<DB, rocksdb::Error> {
     let cache = Cache::new_lru_cache(BLOCK_CACHE);
     let open = |options: &Options| {
-        let families =
-            ["default", "raft"].map(|name| ColumnFamilyDescriptor::new(name, family_options(&cache)));
+        let mut family = family_options(&cache);
+        family.set_disable_auto_compactions(is_cramped);
+        let families = ["default", "raft"].map(|name| ColumnFamilyDescriptor::new(name, family.clone()));
         DB::open_cf_descriptors(options, path, families)
     };
     match open(options) {

@@ -43,7 +43,9 @@ impl LogReader {
         };
         let files: Result<Vec<_>, Fault> = targets
             .iter()
-            .map(|handle| self.shared.files.get(handle, false, || self.segment_path(handle.base)))
+            .map(|handle| {
+                self.shared.files.get(handle, !self.is_removed(), || self.segment_path(handle.base))
+            })
             .collect();
         let files = files.inspect_err(|_| {
             // No sync was attempted, so the state on disk is unchanged. The next call tries again.

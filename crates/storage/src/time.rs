@@ -6,7 +6,6 @@ use ottla_types::Offset;
 use crate::{
     fault::Fault,
     reader::{LogReader, TimestampHit},
-    scan::{HEADERS, Scanner},
     seek::View,
     state::NONE,
 };
@@ -63,19 +62,16 @@ impl LogReader {
 
     /// Returns the greatest timestamp of a segment at or after the log start.
     fn max_in(&self, view: &View, log_start: Offset) -> Result<i64, Fault> {
-        let file = self.open_segment(&view.handle)?;
-        let mut window = Vec::new();
-        let mut scanner = Scanner::new(&file, view.size, HEADERS, &mut window);
-        let (mut at, mut max) = (0, NONE);
-        while let Some(header) = self.header(&mut scanner, view, at)? {
+        let (start, mut max) = (self.start_for(view, log_start)?.map_or(0, |(position, _)| position), NONE);
+        self.walk(view, (start, log_start), |scanner, at, header| {
             if header.base_offset >= log_start && header.records_count > 0 {
                 max = max.max(header.max_timestamp);
             } else if header.next_offset() > log_start {
-                let batch = self.batch(&mut scanner, view, at, header)?;
+                let batch = self.batch(scanner, view, at, header)?;
                 max = max.max(max_from(&batch, log_start).map_err(|_| self.bad_record(view, at))?);
             }
-            at += header.size_in_bytes() as u64;
-        }
+            Ok(None::<()>)
+        })?;
         Ok(max)
     }
 
@@ -85,7 +81,7 @@ impl LogReader {
     }
 
     /// Repeats a search through files if the log was truncated meanwhile.
-    fn retrying<R>(&self, walk: impl Fn() -> Result<R, Fault>) -> Result<R, Fault> {
+    pub(crate) fn retrying<R>(&self, mut walk: impl FnMut() -> Result<R, Fault>) -> Result<R, Fault> {
         loop {
             let truncations = self.state.read().truncations;
             let result = walk();
@@ -97,21 +93,14 @@ impl LogReader {
 
     fn search(&self, view: &View, timestamp: i64, log_start: Offset) -> Result<Option<TimestampHit>, Fault> {
         let entry = self.with_index(view, |index| index.before_time(timestamp))?;
-        let file = self.open_segment(&view.handle)?;
-        let mut window = Vec::new();
-        let mut scanner = Scanner::new(&file, view.size, HEADERS, &mut window);
-        let mut at = entry.map_or(0, |entry| u64::from(entry.position));
-        while let Some(header) = self.header(&mut scanner, view, at)? {
-            if header.max_timestamp >= timestamp && header.next_offset() > log_start {
-                let batch = self.batch(&mut scanner, view, at, header)?;
-                let hit = first_at(&batch, timestamp, log_start).map_err(|_| self.bad_record(view, at))?;
-                if hit.is_some() {
-                    return Ok(hit);
-                }
+        let start = entry.map_or(0, |entry| u64::from(entry.position));
+        self.walk(view, (start, log_start), |scanner, at, header| {
+            if header.max_timestamp < timestamp || header.next_offset() <= log_start {
+                return Ok(None);
             }
-            at += header.size_in_bytes() as u64;
-        }
-        Ok(None)
+            let batch = self.batch(scanner, view, at, header)?;
+            first_at(&batch, timestamp, log_start).map_err(|_| self.bad_record(view, at))
+        })
     }
 }
 

@@ -49,7 +49,7 @@ impl Log {
             drop(locks);
             return self.truncate_fully_and_start_at(offset);
         }
-        let cut = self.reader.cut_at(offset)?;
+        let cut = self.reader.cut_at(offset, self.config.index_interval_bytes)?;
         // Open files before the state changes. Without file descriptors, the truncation could not be
         // completed or reverted later.
         let (file, leftovers) = self.prepare_cut(&cut, offset)?;
@@ -245,5 +245,7 @@ fn state_after(old: &mut State, cut: Cut, offset: Offset) -> State {
         snapshots,
         stored: None,
         broken: false,
+        damage: old.damage.iter().filter(|damage| damage.offsets.end <= offset).cloned().collect(),
+        aborted_end: old.aborted_end.min(offset),
     }
 }

@@ -58,6 +58,11 @@ impl Witness {
         sync().inspect(|()| self.succeeded())
     }
 
+    /// Writes and syncs the byte after the first one.
+    pub(crate) fn probe(&self) {
+        let _ = self.file.write_all_at(b"\n", 1).and_then(|()| self.file.sync_data());
+    }
+
     fn begin(&self) {
         let mut open = self.open.lock();
         *open += 1;

@@ -20,6 +20,17 @@ pub enum StorageCommand {
     RandomUuid,
 }
 
+/// Arguments of `check`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CheckArgs {
+    /// The log directory.
+    pub dir: PathBuf,
+    /// `--cut`.
+    pub cut: bool,
+    /// `--yes`.
+    pub yes: bool,
+}
+
 /// Arguments of `format`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormatArgs {
@@ -52,7 +63,7 @@ pub enum Quorum {
     InitialControllers(String),
 }
 
-const USAGE: &str = "ottla storage [-h] {info,format,random-uuid} ...";
+const USAGE: &str = "ottla storage [-h] {info,format,random-uuid,check} ...";
 
 const HELP: &str = "\
 Prepares log directories, as kafka-storage.sh does.
@@ -61,6 +72,7 @@ commands:
   info                   Get information about the log directories of this node.
   format                 Format the log directories of this node.
   random-uuid            Print a random UUID.
+  check                  Verify all records in a log directory of a stopped broker.
 
 options:
   -h, --help             Prints this help and exits.";
@@ -113,6 +125,16 @@ Prints a random UUID for a new cluster or directory.
 options:
   -h, --help             Prints this help and exits.";
 
+const CHECK_USAGE: &str = "ottla storage check [-h] [--cut [--yes]] LOG_DIR";
+const CHECK_HELP: &str = "\
+Verifies all records in a log directory of a stopped broker. Exits with 1 if damage is left.
+A running broker repairs damage by itself if another replica has a healthy copy.
+
+options:
+  --cut                  Asks for each damaged range whether to give up its records.
+  -y, --yes              Answers all questions with yes.
+  -h, --help             Prints this help and exits.";
+
 /// Parses the arguments after `storage`.
 pub(super) fn parse(mut parser: Parser) -> Result<Cli, CliError> {
     let error = |message: String| CliError::new(USAGE, "ottla storage", message);
@@ -122,9 +144,10 @@ pub(super) fn parse(mut parser: Parser) -> Result<Cli, CliError> {
         Some(Arg::Value(command)) => match command.to_string_lossy().as_ref() {
             "info" => info(parser),
             "format" => format(parser),
+            "check" => check(parser),
             "random-uuid" => random_uuid(parser),
             other => {
-                let choices = "(choose from 'info', 'format', 'random-uuid')";
+                let choices = "(choose from 'info', 'format', 'random-uuid', 'check')";
                 Err(error(format!("invalid choice: '{other}' {choices}")))
             }
         },
@@ -160,6 +183,22 @@ fn info(mut parser: Parser) -> Result<Cli, CliError> {
     }
     let config = config.ok_or_else(|| error("argument --config/-c is required".into()))?;
     Ok(Cli::Storage(StorageCommand::Info { config: config.into() }))
+}
+
+fn check(mut parser: Parser) -> Result<Cli, CliError> {
+    let error = |message: String| CliError::new(CHECK_USAGE, "ottla storage check", message);
+    let (mut dir, mut cut, mut yes) = (None, false, false);
+    while let Some(arg) = parser.next().map_err(|fault| error(fault.to_string()))? {
+        match arg {
+            Arg::Value(path) if dir.is_none() => dir = Some(path.into()),
+            Arg::Long("cut") => cut = true,
+            Arg::Long("yes") | Arg::Short('y') => yes = true,
+            Arg::Long("help") | Arg::Short('h') => return Ok(Cli::Help(CHECK_USAGE, CHECK_HELP)),
+            other => return Err(error(unrecognized(&other))),
+        }
+    }
+    let dir = dir.ok_or_else(|| error("argument LOG_DIR is required".into()))?;
+    Ok(Cli::Check(CheckArgs { dir, cut, yes }))
 }
 
 fn random_uuid(mut parser: Parser) -> Result<Cli, CliError> {

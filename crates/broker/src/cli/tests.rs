@@ -48,7 +48,7 @@ fn names_wrong_arguments() {
             "kafka-acls is not included. `ottla tools` lists the tools that are. Kafka's own work, too",
         ),
         ("ottla storage", "too few arguments"),
-        ("ottla storage foo", "invalid choice: 'foo' (choose from 'info', 'format', 'random-uuid')"),
+        ("ottla storage foo", "invalid choice: 'foo' (choose from 'info', 'format', 'random-uuid', 'check')"),
         ("ottla storage format", "argument --cluster-id/-t is required"),
         ("ottla storage format -t x", "argument --config/-c is required"),
         ("ottla storage format -c", "argument --config/-c: expected one argument"),

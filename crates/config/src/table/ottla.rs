@@ -10,6 +10,14 @@ keys! { OTTLA: Broker;
         "Syncs records to disk before it acknowledges acks=all: always, never, or alone, which means only if no other replica is in sync."
     done "ottla.http.address": String = "127.0.0.1:9404", Any, Medium, ReadOnly;
         "Host and port of the HTTP server with /metrics, /health/live and /health/ready; empty for none."
+    done "ottla.log.dir.hang.timeout.ms": Long = "10000", AtLeast(1000), Medium, ReadOnly;
+        "Time without an answer of a disk after which its log directory hangs: its requests fail, and its leaders move to other brokers."
+    done "ottla.log.scrub.bytes.per.second": Long = "8388608", AtLeast(0), Medium, ReadOnly;
+        "Rate at which the scrub of each log directory reads segments to find damage; 0 turns the scrub off."
+    done "ottla.log.scrub.interval.ms": Long = "604800000", AtLeast(1), Low, ReadOnly;
+        "Shortest time from the begin of one pass of the scrub to the begin of the next."
+    done "ottla.log.verify.interval.ms": Long = "30000", AtLeast(0), Low, ReadOnly;
+        "Reads verify stored bytes, unless this process wrote or verified them within this time; 0 verifies each read from a file."
     done "ottla.log.write.mode": String = "auto", OneOf(&["auto", "buffered", "dontcache"]), Medium, ReadOnly;
         "Write mode of segments: buffered keeps written pages in the page cache, dontcache drops them, auto suits the file system."
     done "ottla.ssl.kernel.enable": Boolean = "true", Any, Low, ReadOnly;

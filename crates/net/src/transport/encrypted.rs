@@ -101,7 +101,7 @@ impl Transport {
         let mut out = encrypted.pool.take(TlsSession::encrypted_max(size));
         for part in parts {
             if let Part::File { file, offset, len } = part {
-                read_ahead(file, *offset, *len);
+                crate::blocking::on_disk(|| read_ahead(file, *offset, *len));
             }
             while !part.is_empty() {
                 if let Part::Bytes(bytes) = part
@@ -173,7 +173,7 @@ fn fill(part: &mut Part, block: &mut [u8]) -> io::Result<usize> {
     match part {
         Part::Bytes(bytes) => bytes.copy_to_slice(&mut block[..count]),
         Part::File { file, offset, len } => {
-            File::read_exact_at(file, &mut block[..count], *offset)?;
+            crate::blocking::on_disk(|| File::read_exact_at(file, &mut block[..count], *offset))?;
             *offset += count as u64;
             *len -= count;
         }

@@ -97,6 +97,8 @@ pub struct Cleaning {
     stats: CleaningStats,
     /// True once [`clean`](Self::clean) has kept a batch because one of its records is too large to read.
     has_unread: bool,
+    /// See [`keep_deletions`](Self::keep_deletions).
+    keeps_deletions: bool,
 }
 
 /// Returns `None` if a batch has a record beyond the limit.
@@ -113,7 +115,17 @@ impl Cleaning {
         let indexed = Transactions::new(facts.aborted.clone());
         let cleaned = Transactions::new(facts.aborted.clone());
         let (filter, stats) = (BatchFilter::default(), CleaningStats::default());
-        Self { map, first_dirty, indexed, cleaned, facts, filter, stats, has_unread: false }
+        Self {
+            map,
+            first_dirty,
+            indexed,
+            cleaned,
+            facts,
+            filter,
+            stats,
+            has_unread: false,
+            keeps_deletions: false,
+        }
     }
 
     /// Notes the keys of a batch. `payload` is the batch without its header. Returns false if the map is
@@ -182,6 +194,12 @@ impl Cleaning {
         self.cleaned = Transactions::new(self.facts.aborted.clone());
     }
 
+    /// Keeps all later tombstones and markers. Records that they refer to may still exist: in a segment that the
+    /// cleaning skips, or on a replica that is not in sync.
+    pub fn keep_deletions(&mut self) {
+        self.keeps_deletions = true;
+    }
+
     /// Decides which records of a batch stay. Appends the batch to `out` if it changes.
     ///
     /// # Errors
@@ -195,8 +213,10 @@ impl Cleaning {
         let limit = self.facts.record_limit;
         let now = self.facts.now.0;
         self.stats.records_read += u64::from(header.records_count.unsigned_abs());
-        let past_horizon = header.delete_horizon().is_some_and(|horizon| horizon <= now);
-        let obsolete_marker = header.is_control() && self.is_obsolete_marker(header, payload)?;
+        let may_remove = !self.keeps_deletions;
+        let past_horizon = may_remove && header.delete_horizon().is_some_and(|horizon| horizon <= now);
+        let obsolete_marker =
+            may_remove && header.is_control() && self.is_obsolete_marker(header, payload)?;
         let discard = if header.is_control() {
             obsolete_marker && past_horizon
         } else {

@@ -83,6 +83,15 @@ impl Partition {
         }
     }
 
+    /// Gives up all records. The loss lasts until the replica has caught up.
+    pub(super) fn start_over(&mut self, out: &mut Effects) {
+        if self.leader().is_none() {
+            let loss = Loss { synced: self.high_watermark, hole: None };
+            self.loss = Loss::merge(self.loss(), Some(loss), self.log_end).map(Box::new);
+            (out.store_loss, out.start_over_at, out.moved) = (true, Some(self.position().log_start), true);
+        }
+    }
+
     /// Forgets the hole once the log has no records after it.
     pub(super) fn close_hole(&mut self, out: &mut Effects) {
         if let Some(loss) = &mut self.loss
@@ -96,6 +105,7 @@ impl Partition {
     pub(super) fn trusted(&mut self, out: &mut Effects) {
         self.unclean = false;
         out.store_loss |= self.loss.take().is_some();
+        out.moved |= out.store_loss;
     }
 }
 

@@ -34,6 +34,11 @@ pub enum SnapshotError {
 }
 
 impl ProducerTable {
+    /// Returns the largest possible size of [`snapshot`](Self::snapshot), roughly, in bytes.
+    pub fn snapshot_size(&self) -> usize {
+        self.producers.len() * (PRODUCER_MIN + 5 * BATCH) + self.transactions.aborted.len() * ABORTED
+    }
+
     /// Encodes the whole table. Equal tables have equal bytes.
     pub fn snapshot(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(16 + self.producers.len() * (PRODUCER_MIN + BATCH));

@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 
 use ottla_types::{Offset, ProducerId};
 
+/// Maximum number of ended transactions above the high watermark. Beyond it, the oldest ones count as one, so the last
+/// stable offset waits for all of them. A start that reads a whole log has that many.
+const MAX_UNREPLICATED: usize = 1024;
+
 /// The outcome of a transaction, as in the key of its control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Marker {
@@ -61,6 +65,12 @@ impl Transactions {
     ) -> AbortedTransaction {
         self.open.remove(&first_offset);
         self.unreplicated.insert(first_offset, last_offset);
+        if self.unreplicated.len() > MAX_UNREPLICATED
+            && let (Some((first, a)), Some((_, b))) =
+                (self.unreplicated.pop_first(), self.unreplicated.pop_first())
+        {
+            self.unreplicated.insert(first, a.max(b));
+        }
         let last_stable_offset =
             self.open.keys().next().map_or(last_offset + 1, |open| (last_offset + 1).min(*open));
         let ended = AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset };

@@ -1,6 +1,6 @@
 //! One cleaning of one log: reads it twice, and replaces its segments group by group.
 
-use std::{hash::RandomState, ops::ControlFlow, slice, sync::atomic::Ordering, time::Duration};
+use std::{cell::Cell, hash::RandomState, ops::ControlFlow, slice, sync::atomic::Ordering, time::Duration};
 
 use ottla_partition::compaction::{
     BatchOutcome, Cleaning, CleaningFacts, Dirtiness, OffsetMap, SegmentFacts, groups,
@@ -10,7 +10,7 @@ use ottla_storage::{Fault, Piece, SealedSegment, SegmentRewrite, Transfers};
 use ottla_types::Offset;
 
 use super::{
-    Taken,
+    Taken, is_full,
     pace::{Pace, Rest},
 };
 use crate::{Replica, load, registry::Registry, worker::Alarm};
@@ -60,6 +60,8 @@ pub(super) struct Run<'a> {
     pub(super) pace: &'a Pace,
     pub(super) alarm: &'a Alarm,
     pub(super) rest: Rest,
+    /// The error of the last segment that was skipped, because its copy did not fit on the disk.
+    pub(super) skipped: Cell<Option<Fault>>,
 }
 
 impl Run<'_> {
@@ -77,7 +79,10 @@ impl Run<'_> {
         // A cleaning deletes records that newer records replace. So the newer records must be on disk first.
         place.reader.sync_up_to(*end)?;
         let mut buffer = Vec::new();
-        let mut cleaning = Cleaning::new(self.new_map(), *first_dirty, self.facts());
+        let mut cleaning = Cleaning::new(self.new_map(), *first_dirty, self.facts()?);
+        if !self.are_all_in_sync() {
+            cleaning.keep_deletions();
+        }
         self.index(segments, &mut cleaning, &mut buffer)?;
         let to = cleaning.end();
         let facts: Vec<SegmentFacts> = segments.iter().map(facts_of).collect();
@@ -87,6 +92,10 @@ impl Run<'_> {
             before += facts[group.clone()].iter().map(|segment| segment.size).sum::<u64>();
             let interval = settings.index_interval_bytes;
             after += self.rewrite_remaining(&segments[group], &mut cleaning, &mut buffer, interval)?;
+        }
+        if let Some(fault) = self.skipped.take() {
+            // The skipped records have newer values in the dirty part, so that part must stay dirty.
+            return Err(fault.into());
         }
         if let Some(first) = segments.first() {
             first.set_cleaned_to(to);
@@ -116,19 +125,27 @@ impl Run<'_> {
         OffsetMap::new(RandomState::new(), first_dirty, records, bytes, config.cleaner.io_buffer_load_factor)
     }
 
-    fn facts(&self) -> CleaningFacts {
+    /// True if all replicas have the committed tombstones and markers. Others would never get removed ones.
+    fn are_all_in_sync(&self) -> bool {
+        let (image, id) = (self.registry.image(), self.replica.id());
+        let partition = image.partition_by_id(id.topic, id.partition);
+        partition.is_some_and(|partition| partition.replicas.iter().all(|node| partition.is_in_sync(*node)))
+    }
+
+    fn facts(&self) -> Result<CleaningFacts, End> {
+        let aborted = self.replica.aborted(0..self.log.dirtiness.end).ok_or(End::Stopped)?;
         let delete_retention_ms = self.replica.settings.load().delete_retention_ms;
-        self.replica.with(|owned| {
+        Ok(self.replica.with(|owned| {
             let producers = owned.partition.producers();
             CleaningFacts {
                 now: self.registry.clock.wall(),
                 delete_retention_ms,
                 high_watermark: owned.partition.high_watermark(),
                 last_records: producers.last_records(),
-                aborted: producers.aborted(0, Offset::MAX).collect(),
+                aborted,
                 record_limit: DEFAULT_RECORD_LIMIT,
             }
-        })
+        }))
     }
 
     /// First pass: notes the last offset of each key in the dirty segments.
@@ -196,7 +213,15 @@ impl Run<'_> {
             Ok(new) => self.rewrite(new, group, cleaning, buffer),
             Err(fault) => Err(fault.into()),
         };
-        rewritten.map_err(|end| end.unless_outdated(group))
+        match rewritten.map_err(|end| end.unless_outdated(group)) {
+            Err(End::Failed(fault)) if is_full(&fault) => {
+                // Later segments may shrink enough to make room for this one.
+                cleaning.keep_deletions();
+                self.skipped.set(Some(fault));
+                Ok(group.iter().map(SealedSegment::size).sum())
+            }
+            rewritten => rewritten,
+        }
     }
 
     /// Copies the records of the group that stay to the new segment, which then replaces the group. Returns the
@@ -215,7 +240,7 @@ impl Run<'_> {
             new.add(self, |out| Ok(Some(write_empty(&last, out))))?;
         }
         let size = new.size();
-        self.forget_aborted(&cleaning.take_aborted_without_batches());
+        self.forget_aborted(cleaning.take_aborted_without_batches())?;
         if new.replace(self)? { Ok(size) } else { Err(End::Stopped) }
     }
 
@@ -265,18 +290,20 @@ impl Run<'_> {
     ///
     /// Fetch responses list aborted transactions. Consumers skip the producer's batches up to the abort
     /// marker. Later cleanings remove this marker, and consumers would then skip committed records.
-    fn forget_aborted(&self, first_offsets: &[Offset]) {
+    fn forget_aborted(&self, mut first_offsets: Vec<Offset>) -> Result<(), Fault> {
         if first_offsets.is_empty() {
-            return;
+            return Ok(());
         }
+        first_offsets.sort_unstable();
         self.replica.with(|owned| {
+            let Some(log) = &mut owned.log else { return Ok(()) };
+            log.forget_aborted(&first_offsets)?;
             if let Some(producers) = owned.partition.producers_mut() {
-                producers.forget_aborted(first_offsets);
+                producers.forget_aborted(&first_offsets);
             }
-            if let Some(log) = &mut owned.log {
-                log.reset_producer_snapshot(load::snapshot_of(&owned.partition));
-            }
-        });
+            log.reset_producer_snapshot(load::snapshot_of(&owned.partition));
+            Ok(())
+        })
     }
 
     /// False if the broker stops, the log is gone, or a move to another log dir waits for the cleaning's end.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use super::{Cleaner, run::Cleaned};
 
-/// Logs that wait longer than this time in milliseconds are not cleaned before the next start.
+/// Logs that wait longer than this time in milliseconds are not cleaned before a repair or the next start.
 const NEVER_MS: i64 = i64::MAX / 4;
 
 /// State of the log cleaner.
@@ -42,7 +42,7 @@ impl Cleaner {
         let dirs = self.dirs.online().map(|dir| (dir.storage.path().to_owned(), (0, 0)));
         let mut uncleanable: BTreeMap<PathBuf, (usize, u64)> = dirs.collect();
         let backlog = self.backlog.lock();
-        for (id, _) in backlog.failed.iter().filter(|(_, retry)| retry.since(now) > NEVER_MS) {
+        for (id, _) in backlog.failed.iter().filter(|(_, failure)| failure.retry.since(now) > NEVER_MS) {
             let Some(replica) = self.registry.by_id(*id) else { continue };
             let (count, bytes) =
                 uncleanable.entry(replica.place().dir.storage.path().to_owned()).or_default();

@@ -15,6 +15,7 @@ mod link;
 mod message;
 mod replication;
 mod task;
+mod turn;
 
 pub use link::{LeaderLink, LeaderLinks, LinkError};
 pub use replication::ReplicationParts;

@@ -10,7 +10,10 @@ use ottla_types::{LeaderEpoch, NO_LEADER, NodeId, TopicPartition, TopicPartition
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use super::{link::LeaderLinks, task::Task};
+use super::{
+    link::{LeaderLink, LeaderLinks},
+    task::Task,
+};
 use crate::{ControllerLink, Replica, registry::Registry, throttle::Throttles};
 
 /// Connections that replication needs.
@@ -150,7 +153,7 @@ impl Replication {
             let task = fetchers.tasks.entry(id).or_insert_with(|| {
                 let task = Arc::new(Task::new(id.0, &self.registry, Arc::clone(&self.throttles)));
                 self.connect(&task, fetchers.endpoints.get(&id.0));
-                parts.runtime.spawn(Arc::clone(&task).run());
+                task.start(&parts.runtime);
                 task
             });
             task.core.lock().assign(key, following.leader_epoch, replica.position());
@@ -165,6 +168,36 @@ impl Replication {
                 task.wake();
             }
         }
+    }
+
+    /// Tells a replica's fetcher that the log was changed from outside.
+    pub(crate) fn moved(&self, replica: &Replica) {
+        let (position, epoch, now) =
+            (replica.position(), replica.view().leader_epoch, self.registry.clock.ticks());
+        let fetchers = self.fetchers.lock();
+        if let Some(task) = fetchers.assigned.get(&replica.id()).and_then(|id| fetchers.tasks.get(id)) {
+            task.core.lock().stuck(&replica.id(), epoch, position, now);
+            task.wake();
+        }
+    }
+
+    /// Replaces the tasks that wait for the disk of this dir, so that their partitions in other dirs go on.
+    pub(crate) fn replace_fetchers_in(&self, dir: usize) {
+        // The holder of the lock may wait for the same disk. The next call then does the work.
+        if let Some((parts, fetchers)) = self.parts.get().zip(self.fetchers.try_lock()) {
+            fetchers.tasks.values().for_each(|task| task.replace_if_in(dir, &parts.runtime));
+        }
+    }
+
+    /// Wakes an idle worker of the runtime. The one that has watched the sockets may wait for a disk now.
+    pub(crate) fn wake_a_worker(&self) {
+        self.parts.get().inspect(|parts| drop(parts.runtime.spawn(async {})));
+    }
+
+    /// Returns a new connection to a broker, and the runtime for its requests.
+    pub(crate) fn link_to(&self, node: NodeId) -> Option<(Arc<dyn LeaderLink>, Handle)> {
+        let (parts, endpoint) = (self.parts.get()?, self.fetchers.lock().endpoints.get(&node)?.clone());
+        Some((parts.links.link(node, &endpoint.host, endpoint.port), parts.runtime.clone()))
     }
 
     /// Changes the number of fetchers per leader. Partitions move to their new fetchers.

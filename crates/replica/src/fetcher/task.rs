@@ -16,18 +16,22 @@ use ottla_partition::{
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NodeId, TopicPartitionId};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::{runtime::Handle, sync::Notify};
 
 use super::{
     link::{LeaderLink, LinkError},
     message::{self, FetchedPartition},
+    turn::{Replaced, Turn},
 };
 use crate::{
-    FrameRef, Replica, Ticket,
+    DiskState, FrameRef, Replica, Ticket,
     follow::{FollowError, FromLeader, LeaderRef},
     registry::Registry,
     throttle::Throttles,
 };
+
+/// Time in ms between two checks whether a disk hangs, while its sync is awaited.
+const SYNC_CHECK_MS: i64 = 500;
 
 /// One fetcher of one leader.
 pub(super) struct Task {
@@ -42,6 +46,7 @@ pub(super) struct Task {
     /// Notified after changes of the core or the link.
     changed: Notify,
     stopped: AtomicBool,
+    turn: Mutex<Arc<Turn>>,
 }
 
 impl Task {
@@ -58,6 +63,7 @@ impl Task {
             link: Mutex::new(None),
             changed: Notify::new(),
             stopped: AtomicBool::new(false),
+            turn: Mutex::new(Arc::new(Turn::new())),
         }
     }
 
@@ -84,10 +90,26 @@ impl Task {
         self.changed.notify_one();
     }
 
-    /// Runs until stopped. Sends nothing before the broker is registered.
-    pub(super) async fn run(self: Arc<Self>) {
+    /// Begins a new run of the task.
+    pub(super) fn start(self: &Arc<Self>, runtime: &Handle) {
+        let (task, turn) = (Arc::clone(self), Arc::new(Turn::new()));
+        *self.turn.lock() = Arc::clone(&turn);
+        runtime.spawn(async move { task.run(&turn).await });
+    }
+
+    /// Begins a new run if the present one uses this log dir now.
+    pub(super) fn replace_if_in(self: &Arc<Self>, dir: usize, runtime: &Handle) {
+        if self.turn.lock().replace_if_in(dir) {
+            // The old run leaves the rest of its response unapplied.
+            self.core.lock().interrupted(self.clock.ticks());
+            self.start(runtime);
+        }
+    }
+
+    /// Runs until stopped or replaced. Sends nothing before the broker is registered.
+    async fn run(&self, turn: &Turn) -> Result<(), Replaced> {
         while !self.stopped.load(Ordering::Acquire) {
-            let Some(registry) = self.registry.upgrade() else { return };
+            let Some(registry) = self.registry.upgrade() else { break };
             let (link, broker_epoch) = (self.link.lock().clone(), registry.broker_epoch());
             let (Some(link), Some(broker_epoch)) = (link, broker_epoch) else {
                 drop(registry);
@@ -102,21 +124,24 @@ impl Task {
                 }
                 Step::Locate(lost) => {
                     drop(registry);
-                    self.locate(&*link, &lost).await;
+                    self.locate(turn, &*link, &lost).await?;
                 }
                 Step::Sync(keys) => {
-                    let begin = |key| Some((key, registry.by_id(key)?.sync_ticket()));
-                    let tickets = keys.into_iter().filter_map(begin).collect();
+                    let replicas = keys.into_iter().filter_map(|key| registry.by_id(key));
+                    let tickets = replicas
+                        .map(|replica| (Arc::downgrade(&replica), replica.id(), replica.sync_ticket()))
+                        .collect();
                     drop(registry);
                     self.await_syncs(tickets).await;
                 }
                 Step::Fetch(request) => {
                     let request = message::fetch(&registry, broker_epoch, &request);
                     drop(registry);
-                    self.fetch(&*link, request).await;
+                    self.fetch(turn, &*link, request).await?;
                 }
             }
         }
+        Ok(())
     }
 
     fn next_step(&self, registry: &Registry, now: Millis) -> Step {
@@ -139,26 +164,31 @@ impl Task {
         }
     }
 
-    async fn await_syncs(&self, tickets: Vec<(TopicPartitionId, Ticket)>) {
+    async fn await_syncs(&self, tickets: Vec<(Weak<Replica>, TopicPartitionId, Ticket)>) {
         // The last ticket is done last, so the task wakes about once.
-        for (key, ticket) in tickets.iter().rev() {
-            if ticket.done().await != ErrorCode::NONE {
+        for (replica, key, ticket) in tickets.iter().rev() {
+            let hangs = || replica.upgrade().is_some_and(|replica| replica.place().dir.hangs());
+            while ticket.ready().is_none() && !hangs() {
+                drop(tokio::time::timeout(millis(SYNC_CHECK_MS), ticket.done()).await);
+            }
+            if ticket.ready() != Some(ErrorCode::NONE) {
                 self.core.lock().sync_failed(key, self.clock.ticks());
             }
         }
     }
 
-    async fn fetch(&self, link: &dyn LeaderLink, request: FetchRequest) {
+    async fn fetch(&self, turn: &Turn, link: &dyn LeaderLink, request: FetchRequest) -> Result<(), Replaced> {
         let response = self.response(link, link.fetch(request)).await;
         let now = self.clock.ticks();
         match response {
             None => self.core.lock().interrupted(now),
-            Some(Ok(response)) => self.apply(response, now),
+            Some(Ok(response)) => self.apply(turn, response, now)?,
             Some(Err(error)) => {
                 tracing::debug!("Fetch from leader {}: {error}", self.leader);
                 self.core.lock().unanswered(now);
             }
         }
+        Ok(())
     }
 
     /// Waits for a response. `None` if the request was interrupted to fetch another partition.
@@ -186,53 +216,60 @@ impl Task {
         }
     }
 
-    fn apply(&self, response: FetchResponse, now: Millis) {
-        let Some(registry) = self.registry.upgrade() else { return };
+    fn apply(&self, turn: &Turn, response: FetchResponse, now: Millis) -> Result<(), Replaced> {
+        let Some(registry) = self.registry.upgrade() else { return Ok(()) };
         let error = ErrorCode(response.error_code);
         if !self.core.lock().answered(now, error, response.session_id) {
             tracing::debug!("Fetch from leader {}: {error}", self.leader);
-            return;
+            return Ok(());
         }
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         let bytes = partitions.map(|partition| partition.records.as_ref().map_or(0, bytes::Bytes::len)).sum();
         let frame = FrameRef::new(bytes);
-        let partitions = message::fetched_partitions(response);
-        let moved: Vec<_> =
-            partitions.filter_map(|fetched| self.apply_partition(&registry, &fetched, &frame, now)).collect();
+        let mut moved = Vec::new();
+        for fetched in message::fetched_partitions(response) {
+            moved.extend(self.apply_partition(turn, &registry, &fetched, &frame, now)?);
+        }
         // The next request reports the new log starts. The leader relies on them, so they must be on disk.
         for (replica, epoch) in moved {
             let start = replica.view().log_start;
-            if replica.sync_log_start() {
+            if turn.with(&replica, || replica.sync_log_start())? {
                 self.core.lock().log_start_synced(&replica.id(), epoch, start);
             } else {
                 // After the pause, the leader answers for the partition again, and so the sync is repeated.
                 self.core.lock().pause(&replica.id(), false, now);
             }
         }
+        Ok(())
     }
 
     /// Passes a response to its replica. Returns the replica and its leader epoch if its log start is higher
     /// than the request has reported.
     fn apply_partition(
         &self,
+        turn: &Turn,
         registry: &Registry,
         fetched: &FetchedPartition,
         frame: &FrameRef,
         now: Millis,
-    ) -> Option<(Arc<Replica>, LeaderEpoch)> {
+    ) -> Result<Option<(Arc<Replica>, LeaderEpoch)>, Replaced> {
         let FetchedPartition { key, high_watermark, log_start, ref records, .. } = *fetched;
         let verdict = self.core.lock().check(&key, fetched.error, now);
         if fetched.error != ErrorCode::NONE {
             tracing::debug!("Fetch of {key:?} from leader {}: {}", self.leader, fetched.error);
         }
-        let Verdict::Apply(sent) = verdict else { return None };
+        let Verdict::Apply(sent) = verdict else { return Ok(None) };
         let (offset, epoch) = (sent.offset, sent.leader_epoch);
-        let replica = registry.by_id(key)?;
+        let Some(replica) = registry.by_id(key) else { return Ok(None) };
+        if replica.disk_state() == DiskState::Stalls {
+            self.core.lock().pause(&key, false, now);
+            return Ok(None);
+        }
         if !records.is_empty() && is_throttled(registry, &replica) {
             self.throttles.follower.record(now, records.len());
         }
         let leader = LeaderRef { node: self.leader, epoch };
-        let result = match fetched.diverging {
+        let result = turn.with(&replica, || match fetched.diverging {
             Some(end) => replica.correct(leader, Event::Diverged(end)),
             None => replica.append_as_follower(&FromLeader {
                 leader,
@@ -242,7 +279,7 @@ impl Task {
                 log_start,
                 frame,
             }),
-        };
+        })?;
         match result {
             // The log already ended where it had to be truncated. An immediate retry would get the same
             // response.
@@ -256,7 +293,7 @@ impl Task {
             }
             Err(error) => self.handle_error(&replica, epoch, &error, now),
         }
-        (replica.view().log_start > sent.log_start && !replica.is_offline()).then_some((replica, epoch))
+        Ok((replica.view().log_start > sent.log_start && !replica.is_offline()).then_some((replica, epoch)))
     }
 
     fn handle_error(&self, replica: &Replica, epoch: LeaderEpoch, error: &FollowError, now: Millis) {
@@ -276,9 +313,14 @@ impl Task {
     }
 
     /// Requests the range of the leader's logs, and brings the replicas' logs into it.
-    async fn locate(&self, link: &dyn LeaderLink, lost: &[(TopicPartitionId, LeaderEpoch)]) {
+    async fn locate(
+        &self,
+        turn: &Turn,
+        link: &dyn LeaderLink,
+        lost: &[(TopicPartitionId, LeaderEpoch)],
+    ) -> Result<(), Replaced> {
         let (known, end_request, start_request) = {
-            let Some(registry) = self.registry.upgrade() else { return };
+            let Some(registry) = self.registry.upgrade() else { return Ok(()) };
             let mut known = Vec::new();
             for (key, epoch) in lost {
                 match registry.by_id(*key) {
@@ -295,13 +337,14 @@ impl Task {
             Ok::<_, LinkError>((link.list_offsets(start_request).await?, ends))
         };
         let ranges = ranges.await;
-        let Some(registry) = self.registry.upgrade() else { return };
+        let Some(registry) = self.registry.upgrade() else { return Ok(()) };
         let now = self.clock.ticks();
         let (starts, ends) = match ranges {
             Ok(ranges) => ranges,
             Err(error) => {
                 tracing::debug!("ListOffsets from leader {}: {error}", self.leader);
-                return self.core.lock().unanswered(now);
+                self.core.lock().unanswered(now);
+                return Ok(());
             }
         };
         for (name, epoch) in &known {
@@ -314,12 +357,15 @@ impl Task {
                 continue;
             };
             let leader = LeaderRef { node: self.leader, epoch: *epoch };
-            match replica.correct(leader, Event::OutOfRange { leader_start, leader_end }) {
+            match turn
+                .with(&replica, || replica.correct(leader, Event::OutOfRange { leader_start, leader_end }))?
+            {
                 Ok(position) => self.core.lock().located(&key, *epoch, position, now),
                 Err(FollowError::Offline) => self.core.lock().failed(&key),
                 Err(_) => self.core.lock().pause(&key, false, now),
             }
         }
+        Ok(())
     }
 }
 

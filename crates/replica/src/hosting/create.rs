@@ -29,7 +29,7 @@ impl Hosting {
         assigned: &Assigned,
         settings: &Arc<TopicConfig>,
     ) -> Option<Arc<Replica>> {
-        let Parts { registry, agenda, assignments, moves, .. } = self.parts.clone();
+        let Parts { registry, assignments, moves, .. } = self.parts.clone();
         let name = TopicPartition { topic: Arc::clone(&topic.name), partition: number };
         let assigned_dir = assigned.directory_of(registry.node).unwrap_or_default();
         if self.logs.damaged.contains(&name) {
@@ -62,7 +62,8 @@ impl Hosting {
         .after_restart(self.first && !dir.storage.was_clean(), loss);
         let (settings, clock) = (Arc::clone(settings), Arc::clone(&registry.clock));
         let topic = (topic.id, Arc::clone(traffic));
-        let replica = Replica::new(topic, dir, log, partition, settings, clock, agenda);
+        let replica = Replica::new(topic, dir, log, partition, settings, clock);
+        replica.store_aborted();
         if let Some(future) = future {
             moves.begin(&replica, future);
         }
@@ -77,8 +78,9 @@ impl Hosting {
             (is_meant && log.log_end() < missing.synced).then_some(missing.synced)
         });
         let is_known = |id| self.parts.dirs.opened().iter().any(|dir| dir.id().is_none_or(|own| own == id));
-        let has_dir =
-            [directory::UNASSIGNED, directory::MIGRATING].contains(&assigned_dir) || is_known(assigned_dir);
+        let has_dir = [directory::UNASSIGNED, directory::MIGRATING, directory::WITHDRAWN]
+            .contains(&assigned_dir)
+            || is_known(assigned_dir);
         let (synced, what) = match missing {
             Some(synced) => (synced, "its directory is gone, or was moved only in part"),
             None if !has_dir && log.log_end() == 0 && log.loss().is_none() => {
@@ -99,7 +101,12 @@ impl Hosting {
         assigned_dir: Uuid,
         settings: &TopicConfig,
     ) -> Option<(Arc<Dir>, Found)> {
-        let dir = self.choose_dir(&name, assigned_dir)?;
+        let Some(dir) = self.choose_dir(&name, assigned_dir) else {
+            if self.parts.dirs.online().any(|dir| dir.hangs()) {
+                self.refused.insert(name);
+            }
+            return None;
+        };
         match dir.create(&name, topic, log_config(settings, name.partition)) {
             Ok(log) => {
                 self.preferred.remove(&name);
@@ -149,7 +156,8 @@ impl Hosting {
             dir.path().display()
         );
         dir.check(dir.storage.promote(&log))?;
-        let producers = load::replay(&log);
+        let producers =
+            dir.check(load::replay(&log).map_err(|error| load::unknown_producers(&log, &error)))?;
         Some((dir, Found { log, producers }))
     }
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use ottla_config::AcksAllFsync;
-use ottla_partition::{Effects, Event, Partition, Role, View};
+use ottla_partition::{Effects, Event, Partition, ProducerTable, Role, View};
 use ottla_storage::Log;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER};
 use parking_lot::MutexGuard;
@@ -14,13 +14,13 @@ use crate::load;
 impl Replica {
     /// Applies an event. True if the leader proposes another in-sync set.
     pub(crate) fn on(&self, event: Event) -> bool {
-        self.apply(self.owned.lock(), event)
+        self.apply(self.lock(), event)
     }
 
     /// Applies an event if this broker still leads in `epoch`. In another epoch, the event may be out of
     /// date. True if the leader proposes another in-sync set.
     pub(crate) fn on_in_epoch(&self, epoch: LeaderEpoch, event: Event) -> bool {
-        let owned = self.owned.lock();
+        let owned = self.lock();
         owned.partition.role() == Role::Leader(epoch) && self.apply(owned, event)
     }
 
@@ -37,7 +37,7 @@ impl Replica {
 
     /// Checks for followers that lag. True if the leader proposes another in-sync set.
     pub(crate) fn on_deadline(&self, now: Millis) -> bool {
-        let mut owned = self.owned.lock();
+        let mut owned = self.lock();
         if owned.partition.deadline().is_none_or(|at| at > now) {
             return false;
         }
@@ -54,7 +54,7 @@ impl Replica {
     pub(crate) fn retire(&self, why: ErrorCode) -> Option<Log> {
         self.removed.store(true, Ordering::Release);
         let leader_epoch = self.view().leader_epoch;
-        let mut owned = self.owned.lock();
+        let mut owned = self.lock();
         owned.fail_waiting(why);
         self.apply(owned, Event::Follow { leader: NO_LEADER, leader_epoch });
         // Consumers may wait for this replica even if it does not lead.
@@ -81,7 +81,7 @@ impl Replica {
     /// Changes the log as `effects` requires, and reports the changes to the partition's rules.
     pub(crate) fn perform(&self, owned: &mut Owned, effects: &mut Effects) {
         let Some(log) = &mut owned.log else { return };
-        let (future, place) = (owned.future.as_deref(), self.place());
+        let future = owned.future.as_deref();
         if let Some(end) = effects.truncate_to {
             let (before, high_watermark) = (owned.partition.log_end(), owned.partition.high_watermark());
             let has_hole = owned.partition.loss().is_some_and(|loss| loss.hole.is_some());
@@ -90,9 +90,9 @@ impl Replica {
             if end < high_watermark && !has_hole {
                 tracing::warn!("{}: truncated below the high watermark {high_watermark}", self.name);
             }
-            if place.dir.check(log.truncate_to(end)).is_some() {
+            if self.on_disk(|| log.truncate_to(end)).is_some() {
                 let blank = owned.partition.producers().is_blank();
-                let producers = if blank { Default::default() } else { load::replay(log) };
+                let producers = if blank { Default::default() } else { self.replay(log) };
                 let event = Event::Truncated { end, producers: Box::new(producers) };
                 owned.partition.on(Millis(0), event, effects);
             }
@@ -101,14 +101,15 @@ impl Replica {
             }
         }
         if let Some(at) = effects.start_over_at {
-            tracing::info!(
-                "{}: deletes all records and continues at offset {at}, where the leader's log starts",
-                self.name
-            );
+            tracing::info!("{}: deletes all records and continues at offset {at}", self.name);
             if let Some(future) = future {
                 future.truncate_to(0);
             }
-            if place.dir.check(log.truncate_fully_and_start_at(at)).is_some() {
+            let loss = owned.partition.loss();
+            if self
+                .on_disk(|| log.set_loss(loss).and_then(|()| log.truncate_fully_and_start_at(at)))
+                .is_some()
+            {
                 owned.partition.on(Millis(0), Event::StartedOver { at }, effects);
             }
         }
@@ -117,17 +118,27 @@ impl Replica {
         }
         if let Some(to) = effects.advance_log_start {
             let producers = load::snapshot_before(&owned.partition, to);
-            if place.dir.check(log.advance_log_start(to, &producers)).is_some() {
+            if self.on_disk(|| log.advance_log_start(to, &producers)).is_some() {
                 owned.partition.on(Millis(0), Event::LogStartMoved { to }, effects);
             }
         }
         if let Some(history) = effects.store_history.take() {
-            place.dir.check(log.set_history(&history));
+            self.on_disk(|| log.set_history(&history));
         }
         if std::mem::take(&mut effects.store_loss) {
-            place.dir.check(log.set_loss(owned.partition.loss()));
+            self.on_disk(|| log.set_loss(owned.partition.loss()));
             self.report_end_of_loss(&owned.partition);
         }
+    }
+
+    /// Rebuilds the producers after a truncation. Damage is repaired later, but the producers would stay wrong.
+    /// So the dir fails, and the next start treats the damage as lost records.
+    fn replay(&self, log: &Log) -> ProducerTable {
+        let dir = &self.place().dir;
+        dir.activity.run(|| load::replay(log)).unwrap_or_else(|fault| {
+            dir.fail(&load::unknown_producers(log, &fault));
+            ProducerTable::default()
+        })
     }
 
     fn report_end_of_loss(&self, partition: &Partition) {

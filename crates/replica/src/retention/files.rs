@@ -41,14 +41,14 @@ impl DeletedFiles {
 
     /// Returns the earliest time of a removal.
     pub(super) fn next_time(&self) -> Option<Millis> {
-        self.queues.values().filter_map(Queue::next_time).min()
+        self.queues.values().filter(|queue| !queue.dir.hangs()).filter_map(Queue::next_time).min()
     }
 
     /// Takes the files of one segment. Files on a full disk come first, and do not wait for their time.
     pub(super) fn take_next(&mut self, now: Millis) -> Option<(Arc<Dir>, DetachedHead)> {
         let due = self.queues.values_mut().filter_map(|queue| {
             let (has_room, at) = (queue.dir.space().accepts(false), queue.next_time()?);
-            (!has_room || at <= now).then_some(((has_room, at), queue))
+            (!queue.dir.hangs() && (!has_room || at <= now)).then_some(((has_room, at), queue))
         });
         let (_, queue) = due.min_by_key(|(rank, _)| *rank)?;
         let (_, segment) = queue.segments.pop_first()?;

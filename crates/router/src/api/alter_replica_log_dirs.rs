@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
+use ottla_net::blocking::aside;
 use ottla_protocol::{
     StrBytes,
     messages::{
@@ -12,7 +13,7 @@ use ottla_protocol::{
         alter_replica_log_dirs_response::{AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult},
     },
 };
-use ottla_replica::{ReplicaManager, aside};
+use ottla_replica::ReplicaManager;
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicPartition};
 

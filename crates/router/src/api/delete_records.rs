@@ -8,12 +8,13 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
+use ottla_net::blocking::aside;
 use ottla_protocol::messages::{
     DeleteRecordsRequest, DeleteRecordsResponse, TopicName,
     delete_records_request::DeleteRecordsPartition,
     delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult},
 };
-use ottla_replica::{Replica, ReplicaManager, Ticket, aside};
+use ottla_replica::{Replica, ReplicaManager, Ticket};
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, Offset};
 

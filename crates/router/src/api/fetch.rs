@@ -36,7 +36,7 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_metrics::FetchSessionCounts;
 use ottla_protocol::{StrBytes, messages::FetchRequest};
-use ottla_replica::{LongPoll, ReadAs, ReplicaManager};
+use ottla_replica::{LongPoll, REPAIR_TAG, ReadAs, ReplicaManager};
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, Millis};
 use parking_lot::Mutex;
@@ -168,6 +168,9 @@ impl Handler for Fetch {
             has_waited: false,
             bill,
         };
+        // A broker that repairs its replica reads as a consumer, but with the permission of a follower.
+        let repairs = request.unknown_tagged_fields.contains_key(&REPAIR_TAG)
+            && ctx.allows(Operation::ClusterAction, Resource::CLUSTER);
         let (wanted, forgotten) = partitions(request);
         let image = shared.replicas.image();
         let refusal = unknown_isolation.then(|| refuse_isolation(&wanted, session));
@@ -178,7 +181,8 @@ impl Handler for Fetch {
             Err(code) => return Reply::Now(FetchReply::refused(code)),
         };
         terms.mode = mode;
-        let allowed = ctx.authorizer.as_ref().map(|_| allowed(ctx, &wanted, &terms, &image));
+        let allowed =
+            ctx.authorizer.as_ref().filter(|_| !repairs).map(|_| allowed(ctx, &wanted, &terms, &image));
         let may_read = |at: usize| allowed.as_ref().is_none_or(|allowed| allowed[at].is_ok());
         // As in Kafka, an unknown isolation level is refused only if a requested partition exists and the client may read it. The
         // session continues.

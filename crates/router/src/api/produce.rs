@@ -26,6 +26,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use futures::FutureExt;
 use ottla_coordinator::{Coordinators, transactions::Transactions};
 use ottla_metadata::Image;
+use ottla_net::blocking::aside;
 use ottla_protocol::{
     StrBytes,
     messages::{
@@ -42,7 +43,7 @@ use ottla_records::{
     validate::{self, check_format, is_transactional},
 };
 use ottla_replica::{
-    AppendOptions, Appended, FrameRef, HostedTopic, Origin, ProduceRefusal, ReplicaManager, Ticket, aside,
+    AppendOptions, Appended, FrameRef, HostedTopic, Origin, ProduceRefusal, ReplicaManager, Ticket,
 };
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicId};

@@ -10,6 +10,9 @@ use super::{
 };
 use crate::{METADATA_TOPIC, checkpoint, fault::Fault, names, reader::LogReader, text};
 
+/// Size in bytes from which a batch of changes is written. RocksDB must be able to store a batch in the reserve.
+const STEP: usize = 1 << 20;
+
 /// Amount of data that a checkpoint wrote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckpointReport {
@@ -27,9 +30,9 @@ impl LogDir {
         self.shared.dirty.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Writes the changes of all logs to the store as one batch: recovery points, new index entries and
+    /// Writes the changes of all logs to the store, in batches of 1 MiB: recovery points, new index entries and
     /// producer snapshots. Unchanged logs cost nothing. After a crash, a start verifies only the batches
-    /// behind these recovery points.
+    /// behind these recovery points. Logs with many producers keep their old checkpoints while the disk is full.
     ///
     /// # Errors
     /// [`Fault`] if the store fails or a `leader-epoch-checkpoint` cannot be written. The next checkpoint
@@ -38,29 +41,36 @@ impl LogDir {
         let _one_at_a_time = self.shared.checkpointing.lock();
         let dirty: Vec<Arc<LogReader>> =
             std::mem::take(&mut *self.shared.dirty.lock()).iter().filter_map(Weak::upgrade).collect();
-        if dirty.is_empty() {
-            return Ok(CheckpointReport::default());
-        }
-        let mut changes = self.shared.store.changes();
-        let mut described = Vec::with_capacity(dirty.len());
-        for reader in &dirty {
-            reader.clear_dirty();
-            if !reader.is_removed() {
-                described.push((reader, checkpoint::describe(reader, &reader.state.read(), &mut changes)));
+        let (mut report, mut left, mut done) = (CheckpointReport::default(), &dirty[..], Ok(()));
+        while !left.is_empty() {
+            let (mut changes, mut described, before) = (self.shared.store.changes(), Vec::new(), left);
+            while let Some(reader) = left.split_off_first() {
+                reader.clear_dirty();
+                let state = reader.state.read();
+                if !self.shared.has_room_for_producers(state.snapshots.unstored_bytes()) {
+                    reader.mark_dirty();
+                } else if !reader.is_removed() {
+                    described.push((reader, checkpoint::describe(reader, &state, &mut changes)));
+                }
+                if changes.size_in_bytes() >= STEP {
+                    break;
+                }
             }
-        }
-        let report = CheckpointReport { logs: described.len(), bytes: changes.size_in_bytes() };
-        if let Err(fault) = changes.commit() {
-            dirty.iter().for_each(LogReader::mark_dirty);
-            return Err(fault);
-        }
-        let mut done = Ok(());
-        for (reader, written) in described {
-            checkpoint::written(reader, written);
-            // Continue after a failure: the other logs are no longer marked as dirty, so their files must be
-            // written now.
-            let epochs = checkpoint::write_epochs(reader).inspect_err(|_| reader.mark_dirty());
-            done = done.and(epochs);
+            report.logs += described.len();
+            report.bytes += changes.size_in_bytes();
+            if let Err(fault) = changes.commit() {
+                for reader in before {
+                    reader.clear_dirty();
+                    reader.mark_dirty();
+                }
+                return Err(fault);
+            }
+            for (reader, written) in described {
+                checkpoint::written(reader, written);
+                // Continue after a failure: the other logs are no longer marked as dirty, so their files must be
+                // written now.
+                done = done.and(checkpoint::write_epochs(reader).inspect_err(|_| reader.mark_dirty()));
+            }
         }
         done.map(|()| report)
     }

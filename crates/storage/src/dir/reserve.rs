@@ -25,6 +25,9 @@ const FRACTION: u64 = 16;
 /// Number of reserved inodes.
 const INODES: u64 = 8;
 
+/// Maximum size in bytes of a producer snapshot that may use the reserve.
+const SMALL_SNAPSHOT: usize = 8 << 10;
+
 impl LogDir {
     /// Returns the size of the reserve in bytes.
     ///
@@ -61,7 +64,7 @@ impl LogDir {
         reserved.inspect_err(|_| drop(fs::remove_file(&path)))?;
         self.shared.deleter.set_disk_full(false);
         self.reserve_inodes();
-        Ok(())
+        self.shared.store.resume_compactions()
     }
 
     /// Reserves inodes for the next start, if the volume has a fixed number and can spare them.
@@ -92,6 +95,11 @@ impl Shared {
         Ok((bytes(found.f_blocks), bytes(found.f_bavail)))
     }
 
+    /// True if the store may write a producer snapshot of this size. RocksDB needs room for several copies of it.
+    pub(crate) fn has_room_for_producers(&self, bytes: usize) -> bool {
+        bytes <= SMALL_SNAPSHOT || self.check_room(&self.path, 4 * bytes as u64).is_ok()
+    }
+
     /// Checks that the disk has space for `bytes` more bytes of the file `path`, beside the reserve.
     ///
     /// # Errors
@@ -107,7 +115,7 @@ impl Shared {
 }
 
 /// Returns the size of the reserve on a volume of `total` bytes.
-fn reserve_of(total: u64) -> u64 {
+pub(crate) fn reserve_of(total: u64) -> u64 {
     (total / FRACTION).min(MAX_SIZE)
 }
 

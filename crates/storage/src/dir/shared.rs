@@ -29,7 +29,7 @@ use crate::{
     witness::Witness,
 };
 
-/// Maximum number of sealed segments' indexes in memory, with up to 64 KiB each. Beyond it, the oldest is
+/// Maximum number of sealed segments' indexes in memory, with up to 96 KiB each. Beyond it, the oldest is
 /// dropped.
 const SEALED_INDEXES: usize = 32;
 
@@ -40,6 +40,8 @@ pub(crate) struct Shared {
     pub(crate) store: Store,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) flushes: Arc<Timings>,
+    /// See [`DirOptions::verify_interval`](crate::DirOptions::verify_interval).
+    pub(crate) verify_interval: std::time::Duration,
     pub(crate) files: Files,
     pub(crate) tail: TailCache<LogReader>,
     /// True while appends and reads use `RWF_DONTCACHE`. Set to false if the kernel does not support the flag.
@@ -240,7 +242,7 @@ impl Shared {
         for slot in [0, 1] {
             changes.delete(Family::Index, &names::snapshot_key(partition, slot));
         }
-        for family in [b'a', b's'] {
+        for family in [b'a', b's', b'z'] {
             let (from, to) = names::all_of(family, partition);
             changes.delete_range(Family::Index, &from, &to);
         }

@@ -1,7 +1,9 @@
 //! The integration tests of this crate. They are one program, because each program takes time to link.
 
+mod aborted;
 mod beside;
 mod cut_short;
+mod damage;
 mod deletion;
 mod foreign_files;
 mod gaps;

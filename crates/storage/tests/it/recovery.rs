@@ -665,5 +665,5 @@ fn finds_damaged_length_when_searching_a_timestamp() {
     file.write_all_at(&300_000_u32.to_be_bytes(), 8).expect("writes");
     let found = log.reader().find_by_timestamp(0);
     let Err(Fault::Segment { position: 0, what, .. }) = found else { panic!("found {found:?}") };
-    assert!(what.starts_with("no batch follows"), "{what}");
+    assert!(what.starts_with("a batch is damaged"), "{what}");
 }

@@ -20,6 +20,7 @@ pub(crate) struct Log {
     pub(crate) batches: Vec<Batch>,
     pub(crate) table: ProducerTable,
     pub(crate) end: Offset,
+    pub(crate) lacks_a_replica: bool,
     sequences: HashMap<i64, i32>,
 }
 
@@ -102,6 +103,9 @@ impl Log {
         };
         let map = OffsetMap::new(RandomState::new(), from, u64::MAX, (keys + 1) * 16, 0.99);
         let mut cleaning = Cleaning::new(map, from, facts);
+        if self.lacks_a_replica {
+            cleaning.keep_deletions();
+        }
         let cleanable = self.batches.partition_point(|batch| batch.header.next_offset() <= end);
         for batch in &self.batches[..cleanable] {
             if !cleaning.index(&batch.header, batch.payload()).expect("indexes") {

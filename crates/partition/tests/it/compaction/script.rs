@@ -65,6 +65,8 @@ impl Runner for Script {
             }
             "commit" => log.end_transaction(number("producer", 0)?, true),
             "abort" => log.end_transaction(number("producer", 0)?, false),
+            // replica-leaves, replica-returns
+            "replica-leaves" | "replica-returns" => log.lacks_a_replica = command.name == "replica-leaves",
             // clean [now=0] [keys=100] [end=<log end>]    Prints the log.
             "clean" => {
                 let (now, keys) = (number("now", 0)?, number("keys", 100)?);

@@ -56,7 +56,9 @@ impl TestDir {
         self.temporary.path()
     }
 
+    /// Opens the dir. Each read from a file is verified, so that all tests also check the digests of the indexes.
     pub fn open(&self, options: DirOptions) -> LogDir {
+        let options = DirOptions { verify_interval: Duration::ZERO, ..options };
         LogDir::open(self.path(), options, Arc::clone(&self.clock) as Arc<dyn Clock>).expect("opens")
     }
 

@@ -1,0 +1,136 @@
+//! `ottla storage check`: verifies all logs of a stopped broker, and cuts out damage on request.
+
+use std::{
+    io::{self, Write},
+    process::ExitCode,
+    sync::Arc,
+};
+
+use anyhow::{Context, Result};
+use indicatif::{ProgressBar, ProgressStyle};
+use ottla_storage::{Collect, Damage, DirOptions, Fault, Loader, Log, LogDir, MissingLog, PartitionLoader};
+use ottla_types::{Clock, TopicId, TopicPartition};
+use parking_lot::Mutex;
+
+use crate::cli::CheckArgs;
+
+/// The logs of a dir, and texts about those that cannot be opened.
+#[derive(Default)]
+struct Found {
+    logs: Collect,
+    problems: Mutex<Vec<String>>,
+}
+
+impl Loader for Found {
+    fn begin(&self, partition: &TopicPartition, topic_id: TopicId) -> Box<dyn PartitionLoader> {
+        self.logs.begin(partition, topic_id)
+    }
+
+    fn missing(&self, log: MissingLog) {
+        self.problems.lock().push(format!("{} has lost records: its directory is gone", log.partition));
+    }
+
+    fn failed(&self, partition: &TopicPartition, fault: Fault) -> Result<(), Fault> {
+        self.problems.lock().push(format!("{partition} cannot be opened: {fault}"));
+        Ok(())
+    }
+}
+
+/// Runs the command. The exit code is 0 if no damage is left, and 1 otherwise.
+pub fn run(args: &CheckArgs, clock: Arc<dyn Clock>) -> ExitCode {
+    // Opening a log may cut off a torn end, which the operator must hear of.
+    drop(crate::logging::start(&[("OTTLA_LOG".into(), "warn".into())], Arc::clone(&clock)));
+    match check(args, clock) {
+        Ok(0) => ExitCode::SUCCESS,
+        Ok(_) => ExitCode::FAILURE,
+        Err(problem) => ottla_tools::print("", &format!("{problem:#}\n"), 1),
+    }
+}
+
+/// Returns the number of problems that are left.
+fn check(args: &CheckArgs, clock: Arc<dyn Clock>) -> Result<usize> {
+    let dir = LogDir::open(&args.dir, DirOptions::default(), clock)?;
+    let found = Found::default();
+    dir.load(&found)?;
+    let (mut problems, mut logs) = (found.problems.into_inner(), found.logs.into_logs());
+    let total = logs.iter().map(|log| log.reader().size()).sum();
+    let style = ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta} left")?;
+    let bar = ProgressBar::new(total).with_style(style);
+    logs.iter().for_each(|log| verify(log, &bar, &mut problems));
+    bar.finish_and_clear();
+
+    let (mut left, count) = (problems.len(), logs.len());
+    problems.iter().try_for_each(|problem| writeln!(io::stdout(), "{problem}"))?;
+    for log in &mut logs {
+        for ranges in log.reader().damage().chunk_by(|a, b| a.segment == b.segment) {
+            left += if settle(log, ranges, args)? { 0 } else { ranges.len() };
+        }
+    }
+    let (was_clean, epoch) = (dir.was_clean(), dir.previous_broker_epoch());
+    let has_loss = !problems.is_empty();
+    logs.into_iter().try_for_each(Log::close)?;
+    if was_clean {
+        // The epoch promises the controller that no record is missing.
+        dir.close(epoch.filter(|_| !has_loss).unwrap_or(-1))?;
+    }
+    writeln!(io::stdout(), "Checked {count} logs with {total} bytes. Problems left: {left}")?;
+    if left > problems.len() && !args.cut {
+        let hint =
+            "A running broker copies damaged records from other replicas. Without a healthy copy, use --cut";
+        writeln!(io::stdout(), "{hint}")?;
+    }
+    Ok(left)
+}
+
+/// Verifies a log. Adds the problems that cannot be cut out.
+fn verify(log: &Log, bar: &ProgressBar, problems: &mut Vec<String>) {
+    let (reader, name, mut buffer) = (log.reader(), log.partition(), Vec::new());
+    if log
+        .loss()
+        .is_some_and(|loss| reader.damage().iter().all(|damage| Some(damage.offsets.start) != loss.hole))
+    {
+        problems
+            .push(format!("{name} has lost records. Its broker fetches them from another replica if it can"));
+    }
+    let mut next = Some(0);
+    while let Some(from) = next {
+        next = match reader.scrub(from, &mut buffer) {
+            Ok(scrubbed) => {
+                scrubbed.inspect(|scrubbed| bar.inc(scrubbed.bytes)).map(|scrubbed| scrubbed.next)
+            }
+            Err(fault) => {
+                problems.push(format!("{name}: {fault}. Restore or remove the file"));
+                let mut bases = reader.segments().into_iter().map(|segment| segment.base_offset);
+                bases.find(|base| fault.unreadable_segment().is_some_and(|damaged| *base > damaged))
+            }
+        };
+    }
+}
+
+/// Prints the damaged ranges of one segment, and cuts them out if the operator agrees. Returns true if they are gone.
+fn settle(log: &mut Log, ranges: &[Damage], args: &CheckArgs) -> Result<bool> {
+    let (name, path) = (log.partition().clone(), log.reader().segment_path(ranges[0].segment));
+    for Damage { bytes, offsets, .. } in ranges {
+        let (first, last, file) = (offsets.start, offsets.end - 1, path.display());
+        let place = format!("bytes {} to {}", bytes.start, bytes.end - 1);
+        writeln!(
+            io::stdout(),
+            "{name} is damaged: offsets {first} to {last} cannot be read from {file} ({place})"
+        )?;
+    }
+    if !args.cut
+        || !(args.yes || ask("Cut them out? Their records are lost, unless another replica has them.")?)
+    {
+        return Ok(false);
+    }
+    log.cut_out(ranges).with_context(|| format!("Cannot cut the damage out of {}", path.display()))?;
+    writeln!(io::stdout(), "{name}: cut the damage out of {}", path.display())?;
+    Ok(true)
+}
+
+fn ask(question: &str) -> io::Result<bool> {
+    write!(io::stderr(), "{question} [y/N] ")?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+}

@@ -1,0 +1,293 @@
+//! Repair of a replica with damaged batches (docs/adr/0027).
+//!
+//! A replica that *withdraws* tells the controller that its log is offline. It then leaves the in-sync set, and
+//! cannot be elected.
+
+use ottla_types::{Millis, NO_LEADER, NodeId};
+
+/// Longest wait for the controller, in ms. The repair then goes on without the withdrawal.
+const CONTROLLER_MS: i64 = 5_000;
+
+/// Time between two looks at the metadata, in ms.
+const POLL_MS: i64 = 20;
+
+/// First and longest pause after a failed attempt, in ms. The pause doubles with each failure.
+const RETRY_MS: (i64, i64) = (1_000, 30_000);
+
+/// State of a damaged replica and its partition.
+#[derive(Clone, Copy, Debug)]
+pub struct Facts<'a> {
+    /// Broker of the damaged replica.
+    pub node: NodeId,
+    /// The leader in the metadata; [`NO_LEADER`] if there is none.
+    pub leader: NodeId,
+    /// All replicas, in the order in which they are elected.
+    pub replicas: &'a [NodeId],
+    /// The in-sync replicas in the metadata.
+    pub isr: &'a [NodeId],
+    /// `min.insync.replicas`.
+    pub min_isr: usize,
+    /// True if the metadata shows that the replica has withdrawn.
+    pub is_withdrawn: bool,
+    /// True if the replica has a [`Loss`](crate::recovery::Loss).
+    pub has_loss: bool,
+}
+
+impl Facts<'_> {
+    /// Returns the other in-sync replicas.
+    fn others(&self) -> impl Iterator<Item = NodeId> + Clone {
+        self.replicas.iter().copied().filter(|node| *node != self.node && self.isr.contains(node))
+    }
+
+    /// True if the partition has a leader and enough in-sync replicas without this one.
+    fn can_spare(&self) -> bool {
+        let needed = self.min_isr.min(self.replicas.len().saturating_sub(1)).max(1);
+        self.leader != NO_LEADER && self.others().count() >= needed
+    }
+
+    /// Returns a broker that may have a healthy log. A leader tries the others in turn, because its damage blocks
+    /// consumers and new followers.
+    fn source(&self, attempt: u32) -> Option<NodeId> {
+        match self.leader == self.node {
+            true => self.others().nth((attempt as usize).checked_rem(self.others().count())?),
+            false => self.can_spare().then_some(self.leader),
+        }
+    }
+}
+
+/// Result of copying damaged batches from other replicas, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Copied {
+    /// All known damage is repaired.
+    All,
+    /// Other replicas have the offsets, but other bytes. Compaction causes this.
+    OtherBytes,
+    /// No available replica has a healthy copy of some batches.
+    NoCopy,
+}
+
+/// Task for the driver. Before each, it lets the replica withdraw or return, as [`Repair::withdraws`] says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Ask again at this time.
+    Wait(Millis),
+    /// Copy the damaged batches from other replicas. Then call [`Repair::copied`].
+    Copy,
+    /// Read this broker's whole log. Then call [`Repair::source_read`].
+    ReadSource(NodeId),
+    /// Apply [`Event::StartOver`](crate::Event::StartOver).
+    StartOver,
+    /// The repair is complete.
+    Done,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Found,
+    /// The replica gives up leadership, until this time at most.
+    Resigning(Millis),
+    /// The next copy is due at this time.
+    Copying(Millis),
+    /// Only a new log can help.
+    Unrepairable,
+    /// The replica withdraws since this time, to start over from this healthy broker.
+    Leaving(NodeId, Millis),
+    /// The replica fetches its log again.
+    Refilling,
+    Done,
+}
+
+/// One repair of a replica, from the finding of damage to the return.
+#[derive(Clone, Debug, Default)]
+pub struct Repair {
+    stage: Stage,
+    withdraws: bool,
+    failures: u32,
+    /// Time at which a leader that was not healthy is read again.
+    reread: Millis,
+}
+
+impl Repair {
+    /// True while the replica must be withdrawn.
+    pub fn withdraws(&self) -> bool {
+        self.withdraws
+    }
+
+    /// True once an attempt has failed.
+    pub fn has_failed(&self) -> bool {
+        self.failures > 0
+    }
+
+    /// Returns the next step.
+    pub fn next(&mut self, now: Millis, facts: &Facts<'_>) -> Step {
+        let poll = Step::Wait(now.plus(POLL_MS));
+        match self.stage {
+            Stage::Found => {
+                self.withdraws = facts.leader == facts.node && facts.can_spare();
+                self.stage = if self.withdraws {
+                    Stage::Resigning(now.plus(CONTROLLER_MS))
+                } else {
+                    Stage::Copying(now)
+                };
+                Step::Wait(now)
+            }
+            Stage::Resigning(until) if !facts.is_withdrawn && now < until => poll,
+            Stage::Copying(at) if now < at => Step::Wait(at),
+            Stage::Resigning(_) | Stage::Copying(_) => Step::Copy,
+            // Metadata from before the last return must not count for the next withdrawal.
+            Stage::Unrepairable => {
+                match facts.source(self.failures).filter(|_| self.withdraws || !facts.is_withdrawn) {
+                    Some(source) => Step::ReadSource(source),
+                    None => self.fail(now),
+                }
+            }
+            Stage::Leaving(_, since) if !facts.is_withdrawn && now.since(since) < CONTROLLER_MS => poll,
+            // Another replica leads. If it is damaged, it gives up leadership at its next attempt.
+            Stage::Leaving(source, since)
+                if facts.is_withdrawn
+                    && facts.leader != source
+                    && facts.can_spare()
+                    && now.since(since) < 2 * RETRY_MS.1 =>
+            {
+                if now < self.reread {
+                    poll
+                } else {
+                    Step::ReadSource(facts.leader)
+                }
+            }
+            Stage::Leaving(source, _)
+                if facts.is_withdrawn && facts.leader == source && facts.can_spare() =>
+            {
+                self.stage = Stage::Refilling;
+                Step::StartOver
+            }
+            Stage::Leaving(..) => self.fail(now),
+            Stage::Refilling if facts.has_loss => poll,
+            Stage::Refilling | Stage::Done => {
+                self.withdraws = false;
+                Step::Done
+            }
+        }
+    }
+
+    /// Notes the result of [`Step::Copy`].
+    pub fn copied(&mut self, now: Millis, copied: Copied) {
+        match copied {
+            Copied::All => self.stage = Stage::Done,
+            Copied::OtherBytes => self.stage = Stage::Unrepairable,
+            Copied::NoCopy => drop(self.fail(now)),
+        }
+    }
+
+    /// Notes the result of [`Step::ReadSource`]. Without a healthy source, the replica keeps its records.
+    pub fn source_read(&mut self, now: Millis, source: NodeId, is_healthy: bool) {
+        if is_healthy {
+            (self.stage, self.withdraws) = (Stage::Leaving(source, now), true);
+        } else if matches!(self.stage, Stage::Leaving(..)) {
+            self.reread = self.after_pause(now);
+        } else {
+            self.fail(now);
+        }
+    }
+
+    /// Counts a failure, and returns the time of the next attempt.
+    fn after_pause(&mut self, now: Millis) -> Millis {
+        let pause = (RETRY_MS.0 << self.failures.min(10)).min(RETRY_MS.1);
+        self.failures = self.failures.saturating_add(1);
+        now.plus(pause)
+    }
+
+    /// Returns to the in-sync set until the next attempt, because the other records are needed.
+    fn fail(&mut self, now: Millis) -> Step {
+        let at = self.after_pause(now);
+        (self.stage, self.withdraws) = (Stage::Copying(at), false);
+        Step::Wait(at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Millis = Millis(0);
+    const LEADS: Facts<'static> = Facts {
+        node: 1,
+        leader: 1,
+        replicas: &[1, 2, 3],
+        isr: &[1, 2, 3],
+        min_isr: 2,
+        is_withdrawn: false,
+        has_loss: false,
+    };
+    const WITHDRAWN: Facts<'static> = Facts { leader: 2, isr: &[2, 3], is_withdrawn: true, ..LEADS };
+
+    /// Returns a repair whose copy has found other bytes.
+    fn with_other_bytes(facts: &Facts<'_>) -> Repair {
+        let mut repair = Repair::default();
+        repair.next(NOW, facts);
+        repair.copied(NOW, Copied::OtherBytes);
+        repair
+    }
+
+    #[test]
+    fn leader_withdraws_until_it_has_copied() {
+        let mut repair = Repair::default();
+        repair.next(NOW, &LEADS);
+        assert_eq!((repair.next(NOW, &LEADS), repair.withdraws()), (Step::Wait(Millis(POLL_MS)), true));
+        assert_eq!(repair.next(NOW, &WITHDRAWN), Step::Copy);
+        repair.copied(NOW, Copied::All);
+        assert_eq!((repair.next(NOW, &WITHDRAWN), repair.withdraws()), (Step::Done, false));
+    }
+
+    #[test]
+    fn leader_stays_when_writes_need_it() {
+        let (mut repair, needed) = (Repair::default(), Facts { isr: &[1, 2], ..LEADS });
+        repair.next(NOW, &needed);
+        assert_eq!((repair.next(NOW, &needed), repair.withdraws()), (Step::Copy, false));
+    }
+
+    #[test]
+    fn returns_and_retries_when_there_is_no_copy() {
+        let mut repair = Repair::default();
+        repair.next(NOW, &LEADS);
+        repair.copied(NOW, Copied::NoCopy);
+        assert_eq!((repair.next(NOW, &LEADS), repair.withdraws()), (Step::Wait(Millis(1000)), false));
+        assert_eq!((repair.next(Millis(1000), &LEADS), repair.withdraws()), (Step::Copy, false));
+    }
+
+    #[test]
+    fn starts_over_only_after_its_withdrawal() {
+        let follows = Facts { leader: 2, ..LEADS };
+        let mut repair = with_other_bytes(&follows);
+        assert_eq!((repair.next(NOW, &follows), repair.withdraws()), (Step::ReadSource(2), false));
+        repair.source_read(NOW, 2, true);
+        assert_eq!(repair.next(NOW, &follows), Step::Wait(Millis(POLL_MS)));
+        assert_eq!(repair.next(NOW, &WITHDRAWN), Step::StartOver);
+        repair.next(NOW, &Facts { has_loss: true, ..WITHDRAWN });
+        assert!(repair.withdraws());
+        assert_eq!((repair.next(NOW, &WITHDRAWN), repair.withdraws()), (Step::Done, false));
+    }
+
+    #[test]
+    fn keeps_its_log_when_the_leader_is_not_proven_healthy() {
+        for (is_healthy, leader) in [(false, 2), (true, 3)] {
+            let mut repair = with_other_bytes(&LEADS);
+            repair.source_read(NOW, 2, is_healthy);
+            let step =
+                repair.next(Millis(if is_healthy { 60_000 } else { 0 }), &Facts { leader, ..WITHDRAWN });
+            assert!(matches!(step, Step::Wait(_)) && !repair.withdraws());
+        }
+    }
+
+    #[test]
+    fn leader_hands_over_but_keeps_a_log_that_writes_need() {
+        let needed = Facts { isr: &[1, 2], ..LEADS };
+        let mut repair = with_other_bytes(&needed);
+        assert_eq!(repair.next(NOW, &needed), Step::ReadSource(2));
+        repair.source_read(NOW, 2, true);
+        assert!(repair.withdraws());
+        assert_eq!(repair.next(NOW, &Facts { isr: &[2], ..WITHDRAWN }), Step::Wait(Millis(1000)));
+        assert!(!repair.withdraws());
+    }
+}

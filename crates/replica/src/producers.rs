@@ -1,0 +1,90 @@
+//! Keeps the cost of a replica's producers flat: moves older aborted transactions to the store, and limits snapshots.
+
+use std::ops::Range;
+
+use ottla_partition::AbortedTransaction;
+use ottla_storage::Fault;
+use ottla_types::Offset;
+
+use crate::{Replica, load, replica::Owned};
+
+/// Number of aborted transactions that stay in memory. Older ones are stored once there are as many of them.
+const KEPT_ABORTED: usize = 512;
+
+/// Maximum number of aborted transactions that are stored while the partition is locked.
+pub(crate) const ABORTED_STEP: usize = 4096;
+
+/// Size in bytes up to which each checkpoint gets a new snapshot.
+const SMALL_SNAPSHOT: usize = 4 << 10;
+
+/// A larger snapshot is renewed after the log has grown by this multiple of its size. A start reads these bytes.
+const GROWTH: usize = 20;
+
+impl Owned {
+    /// Writes the producers' state into the log, for the next checkpoint.
+    pub(crate) fn snapshot_producers(&mut self) {
+        if let Some(log) = &mut self.log {
+            log.set_producer_snapshot(self.partition.log_end(), load::snapshot_of(&self.partition));
+            self.bytes_since_snapshot = 0;
+        }
+    }
+
+    /// Stores the next older aborted transactions. Returns true if there are more.
+    fn store_aborted(&mut self) -> Result<bool, Fault> {
+        let (Some(log), Some(producers)) = (&mut self.log, self.partition.producers_mut()) else {
+            return Ok(false);
+        };
+        let (all, end) = (producers.all_aborted(), log.reader().aborted_end());
+        if all.len() < 2 * KEPT_ABORTED {
+            return Ok(false);
+        }
+        let older = &all[..all.len() - KEPT_ABORTED];
+        let next = &older[older.partition_point(|stored| stored.last_offset < end)..];
+        if next.is_empty() {
+            producers.release_aborted(end);
+            return Ok(false);
+        }
+        log.store_aborted(&next[..next.len().min(ABORTED_STEP)]).map(|()| true)
+    }
+}
+
+impl Replica {
+    /// Moves older aborted transactions from memory to the store.
+    pub(crate) fn store_aborted(&self) {
+        loop {
+            match self.with(Owned::store_aborted) {
+                Ok(true) => {}
+                Err(fault) if !fault.is_disk_full() => return self.fail(&fault),
+                Ok(false) | Err(_) => return,
+            }
+        }
+    }
+
+    /// Prepares the producers for a checkpoint.
+    pub(crate) fn checkpoint_producers(&self) {
+        self.store_aborted();
+        self.with(|owned| {
+            let size = owned.partition.producers().snapshot_size();
+            let has_none = owned.log.as_ref().is_some_and(|log| log.producer_snapshot().is_none());
+            if size <= SMALL_SNAPSHOT || has_none || owned.bytes_since_snapshot >= GROWTH * size {
+                owned.snapshot_producers();
+            }
+        });
+    }
+
+    /// Returns the aborted transactions with records in `offsets`, ordered by their markers. `None` if the store
+    /// fails, or if the log has left its dir meanwhile.
+    pub(crate) fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<AbortedTransaction>> {
+        let (place, end, newest) = self.with(|owned| {
+            let place = std::sync::Arc::clone(&self.place());
+            let end = place.reader.aborted_end();
+            let in_memory = owned.partition.producers().aborted(offsets.start.max(end), offsets.end);
+            (place, end, in_memory.collect::<Vec<_>>())
+        });
+        if offsets.start >= end {
+            return Some(newest);
+        }
+        let stored = place.dir.check(place.dir.activity.run(|| place.reader.aborted(offsets, end)))?;
+        (!place.reader.is_removed()).then(|| [stored, newest].concat())
+    }
+}

@@ -1,0 +1,107 @@
+//! Watches all log dirs, on a thread that never waits for a disk or for a partition.
+
+use std::{io, sync::Arc, time::Duration};
+
+use ottla_metadata::directory;
+
+use crate::{
+    Replica,
+    dirs::Dir,
+    hang::{Ages, DiskState},
+    parts::Parts,
+    replica::Withdrawal,
+    worker::Worker,
+};
+
+/// Time between two looks at disks that are in use, and at idle ones, in ms.
+const TICK_MS: (i64, i64) = (500, 1_000);
+
+/// Starts the thread.
+pub(crate) fn start(worker: &Worker, parts: Parts) -> io::Result<()> {
+    let alarm = Arc::clone(&worker.alarm);
+    worker.start("log-watchdog", move || {
+        let mut ages: Vec<Ages> = parts.dirs.opened().iter().map(|_| Ages::default()).collect();
+        let (mut before, mut tick) = (parts.registry.clock.ticks(), TICK_MS.0);
+        while alarm.sleep(Duration::from_millis(tick.unsigned_abs())) {
+            handle_failed_dirs(&parts);
+            let now = parts.registry.clock.ticks();
+            // A process that was suspended must not blame its disks.
+            let passed = now.since(std::mem::replace(&mut before, now)).clamp(0, tick);
+            for dir in parts.dirs.online() {
+                watch(&parts, dir, &mut ages[dir.number], passed);
+            }
+            let is_busy = ages.iter().any(Ages::is_busy);
+            if is_busy {
+                parts.replication.wake_a_worker();
+            }
+            tick = if is_busy { TICK_MS.0 } else { TICK_MS.1 };
+        }
+    })
+}
+
+fn watch(parts: &Parts, dir: &Arc<Dir>, ages: &mut Ages, passed: i64) {
+    if ages.update(&dir.activity, passed) {
+        dir.probe();
+    }
+    let (before, timeout_ms) = (dir.activity.state(), parts.registry.config().dirs.hang_timeout_ms);
+    let state = ages.judge(before, timeout_ms);
+    if state != before {
+        dir.activity.set_state(state);
+    }
+    match state {
+        DiskState::Answers => return,
+        DiskState::Returns => return dir.threads.upkeep.alarm.ring(),
+        DiskState::Hangs if before != state => {
+            let withdrawn = withdraw(parts, dir);
+            tracing::error!(
+                "Log dir {} hangs: its disk has not answered for {timeout_ms} ms. Its requests fail until it answers. \
+                 Replicas that leave their in-sync sets: {withdrawn}. Check the disk and the kernel's log",
+                dir.path().display()
+            );
+        }
+        DiskState::Hangs | DiskState::Stalls => {}
+    }
+    parts.replication.replace_fetchers_in(dir.number);
+}
+
+/// Withdraws the replicas of a dir that other replicas can replace. Returns their number.
+fn withdraw(parts: &Parts, dir: &Dir) -> usize {
+    let (image, node, mut count) = (parts.registry.image(), parts.registry.node, 0);
+    let is_replaceable = |replica: &Replica| {
+        let partition = image.partition_by_id(replica.topic_id, replica.name.partition);
+        partition.is_some_and(|partition| partition.isr.iter().any(|other| *other != node))
+    };
+    parts.registry.each_in(dir, |replica| {
+        if is_replaceable(replica) {
+            parts.assignments.set_withdrawn(replica, Withdrawal::Hang, true);
+            count += 1;
+        }
+        replica.wake_all();
+    });
+    parts.registry.next_generation();
+    count
+}
+
+/// Takes the replicas of newly failed dirs out of service.
+pub(crate) fn handle_failed_dirs(parts: &Parts) {
+    let Parts { registry, dirs, assignments, .. } = parts;
+    let failed = dirs.take_failed();
+    if failed.is_empty() {
+        return;
+    }
+    let mut count = 0;
+    for dir in failed.into_iter().map(|number| &dirs.opened()[number]) {
+        registry.each_in(dir, |replica| {
+            count += 1;
+            // Heartbeats tell the controller which dirs have failed. Replicas that the controller expects in
+            // another dir need their own report.
+            if registry.assigned_dir(replica.id()).is_some_and(|assigned| Some(assigned) != dir.id()) {
+                assignments.assign(replica.id(), directory::LOST);
+            }
+            replica.wake_all();
+        });
+    }
+    registry.next_generation();
+    tracing::error!("Replicas out of service because their log dirs have failed: {count}");
+    dirs.publish_failures();
+}

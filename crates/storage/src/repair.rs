@@ -1,0 +1,213 @@
+//! Replaces damaged batches by copies from other replicas, or cuts them out.
+
+use std::{fs::File, io, os::unix::fs::FileExt, sync::Arc};
+
+use bytes::Bytes;
+use ottla_partition::repair::Copied;
+use ottla_records::{BatchHeader, NO_SEQUENCE, write_empty};
+use ottla_types::Offset;
+
+use crate::{
+    block::{Block, Span, batches, is_sound},
+    fault::{Fault, ReadError},
+    log::Log,
+    reader::LogReader,
+    rewrite::SegmentRewrite,
+    seek::View,
+    transfers::Transfers,
+    verify::Damage,
+};
+
+/// Returns batches of another replica, from the one that contains an offset on. The second argument is the number of
+/// bytes that are needed. `None` if no replica has a healthy copy.
+pub type Source<'a> = dyn FnMut(Offset, usize) -> Option<Bytes> + 'a;
+
+impl LogReader {
+    /// Writes copies of damaged batches in place, if they are proven to have the old bytes.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn repair(&self, damage: &Damage, source: &mut Source<'_>) -> Result<Copied, Fault> {
+        let view = self.views().into_iter().find(|view| view.handle.base == damage.segment);
+        let Some(view) = view else { return Ok(Copied::All) };
+        let blocks: Vec<Block> =
+            self.with_index(&view, |index| index.blocks(damage.segment, damage.bytes.clone()).collect())?;
+        blocks
+            .iter()
+            .try_fold(Copied::All, |worst, block| Ok(worst.max(self.repair_block(&view, block, source)?)))
+    }
+
+    fn repair_block(&self, view: &View, block: &Block, source: &mut Source<'_>) -> Result<Copied, Fault> {
+        let mut own = vec![0; block.len()];
+        self.read_stored(view, block.bytes.start, &mut own)?;
+        let (spans, mut bytes) = (block.damage(&own, &self.epochs()), own.clone());
+        let copied =
+            spans.into_iter().map(|span| fill(&mut bytes, span, source)).fold(Copied::All, Copied::max);
+        let is_whole = block.is_whole(&bytes);
+        // Bytes that were whole all along come from the page cache. The scrub has seen other bytes on the disk.
+        if is_whole || (bytes != own && block.has_whole_headers(&bytes)) {
+            self.overwrite(view, block, &bytes)?;
+        }
+        Ok(match copied {
+            _ if is_whole => Copied::All,
+            Copied::All => Copied::OtherBytes,
+            copied => copied,
+        })
+    }
+
+    fn overwrite(&self, view: &View, block: &Block, bytes: &[u8]) -> Result<(), Fault> {
+        // Truncations, retention and compaction take this lock.
+        let _files = self.syncing.lock();
+        if self.state.read().truncations != view.truncations {
+            return Ok(());
+        }
+        let (file, path) = (self.open_segment(&view.handle)?, self.segment_path(view.handle.base));
+        file.write_all_at(bytes, block.bytes.start).map_err(Fault::io("repair", &path))?;
+        self.shared.witness.watch(|| file.sync_data().map_err(Fault::io("sync", &path)))?;
+        self.note_damage(view, block, bytes)
+    }
+}
+
+/// Replaces a damaged part of a block. Keeps a batch that looks sound if no other replica has it.
+fn fill(block: &mut [u8], (span, offsets): Span, source: &mut Source<'_>) -> Copied {
+    let (mut at, mut next, mut copied) = (span.start, offsets.start, Copied::All);
+    while at < span.end {
+        let fetched = source(next, span.end - at).unwrap_or_else(|| {
+            copied = Copied::NoCopy;
+            batches(&block[at..]).next().map_or_else(Bytes::new, |(_, own)| Bytes::copy_from_slice(own))
+        });
+        let before = at;
+        for (header, batch) in batches(&fetched).take_while(is_sound) {
+            if at + batch.len() > span.end {
+                break;
+            }
+            block[at..at + batch.len()].copy_from_slice(batch);
+            (at, next) = (
+                at + batch.len(),
+                header.base_offset.saturating_add(i64::from(header.last_offset_delta) + 1),
+            );
+        }
+        if at == before {
+            break;
+        }
+    }
+    copied
+}
+
+impl Log {
+    /// Creates the files of damaged segments that were removed. A file that is still open keeps its content.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk is full or fails.
+    pub fn restore_files(&mut self) -> Result<(), Fault> {
+        let (reader, damage) = (&self.reader, self.reader.damage());
+        let _files = reader.syncing.lock();
+        for view in
+            reader.views().iter().filter(|view| damage.iter().any(|one| one.segment == view.handle.base))
+        {
+            let path = reader.segment_path(view.handle.base);
+            if path.exists() {
+                continue;
+            }
+            let old = reader.open_segment(&view.handle);
+            let created = File::create(&path).and_then(|mut new| {
+                old.map_or(Ok(0), |old| io::copy(&mut &*old, &mut new))?;
+                new.sync_data()
+            });
+            created
+                .map_err(Fault::io("restore", &path))
+                .inspect_err(|_| drop(std::fs::remove_file(&path)))?;
+            view.handle.close();
+            reader.state.write().names_unsynced = true;
+        }
+        reader.sync_names()
+    }
+
+    /// Replaces ranges of one segment by batches without records. Their records are lost. `ranges` must be all known
+    /// damage of that segment, in order.
+    ///
+    /// # Errors
+    /// [`ReadError`] if the disk has no room for a copy of the segment, or fails.
+    pub fn cut_out(&mut self, ranges: &[Damage]) -> Result<(), ReadError> {
+        let Some(base) = ranges.first().map(|damage| damage.segment) else { return Ok(()) };
+        self.restore_files()?;
+        if base == self.reader.sealed_end() {
+            self.roll()?;
+        }
+        let old = self.reader.sealed_segments(base + 1).split_off(self.reader.state.read().segment_of(base));
+        let end = old.first().map_or(base, |old| old.end());
+        let mut new = SegmentRewrite::begin(&old, self.config.index_interval_bytes)?;
+        let mut next = base.max(self.log_start());
+        for damage in ranges {
+            copy(&self.reader, next..damage.offsets.start, &mut new)?;
+            let epochs = ottla_partition::LeaderEpochs::new(self.epochs());
+            let epoch = epochs.epoch_of(damage.offsets.start.max(self.log_start())).unwrap_or(-1);
+            new.add(&Unpaced, |out| Ok(Some(write_empty(&header_for(damage, epoch), out))))?;
+            next = damage.offsets.end;
+        }
+        copy(&self.reader, next..end, &mut new)?;
+        Ok(new.replace(&Unpaced).map(drop)?)
+    }
+}
+
+fn copy(
+    from: &Arc<LogReader>,
+    offsets: std::ops::Range<Offset>,
+    to: &mut SegmentRewrite,
+) -> Result<(), ReadError> {
+    let (mut batches, mut next) = (from.batches_from(offsets.start), offsets.start);
+    while next < offsets.end {
+        let batch = match batches.next() {
+            Some(Ok(batch)) if batch.header.base_offset < offsets.end => batch,
+            // A gap of compaction may lead up to the next damage.
+            Some(Err(ReadError::Fault(Fault::Segment { .. })))
+                if from
+                    .damage()
+                    .iter()
+                    .all(|known| !(offsets.start..offsets.end).contains(&known.offsets.start)) =>
+            {
+                break;
+            }
+            Some(Err(error)) => return Err(error),
+            Some(Ok(_)) | None => break,
+        };
+        next = batch.header.next_offset();
+        to.add(&Unpaced, |out| {
+            out.extend_from_slice(&batch.bytes);
+            Ok(Some(batch.header))
+        })?;
+    }
+    Ok(())
+}
+
+fn header_for(damage: &Damage, partition_leader_epoch: i32) -> BatchHeader {
+    BatchHeader {
+        base_offset: damage.offsets.start,
+        batch_length: BatchHeader::MIN_LENGTH,
+        partition_leader_epoch,
+        crc: 0,
+        attributes: 0,
+        last_offset_delta: i32::try_from(damage.offsets.end - damage.offsets.start - 1).unwrap_or(i32::MAX),
+        base_timestamp: -1,
+        max_timestamp: -1,
+        producer_id: -1,
+        producer_epoch: -1,
+        base_sequence: NO_SEQUENCE,
+        records_count: 0,
+    }
+}
+
+/// Transfers without pauses.
+struct Unpaced;
+
+impl Transfers for Unpaced {
+    type End = Fault;
+
+    fn next_bytes(&self) -> usize {
+        usize::MAX
+    }
+
+    fn transferred(&self, _: usize) -> Result<(), Fault> {
+        Ok(())
+    }
+}

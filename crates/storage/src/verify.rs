@@ -1,0 +1,240 @@
+//! Verifies stored batches before they are read, and remembers damage until it is repaired (docs/adr/0027).
+
+use std::{cell::RefCell, ops::Range, time::Duration};
+
+use ottla_records::BatchHeader;
+use ottla_types::Offset;
+use smallvec::{SmallVec, smallvec};
+
+use crate::{
+    block::Block,
+    fault::Fault,
+    reader::LogReader,
+    scan::{HEADERS, Scanner, WHOLE, read_full},
+    seek::View,
+};
+
+/// Maximum number of verified ranges that a segment remembers. Beyond it, the oldest is forgotten.
+const RANGES: usize = 32;
+
+/// Maximum size in bytes of the buffer that a thread keeps for verifications.
+const KEPT_BUFFER: usize = 2 << 20;
+
+/// Batches that cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    /// Base offset of the segment.
+    pub segment: Offset,
+    /// Positions in the segment file.
+    pub bytes: Range<u64>,
+    /// Offsets of the records.
+    pub offsets: Range<Offset>,
+}
+
+/// Bytes of a segment that were written or verified since some time.
+#[derive(Debug)]
+pub(crate) struct Recent {
+    since: Duration,
+    ranges: SmallVec<[Range<u64>; 2]>,
+}
+
+impl Recent {
+    /// Begins a period for a segment of `size` bytes. Later bytes are written within the period.
+    pub(crate) fn new(since: Duration, size: u64) -> Box<Self> {
+        Box::new(Self { since, ranges: smallvec![size..u64::MAX] })
+    }
+
+    fn contains(&self, bytes: &Range<u64>) -> bool {
+        self.ranges.iter().any(|known| known.start <= bytes.start && bytes.end <= known.end)
+    }
+
+    fn add(&mut self, mut bytes: Range<u64>) {
+        self.ranges.retain(|known| {
+            let touches = known.start <= bytes.end && bytes.start <= known.end;
+            if touches {
+                bytes = bytes.start.min(known.start)..bytes.end.max(known.end);
+            }
+            !touches
+        });
+        if self.ranges.len() == RANGES {
+            self.ranges.remove(0);
+        }
+        self.ranges.push(bytes);
+    }
+}
+
+impl LogReader {
+    /// Returns the known damage after the log start, in order. Adjacent ranges of a segment are joined.
+    #[must_use]
+    pub fn damage(&self) -> Vec<Damage> {
+        let state = self.state.read();
+        let mut joined: Vec<Damage> = Vec::new();
+        for next in state.damage.iter().filter(|damage| damage.offsets.end > state.log_start) {
+            match joined.last_mut() {
+                Some(last) if last.segment == next.segment && last.bytes.end == next.bytes.start => {
+                    (last.bytes.end, last.offsets.end) = (next.bytes.end, next.offsets.end);
+                }
+                _ => joined.push(next.clone()),
+            }
+        }
+        joined
+    }
+
+    /// Verifies the blocks with bytes in the range, which begins with a batch. Returns the segment as if it ended
+    /// after these blocks, or at the first damage. The inner error is the damage at the range's begin.
+    pub(crate) fn verified(&self, view: &View, bytes: Range<u64>) -> Result<Result<View, Damage>, Fault> {
+        let base = view.handle.base;
+        let (span, size) = self.with_index(view, |index| {
+            let mut blocks = index.blocks(base, bytes.clone());
+            (
+                blocks.next().map(|first| (first.bytes.start, blocks.next_back().unwrap_or(first))),
+                index.end().position,
+            )
+        })?;
+        let (start, last) = span.ok_or_else(|| self.unreadable(base, bytes.start))?;
+        self.verify_unless_recent(view, start..last.bytes.end, size)?;
+        let state = self.state.read();
+        let damage =
+            state.damage.iter().find(|damage| damage.segment == base && damage.bytes.end > bytes.start);
+        let (size, end) = match damage {
+            Some(damage) if damage.bytes.start <= bytes.start => return Ok(Err(damage.clone())),
+            Some(damage) if damage.bytes.start < last.bytes.end => (damage.bytes.start, damage.offsets.start),
+            _ => (last.bytes.end, last.offsets.end),
+        };
+        Ok(Ok(if size < view.size { View { size, end, ..view.clone() } } else { view.clone() }))
+    }
+
+    /// Returns the error for a read of damaged batches.
+    pub(crate) fn unreadable(&self, base: Offset, position: u64) -> Fault {
+        Fault::Segment {
+            path: self.segment_path(base),
+            position,
+            what: "a batch is damaged: check the disk for errors",
+        }
+    }
+
+    /// Passes the verified batches from `position` on to `visit`, until it returns a value. Skips damage that ends
+    /// at or before the offset `from`.
+    pub(crate) fn walk<T>(
+        &self,
+        view: &View,
+        (mut at, from): (u64, Offset),
+        mut visit: impl FnMut(&mut Scanner<'_>, u64, BatchHeader) -> Result<Option<T>, Fault>,
+    ) -> Result<Option<T>, Fault> {
+        let mut window = Vec::new();
+        while at < view.size {
+            let whole = match self.verified(view, at..at + 1)? {
+                Ok(whole) => whole,
+                Err(damage) if damage.offsets.end <= from => {
+                    at = damage.bytes.end;
+                    continue;
+                }
+                Err(_) => return Err(self.unreadable(view.handle.base, at)),
+            };
+            let file = self.open_segment(&view.handle)?;
+            let mut scanner = Scanner::new(&file, whole.size, HEADERS, &mut window);
+            while let Some(header) = self.header(&mut scanner, view, at)? {
+                if let Some(found) = visit(&mut scanner, at, header)? {
+                    return Ok(Some(found));
+                }
+                at += header.size_in_bytes() as u64;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Verifies the blocks in `span`, except recent ones. `size` is the segment's size.
+    fn verify_unless_recent(&self, view: &View, span: Range<u64>, size: u64) -> Result<(), Fault> {
+        let (now, handle) = (self.shared.clock.monotonic(), &view.handle);
+        {
+            let mut recent = handle.recent.lock();
+            recent.take_if(|recent| now.saturating_sub(recent.since) >= self.shared.verify_interval);
+            if recent.get_or_insert_with(|| Recent::new(now, size)).contains(&span) {
+                return Ok(());
+            }
+        }
+        let mut blocks: Vec<Block> =
+            self.with_index(view, |index| index.blocks(handle.base, span.clone()).collect())?;
+        if let Some(recent) = &*handle.recent.lock() {
+            blocks.retain(|block| !recent.contains(&block.bytes));
+        }
+        // One read serves adjacent blocks, as long as they stay in the processor's cache.
+        let share_read = |a: &Block, b: &Block| {
+            a.bytes.end == b.bytes.start && a.bytes.start / WHOLE as u64 == b.bytes.start / WHOLE as u64
+        };
+        for run in blocks.chunk_by(share_read) {
+            self.verify_run(view, run)?;
+        }
+        if let Some(recent) = &mut *handle.recent.lock() {
+            recent.add(span);
+        }
+        Ok(())
+    }
+
+    fn verify_run(&self, view: &View, run: &[Block]) -> Result<(), Fault> {
+        thread_local! {
+            static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+        }
+        BUFFER.with_borrow_mut(|buffer| {
+            let len: usize = run.iter().map(Block::len).sum();
+            buffer.resize(len.max(buffer.len()), 0);
+            let read = self.read_stored(view, run[0].bytes.start, &mut buffer[..len]);
+            let examined = read.and_then(|()| self.examine(view, run, &buffer[..len]));
+            if buffer.len() > KEPT_BUFFER {
+                *buffer = Vec::new();
+            }
+            examined
+        })
+    }
+
+    /// Fills `out` from a segment file. Zeros stand for bytes that are missing or unreadable.
+    pub(crate) fn read_stored(&self, view: &View, position: u64, out: &mut [u8]) -> Result<(), Fault> {
+        let read = self.open_segment(&view.handle).and_then(|file| {
+            read_full(&file, out, position)
+                .map_err(|e| Fault::io("read", self.segment_path(view.handle.base))(e))
+        });
+        let got = self.unless_damage(read)?;
+        out[got..].fill(0);
+        Ok(())
+    }
+
+    /// Turns a missing file or a bad sector into a read of no bytes.
+    pub(crate) fn unless_damage(&self, read: Result<usize, Fault>) -> Result<usize, Fault> {
+        match read {
+            Err(fault) if (fault.is_damage() || fault.is_not_found()) && !self.is_removed() => Ok(0),
+            read => read,
+        }
+    }
+
+    /// Verifies adjacent blocks, whose content is `bytes`, and notes their damage.
+    pub(crate) fn examine(&self, view: &View, run: &[Block], mut bytes: &[u8]) -> Result<(), Fault> {
+        for block in run {
+            let (own, rest) = bytes.split_at(block.len());
+            if !block.is_whole(own) {
+                self.note_damage(view, block, own)?;
+            }
+            bytes = rest;
+        }
+        Ok(())
+    }
+
+    /// Replaces the known damage of a block by that of `bytes`. Fails if the log's files have changed since `view`
+    /// was taken, because the bytes may then belong to another segment.
+    pub(crate) fn note_damage(&self, view: &View, block: &Block, bytes: &[u8]) -> Result<(), Fault> {
+        let (segment, start) = (view.handle.base, block.bytes.start);
+        let found = block.damage(bytes, &self.epochs()).into_iter().map(|(span, offsets)| Damage {
+            segment,
+            bytes: start + span.start as u64..start + span.end as u64,
+            offsets,
+        });
+        let mut state = self.state.write();
+        if state.truncations != view.truncations || self.is_removed() {
+            return Err(self.unreadable(segment, start));
+        }
+        let place =
+            |at| state.damage.partition_point(|known| (known.segment, known.bytes.start) < (segment, at));
+        let known = place(start)..place(block.bytes.end);
+        state.damage.splice(known, found);
+        Ok(())
+    }
+}
