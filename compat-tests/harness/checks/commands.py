@@ -127,6 +127,8 @@ class Shell:
         ]:
             text = text.replace(value, word)
         text = re.sub(r"(TopicId: )[\w-]{22}", r"\1TOPIC-ID", text)
+        # Kafka's order of a user's credentials changes from one start to the next.
+        text = re.sub(r"(SCRAM-SHA-512=iterations=\d+), (SCRAM-SHA-256=iterations=\d+)", r"\2, \1", text)
         return re.sub(r"-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "-MEMBER-ID", text)
 
     # ---- preparations
