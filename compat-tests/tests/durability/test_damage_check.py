@@ -1,0 +1,133 @@
+"""`ottla storage check` finds damage in the log dir of a stopped broker, and cuts it out."""
+
+import subprocess
+
+import pytest
+
+from harness import settings
+from harness.clients import rdkafka
+from harness.disks import logs, rot
+from harness.disks.client import GROUP, error_in
+from harness.disks.originals import PLAIN, Originals, offsets
+from harness.wire import requests
+
+pytestmark = pytest.mark.only("ottla", reason="Kafka's storage tool has no such command")
+
+
+@pytest.fixture
+def originals(tmp_path):
+    """A running node with two partitions of two segments each."""
+    with rot.Rotting(tmp_path, "1", rot.NO_SCRUB | {"offsets.topic.num.partitions": "1"}) as machines:
+        originals = Originals(machines)
+        originals.write(originals.create(PLAIN, [[1], [1]]), 40)
+        yield originals
+
+
+def check(node, *options: str, answers: str = "") -> tuple[int, str]:
+    """Returns the exit status and all output."""
+    command = [*node.binary, "storage", "check", *options, str(node.data)]
+    done = subprocess.run(command, input=answers, capture_output=True, text=True, timeout=settings.PATIENCE)
+    return done.returncode, done.stdout + done.stderr
+
+
+def stopped(originals: Originals):
+    originals.machines.terminate(node := originals.machines.nodes[1])
+    return node
+
+
+def segments(node) -> dict:
+    return {file: file.read_bytes() for file in node.data.glob(f"{PLAIN}-*/*.log")}
+
+
+def damage(node, index: int, segment: int, field: str) -> rot.Spot:
+    (spot := rot.spots(node.segments(PLAIN, index)[segment])[8]).flip(field)
+    return spot
+
+
+def reported(output: str, spot: rot.Spot) -> range:
+    """Returns the offsets in the line about a damaged batch, which also names the partition."""
+    [line] = [line for line in output.splitlines() if str(spot.file) in line]
+    assert spot.file.parent.name in line.replace(str(spot.file), "")
+    assert set(offsets(spot.batch)) <= set(rot.offsets_in(line))
+    return rot.offsets_in(line)
+
+
+def assert_consumer_gets_all_but(originals: Originals, index: int, cut: range) -> None:
+    written = [record for batch in originals[PLAIN, index].batches for record in logs.records(batch)]
+    read = rdkafka.read_all(originals.machines.bootstrap, PLAIN, check_crcs=True)
+    kept = [(record.offset, record.value) for record in written if record.offset not in cut]
+    assert [(message.offset(), message.value()) for message in read if message.partition() == index] == kept
+
+
+def test_keeps_clean_stop_when_log_dir_is_whole(originals):
+    node = stopped(originals)
+    before, marker = segments(node), (node.data / ".kafka_cleanshutdown").read_bytes()
+    for options in ([], ["--cut", "--yes"]):
+        status, output = check(node, *options)
+        assert status == 0, output
+        assert segments(node) == before
+        assert (node.data / ".kafka_cleanshutdown").read_bytes() == marker
+    originals.machines.boot()
+    originals.until_healed(list(originals))
+    assert not rot.lines(node, " ERROR ") + rot.lines(node, "unclean")
+
+
+def test_refuses_log_dir_when_its_broker_runs(originals):
+    node = originals.machines.nodes[1]
+    damage(node, 0, 0, "value")
+    before = segments(node)
+    status, output = check(node, "--cut", "--yes")
+    assert status != 0 and str(node.data) in output and "lock" in output, output
+    assert segments(node) == before
+    originals.write([(PLAIN, 1)])
+
+
+def test_cuts_only_when_the_answer_is_yes(originals):
+    node = stopped(originals)
+    spots = [damage(node, 0, 0, "value"), damage(node, 1, -1, "leader epoch")]
+    before = segments(node)
+    status, output = check(node)
+    cuts = [reported(output, spot) for spot in spots]
+    assert (status, cuts[0]) == (1, offsets(spots[0].batch))
+    for answers in ("n\nn\n", "\n\n", ""):
+        assert check(node, "--cut", answers=answers)[0] == 1
+        assert segments(node) == before
+    assert check(node, "--cut", answers="y\nn\n")[0] == 1
+    assert sum(str(spot.file) in check(node)[1] for spot in spots) == 1
+    assert check(node, "--cut", answers="y\n")[0] == 0
+    assert check(node)[0] == 0
+    originals.machines.boot()
+    originals.write(list(originals))
+    for index, cut in enumerate(cuts):
+        assert_consumer_gets_all_but(originals, index, cut)
+    assert not rot.lines(node, " ERROR ")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("field", ["length", "base offset"])
+def test_serves_other_batches_when_a_header_was_cut(originals, field):
+    node = stopped(originals)
+    spot = damage(node, 0, 0, field)
+    cut = reported(check(node)[1], spot)
+    assert len(cut) <= 14, "a block has seven batches of two records"
+    assert check(node, "--cut", "--yes")[0] == 0
+    originals.machines.boot()
+    originals.write(list(originals))
+    assert_consumer_gets_all_but(originals, 0, cut)
+    assert not rot.lines(node, " ERROR ")
+
+
+def test_coordinator_loads_when_its_damaged_commit_was_cut(originals):
+    """Until the cut, the coordinator must not answer with an older offset. Consumers would silently go back."""
+    machines, client, partition = originals.machines, originals.client, (PLAIN, 0)
+    for group, offset in [("damaged", 1), ("damaged", 2), ("other", 3)]:
+        client.insist((GROUP, group), *requests.offset_commit(7, group, PLAIN, offset))
+    node = stopped(originals)
+    rot.spots(*node.segments("__consumer_offsets"))[-2].flip("value")
+    machines.boot()
+    machines.until_logged(node, "__consumer_offsets-0 has no healthy copy")
+    originals.write([partition])
+    assert error_in(client.ask(node, *requests.offset_fetch(7, "damaged", PLAIN)))
+    assert check(stopped(originals), "--cut", "--yes")[0] == 0
+    machines.boot()
+    assert [client.committed_offset(group, partition) for group in ("damaged", "other")] == [1, 3]
