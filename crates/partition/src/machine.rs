@@ -69,6 +69,12 @@ impl Partition {
         partition
     }
 
+    /// Replaces the producers by those that were read from the log again.
+    pub fn set_producers(&mut self, producers: ProducerTable) {
+        self.producers = producers.into();
+        self.high_watermark_moved(self.high_watermark);
+    }
+
     fn high_watermark_moved(&mut self, high_watermark: Offset) {
         if let Some(producers) = self.producers.get_mut() {
             producers.high_watermark_moved(high_watermark);
@@ -357,8 +363,7 @@ impl Partition {
         self.log_start = self.log_start.min(end);
         self.high_watermark = self.high_watermark.min(end);
         self.epochs.truncate_to(end);
-        self.producers = producers.into();
-        self.high_watermark_moved(self.high_watermark);
+        self.set_producers(producers);
         self.close_hole(out);
         out.moved = true;
     }

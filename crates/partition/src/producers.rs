@@ -133,6 +133,13 @@ impl ProducerTable {
         !self.transactions.aborted.is_empty()
     }
 
+    /// True if a known producer has written in a transaction.
+    pub fn has_transactions(&self) -> bool {
+        self.producers
+            .values()
+            .any(|known| known.coordinator_epoch() >= 0 || known.transaction_start().is_some())
+    }
+
     /// Returns the state of one producer (DescribeProducers, KIP-664).
     pub fn get(&self, producer: ProducerId) -> Option<&ProducerState> {
         self.producers.get(&producer)

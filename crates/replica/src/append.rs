@@ -188,7 +188,12 @@ impl Replica {
                 last_offset: facts.last_offset,
                 log_append_time,
                 log_start: owned.partition.log_start(),
-                ticket: if options.acks == -1 { self.ticket(owned, end) } else { Ticket::DONE },
+                ticket: match options.acks {
+                    -1 => self.ticket(owned, end),
+                    // Another broker may have begun to lead during the write.
+                    _ if self.place().dir.hangs() => Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR),
+                    _ => Ticket::DONE,
+                },
             };
             Ok((appended, wakeup))
         });

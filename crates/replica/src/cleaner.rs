@@ -112,7 +112,7 @@ impl Taken {
 }
 
 fn is_free(owned: &Owned) -> bool {
-    owned.cleaning.is_none() && owned.future.is_none()
+    owned.cleaning.is_none() && owned.future.is_none() && !owned.lacks_producers
 }
 
 impl Cleaner {

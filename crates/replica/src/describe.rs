@@ -5,6 +5,7 @@ use std::{path::PathBuf, sync::atomic::Ordering};
 use ottla_types::TopicPartition;
 
 use crate::{
+    DiskState,
     dirs::{Dir, Dirs},
     registry::Registry,
     settings::is_cordoned,
@@ -92,7 +93,8 @@ pub(crate) fn describe(
     let mut positions = vec![None; dirs.opened().len()];
     let mut described = Vec::with_capacity(dirs.opened().len());
     for dir in dirs.online().filter(|dir| !dir.hangs()) {
-        let space = dir.storage.space().inspect_err(|fault| tracing::warn!("{fault}")).ok();
+        let space =
+            dir.activity.scan(|| dir.storage.space()).inspect_err(|fault| tracing::warn!("{fault}")).ok();
         positions[dir.number] = Some(described.len());
         described.push(DescribedDir {
             path: dir.path().to_path_buf(),
@@ -114,7 +116,7 @@ pub(crate) fn describe(
             }
         };
         add(place.dir.number, place.reader.size(), view.high_watermark - view.log_end, false);
-        if let Some(future) = replica.with(|owned| owned.future.clone()) {
+        if let Some(future) = replica.with_unless(DiskState::Stalls, |owned| owned.future.clone()).flatten() {
             add(future.dir.number, future.reader.size(), view.log_end - future.reader.log_end(), true);
         }
     });

@@ -8,7 +8,7 @@ use std::{
 use ottla_net::blocking::on_disk;
 use parking_lot::{Condvar, Mutex};
 
-/// Age in ms of an append or read from which its disk stalls.
+/// Age in ms of a write from which its disk stalls.
 const STALL_MS: i64 = 1_000;
 
 /// Time in ms between two probes of a disk that is in use.
@@ -22,7 +22,7 @@ const WAIT: Duration = Duration::from_millis(50);
 pub enum DiskState {
     /// Operations end in time.
     Answers,
-    /// An append or a read takes over a second. Work for many partitions skips those that are locked.
+    /// A write takes over a second. Work for many partitions skips those that are locked.
     Stalls,
     /// The disk has hung, and answers again. The replicas have not applied the missed metadata yet.
     Returns,
@@ -60,14 +60,24 @@ impl Activity {
         self.state.store(state as u8, Ordering::Release);
     }
 
-    /// Runs an operation that a client or a leader waits for.
+    /// Runs a short operation that a client or a leader waits for. Its age tells whether the disk stalls.
     pub(crate) fn run<R>(&self, work: impl FnOnce() -> R) -> R {
         let running = &self.running[self.turn.load(Ordering::Relaxed)];
         running.fetch_add(1, Ordering::Relaxed);
-        self.is_used.store(true, Ordering::Relaxed);
-        let result = on_disk(work);
+        let result = self.scan(work);
         running.fetch_sub(1, Ordering::Relaxed);
         result
+    }
+
+    /// Runs a read that may take long on a healthy disk, too. Only the probe then tells whether the disk hangs.
+    pub(crate) fn scan<R>(&self, work: impl FnOnce() -> R) -> R {
+        self.note_use();
+        on_disk(work)
+    }
+
+    /// Lets the watchdog probe the disk.
+    pub(crate) fn note_use(&self) {
+        self.is_used.store(true, Ordering::Relaxed);
     }
 
     /// Requests a probe, and returns its number.

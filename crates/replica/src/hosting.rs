@@ -11,7 +11,9 @@ use std::{
 };
 
 use ottla_config::{BrokerConfig, TopicConfig};
-use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned, Topic, TopicsDelta};
+use ottla_metadata::{
+    Image, LeaderRecoveryState, Partition as Assigned, Topic, TopicsDelta, directory::WITHDRAWN,
+};
 use ottla_metrics::Counter;
 use ottla_partition::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules, recovery::Epochs};
 use ottla_storage::Log;
@@ -150,7 +152,7 @@ impl Hosting {
         if brokers_changed {
             // This event can complete acknowledgements. It follows the deletions, so that appends to removed
             // replicas fail.
-            for replica in in_sync.leaders().iter().filter(|replica| !replica.place().dir.hangs()) {
+            for replica in in_sync.leaders().iter().filter(|replica| !replica.is_stuck()) {
                 replica.on(Event::Brokers(self.brokers.clone()));
             }
             replication.update_brokers(image);
@@ -205,18 +207,19 @@ impl Hosting {
             "Log dir {} answers again. Its replicas return to their in-sync sets",
             dir.path().display()
         );
-        dir.activity.set_state(DiskState::Answers);
         if self.closed {
-            return;
-        }
-        for (replica, why) in std::mem::take(&mut self.unremoved) {
-            self.delete(&replica, why);
+            return dir.activity.set_state(DiskState::Answers);
         }
         let (image, mut replicas) = (registry.image(), Vec::new());
         registry.each_in(dir, |replica| replicas.push(Arc::clone(replica)));
         let topics: HashSet<TopicId> = replicas.iter().map(|replica| replica.topic_id).collect();
         self.apply_topic_configs(&image, &image, true);
         self.host(topics.into_iter().filter_map(|id| image.topic_by_id(id)).map(|topic| (None, topic)));
+        // Requests are served only now, because former leaders know their successors.
+        dir.activity.set_state(DiskState::Answers);
+        for (replica, why) in std::mem::take(&mut self.unremoved) {
+            self.delete(&replica, why);
+        }
         for replica in replicas {
             assignments.set_withdrawn(&replica, Withdrawal::Hang, false);
             let view = replica.view();
@@ -283,7 +286,9 @@ impl Hosting {
     }
 
     fn delete(&mut self, replica: &Arc<Replica>, why: ErrorCode) {
-        if replica.place().dir.hangs() {
+        let copy_hangs =
+            || replica.with(|owned| owned.future.as_ref().is_some_and(|future| future.dir.hangs()));
+        if replica.is_stuck() || copy_hangs() {
             return self.unremoved.push((Arc::clone(replica), why));
         }
         if let Some(future) = replica.with(|owned| owned.future.take())
@@ -307,7 +312,11 @@ impl Hosting {
             dir.check(dir.storage.sync_store());
             self.apply_role(&replica, &assigned, &settings);
         }
+        let loaded: Vec<_> =
+            hosted.iter().flat_map(HostedTopic::replicas).filter(|_| self.first).cloned().collect();
         self.parts.registry.replace(hosted);
+        // The start has found this damage while it read the producers.
+        loaded.iter().for_each(|replica| replica.report_damage());
     }
 
     /// Counts the logs of each dir, unless this change has created a log before.
@@ -319,8 +328,9 @@ impl Hosting {
         let mut counts = vec![0; dirs.opened().len()];
         if counts.len() > 1 {
             registry.each(|replica| counts[replica.place().dir.number] += 1);
-            let futures =
-                moves.list().into_iter().filter_map(|replica| replica.with(|owned| owned.future.clone()));
+            let futures = moves.list().into_iter().filter_map(|replica| {
+                replica.with_unless(DiskState::Stalls, |owned| owned.future.clone())?
+            });
             futures.for_each(|future| counts[future.dir.number] += 1);
         }
         self.log_counts = counts;
@@ -342,7 +352,7 @@ impl Hosting {
                 None
             };
             let before = before.and_then(|topic| topic.partition(number));
-            if let Some(replica) = replica.as_ref().filter(|replica| !replica.place().dir.hangs())
+            if let Some(replica) = replica.as_ref().filter(|replica| !replica.is_stuck())
                 && (is_new || before.is_none_or(|before| !Arc::ptr_eq(before, assigned)))
             {
                 let leader_epoch = assigned.leader_epoch;
@@ -410,6 +420,10 @@ impl Hosting {
             self.changes.proposing.push(replica.id());
         }
         if leads && assigned.replicas.len() > 1 {
+            let has_left =
+                |node: &i32| !assigned.is_in_sync(*node) && assigned.directory_of(*node) == Some(WITHDRAWN);
+            replica
+                .with(|owned| owned.withdrawn = assigned.replicas.iter().copied().filter(has_left).collect());
             in_sync.add_leader(replica);
             if !before.is_leader && assigned.leader_recovery_state == LeaderRecoveryState::Recovering {
                 self.changes.unclean.push(replica.name.clone());
@@ -439,7 +453,7 @@ impl Hosting {
                 continue;
             }
             let settings = registry.config().topic(values);
-            for replica in topic.replicas().filter(|replica| !replica.place().dir.hangs()) {
+            for replica in topic.replicas().filter(|replica| !replica.is_stuck()) {
                 replica.settings.store(Arc::clone(&settings));
                 let config = log_config(&settings, replica.name.partition);
                 replica.with(|owned| owned.log.as_mut().map(|log| log.update_config(config)));

@@ -212,23 +212,34 @@ fn replay_batch(producers: &mut ProducerTable, header: &BatchHeader, control: Op
     }
 }
 
-/// Rebuilds the producers of a log that was truncated, from its newest valid snapshot.
-pub(crate) fn replay(log: &Log) -> Result<ProducerTable, ReadError> {
+/// Rebuilds the producers of a log from its newest valid snapshot. Skips batches that cannot be read, and returns the
+/// first error beside the producers.
+pub(crate) fn replay(log: &Log) -> (ProducerTable, Option<Fault>) {
     let reader = log.reader();
     let snapshot = log.producer_snapshot();
     let restored = snapshot.and_then(|(offset, bytes)| Some((offset, from_snapshot(&bytes)?)));
     let (from, mut producers) = restored.unwrap_or((reader.log_start(), ProducerTable::default()));
-    for batch in reader.batches_from(from.max(reader.log_start())) {
-        let batch = batch?;
-        replay_batch(&mut producers, &batch.header, Some(&batch), Millis(i64::MAX));
+    let (mut next, mut error) = (from.max(reader.log_start()), None);
+    let mut batches = reader.batches_from(next);
+    while let Some(batch) = batches.next() {
+        match batch {
+            Ok(batch) => {
+                next = batch.header.next_offset();
+                replay_batch(&mut producers, &batch.header, Some(&batch), Millis(i64::MAX));
+            }
+            Err(ReadError::Fault(fault)) => {
+                error = error.or(Some(fault));
+                let Some(damage) = reader.damage().into_iter().find(|damage| damage.offsets.end > next)
+                else {
+                    break;
+                };
+                next = damage.offsets.end;
+                batches = reader.batches_from(next);
+            }
+            Err(ReadError::OutOfRange { .. }) => break,
+        }
     }
-    Ok(producers)
-}
-
-/// Returns the error of a log dir for a failed [`replay`].
-pub(crate) fn unknown_producers(log: &Log, error: &ReadError) -> Fault {
-    let what = format!("the state of its producers cannot be read: {error}. Restart the broker to repair it");
-    Fault::Damaged { path: log.reader().path(), what }
+    (producers, error)
 }
 
 /// Reads the end of a transaction from its control batch. `None` for control records of other types.

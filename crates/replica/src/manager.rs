@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_config::BrokerConfig;
 use ottla_metadata::{Image, TopicsDelta};
 use ottla_metrics::{Counter, Traffic};
-use ottla_partition::{Event, FollowerFetch, IsrAnswer, IsrProposal, recovery::LogReport};
+use ottla_partition::{FollowerFetch, IsrAnswer, IsrProposal, recovery::LogReport};
 use ottla_storage::{Fault, Log, LogDir};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId,
@@ -324,7 +324,7 @@ impl ReplicaManager {
     /// because the log may have been truncated since. It is also ignored if [`Replica::check_follower`]
     /// refuses the follower.
     pub fn follower_fetched(&self, replica: &Replica, epoch: LeaderEpoch, fetch: FollowerFetch) {
-        if replica.on_in_epoch(epoch, Event::FollowerFetched(fetch)) {
+        if replica.follower_fetched(epoch, fetch) {
             self.parts.in_sync.propose(replica.id());
         }
     }

@@ -146,7 +146,10 @@ impl Moves {
             self.cancel(replica, false);
             return Step::Finished;
         }
-        if replica.has_lost_records() || replica.withdrawals.load(Ordering::Acquire) != 0 {
+        if future.dir.hangs() {
+            return Step::Waiting;
+        }
+        if replica.has_lost_records() || replica.is_withdrawn() {
             // A copy would hide the loss from the next start, and its new dir would end the withdrawal.
             return Step::Waiting;
         }
@@ -193,6 +196,9 @@ fn replace(replica: &Replica, future: &Arc<FutureLog>) -> bool {
         let is_current = owned.future.as_ref().is_some_and(|current| Arc::ptr_eq(current, future));
         let (true, Some(old)) = (is_current, &owned.log) else { return true };
         let from = Arc::clone(&replica.place().dir);
+        if from.hangs() || replica.is_withdrawn() {
+            return false;
+        }
         let Some((log, aside)) = future.replace(old, &from, &owned.partition) else { return false };
         let old = owned.log.replace(log);
         owned.future = None;

@@ -1,9 +1,12 @@
 //! Keeps the cost of a replica's producers flat: moves older aborted transactions to the store, and limits snapshots.
 
-use std::ops::Range;
+use std::{
+    ops::Range,
+    sync::{Arc, atomic::Ordering},
+};
 
-use ottla_partition::AbortedTransaction;
-use ottla_storage::Fault;
+use ottla_partition::{AbortedTransaction, Effects, ProducerTable};
+use ottla_storage::{Fault, Log};
 use ottla_types::Offset;
 
 use crate::{Replica, load, replica::Owned};
@@ -15,7 +18,7 @@ const KEPT_ABORTED: usize = 512;
 pub(crate) const ABORTED_STEP: usize = 4096;
 
 /// Size in bytes up to which each checkpoint gets a new snapshot.
-const SMALL_SNAPSHOT: usize = 4 << 10;
+const CHEAP_SNAPSHOT: usize = 4 << 10;
 
 /// A larger snapshot is renewed after the log has grown by this multiple of its size. A start reads these bytes.
 const GROWTH: usize = 20;
@@ -23,7 +26,7 @@ const GROWTH: usize = 20;
 impl Owned {
     /// Writes the producers' state into the log, for the next checkpoint.
     pub(crate) fn snapshot_producers(&mut self) {
-        if let Some(log) = &mut self.log {
+        if let Some(log) = self.log.as_mut().filter(|_| !self.lacks_producers) {
             log.set_producer_snapshot(self.partition.log_end(), load::snapshot_of(&self.partition));
             self.bytes_since_snapshot = 0;
         }
@@ -35,7 +38,7 @@ impl Owned {
             return Ok(false);
         };
         let (all, end) = (producers.all_aborted(), log.reader().aborted_end());
-        if all.len() < 2 * KEPT_ABORTED {
+        if all.len() < 2 * KEPT_ABORTED || self.lacks_producers {
             return Ok(false);
         }
         let older = &all[..all.len() - KEPT_ABORTED];
@@ -49,6 +52,33 @@ impl Owned {
 }
 
 impl Replica {
+    /// Reads the producers from the log. Sets `is_incomplete`, and asks for a repair, if batches cannot be read.
+    pub(crate) fn replay(&self, log: &Log, is_incomplete: &mut bool) -> ProducerTable {
+        let dir = &self.place().dir;
+        let (producers, error) = dir.activity.scan(|| load::replay(log));
+        *is_incomplete = error.is_some();
+        self.may_lack_aborts.store(*is_incomplete && producers.has_transactions(), Ordering::Release);
+        if let Some(fault) = error {
+            dir.fail(&fault);
+            dir.suspect(self.id(), fault.unreadable_segment().unwrap_or(Offset::MAX));
+        }
+        producers
+    }
+
+    /// Reads the producers again if they lack batches. Returns true if they are complete.
+    pub(crate) fn complete_producers(&self) -> bool {
+        let (is_complete, wakeup) = self.with(|owned| {
+            let Some(log) = owned.log.as_ref().filter(|_| owned.lacks_producers) else {
+                return (true, Default::default());
+            };
+            let producers = self.replay(log, &mut owned.lacks_producers);
+            owned.partition.set_producers(producers);
+            (!owned.lacks_producers, self.publish(owned, &Effects { moved: true, ..Effects::default() }))
+        });
+        self.wake(wakeup);
+        is_complete
+    }
+
     /// Moves older aborted transactions from memory to the store.
     pub(crate) fn store_aborted(&self) {
         loop {
@@ -66,7 +96,7 @@ impl Replica {
         self.with(|owned| {
             let size = owned.partition.producers().snapshot_size();
             let has_none = owned.log.as_ref().is_some_and(|log| log.producer_snapshot().is_none());
-            if size <= SMALL_SNAPSHOT || has_none || owned.bytes_since_snapshot >= GROWTH * size {
+            if size <= CHEAP_SNAPSHOT || has_none || owned.bytes_since_snapshot >= GROWTH * size {
                 owned.snapshot_producers();
             }
         });
@@ -76,7 +106,7 @@ impl Replica {
     /// fails, or if the log has left its dir meanwhile.
     pub(crate) fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<AbortedTransaction>> {
         let (place, end, newest) = self.with(|owned| {
-            let place = std::sync::Arc::clone(&self.place());
+            let place = Arc::clone(&self.place());
             let end = place.reader.aborted_end();
             let in_memory = owned.partition.producers().aborted(offsets.start.max(end), offsets.end);
             (place, end, in_memory.collect::<Vec<_>>())
@@ -84,7 +114,7 @@ impl Replica {
         if offsets.start >= end {
             return Some(newest);
         }
-        let stored = place.dir.check(place.dir.activity.run(|| place.reader.aborted(offsets, end)))?;
+        let stored = place.dir.check(place.dir.activity.scan(|| place.reader.aborted(offsets, end)))?;
         (!place.reader.is_removed()).then(|| [stored, newest].concat())
     }
 }

@@ -1,5 +1,7 @@
 //! Reads for Fetch, from the published view and without a lock that writers hold while they write.
 
+use std::sync::atomic::Ordering;
+
 use ottla_net::Part;
 use ottla_partition::{AbortedTransaction, EpochEnd, FetchPosition, View};
 use ottla_storage::{self as storage, Slice};
@@ -79,7 +81,9 @@ impl Replica {
     pub fn read(&self, request: &ReadRequest) -> Fetched {
         let view = self.view();
         let refuse = |error| Fetched::empty(view, error);
-        if self.is_offline() {
+        if self.is_offline()
+            || (request.reader == ReadAs::Committed && self.may_lack_aborts.load(Ordering::Acquire))
+        {
             return refuse(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         match view.check_fetch(&request.position, || self.divergence(&request.position)) {

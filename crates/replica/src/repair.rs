@@ -89,7 +89,7 @@ impl Repairs {
                 }
             }
         }
-        if !reader.damage().is_empty() {
+        if !reader.damage().is_empty() || replica.with(|owned| owned.lacks_producers) {
             self.cases.entry(replica.id()).or_default();
         }
     }
@@ -144,7 +144,7 @@ impl Repairs {
                 }
                 Step::StartOver => self.start_over(replica, case),
                 // Reads may have found more damage meanwhile.
-                Step::Done if !case.found.is_empty() => {
+                Step::Done if !case.found.is_empty() || !replica.complete_producers() => {
                     case.repair = Repair::default();
                     return Some(now.plus(PAUSE_MS));
                 }
@@ -167,7 +167,7 @@ impl Repairs {
             })
         };
         copy_all().unwrap_or_else(|fault| {
-            if fault.is_damage() {
+            if fault.is_damage() && !matches!(fault, Fault::Io { op: "sync", .. }) {
                 // A bad sector may refuse writes, too. A new log gets other sectors.
                 return Copied::OtherBytes;
             }

@@ -53,6 +53,10 @@ pub(crate) struct Owned {
     pub(crate) bytes_since_snapshot: usize,
     /// True if the replica must give up all its records once a leader answers.
     pub(crate) must_start_over: bool,
+    /// True if the producers were read without some damaged batches. They are read again after the repair.
+    pub(crate) lacks_producers: bool,
+    /// Followers that have withdrawn. Their fetches do not count, so that they are not proposed as in sync.
+    pub(crate) withdrawn: Box<[NodeId]>,
 }
 
 impl Owned {
@@ -97,6 +101,8 @@ pub struct Replica {
     removed: AtomicBool,
     /// The present reasons of [`Withdrawal`], as bits.
     pub(crate) withdrawals: AtomicU8,
+    /// True if a damaged batch may be a marker that the producers lack. Reads with `read_committed` fail meanwhile.
+    pub(crate) may_lack_aborts: AtomicBool,
     /// True if the high watermark changed since Kafka's checkpoint files were written.
     high_watermark_changed: AtomicBool,
     /// True while the agenda holds a sync of this replica.
@@ -115,6 +121,8 @@ impl Replica {
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
         let view = View::of(&partition);
+        let lacks_producers = !log.reader().damage().is_empty();
+        let may_lack_aborts = AtomicBool::new(lacks_producers && partition.producers().has_transactions());
         // The leader may have removed tombstones for records that this log still has.
         let must_start_over = settings.cleanup_compact && view.has_loss && view.log_end > view.log_start;
         Arc::new(Self {
@@ -127,6 +135,7 @@ impl Replica {
             waiters: Waiters::default(),
             removed: AtomicBool::new(false),
             withdrawals: AtomicU8::new(0),
+            may_lack_aborts,
             high_watermark_changed: AtomicBool::new(false),
             sync_planned: AtomicBool::new(false),
             owned: Mutex::new(Owned {
@@ -141,6 +150,8 @@ impl Replica {
                 unsynced_records: 0,
                 bytes_since_snapshot: 0,
                 must_start_over,
+                lacks_producers,
+                withdrawn: Box::default(),
             }),
             view: Mutex::new(view),
         })
@@ -153,7 +164,16 @@ impl Replica {
 
     /// Same as [`with`](Self::with). Returns `None` instead of waiting for the lock while the disk is in `state` or worse.
     pub(crate) fn with_unless<T>(&self, state: DiskState, f: impl FnOnce(&mut Owned) -> T) -> Option<T> {
-        blocking::lock_unless(&self.owned, || self.disk_state() >= state).map(|mut owned| f(&mut owned))
+        let gives_up = || {
+            self.place().dir.activity.note_use();
+            self.disk_state() >= state
+        };
+        blocking::lock_unless(&self.owned, gives_up).map(|mut owned| f(&mut owned))
+    }
+
+    /// True if the disk hangs. If the replica is locked, waits until it is not, or until the disk hangs.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.disk_state() == DiskState::Hangs || self.with_unless(DiskState::Hangs, |_| ()).is_none()
     }
 
     fn lock(&self) -> MutexGuard<'_, Owned> {
@@ -174,6 +194,12 @@ impl Replica {
             Some(segment) => place.dir.suspect(self.id(), segment),
             None => place.dir.fail(fault),
         }
+    }
+
+    /// Asks for the repair of all known damage.
+    pub(crate) fn report_damage(&self) {
+        let place = self.place();
+        place.reader.damage().iter().for_each(|damage| place.dir.suspect(self.id(), damage.segment));
     }
 
     /// Runs an operation on the log's disk, and [handles](Self::fail) its error.
@@ -211,9 +237,13 @@ impl Replica {
         self.view().has_loss
     }
 
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.withdrawals.load(Ordering::Acquire) != 0
+    }
+
     /// Returns the dir that the controller must know for this replica.
     pub(crate) fn reported_dir(&self) -> Option<uuid::Uuid> {
-        let is_withdrawn = self.withdrawals.load(Ordering::Acquire) != 0;
+        let is_withdrawn = self.is_withdrawn();
         self.place().dir.id().map(|own| if is_withdrawn { ottla_metadata::directory::WITHDRAWN } else { own })
     }
 
@@ -233,7 +263,7 @@ impl Replica {
     ) -> Result<T, ErrorCode> {
         loop {
             let place = self.place.load_full();
-            let fault = match place.dir.activity.run(|| read(&place.reader)) {
+            let fault = match place.dir.activity.scan(|| read(&place.reader)) {
                 Ok(value) => return Ok(value),
                 Err(ReadError::OutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
                 Err(ReadError::Fault(fault)) => fault,

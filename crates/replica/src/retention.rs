@@ -204,7 +204,8 @@ impl Replica {
             let Expired { log_start, roll } =
                 self.with_stored(owned, now, |log, limits| log.expired(limits, now))??;
             if roll {
-                self.place().dir.check(owned.log.as_mut()?.roll())?;
+                let log = owned.log.as_mut()?;
+                self.on_disk(|| log.roll())?;
             }
             Some(self.advance_log_start(owned, log_start))
         })?;

@@ -55,6 +55,8 @@ struct Pass {
     logs: Vec<TopicPartition>,
     /// Next offset in the next log.
     offset: Offset,
+    /// End of the next log when the pass reached it.
+    end: Option<Offset>,
     /// Bytes of all logs when the pass was planned, and those that are verified.
     total: u64,
     done: u64,
@@ -113,7 +115,16 @@ fn plan(dir: &Dir, registry: &Registry) -> Result<Pass, i64> {
     });
     logs.sort_unstable_by(|a, b| b.cmp(a));
     let offset = next.filter(|(name, _)| logs.last() == Some(name)).map_or(0, |(_, offset)| offset);
-    Ok(Pass { began, logs, offset, total, done, saved: registry.clock.ticks(), buffer: Vec::new() })
+    Ok(Pass {
+        began,
+        logs,
+        offset,
+        end: None,
+        total,
+        done,
+        saved: registry.clock.ticks(),
+        buffer: Vec::new(),
+    })
 }
 
 impl Pass {
@@ -123,19 +134,20 @@ impl Pass {
         let replica = replica.filter(|replica| replica.place().dir.number == dir.number);
         let scrubbed = replica.and_then(|replica| {
             let reader = Arc::clone(&replica.place().reader);
+            // Later records are left to the next pass. A busy log would never end otherwise.
+            if self.offset >= *self.end.get_or_insert_with(|| reader.log_end()) {
+                return None;
+            }
             let scrubbed = reader.scrub(self.offset, &mut self.buffer).unwrap_or_else(|fault| {
                 replica.fail(&fault);
-                let mut bases = reader.segments().into_iter().map(|segment| segment.base_offset);
-                let next =
-                    bases.find(|base| fault.unreadable_segment().is_some_and(|damaged| *base > damaged))?;
-                Some(ottla_storage::Scrubbed { bytes: 0, next })
+                Some(ottla_storage::Scrubbed { bytes: 0, next: reader.segment_after(&fault)? })
             });
-            reader.damage().iter().for_each(|damage| dir.suspect(replica.id(), damage.segment));
+            replica.report_damage();
             scrubbed
         });
         let Some(scrubbed) = scrubbed else {
             self.logs.pop();
-            self.offset = 0;
+            (self.offset, self.end) = (0, None);
             return 0;
         };
         self.offset = scrubbed.next;

@@ -75,6 +75,12 @@ impl Ticket {
     /// A ticket that is ready.
     pub const DONE: Self = Self(None);
 
+    pub(crate) fn failed(code: ErrorCode) -> Self {
+        let pending = Pending::new(1);
+        pending.fail(code);
+        Self(Some(pending))
+    }
+
     /// Returns the result: [`ErrorCode::NONE`] or an error. `None` if the append still waits.
     #[must_use]
     pub fn ready(&self) -> Option<ErrorCode> {

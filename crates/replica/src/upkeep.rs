@@ -80,7 +80,9 @@ impl Upkeep {
         }
         agenda.take_due(now).iter().for_each(|replica| replica.sync());
         self.check_disk_space();
-        self.hosting.lock().create_refused();
+        if let Some(mut hosting) = self.hosting.try_lock() {
+            hosting.create_refused();
+        }
         self.parts.in_sync.check_lag(dir, now);
         self.parts.leaderless.warn_if_due(now);
         let (checkpoint, high_watermarks, producers) = {

@@ -14,6 +14,7 @@ use crate::{
     scan::{HEADERS, Scanner},
     seek::View,
     state::Snapshots,
+    verify::SKIP_ALL,
 };
 
 /// Slots in the store: the latest snapshot, and the latest one whose batches were synced.
@@ -100,14 +101,15 @@ fn replay_verified(
     let mut seen = false;
     for view in reader.views().iter().filter(|view| overlaps(view, &offsets)) {
         let start = reader.start_for(view, offsets.start)?.map_or(0, |(position, _)| position);
-        reader.walk(view, (start, Offset::MAX), |scanner, at, header| {
+        reader.walk(view, (start, SKIP_ALL), |scanner, at, header| {
             if header.base_offset < offsets.end && header.next_offset() > offsets.start {
                 seen |= pass(reader, (scanner, view, at), header, loader)?;
             }
             Ok((header.next_offset() >= offsets.end).then_some(()))
         })?;
     }
-    Ok(seen)
+    // The damaged batches may concern producers.
+    Ok(seen || !reader.damage().is_empty())
 }
 
 fn overlaps(view: &View, offsets: &Range<Offset>) -> bool {

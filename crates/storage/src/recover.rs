@@ -11,7 +11,7 @@ use std::{
     thread,
 };
 
-use ottla_partition::recovery::{Expected, Gaps, Loss};
+use ottla_partition::recovery::{Expected, Gaps};
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
@@ -221,11 +221,6 @@ pub(crate) fn load_one(
     // The loss is stored first, because a new checkpoint hides it.
     log.note_loss(loss).or_else(Fault::unless_temporary)?;
     producers::restore(&log.reader(), checkpoint.as_ref(), quiet_from, &mut *loader)?;
-    if let Some(first) = log.reader().damage().first().filter(|_| &*partition.topic != METADATA_TOPIC) {
-        // The state of the producers is incomplete without these batches. A follower rebuilds it when it truncates.
-        let hole = Some(first.offsets.start);
-        log.note_loss(Some(Loss { synced: log.log_end(), hole })).or_else(Fault::unless_temporary)?;
-    }
     if let Some(stale) = stale {
         // Replace the stale checkpoint now, not at the next regular one. A start in between could mistake new
         // batches at the same offsets for the lost ones.

@@ -1,6 +1,11 @@
 //! Replaces damaged batches by copies from other replicas, or cuts them out.
 
-use std::{fs::File, io, os::unix::fs::FileExt, sync::Arc};
+use std::{
+    fs::File,
+    io::{self, Seek},
+    os::unix::fs::FileExt,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use ottla_partition::repair::Copied;
@@ -63,7 +68,9 @@ impl LogReader {
         }
         let (file, path) = (self.open_segment(&view.handle)?, self.segment_path(view.handle.base));
         file.write_all_at(bytes, block.bytes.start).map_err(Fault::io("repair", &path))?;
-        self.shared.witness.watch(|| file.sync_data().map_err(Fault::io("sync", &path)))?;
+        let synced = self.shared.witness.watch(|| file.sync_data().map_err(Fault::io("sync", &path)));
+        // Unsynced appends to this file may be lost now.
+        synced.inspect_err(|_| self.state.write().broken = true)?;
         self.note_damage(view, block, bytes)
     }
 }
@@ -71,7 +78,7 @@ impl LogReader {
 /// Replaces a damaged part of a block. Keeps a batch that looks sound if no other replica has it.
 fn fill(block: &mut [u8], (span, offsets): Span, source: &mut Source<'_>) -> Copied {
     let (mut at, mut next, mut copied) = (span.start, offsets.start, Copied::All);
-    while at < span.end {
+    while at < span.end && next < offsets.end {
         let fetched = source(next, span.end - at).unwrap_or_else(|| {
             copied = Copied::NoCopy;
             batches(&block[at..]).next().map_or_else(Bytes::new, |(_, own)| Bytes::copy_from_slice(own))
@@ -111,7 +118,7 @@ impl Log {
             }
             let old = reader.open_segment(&view.handle);
             let created = File::create(&path).and_then(|mut new| {
-                old.map_or(Ok(0), |old| io::copy(&mut &*old, &mut new))?;
+                old.map_or(Ok(0), |old| (&*old).rewind().and_then(|()| io::copy(&mut &*old, &mut new)))?;
                 new.sync_data()
             });
             created

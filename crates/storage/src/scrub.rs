@@ -37,6 +37,13 @@ pub struct ScrubPosition {
 }
 
 impl LogReader {
+    /// Returns the base offset of the segment after the one that could not be read.
+    #[must_use]
+    pub fn segment_after(&self, fault: &Fault) -> Option<Offset> {
+        let unreadable = fault.unreadable_segment()?;
+        self.state.read().segments.iter().map(|segment| segment.base).find(|base| *base > unreadable)
+    }
+
     /// Verifies about 1 MiB of batches from the offset `from` on. [`damage`](Self::damage) then has the findings.
     /// Returns `None` at the log end.
     ///
@@ -57,9 +64,9 @@ impl LogReader {
             let skipped = (start % PAGE) as usize;
             let len = skipped + run.iter().map(Block::len).sum::<usize>();
             let (out, path) = (aligned(buffer, len), self.segment_path(base));
-            let read = read_past_cache(&path, start - skipped as u64, out).map_err(Fault::io("read", &path));
-            let got = self.unless_damage(read)?;
-            out[got..].fill(0);
+            self.read_or_zeros(start - skipped as u64, out, |at, out| {
+                read_past_cache(&path, at, out).map_err(Fault::io("read", &path))
+            })?;
             self.examine(&view, &run, &out[skipped..len])?;
             let next = if last.bytes.end < view.size { last.offsets.end } else { view.end };
             Ok(Some(Scrubbed { bytes: last.bytes.end - start, next }))

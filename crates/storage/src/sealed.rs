@@ -10,7 +10,7 @@ use ottla_records::BatchHeader;
 use ottla_types::Offset;
 
 use crate::{
-    block::digest,
+    block::{digest, is_sound},
     fault::Fault,
     files::Handle,
     index::Index,
@@ -151,6 +151,12 @@ impl SealedSegment {
                         self.check_length(&file, position + len as u64, &header)?;
                     }
                     break;
+                }
+                // Compaction may drop such a batch because of its header alone.
+                if (header.is_transactional() || header.is_control())
+                    && !is_sound(&(header, &buffer[len..len + header.size_in_bytes()]))
+                {
+                    return Err(self.reader.unreadable(self.handle.base, position + len as u64).into());
                 }
                 len += header.size_in_bytes();
                 sum = digest(sum, &header);

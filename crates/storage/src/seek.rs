@@ -18,6 +18,7 @@ use crate::{
     state::{NONE, Segment, State},
     store::Family,
     truncate::Cut,
+    verify::SKIP_NONE,
 };
 
 /// Maximum number of cached batches per read. Longer reads use the segment file or end there. The limit keeps
@@ -348,9 +349,16 @@ impl LogReader {
                 Ok(index)
             }
             None => {
+                // Checkpoints need the lock, and must not wait for the scan.
+                drop(slot);
                 let index = Arc::new(self.rebuild_index(view)?);
-                // Held in memory, so that the next checkpoint writes it to the store again.
-                *slot = SealedIndex::Held(Arc::clone(&index));
+                let mut slot = view.handle.index.lock();
+                if matches!(&*slot, SealedIndex::Stored(other) if other.strong_count() == 0) {
+                    // Held in memory, so that the next checkpoint writes it to the store again.
+                    *slot = SealedIndex::Held(Arc::clone(&index));
+                }
+                drop(slot);
+                self.shared.mark_dirty(self.partition());
                 Ok(index)
             }
         }
@@ -363,7 +371,7 @@ impl LogReader {
         let (mut index, mut segment) = (Index::default(), Segment::new(view.handle.base, 0));
         while let Some(header) = self.header(&mut scanner, view, segment.size)? {
             let is_ordered = header.base_offset >= segment.base + i64::from(index.end().relative);
-            if !is_ordered || header.base_offset >= view.end || !segment.note(&mut index, &header, 4096) {
+            if !is_ordered || header.next_offset() > view.end || !segment.note(&mut index, &header, 4096) {
                 return Err(self.unreadable(segment.base, segment.size));
             }
         }
@@ -382,7 +390,7 @@ impl LogReader {
         index.rewind(entry);
         (kept.size, kept.max_timestamp) = (entry.position.into(), entry.max_before);
         if floor.is_some() && base + i64::from(entry.relative) < offset {
-            self.walk(&view, (kept.size, Offset::MIN), |_, _, header| {
+            self.walk(&view, (kept.size, SKIP_NONE), |_, _, header| {
                 let goes_on = header.next_offset() <= offset && kept.note(&mut index, &header, interval);
                 Ok((!goes_on || header.next_offset() == offset).then_some(()))
             })?;

@@ -12,6 +12,7 @@ use crate::{
     reader::LogReader,
     scan::{HEADERS, Scanner, WHOLE, read_full},
     seek::View,
+    write::PAGE,
 };
 
 /// Maximum number of verified ranges that a segment remembers. Beyond it, the oldest is forgotten.
@@ -19,6 +20,10 @@ const RANGES: usize = 32;
 
 /// Maximum size in bytes of the buffer that a thread keeps for verifications.
 const KEPT_BUFFER: usize = 2 << 20;
+
+/// Offsets with which [`LogReader::walk`] skips all damage, or none.
+pub(crate) const SKIP_ALL: Offset = Offset::MAX;
+pub(crate) const SKIP_NONE: Offset = Offset::MIN;
 
 /// Batches that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -189,21 +194,39 @@ impl LogReader {
 
     /// Fills `out` from a segment file. Zeros stand for bytes that are missing or unreadable.
     pub(crate) fn read_stored(&self, view: &View, position: u64, out: &mut [u8]) -> Result<(), Fault> {
-        let read = self.open_segment(&view.handle).and_then(|file| {
-            read_full(&file, out, position)
-                .map_err(|e| Fault::io("read", self.segment_path(view.handle.base))(e))
-        });
-        let got = self.unless_damage(read)?;
-        out[got..].fill(0);
-        Ok(())
+        self.read_or_zeros(position, out, |at, out| {
+            let file = self.open_segment(&view.handle)?;
+            read_full(&file, out, at).map_err(|e| Fault::io("read", self.segment_path(view.handle.base))(e))
+        })
     }
 
-    /// Turns a missing file or a bad sector into a read of no bytes.
-    pub(crate) fn unless_damage(&self, read: Result<usize, Fault>) -> Result<usize, Fault> {
-        match read {
-            Err(fault) if (fault.is_damage() || fault.is_not_found()) && !self.is_removed() => Ok(0),
-            read => read,
-        }
+    /// Fills `out` by calls of `read`. A missing file and pages with bad sectors count as zeros.
+    pub(crate) fn read_or_zeros(
+        &self,
+        position: u64,
+        out: &mut [u8],
+        read: impl Fn(u64, &mut [u8]) -> Result<usize, Fault> + Copy,
+    ) -> Result<(), Fault> {
+        let got = match read(position, out) {
+            Err(fault) if self.is_removed() || !(fault.is_damage() || fault.is_not_found()) => {
+                return Err(fault);
+            }
+            Err(fault) if fault.is_damage() => {
+                // Halve the range at the begin of a page, until the bad pages are found.
+                let middle = (position + out.len() as u64 / 2) / PAGE * PAGE;
+                let first = (middle.max(position / PAGE * PAGE + PAGE) - position) as usize;
+                if let Some((low, high)) =
+                    out.split_at_mut_checked(first).filter(|(_, high)| !high.is_empty())
+                {
+                    self.read_or_zeros(position, low, read)?;
+                    return self.read_or_zeros(position + first as u64, high, read);
+                }
+                0
+            }
+            got => got.unwrap_or(0),
+        };
+        out[got..].fill(0);
+        Ok(())
     }
 
     /// Verifies adjacent blocks, whose content is `bytes`, and notes their damage.

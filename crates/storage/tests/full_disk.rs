@@ -61,9 +61,10 @@ fn child_fills_the_disk() {
     fill(&mut log);
     let end = log.log_end();
     assert!(full(log.append(&[simple(end, 10_000)])));
-    let oldest = |log: &Log| log.reader().sealed_segments(log.log_end())[..1].to_vec();
+    let oldest = |log: &Log| log.reader().sealed_segments(log.log_end())[..2].to_vec();
     let compaction = |log: &Log| SegmentRewrite::begin(&oldest(log), 4096);
     assert!(full(compaction(&log)));
+    SegmentRewrite::begin(&oldest(&log)[..1], 4096).expect("one segment may shrink to nothing");
 
     // Deletions still work.
     dir.free_reserve().expect("frees");

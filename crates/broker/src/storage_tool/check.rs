@@ -85,10 +85,7 @@ fn check(args: &CheckArgs, clock: Arc<dyn Clock>) -> Result<usize> {
 /// Verifies a log. Adds the problems that cannot be cut out.
 fn verify(log: &Log, bar: &ProgressBar, problems: &mut Vec<String>) {
     let (reader, name, mut buffer) = (log.reader(), log.partition(), Vec::new());
-    if log
-        .loss()
-        .is_some_and(|loss| reader.damage().iter().all(|damage| Some(damage.offsets.start) != loss.hole))
-    {
+    if log.loss().is_some() {
         problems
             .push(format!("{name} has lost records. Its broker fetches them from another replica if it can"));
     }
@@ -100,8 +97,7 @@ fn verify(log: &Log, bar: &ProgressBar, problems: &mut Vec<String>) {
             }
             Err(fault) => {
                 problems.push(format!("{name}: {fault}. Restore or remove the file"));
-                let mut bases = reader.segments().into_iter().map(|segment| segment.base_offset);
-                bases.find(|base| fault.unreadable_segment().is_some_and(|damaged| *base > damaged))
+                reader.segment_after(&fault)
             }
         };
     }

@@ -43,11 +43,12 @@ impl Hosting {
                 ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
             });
         };
-        if replica.is_offline() {
+        if replica.is_offline() || replica.is_stuck() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         match replica.with(|owned| owned.future.clone()) {
             Some(future) if Arc::ptr_eq(&future.dir, to) => return Ok(()),
+            Some(future) if future.dir.hangs() => return Err(ErrorCode::KAFKA_STORAGE_ERROR),
             Some(_) => moves.cancel(&replica, true),
             None => {}
         }

@@ -42,12 +42,14 @@ impl Hosting {
             Some((dir, found)) => claim(&dir, found, topic)?.map(|found| (dir, found)),
             None => self.claim_future(&name, topic.id, assigned_dir),
         };
+        // A withdrawal hides the log's dir. At a start, a missing log may have been on a disk that is gone.
+        let is_explained = assigned_dir == directory::WITHDRAWN && (found.is_some() || !self.first);
         let (dir, Found { mut log, producers }) = match found {
             Some(found) => found,
-            None => self.create_log(name.clone(), topic.id, assigned_dir, settings)?,
+            None => self.create_log(name.clone(), topic.id, assigned, settings)?,
         };
         log.update_config(log_config(settings, number));
-        let loss = self.loss_of(&name, &log, assigned_dir);
+        let loss = self.loss_of(&name, &log, if is_explained { directory::UNASSIGNED } else { assigned_dir });
         dir.check(log.set_loss(loss));
         self.losses.add(loss.is_some().into());
         let future = self.take_future(&dir, &log);
@@ -78,9 +80,8 @@ impl Hosting {
             (is_meant && log.log_end() < missing.synced).then_some(missing.synced)
         });
         let is_known = |id| self.parts.dirs.opened().iter().any(|dir| dir.id().is_none_or(|own| own == id));
-        let has_dir = [directory::UNASSIGNED, directory::MIGRATING, directory::WITHDRAWN]
-            .contains(&assigned_dir)
-            || is_known(assigned_dir);
+        let has_dir =
+            [directory::UNASSIGNED, directory::MIGRATING].contains(&assigned_dir) || is_known(assigned_dir);
         let (synced, what) = match missing {
             Some(synced) => (synced, "its directory is gone, or was moved only in part"),
             None if !has_dir && log.log_end() == 0 && log.loss().is_none() => {
@@ -98,11 +99,16 @@ impl Hosting {
         &mut self,
         name: TopicPartition,
         topic: TopicId,
-        assigned_dir: Uuid,
+        assigned: &Assigned,
         settings: &TopicConfig,
     ) -> Option<(Arc<Dir>, Found)> {
-        let Some(dir) = self.choose_dir(&name, assigned_dir) else {
+        let node = self.parts.registry.node;
+        let Some(dir) = self.choose_dir(&name, assigned.directory_of(node).unwrap_or_default()) else {
             if self.parts.dirs.online().any(|dir| dir.hangs()) {
+                if assigned.isr.iter().any(|other| *other != node) {
+                    let id = TopicPartitionId { topic, partition: name.partition };
+                    self.parts.assignments.assign(id, directory::WITHDRAWN);
+                }
                 self.refused.insert(name);
             }
             return None;
@@ -125,6 +131,10 @@ impl Hosting {
     /// Chooses the log dir of a new log, and counts the log there. Call [`forget_choice`](Self::forget_choice) if
     /// the log is not created.
     pub(super) fn choose_dir(&mut self, name: &TopicPartition, assigned_dir: Uuid) -> Option<Arc<Dir>> {
+        if self.unremoved.iter().any(|(replica, _)| replica.name == *name) {
+            // With two logs of one name, no start succeeds.
+            return None;
+        }
         let config = self.parts.registry.config();
         let preferred = self.preferred.get(name).copied();
         self.count_logs();
@@ -156,8 +166,10 @@ impl Hosting {
             dir.path().display()
         );
         dir.check(dir.storage.promote(&log))?;
-        let producers =
-            dir.check(load::replay(&log).map_err(|error| load::unknown_producers(&log, &error)))?;
+        let (producers, error) = load::replay(&log);
+        if let Some(fault) = error {
+            dir.fail(&fault);
+        }
         Some((dir, Found { log, producers }))
     }
 

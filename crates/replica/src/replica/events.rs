@@ -3,7 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use ottla_config::AcksAllFsync;
-use ottla_partition::{Effects, Event, Partition, ProducerTable, Role, View};
+use ottla_partition::{Effects, Event, FollowerFetch, Partition, Role, View};
 use ottla_storage::Log;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER};
 use parking_lot::MutexGuard;
@@ -17,11 +17,13 @@ impl Replica {
         self.apply(self.lock(), event)
     }
 
-    /// Applies an event if this broker still leads in `epoch`. In another epoch, the event may be out of
+    /// Notes a follower's fetch if this broker still leads in `epoch`. In another epoch, the fetch may be out of
     /// date. True if the leader proposes another in-sync set.
-    pub(crate) fn on_in_epoch(&self, epoch: LeaderEpoch, event: Event) -> bool {
+    pub(crate) fn follower_fetched(&self, epoch: LeaderEpoch, fetch: FollowerFetch) -> bool {
         let owned = self.lock();
-        owned.partition.role() == Role::Leader(epoch) && self.apply(owned, event)
+        let counts =
+            owned.partition.role() == Role::Leader(epoch) && !owned.withdrawn.contains(&fetch.broker);
+        counts && self.apply(owned, Event::FollowerFetched(fetch))
     }
 
     fn apply(&self, mut owned: MutexGuard<'_, Owned>, event: Event) -> bool {
@@ -91,8 +93,10 @@ impl Replica {
                 tracing::warn!("{}: truncated below the high watermark {high_watermark}", self.name);
             }
             if self.on_disk(|| log.truncate_to(end)).is_some() {
-                let blank = owned.partition.producers().is_blank();
-                let producers = if blank { Default::default() } else { self.replay(log) };
+                let known = owned.partition.producers();
+                let is_same = end >= before || (known.is_blank() && !owned.lacks_producers);
+                let producers =
+                    if is_same { known.clone() } else { self.replay(log, &mut owned.lacks_producers) };
                 let event = Event::Truncated { end, producers: Box::new(producers) };
                 owned.partition.on(Millis(0), event, effects);
             }
@@ -129,16 +133,6 @@ impl Replica {
             self.on_disk(|| log.set_loss(owned.partition.loss()));
             self.report_end_of_loss(&owned.partition);
         }
-    }
-
-    /// Rebuilds the producers after a truncation. Damage is repaired later, but the producers would stay wrong.
-    /// So the dir fails, and the next start treats the damage as lost records.
-    fn replay(&self, log: &Log) -> ProducerTable {
-        let dir = &self.place().dir;
-        dir.activity.run(|| load::replay(log)).unwrap_or_else(|fault| {
-            dir.fail(&load::unknown_producers(log, &fault));
-            ProducerTable::default()
-        })
     }
 
     fn report_end_of_loss(&self, partition: &Partition) {

@@ -158,6 +158,12 @@ impl Shared {
         self.logs.lock().contains_key(partition)
     }
 
+    /// Adds the partition's open log to the next checkpoint.
+    pub(crate) fn mark_dirty(&self, partition: &TopicPartition) {
+        let open = self.logs.lock().get(partition).and_then(|known| known.reader.upgrade());
+        open.iter().for_each(LogReader::mark_dirty);
+    }
+
     /// True if the partition has an open log.
     pub(super) fn is_open(&self, partition: &TopicPartition) -> bool {
         self.logs.lock().get(partition).is_some_and(|known| known.reader.strong_count() > 0)
