@@ -1,0 +1,182 @@
+"""Each remedy for a full disk works, also with many producers, in the active segment, and for compacted topics."""
+
+import os
+import shutil
+
+import pytest
+
+from harness.disks import checks
+from harness.disks.client import Client, error_in, produce_body
+from harness.disks.watched import IS_FULL, WatchedMachines
+from harness.nodes import retention, view
+from harness.wire import requests
+from harness.wire.raw import batches, build_batch
+
+pytestmark = [
+    pytest.mark.only("ottla", reason="Kafka takes a log dir with a full disk offline until a restart"),
+    pytest.mark.root("mounts file systems on loop devices"),
+]
+
+KAFKA_STORAGE_ERROR = 56
+BULK, LARGE = ("bulk", 0), bytes(500_000)
+EVENTS = [("events", index) for index in range(200)]
+#: A broker writes a checkpoint after this time in seconds, or after 64 MiB.
+CHECKPOINT_INTERVAL = 60
+
+
+class Operator:
+    """Fills the disk of a single node with the topic `bulk`, and applies the remedies."""
+
+    def __init__(self, machines: WatchedMachines, config: dict[str, str]):
+        self.machines, self.node, self.client = machines, machines.nodes[1], Client(machines)
+        self.client.create("bulk", [[1]], config)
+        self.client.create("small", [[1]])
+        checks.until_in_sync(machines, self.client, {"bulk", "small"})
+        self.until_accepted()
+
+    def attempt(self, written: dict) -> bool:
+        """Writes once, with acks=1. False if the disk is full."""
+        answer = self.client.insist((), "Produce", 8, produce_body(written, acks=1), (KAFKA_STORAGE_ERROR,))
+        return error_in(answer) == 0
+
+    def fill(self, meanwhile=lambda: None) -> None:
+        """Writes until the broker refuses records and reports the full disk. Calls `meanwhile` after every 4 MB."""
+
+        def is_full() -> bool:
+            while all(self.attempt({BULK: build_batch([LARGE], key=b"same")}) for _ in range(8)):
+                meanwhile()
+            return self.node.log.count(IS_FULL) > before
+
+        before = self.node.log.count(IS_FULL)
+        self.machines.until("a line about the full disk", is_full)
+
+    def until_accepted(self) -> None:
+        self.client.produce(("small", 0), build_batch([LARGE]))
+
+    def configure(self, config: dict[str, str]) -> None:
+        view.configure(self.node, view.TOPIC_CONFIGS, "bulk", config)
+
+    def delete_all_records(self) -> int:
+        """Returns the new log start offset."""
+        wanted = {"Topics": [{"Name": "bulk", "Partitions": [{"PartitionIndex": 0, "Offset": -1}]}]}
+        answer = self.client.insist(BULK, "DeleteRecords", 1, wanted | {"TimeoutMs": 30_000})
+        return requests.only_partition(answer, "bulk")["LowWatermark"]
+
+
+def test_alerts_hold_only_while_the_disk_is_full(new_watched):
+    machines = new_watched("1")
+    operator, node = Operator(machines, {}), machines.nodes[1]
+    alerted = lambda: [machines.alerted(node, alert) for alert in ("LogDirectoryFull", "LogDirectoryAlmostFull")]
+    assert alerted() == [set(), set()]
+    operator.fill()
+    machines.until("both alerts", lambda: alerted() == [{node.data}, {node.data}])
+    operator.client.delete("bulk")
+    machines.until("the end of both alerts", lambda: alerted() == [set(), set()])
+
+
+@pytest.mark.parametrize("file_system", ["ext4", pytest.param("xfs", marks=pytest.mark.long)])
+def test_frees_active_segment_when_all_records_are_deleted(new_watched, file_system):
+    machines = new_watched("1", file_system=file_system)
+    operator, node = Operator(machines, {}), machines.nodes[1]
+    operator.fill()
+    assert int(node.segments("bulk")[0].stem) == 0 and len(node.segments("bulk")) == 1
+    end = operator.delete_all_records()
+    operator.until_accepted()
+    assert operator.client.produce(BULK, build_batch([b"next"])) == end > 100
+    machines.kill(node)
+    machines.boot()
+    reading = checks.read_to(machines, operator.client, BULK, end + 1)
+    assert (reading.start, [record.value for record in reading.records]) == (end, [b"next"])
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.long
+@pytest.mark.parametrize("file_system, megabytes", [("ext4", 400), ("xfs", 500)])
+def test_all_remedies_work_when_producers_are_many(new_watched, file_system, megabytes):
+    """The state of 600 producers on 200 partitions has 20 MB, which is more than the reserve."""
+    machines = new_watched("1", file_system=file_system, megabytes=megabytes)
+    operator = Operator(machines, {"segment.bytes": "10000000"})
+    node, client = operator.node, operator.client
+    client.create("events", [[1]] * len(EVENTS))
+    for _ in range(200):
+        assert operator.attempt({BULK: build_batch([LARGE])})
+    # The restart and the other file let the disk fill before the first checkpoint with the producers' state.
+    machines.terminate(node)
+    machines.boot()
+    ids = [client.insist((), "InitProducerId", 1, {"TransactionalId": None})["ProducerId"] for _ in range(600)]
+
+    def send(producer: int, sequence: int) -> set[int]:
+        """Writes a batch to all partitions, and returns the offsets."""
+        batch = build_batch([b"v"], producer_id=producer, epoch=0, sequence=sequence)
+        [topic] = client.insist((), "Produce", 8, produce_body(dict.fromkeys(EVENTS, batch), acks=1))["Responses"]
+        return {partition["BaseOffset"] for partition in topic["PartitionResponses"]}
+
+    # A broker remembers five batches of each producer.
+    offsets = {(producer, sequence): send(producer, sequence) for producer in ids for sequence in range(5)}
+    with (node.data / "other.bin").open("wb") as other:
+        os.posix_fallocate(other.fileno(), 0, shutil.disk_usage(node.data).free - 10_000_000)
+
+    def fill() -> None:
+        """All partitions have changed when the disk is full."""
+        operator.fill(lambda: operator.attempt(dict.fromkeys(EVENTS, build_batch([b"v"]))))
+
+    def lower_retention() -> None:
+        operator.configure({"retention.bytes": "1"})
+        operator.until_accepted()
+        operator.configure({"retention.bytes": "-1"})
+
+    def meet_checkpoint() -> None:
+        machines.watch(seconds=CHECKPOINT_INTERVAL + 2)
+
+    def restart(stop) -> None:
+        stop(node)
+        machines.boot()
+
+    for event, remedy in [
+        (meet_checkpoint, operator.delete_all_records),
+        (lambda: None, lower_retention),
+        (lambda: restart(machines.kill), operator.delete_all_records),
+        (lambda: restart(machines.terminate), lower_retention),
+        (lambda: None, lambda: client.delete("bulk")),
+    ]:
+        fill()
+        event()
+        remedy()
+        operator.until_accepted()
+        for known in [(ids[0], 0), (ids[300], 2), (ids[-1], 4)]:
+            assert send(*known) == offsets[known], "the broker must know the repeated batch"
+
+
+def test_compacts_later_segments_when_one_does_not_fit(new_watched):
+    """The first segment has 36 MB that must stay, and one deleted record. All later segments have the same key."""
+    machines = new_watched("1", overrides=retention.BUSY)
+    config = {"cleanup.policy": "compact", "delete.retention.ms": "0", "min.cleanable.dirty.ratio": "0"}
+    operator = Operator(machines, config | {"min.compaction.lag.ms": "3600000"})
+    node, client, (deleted, *kept) = operator.node, operator.client, [b"%d" % number for number in range(73)]
+    other_file = node.data / "other.bin"
+    other_file.write_bytes(bytes(30_000_000))
+    for key in (deleted, *kept):
+        assert operator.attempt({BULK: build_batch([LARGE], key=key)})
+    operator.configure({"segment.bytes": str(1 << 20)})
+    tombstone = client.produce(BULK, build_batch([None], key=deleted))
+    assert len(node.segments("bulk")) == 2
+
+    def has(offset: int) -> bool:
+        answer = client.insist(BULK, *requests.fetch(11, "bulk", offset, limit=1))
+        batch = batches(requests.only_partition(answer, "bulk")["Records"])[0]
+        return batch.base_offset == offset and batch.count == 1
+
+    operator.fill()
+    operator.configure({"min.compaction.lag.ms": "0"})
+    operator.until_accepted()
+    # Each round needs another cleaning. The second one would remove a tombstone that is no longer needed.
+    for _ in range(3):
+        first, *_ = (client.produce(BULK, build_batch([LARGE], key=b"same")) for _ in range(4))
+        machines.until("another cleaning", lambda: not has(first))
+    assert has(0), "the disk has no room for a copy of the first segment"
+    assert has(tombstone), "the deleted key has come back"
+
+    other_file.unlink()
+    machines.until("the cleaning of the first segment", lambda: not has(0))
+    records = checks.read_to(machines, client, BULK, 0).records
+    assert {record.key for record in records if record.value} == {*kept, b"same"}
