@@ -240,6 +240,7 @@ def test_refuses_requests_when_a_single_node_hangs(new_watched):
     assert values == [b"before", b"stuck", b"after"] or (values == [b"before", b"after"] and not is_acknowledged)
 
 
+@pytest.mark.long
 def test_fails_no_write_when_the_disk_stalls_for_4_s(new_watched):
     machines = new_watched("3", overrides=DEFAULT)
     scene = Scene(machines, machines.nodes[machines.until("a controller", lambda: view.active_controller(machines))])
