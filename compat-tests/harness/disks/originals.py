@@ -156,7 +156,8 @@ class Originals(dict[Partition, Original]):
     # ---- reading
 
     def _from_leader(self, partition: Partition, offset: int, **more) -> dict:
-        answer = self.client.insist(partition, *requests.fetch(11, partition[0], offset, partition[1], **more))
+        """Fetches with version 10, which a former leader refuses."""
+        answer = self.client.insist(partition, *requests.fetch(10, partition[0], offset, partition[1], **more))
         return requests.only_partition(answer, *partition)
 
     def fetch(self, node: Node | None, partition: Partition, offset: int) -> tuple[int, int]:
