@@ -8,7 +8,7 @@ mod choice;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_metadata::{BrokerRegistration, Image, Partition, Topic};
+use ottla_metadata::{BrokerRegistration, Image, Partition, Topic, directory::WITHDRAWN};
 use ottla_partition::recovery::{LogReport, REPORTS_TAG, decode_reports};
 use ottla_protocol::messages::BrokerHeartbeatRequest;
 use ottla_types::{LeaderEpoch, Millis, NodeId, TopicPartitionId};
@@ -156,9 +156,13 @@ impl DecisionBuilder<'_, '_> {
     fn ballot<'a>(&'a self, id: TopicPartitionId, partition: &'a Partition) -> Ballot<'a> {
         let recovery = &self.soft.recovery;
         let presence = |node| match recovery.report(node, id, partition) {
-            _ if !self.state.is_active(node) || !dir_online(self.image(), partition, node) => {
-                Presence::Absent
+            _ if !self.state.is_active(node) => Presence::Absent,
+            // A replica that has started over stays withdrawn until a leader has refilled it.
+            Some(report) if report.loss.is_some() && partition.directory_of(node) == Some(WITHDRAWN) => {
+                Presence::Reported(report)
             }
+            _ if !dir_online(self.image(), partition, node) => Presence::Absent,
+
             Some(report) => Presence::Reported(report),
             None if recovery.cannot_report(node) => Presence::Silent,
             None => Presence::Absent,
