@@ -3,6 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use ottla_machine::Ctx;
+use ottla_partition::repair::Copied;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId};
 
 use crate::{
@@ -25,6 +26,10 @@ pub(crate) enum Note {
     HighWatermark { tp: TopicPartitionId, epoch: LeaderEpoch, leads: bool, from: Offset, to: Offset },
     /// A follower in `epoch` removed these records from its disk.
     Truncated { tp: TopicPartitionId, epoch: LeaderEpoch, removed: Vec<(Offset, Entry)> },
+    /// A damaged replica got a copy of a batch.
+    Repairs { copied: Copied },
+    /// A damaged replica gave up all its records.
+    StartedOver { tp: TopicPartitionId },
     /// A follower wrote this batch to its disk.
     Copied { tp: TopicPartitionId, base_offset: Offset, leader_epoch: LeaderEpoch },
     /// A node treats metadata batches as committed. `from` is the index of the first one in its metadata log.
@@ -72,6 +77,10 @@ pub(crate) struct Env<'a> {
     pub(crate) now: Millis,
     /// The node's wall clock.
     pub(crate) wall: Millis,
+    /// True while the disk of the partitions does not answer.
+    pub(crate) hangs: bool,
+    /// True while that disk has no room for appends.
+    pub(crate) is_full: bool,
     pub(crate) rng: &'a mut Rng,
     pub(crate) out: &'a mut Vec<(Addr, Message)>,
     pub(crate) notes: &'a mut Vec<Note>,

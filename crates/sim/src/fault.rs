@@ -52,7 +52,7 @@ faults! {
     /// Controllers publish their decisions before these are committed.
     ApplyUncommitted = "apply-uncommitted", seed 0;
     /// The controller accepts every broker into the in-sync set.
-    FencedIntoIsr = "fenced-into-isr", seed 5;
+    FencedIntoIsr = "fenced-into-isr", seed 19;
     /// The preferred replica leads in every epoch in which it is in sync.
     TwoLeaders = "two-leaders", seed 0;
     /// Leaders do not check the sequence numbers of idempotent producers.
@@ -128,6 +128,10 @@ faults! {
     HideLoss = "hide-loss", seed 2;
     /// A voter with a new disk votes before it has caught up.
     WipedVoterVotes = "wiped-voter-votes", seed 5;
+    /// Reads do not verify the stored batches.
+    ServeDamage = "serve-damage", seed 2;
+    /// A damaged replica starts over without its withdrawal.
+    StartOverInSync = "start-over-in-sync", seed 1;
 }
 
 impl Fault {

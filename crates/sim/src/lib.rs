@@ -16,6 +16,8 @@
 //! or are replaced. All nodes may lose power at once. `variant.rs` chooses among these for each run. The disk of
 //! a controller only loses unsynced data, or is replaced.
 //!
+//! Disks of partitions also damage batches, hang and fill. The real rules of repair then run (ADR 0027).
+//!
 //! [`Fault`] plants a fault in the drivers, to show that the checks find it.
 
 mod broker;
@@ -77,6 +79,10 @@ pub struct Report {
     pub tainted: usize,
     /// Number of elections after all in-sync and eligible replicas were gone.
     pub recoveries: usize,
+    /// Number of damaged batches that were replaced in place.
+    pub repairs: usize,
+    /// Number of damaged replicas that started over.
+    pub starts_over: usize,
     /// Number of committed transactions.
     pub transactions: usize,
     /// Checksum of all events. Equal runs have equal checksums.
@@ -139,6 +145,8 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
                 committed: world.oracle.committed(),
                 tainted: world.oracle.tainted(),
                 recoveries: world.oracle.recoveries,
+                repairs: world.oracle.repairs,
+                starts_over: world.oracle.starts_over,
                 transactions: world.oracle.transactions.committed(),
                 sum: world.trace.sum(),
             });
@@ -190,6 +198,7 @@ fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
         }
         if world.now + HEALING_US / 2 > deadline {
             world.known.leaderless = world.oracle.needs_operator();
+            nemesis::restore_deleted(world);
         }
         if world.now > deadline {
             return Err(failure(world, "the cluster did not recover"));

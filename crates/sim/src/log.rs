@@ -3,10 +3,15 @@
 //! The log knows which batches the disk really holds. Only the oracle and the faults use that knowledge. The
 //! broker has its recovery point, which may be wrong.
 
+mod damage;
 mod faults;
 mod recovery;
 
-use std::{collections::BTreeSet, ops::Range, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use ottla_partition::{
@@ -15,6 +20,8 @@ use ottla_partition::{
     retention::StoredSegment,
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
+
+pub(crate) use damage::Damage;
 
 /// Number of records after which a new segment begins.
 const SEGMENT_RECORDS: Offset = 8;
@@ -89,6 +96,8 @@ pub(crate) struct Log {
     dirty: BTreeSet<Offset>,
     /// Base offsets of the batches whose sync failed. Their pages look clean, but no sync writes them.
     dropped: BTreeSet<Offset>,
+    /// Damaged batches, by last offset. `batches` keeps their old content, for the oracle.
+    pub(crate) damage: BTreeMap<Offset, Damage>,
     /// The broker believes that all records before this offset are synced.
     recovery_point: Offset,
     /// The recovery point that is stored, and that the next start finds.
@@ -169,6 +178,7 @@ impl Log {
         self.start = self.start.max(offset);
         self.sync_to(offset);
         self.dropped.retain(|base| *base >= offset);
+        self.damage.retain(|last, _| *last >= offset);
         self.files.retain(|file| file.end > offset);
         self.epochs.advance_start(offset);
     }
@@ -215,6 +225,7 @@ impl Log {
         for batch in self.batches.extract_if(.., |batch| range.contains(&batch.facts.last_offset)) {
             self.dirty.remove(&batch.facts.base_offset);
             self.dropped.remove(&batch.facts.base_offset);
+            self.damage.remove(&batch.facts.last_offset);
         }
     }
 

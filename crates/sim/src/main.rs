@@ -112,6 +112,7 @@ struct Sums {
     committed: AtomicUsize,
     tainted: AtomicUsize,
     recoveries: AtomicUsize,
+    repairs: AtomicUsize,
     transactions: AtomicUsize,
 }
 
@@ -122,6 +123,7 @@ impl Sums {
         self.committed.fetch_add(report.committed, Ordering::Relaxed);
         self.tainted.fetch_add(report.tainted, Ordering::Relaxed);
         self.recoveries.fetch_add(report.recoveries, Ordering::Relaxed);
+        self.repairs.fetch_add(report.repairs + report.starts_over, Ordering::Relaxed);
         self.transactions.fetch_add(report.transactions, Ordering::Relaxed);
     }
 }
@@ -166,7 +168,7 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
     let failed = failed.into_inner();
     println!(
         "{} seeds run in {:.1} s, {failed} failed: {} events, {} s of virtual time, {} records and {} \
-         transactions committed, {} recovery elections, {} partitions with allowed losses",
+         transactions committed, {} recovery elections, {} repairs, {} partitions with allowed losses",
         sums.finished.into_inner(),
         started.elapsed().as_secs_f64(),
         sums.steps.into_inner(),
@@ -174,6 +176,7 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
         sums.committed.into_inner(),
         sums.transactions.into_inner(),
         sums.recoveries.into_inner(),
+        sums.repairs.into_inner(),
         sums.tainted.into_inner(),
     );
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }

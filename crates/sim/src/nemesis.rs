@@ -1,6 +1,8 @@
 //! Faults of the environment, drawn from the seed. Each run has its own mix: some have mostly crashes, others
 //! mostly network faults.
 
+mod rot;
+
 use ottla_types::NodeId;
 
 use crate::{
@@ -9,6 +11,8 @@ use crate::{
     rng::Rng,
     world::{End, World},
 };
+
+pub(crate) use rot::restore_deleted;
 
 /// Relative probability of each kind of fault.
 #[derive(Debug)]
@@ -73,6 +77,8 @@ pub(crate) fn cause_fault(world: &mut World) {
         if world.variant.blackouts { 4 } else { 0 },
         if world.variant.loses_files { 5 } else { 0 },
         if world.variant.replaces_disks { 5 } else { 0 },
+        if world.variant.hangs { 6 } else { 0 },
+        if world.variant.fills { 4 } else { 0 },
     ];
     let mut drawn = world.rng.below(kinds.iter().sum::<u64>() + 2);
     let kind = kinds.iter().position(|weight| {
@@ -82,6 +88,9 @@ pub(crate) fn cause_fault(world: &mut World) {
     });
     let nodes: Vec<NodeId> = world.nodes.keys().copied().collect();
     let node = nodes[world.rng.index(nodes.len())];
+    if world.variant.rots {
+        rot::rot(world, node);
+    }
     match kind {
         _ if matches!(world.nemesis.replacement, Replacement::Lagging(_)) => {
             replace_disk(world, node, &nodes)
@@ -104,6 +113,14 @@ pub(crate) fn cause_fault(world: &mut World) {
             nodes.iter().for_each(|node| crash(world, *node, End::PowerCut));
         }
         Some(9) => replace_disk(world, node, &nodes),
+        Some(kind @ (10 | 11)) => {
+            let ms = world.rng.between(100, 3_000).unsigned_abs();
+            let hit = world.nodes.get_mut(&node).expect("the node exists");
+            let (until, state) =
+                if kind == 10 { (&mut hit.hung_until, "hung") } else { (&mut hit.full_until, "full") };
+            *until = world.now + ms * 1000;
+            world.trace_line(node, &format!("has a {state} disk for {ms} ms"));
+        }
         _ => {
             world.network.mend();
             world.trace_line(0, "all network cuts end");

@@ -23,6 +23,10 @@ pub(crate) struct Node {
     pub(crate) paused_until: u64,
     /// The broker gets no metadata before this time.
     pub(crate) stale_until: u64,
+    /// The disk of the partitions hangs before this time.
+    pub(crate) hung_until: u64,
+    /// That disk is full before this time.
+    pub(crate) full_until: u64,
     pub(crate) skew: Skew,
     pub(crate) wake_at: u64,
 }
@@ -39,6 +43,8 @@ impl Node {
             life: 0,
             paused_until: 0,
             stale_until: 0,
+            hung_until: 0,
+            full_until: 0,
             skew,
             wake_at: 0,
         }

@@ -105,8 +105,12 @@ impl Replica {
         done: &mut Vec<Done>,
     ) -> Option<IsrProposal> {
         let before = self.leads();
-        let mut effects = Effects::default();
+        let (mut effects, is_repair) = (Effects::default(), matches!(event, Event::StartOver));
         self.partition.on(env.now, event, &mut effects);
+        if let Some(at) = effects.start_over_at.take_if(|_| is_repair) {
+            env.note(Note::StartedOver { tp: self.tp });
+            self.start_over(log, at, &mut effects);
+        }
         self.perform(env, log, &mut effects);
         if let Some(epoch) = self.leads()
             && before != Some(epoch)
@@ -131,9 +135,7 @@ impl Replica {
         }
         if let Some(at) = effects.start_over_at {
             env.note(Note::Truncated { tp: self.tp, epoch: self.epoch(), removed: log.entries_from(0) });
-            log.start_over_at(at);
-            self.partition.on(Millis(0), Event::StartedOver { at }, effects);
-            self.seen_high_watermark = self.seen_high_watermark.min(at);
+            self.start_over(log, at, effects);
         }
         if let Some((epoch, start)) = effects.assign_epoch {
             log.assign_epoch(epoch, start);
@@ -148,6 +150,12 @@ impl Replica {
         if effects.store_loss {
             log.loss = self.partition.loss();
         }
+    }
+
+    fn start_over(&mut self, log: &mut Log, at: Offset, effects: &mut Effects) {
+        log.start_over_at(at);
+        self.partition.on(Millis(0), Event::StartedOver { at }, effects);
+        self.seen_high_watermark = self.seen_high_watermark.min(at);
     }
 
     /// Deletes the records before `to`, like `Replica::advance_log_start` of `ottla-replica`.
@@ -235,6 +243,9 @@ impl Replica {
         (origin, ticket): (Origin, impl FnOnce(Offset) -> Ticket),
         done: &mut Vec<Done>,
     ) -> Result<Offset, ErrorCode> {
+        if env.hangs || env.is_full {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
         let skips = env.has(Fault::SkipSequenceCheck) && origin.is_client();
         let origin = if skips { Origin::Coordinator } else { origin };
         let admitted = self.partition.admit(&batch.facts, origin, true).map_err(|refusal| refusal.code())?;
@@ -347,7 +358,10 @@ impl Replica {
             }
         };
         found.high_watermark = self.partition.high_watermark();
-        found.batches = log.read(asked.position.from, bound, 4);
+        match log.read_verified(env, asked.position.from, bound) {
+            Ok(batches) => found.batches = batches,
+            Err(error) => found.error = error,
+        }
         if reader == Reader::Committed && !env.has(Fault::HideAborted) {
             found.aborted = self.partition.producers().aborted(asked.position.from, bound).collect();
         }
@@ -355,6 +369,9 @@ impl Replica {
     }
 
     fn check(&self, env: &Env<'_>, mut position: FetchPosition) -> Result<Option<EpochEnd>, ErrorCode> {
+        if env.hangs {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
         if env.has(Fault::IgnoreLeaderEpochs) {
             (position.current_leader_epoch, position.last_fetched_epoch) = (-1, -1);
         }

@@ -44,6 +44,12 @@ pub(crate) struct Variant {
     pub(crate) changes_directory: bool,
     /// `ottla.unclean.recovery.timeout.ms` is shorter than many restarts.
     pub(crate) ends_recovery_wait: bool,
+    /// Stored batches get damaged.
+    pub(crate) rots: bool,
+    /// Disks do not answer for a while.
+    pub(crate) hangs: bool,
+    /// Disks are full for a while.
+    pub(crate) fills: bool,
 }
 
 impl Variant {
@@ -78,6 +84,7 @@ impl Variant {
             Some(Fault::ForgetProposal) => Self { stormy: true, hides_decisions: true, ..Self::default() },
             Some(Fault::HideLoss) => Self { loses_files: true, ..Self::default() },
             Some(Fault::WipedVoterVotes) => Self { replaces_disks: true, ..Self::default() },
+            Some(Fault::ServeDamage | Fault::StartOverInSync) => Self { rots: true, ..Self::default() },
             Some(_) => Self::default(),
         }
     }
@@ -116,7 +123,12 @@ impl Variant {
             dynamic: rng.permille(400),
             changes_directory: rng.permille(500),
             ends_recovery_wait: rng.permille(200),
+            rots: rng.permille(800),
+            hangs: rng.permille(250),
+            fills: rng.permille(200),
         };
+        // Lost files could take the last healthy copy of a damaged batch.
+        let drawn = Self { rots: drawn.rots && !drawn.loses_files && !drawn.replaces_disks, ..drawn };
         let drawn = if drawn.single {
             Self { joiners: 0, replaces_disks: false, dynamic: false, ..drawn }
         } else {

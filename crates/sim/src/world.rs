@@ -232,7 +232,7 @@ impl World {
         }
         node.up = true;
         node.life += 1;
-        node.paused_until = 0;
+        (node.paused_until, node.hung_until) = (0, 0);
         self.trace_line(id, "starts");
         self.act(id, |actor, env| {
             let Actor::Node(node) = actor else { return };
@@ -256,6 +256,8 @@ impl World {
             node: addr,
             now: skew.local(now),
             wall: skew.wall(now),
+            hangs: node.as_ref().is_some_and(|node| node.hung_until > now),
+            is_full: node.as_ref().is_some_and(|node| node.full_until > now),
             rng: &mut self.rng,
             out: &mut out,
             notes: &mut notes,

@@ -30,6 +30,11 @@ fn keeps_all_promises_in_a_hundred_seeds() {
     assert!(transactions > 100, "only {transactions} transactions were committed");
     assert!(committed > 25_000, "only {committed} records were committed");
     assert!(recoveries > 50, "only {recoveries} recovery elections were held");
+    let (repairs, starts_over) = (sum(|it| it.repairs), sum(|it| it.starts_over));
+    assert!(
+        repairs > 20 && starts_over > 5,
+        "only {repairs} batches were repaired, {starts_over} replicas started over"
+    );
     assert!(tainted < recoveries / 2, "{tainted} partitions had allowed losses");
 }
 

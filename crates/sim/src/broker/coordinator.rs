@@ -227,7 +227,9 @@ impl Broker {
         if replica.leads() != Some(epoch) {
             return None;
         }
-        let end = C::shards(self).get_mut(&index)?.due_load(env, high_watermark, log.end())?;
+        // A load that cannot read the log is tried again.
+        let readable = if env.hangs || !log.damage.is_empty() { -1 } else { high_watermark };
+        let end = C::shards(self).get_mut(&index)?.due_load(env, readable, log.end())?;
         let mut core = C::new(self);
         load(&mut core, log, end);
         let led = C::shards(self).get_mut(&index)?;

@@ -35,7 +35,7 @@ impl Broker {
         tp: TopicPartitionId,
         before: Offset,
     ) {
-        let mut before = Ok(before);
+        let mut before = if env.hangs { Err(ErrorCode::KAFKA_STORAGE_ERROR) } else { Ok(before) };
         self.with_replica(env, disk, tp, |replica, env, log, done| {
             before = before.and_then(|before| replica.partition.start_after_deletion(before));
             if let Ok(to) = before {

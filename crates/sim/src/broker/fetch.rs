@@ -128,6 +128,14 @@ impl Broker {
         self.fetchers.retain(|_, fetcher| !fetcher.core.is_empty());
     }
 
+    /// Tells a replica's fetcher that a repair has changed the log.
+    pub(super) fn log_moved(&mut self, env: &Env<'_>, tp: TopicPartitionId) {
+        let replica = &self.replicas[&tp];
+        for fetcher in self.fetchers.values_mut() {
+            fetcher.core.stuck(&tp, replica.epoch(), replica.partition.position(), env.now);
+        }
+    }
+
     /// Starts new sessions with the leaders that have restarted since the image `before`.
     pub(super) fn reconnect_fetchers(&mut self, before: &Image) {
         for (leader, fetcher) in &mut self.fetchers {
@@ -180,6 +188,9 @@ impl Broker {
     fn take_over(&mut self, env: &mut Env<'_>, disk: &mut Disk, core: &mut Core, found: FetchedPartition) {
         let FetchedPartition { tp, error, diverging, high_watermark, log_start, batches, .. } = found;
         let Verdict::Apply(sent) = core.check(&tp, error, env.now) else { return };
+        if env.hangs || (env.is_full && !batches.is_empty()) {
+            return core.pause(&tp, false, env.now);
+        }
         self.with_replica(env, disk, tp, |replica, env, log, done| {
             if let Some(end) = diverging {
                 return replica.on(env, log, Event::Diverged(end), done);
@@ -207,7 +218,8 @@ impl Broker {
         (tp, epoch, range): (TopicPartitionId, LeaderEpoch, Option<Range<Offset>>),
     ) {
         let Some(Range { start, end }) = range else { return core.pause(&tp, true, env.now) };
-        if self.replicas.get(&tp).and_then(|replica| replica.follows()).is_none_or(|(_, now)| now != epoch) {
+        let followed = self.replicas.get(&tp).and_then(|replica| replica.follows());
+        if env.hangs || followed.is_none_or(|(_, now)| now != epoch) {
             return core.pause(&tp, false, env.now);
         }
         let event = Event::OutOfRange { leader_start: start, leader_end: end };

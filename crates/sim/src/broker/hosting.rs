@@ -8,7 +8,7 @@ use ottla_partition::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules};
 use ottla_transactions::{self as transactions, Transactions};
 use ottla_types::TopicPartitionId;
 
-use super::Broker;
+use super::{Broker, life::log_dir};
 use crate::{Fault, disk::Disk, env::Env, replica::Replica};
 
 /// `replica.lag.time.max.ms`.
@@ -28,7 +28,11 @@ impl Broker {
         self.last_epoch = own.map_or(-1, |broker| broker.epoch);
         // An image without the current registration still has the assignments of this broker's previous run.
         let registered = own.is_some_and(|broker| broker.incarnation_id == self.incarnation);
-        if registered || env.has(Fault::LeadBeforeRegistration) {
+        if registered && env.hangs {
+            // The replicas get the changes when the disk answers again.
+            self.image = image;
+            self.assignments.queued.extend(self.replicas.keys());
+        } else if registered || env.has(Fault::LeadBeforeRegistration) {
             self.apply_image(env, disk, &image);
         }
     }
@@ -90,6 +94,7 @@ impl Broker {
             replica.retire(env, log, &mut self.done);
         }
         self.proposals.remove(&tp);
+        self.repairs.remove(&tp);
         self.follow(env, tp);
         disk.remove_log(tp);
     }
@@ -108,6 +113,9 @@ impl Broker {
                 let log = disk.claim(&topic.name, tp, env.has(Fault::ClaimLogByName));
                 let replica = Replica::open(self.id, tp, log, rules(image, &topic.name), unclean);
                 self.replicas.insert(tp, replica);
+            }
+            if assigned.directory_of(self.id) != Some(log_dir(self.id)) || self.repairs.contains_key(&tp) {
+                self.assignments.queued.insert(tp);
             }
             self.assign(env, disk, (image, rules(image, &topic.name)), tp, assigned);
         }
@@ -178,7 +186,7 @@ fn registrations(image: &Image) -> Brokers {
     )
 }
 
-fn rules(image: &Image, topic: &str) -> Rules {
+pub(super) fn rules(image: &Image, topic: &str) -> Rules {
     let own = image.configs.topic_value(topic, MIN_ISR);
     let default = image.configs.broker_default();
     let set = own.or_else(|| default.get(MIN_ISR));

@@ -113,6 +113,9 @@ impl Broker {
         if self.altering.as_ref().is_some_and(|altering| altering.id == id) {
             return self.altered(env, answer);
         }
+        if self.assignments.sent.as_ref().is_some_and(|(asked, _)| asked.id == id) {
+            return self.dirs_answered(env.now, answer);
+        }
         if self.asked.as_ref().is_none_or(|asked| asked.id != id) {
             return;
         }

@@ -10,9 +10,11 @@ mod groups;
 mod hosting;
 mod isr;
 mod life;
+mod repair;
 mod serve;
 mod sessions;
 mod transactions;
+mod withdrawal;
 mod writes;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -89,6 +91,9 @@ pub(crate) struct Broker {
     /// By partition of `__transaction_state`.
     transactions: BTreeMap<i32, coordinator::Led<Transactions>>,
     transaction_parts: transactions::TransactionParts,
+    hang: Option<withdrawal::Hang>,
+    assignments: withdrawal::Assignments,
+    repairs: BTreeMap<TopicPartitionId, repair::Case>,
     next_checkpoint: Millis,
     done: Vec<Done>,
 }
@@ -127,12 +132,16 @@ impl Broker {
             groups: BTreeMap::new(),
             transactions: BTreeMap::new(),
             transaction_parts: transactions::TransactionParts::new(env),
+            hang: None,
+            assignments: withdrawal::Assignments::default(),
+            repairs: BTreeMap::new(),
             next_checkpoint: env.now.plus(500),
             done: Vec::new(),
         }
     }
 
     pub(crate) fn on_message(&mut self, env: &mut Env<'_>, disk: &mut Disk, from: Addr, message: Message) {
+        self.watch_disk(env, disk);
         match message {
             Message::Answer { id, answer } => {
                 self.answered(env, id, answer);
@@ -146,6 +155,9 @@ impl Broker {
             }
             Message::Fetch { id, reader, partitions } => {
                 self.serve_fetch(env, disk, (from, id), (reader, None), partitions)
+            }
+            Message::Fetched { id, partitions } => {
+                self.repairs.values_mut().for_each(|case| case.fetched(id, &partitions))
             }
             Message::Replicate { id, broker_epoch, request } => {
                 self.serve_follower(env, disk, (from, id), broker_epoch, request)
@@ -211,14 +223,17 @@ impl Broker {
 
     /// Runs everything that is due.
     pub(crate) fn on_time(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
-        let tps: Vec<TopicPartitionId> = self.replicas.keys().copied().collect();
+        self.watch_disk(env, disk);
+        let tps: Vec<TopicPartitionId> = self.replicas.keys().copied().filter(|_| !env.hangs).collect();
         for tp in tps {
             self.with_replica(env, disk, tp, |replica, env, log, done| replica.on_time(env, log, done));
         }
         if self.next_checkpoint <= env.now {
             self.next_checkpoint = env.now.plus(500);
-            self.checkpoint(env, disk);
-            self.delete_old_batches(env, disk);
+            if !env.hangs {
+                self.checkpoint(env, disk);
+                self.delete_old_batches(env, disk);
+            }
         }
         self.shards_on_time::<Groups>(env, disk);
         self.shards_on_time::<Transactions>(env, disk);
@@ -226,12 +241,13 @@ impl Broker {
         self.follow_up(env, disk);
     }
 
-    /// Stores the high watermarks. Less often, syncs rolled segments and stores the recovery points.
+    /// Stores the high watermarks, and scrubs. Less often, syncs rolled segments and stores the recovery points.
     fn checkpoint(&self, env: &mut Env<'_>, disk: &mut Disk) {
         let (flushes, stores) = (env.rng.permille(200), env.rng.permille(300));
         for (tp, replica) in &self.replicas {
             let Some(log) = disk.logs.get_mut(tp) else { continue };
             log.checkpoint_high_watermark(replica.partition.high_watermark());
+            log.scrub(env);
             if flushes {
                 log.sync_rolled();
             }
@@ -259,7 +275,11 @@ impl Broker {
             feed.ask(env);
         }
         self.send_proposals(env, disk);
-        self.run_fetchers(env, disk);
+        if !env.hangs {
+            self.run_repairs(env, disk);
+            self.run_fetchers(env, disk);
+        }
+        self.report_dirs(env);
     }
 
     fn acknowledge(
@@ -317,7 +337,8 @@ impl Broker {
         let shards = shards.chain(self.transactions.values().filter_map(coordinator::Led::deadline));
         let shards = shards.chain(self.transaction_parts.deadline());
         let own = [heartbeat, feed, alter, Some(self.next_checkpoint)].into_iter().flatten();
-        let all = asked.chain(own).chain(fetchers).chain(parked).chain(replicas).chain(shards);
+        let on_disk = fetchers.chain(replicas).filter(|_| self.hang.is_none());
+        let all = asked.chain(own).chain(on_disk).chain(parked).chain(shards);
         all.min().expect("the next checkpoint is always planned")
     }
 }

@@ -14,6 +14,7 @@ impl Log {
         if !self.dropped.is_empty() && !env.has(Fault::TrustPageCache) {
             self.drop_cache();
         }
+        self.damage.values_mut().for_each(|damage| damage.is_found = false);
         let synced = self.checkpoint.unwrap_or(0);
         let gaps = match self.checkpoint {
             _ if env.has(Fault::AcceptGaps) => Gaps::NormalUpTo(Offset::MAX),

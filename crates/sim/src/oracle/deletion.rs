@@ -16,6 +16,11 @@ impl History {
 }
 
 impl Oracle {
+    /// Returns the offset before which some replica has deleted records.
+    pub(crate) fn deleted_before(&self, tp: TopicPartitionId) -> Offset {
+        self.partitions.get(&tp).map_or(0, |history| history.deleted)
+    }
+
     /// Checks that a replica deletes only committed records.
     pub(super) fn deletes(
         &mut self,

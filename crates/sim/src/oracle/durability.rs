@@ -14,7 +14,7 @@ pub(super) struct Durability {
     copied: BTreeSet<(Offset, LeaderEpoch)>,
     /// All records before this offset are acknowledged.
     acknowledged: Offset,
-    /// Nodes that lost unsynced records, or whose copy a reassignment took from a single replica.
+    /// Nodes that lost unsynced records or started over, or whose copy a reassignment took from a single replica.
     hit: BTreeSet<NodeId>,
     /// True if a node lost files.
     has_lost_files: bool,
@@ -94,6 +94,20 @@ impl Oracle {
             self.damaged.insert(node);
             self.partitions.entry(*tp).or_default().durability.hit.insert(node);
         }
+    }
+
+    /// Checks that a replica that gave up its records is not in sync.
+    pub(super) fn started_over(
+        &mut self,
+        node: NodeId,
+        tp: TopicPartitionId,
+        disks: &Disks<'_>,
+    ) -> Result<(), Violation> {
+        self.starts_over += 1;
+        self.partitions.entry(tp).or_default().durability.hit.insert(node);
+        let is_in_sync =
+            self.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| it.is_in_sync(node));
+        if is_in_sync { self.has_all(node, tp, (0, Offset::MAX), disks) } else { Ok(()) }
     }
 
     /// Notes reassignments that leave one in-sync replica. Its power cut is then the loss of a second copy.

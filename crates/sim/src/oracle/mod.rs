@@ -11,6 +11,8 @@
 //! - If no in-sync or eligible replica is left, the next leader has all committed records that any replica
 //!   still has. Its log then defines what is committed (see `unclean`).
 //! - An unclean election may lose more, if the topic or the operator allows it.
+//! - Readers get no damaged batch. A damaged replica starts over only while it is not in sync. This counts like
+//!   a power cut of that node.
 //!
 //! A replica may lack records that were deleted on request or by retention (see `deletion`).
 //!
@@ -31,6 +33,7 @@ use std::{
 };
 
 use ottla_metadata::Image;
+use ottla_partition::repair::Copied;
 use ottla_types::{LeaderEpoch, NodeId, TopicPartitionId};
 
 use crate::{
@@ -75,6 +78,10 @@ pub(crate) struct Oracle {
     damaged: BTreeSet<NodeId>,
     /// Number of elections after all in-sync and eligible replicas were gone.
     pub(crate) recoveries: usize,
+    /// Number of damaged batches that were replaced in place.
+    pub(crate) repairs: usize,
+    /// Number of damaged replicas that started over.
+    pub(crate) starts_over: usize,
     /// All committed metadata batches, in order.
     facts: Vec<Arc<FactBatch>>,
     /// The image of all committed metadata.
@@ -115,6 +122,11 @@ impl Oracle {
                 self.partitions.entry(*tp).or_default().durability.copied(*base_offset, *leader_epoch);
                 Ok(())
             }
+            Note::Repairs { copied } => {
+                self.repairs += usize::from(*copied == Copied::All);
+                Ok(())
+            }
+            Note::StartedOver { tp } => self.started_over(node, *tp, disks),
             Note::Deletes { tp, epoch, to } => self.deletes(node, *tp, *epoch, *to),
             Note::Deleted { tp, epoch, before } => self.deleted(*tp, *epoch, *before, disks),
             Note::Acknowledges { tp, epoch, end } => self.acknowledges(node, *tp, *epoch, *end, disks),

@@ -362,6 +362,9 @@ impl Oracle {
                     let Some(log) = disks.log(*replica, tp) else {
                         return Some(format!("node {replica} has no log of {name}"));
                     };
+                    if !log.damage.is_empty() {
+                        return Some(format!("{name} is damaged on node {replica}: {:?}", log.damage));
+                    }
                     let start = leader.first_offset().max(log.first_offset());
                     let differs = (start..leader.end()).find(|offset| {
                         leader.entry(*offset) != log.entry(*offset)

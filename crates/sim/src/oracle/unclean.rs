@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_metadata::{Fact, Image, Partition};
+use ottla_metadata::{Fact, Image, Partition, directory};
 use ottla_protocol::persisted::metadata::MetadataRecord;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
@@ -191,7 +191,10 @@ impl Oracle {
             let allowed =
                 before.configs.topic_value(&topic.name, UNCLEAN_ELECTION).is_some_and(|it| &**it == "true")
                     || self.unclean_asked.contains(&topic.name);
-            let is_away = |node: &NodeId| !before.broker(*node).is_some_and(|broker| broker.is_active());
+            let is_away = |node: &NodeId| {
+                !before.broker(*node).is_some_and(|broker| broker.is_active())
+                    || old.directory_of(*node) == Some(directory::WITHDRAWN)
+            };
             // After the timeout, the election need not wait for a replica that stays away.
             let is_due = |node: &NodeId| !(self.variant.ends_recovery_wait && is_away(node));
             let due: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();

@@ -1,0 +1,165 @@
+//! Repairs damaged replicas with the real [`Repair`]. Repairs have no timers: they advance after each event.
+//!
+//! Simulates `repair.rs` and `repair/sources.rs` of `ottla-replica`.
+
+use std::collections::BTreeMap;
+
+use ottla_metadata::{Partition, directory};
+use ottla_partition::{
+    Event,
+    repair::{Copied, Facts, Repair, Step},
+};
+use ottla_types::{ErrorCode, NodeId, Offset, TopicPartitionId};
+
+use super::{Asked, Broker, REQUEST_TIMEOUT_MS, hosting::rules};
+use crate::{
+    Fault,
+    disk::Disk,
+    env::{Env, Note},
+    log::Log,
+    message::{FetchPartition, FetchedPartition, Message, Reader, short},
+};
+
+/// The repair of one replica.
+#[derive(Default)]
+pub(super) struct Case {
+    repair: Repair,
+    /// The step in progress, and its outstanding Fetch.
+    job: Option<(Job, Asked)>,
+    response: Option<FetchedPartition>,
+}
+
+enum Job {
+    /// Has the results by the last offset of each batch. The last entry of `untried` is being fetched.
+    Copy { results: BTreeMap<Offset, Copied>, untried: Vec<(NodeId, Offset)> },
+    /// Reads the source's log from `next` to `end`.
+    Read { source: NodeId, next: Offset, end: Offset },
+}
+
+impl Case {
+    pub(super) fn withdraws(&self, env: &Env<'_>) -> bool {
+        self.repair.withdraws() && !env.has(Fault::StartOverInSync)
+    }
+
+    /// Takes the response to this repair's Fetch. Ignores other responses.
+    pub(super) fn fetched(&mut self, id: u64, partitions: &[FetchedPartition]) {
+        if self.job.as_ref().is_some_and(|(_, asked)| asked.id == id) {
+            self.response = partitions.first().cloned();
+        }
+    }
+
+    /// Goes on with the job after a response or a timeout.
+    fn resume(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, log: &mut Log) {
+        let is_due = |(_, asked): &mut (Job, Asked)| self.response.is_some() || asked.deadline <= env.now;
+        let Some((mut job, _)) = self.job.take_if(is_due) else { return };
+        match (&mut job, self.response.take().filter(|found| found.error == ErrorCode::NONE)) {
+            (Job::Copy { results, untried }, found) => {
+                if let Some(((_, last), found)) = untried.pop().zip(found)
+                    && let Some(copy) = found.batches.first()
+                {
+                    let copied = log.repair(last, copy);
+                    env.note(Note::Repairs { copied });
+                    results.insert(last, copied);
+                    untried.retain(|(_, other)| *other != last);
+                }
+            }
+            (Job::Read { next, end, .. }, Some(found)) => {
+                *next = found.batches.last().map_or(Offset::MAX, |batch| batch.facts.last_offset + 1);
+                *end = found.high_watermark.min(*end);
+            }
+            (Job::Read { source, .. }, None) => return self.repair.source_read(env.now, *source, false),
+        }
+        self.run(env, tp, log, job);
+    }
+
+    /// Sends the job's next Fetch, or passes its result to the core.
+    fn run(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, log: &Log, job: Job) {
+        let (to, from) = match &job {
+            Job::Copy { results, untried } => match untried.last() {
+                Some(next) => *next,
+                None => {
+                    return self
+                        .repair
+                        .copied(env.now, results.values().copied().fold(Copied::All, Ord::max));
+                }
+            },
+            Job::Read { source, next, end } if next < end => (*source, *next),
+            Job::Read { source, .. } => return self.repair.source_read(env.now, *source, true),
+        };
+        let (id, mut asked) = (env.id(), FetchPartition::of_consumer(tp, from.max(log.start())));
+        asked.position.leader_only = false;
+        env.send(to, Message::Fetch { id, reader: Reader::Consumer, partitions: vec![asked] });
+        self.job = Some((job, Asked { id, deadline: env.now.plus(REQUEST_TIMEOUT_MS) }));
+    }
+}
+
+impl Broker {
+    /// Opens a case for each replica with known damage, and advances all cases.
+    pub(super) fn run_repairs(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        for (tp, _) in disk.logs.iter().filter(|(_, log)| log.found_damage().next().is_some()) {
+            self.repairs.entry(*tp).or_default();
+        }
+        for (tp, mut case) in std::mem::take(&mut self.repairs) {
+            let withdrew = case.repair.withdraws();
+            let goes_on = self.advance(env, disk, tp, &mut case).is_some();
+            if case.repair.withdraws() != withdrew {
+                self.assignments.queued.insert(tp);
+            }
+            self.repairs.extend(goes_on.then_some((tp, case)));
+        }
+    }
+
+    /// Carries out the next step of a repair. Returns `None` if the repair is over.
+    fn advance(
+        &mut self,
+        env: &mut Env<'_>,
+        disk: &mut Disk,
+        tp: TopicPartitionId,
+        case: &mut Case,
+    ) -> Option<()> {
+        let (topic, log) = (self.image.topic_by_id(tp.topic)?, disk.logs.get_mut(&tp)?);
+        let (partition, replica) = (topic.partition(tp.partition)?, self.replicas.get(&tp)?);
+        case.resume(env, tp, log);
+        if case.job.is_some() {
+            return Some(());
+        }
+        let pretends = env.has(Fault::StartOverInSync) && case.repair.withdraws();
+        let facts = Facts {
+            node: self.id,
+            leader: partition.leader,
+            replicas: &partition.replicas,
+            isr: &partition.isr,
+            min_isr: rules(&self.image, &topic.name).min_insync_replicas,
+            is_withdrawn: partition.directory_of(self.id) == Some(directory::WITHDRAWN) || pretends,
+            has_loss: replica.partition.loss().is_some(),
+        };
+        let step = case.repair.next(env.now, &facts);
+        if !matches!(step, Step::Wait(_)) {
+            env.trace_line(|| format!("repair of {}: {step:?}, {facts:?}", short(tp)));
+        }
+        match step {
+            Step::Wait(_) => {}
+            Step::Copy => case.run(env, tp, log, self.copy_job(partition, log)),
+            Step::ReadSource(source) => {
+                case.run(env, tp, log, Job::Read { source, next: 0, end: Offset::MAX })
+            }
+            Step::StartOver => {
+                self.with_replica(env, disk, tp, |replica, env, log, done| {
+                    replica.on(env, log, Event::StartOver, done)
+                });
+                self.log_moved(env, tp);
+            }
+            Step::Done => return None,
+        }
+        Some(())
+    }
+
+    /// Returns the job that asks each other replica in turn for each damaged batch.
+    fn copy_job(&self, partition: &Partition, log: &Log) -> Job {
+        let is_other =
+            |node: &&NodeId| **node != self.id && self.image.broker(**node).is_some_and(|it| !it.fenced);
+        let others = |last| partition.replicas.iter().rev().filter(is_other).map(move |node| (*node, last));
+        let results = log.found_damage().map(|last| (last, Copied::NoCopy)).collect();
+        Job::Copy { results, untried: log.found_damage().flat_map(others).collect() }
+    }
+}

@@ -1,0 +1,98 @@
+//! Hung disks, and withdrawals of replicas (AssignReplicasToDirs).
+//!
+//! Simulates `watchdog.rs`, `assignments.rs` and `Hosting::resume` of `ottla-replica`.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use ottla_controller::{Answer, Command};
+use ottla_metadata::{Image, directory};
+use ottla_protocol::messages::{
+    AssignReplicasToDirsRequest, BrokerId,
+    assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData},
+};
+use ottla_types::{Millis, NodeId, TopicPartitionId};
+
+use super::{Asked, Broker, REQUEST_TIMEOUT_MS, life::log_dir};
+use crate::{disk::Disk, env::Env, message::Message};
+
+/// `ottla.log.dir.hang.timeout.ms`.
+const HANG_MS: i64 = 400;
+
+/// A disk that does not answer.
+pub(super) struct Hang {
+    /// The time at which the replicas withdraw. `None` once they have.
+    timeout: Option<Millis>,
+    /// The last metadata that the replicas have applied.
+    applied: Arc<Image>,
+    withdrawn: BTreeSet<TopicPartitionId>,
+}
+
+/// Replicas whose dirs the controller may not know.
+#[derive(Default)]
+pub(super) struct Assignments {
+    pub(super) queued: BTreeSet<TopicPartitionId>,
+    pub(super) sent: Option<(Asked, Vec<TopicPartitionId>)>,
+}
+
+impl Broker {
+    /// Notices that the disk hangs, or that it answers again.
+    pub(super) fn watch_disk(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        if env.hangs {
+            let (timeout, applied) = (Some(env.now.plus(HANG_MS)), Arc::clone(&self.image));
+            let hang = self.hang.get_or_insert(Hang { timeout, applied, withdrawn: BTreeSet::new() });
+            if hang.timeout.take_if(|at| *at <= env.now).is_some() {
+                hang.withdrawn.extend(self.replicas.keys().filter(|tp| {
+                    let partition = self.image.partition_by_id(tp.topic, tp.partition);
+                    partition.is_some_and(|it| it.isr.iter().any(|other| *other != self.id))
+                }));
+                self.assignments.queued.extend(&hang.withdrawn);
+            }
+        } else if let Some(hang) = self.hang.take() {
+            let missed = std::mem::replace(&mut self.image, hang.applied);
+            self.on_metadata(env, disk, missed);
+            self.assignments.queued.extend(hang.withdrawn);
+        }
+    }
+
+    /// Reports the dirs that differ from the metadata, one request at a time.
+    pub(super) fn report_dirs(&mut self, env: &mut Env<'_>) {
+        if let Some((_, tps)) = self.assignments.sent.take_if(|(asked, _)| asked.deadline <= env.now) {
+            self.assignments.queued.extend(tps);
+        }
+        if self.assignments.sent.is_some() {
+            return;
+        }
+        let (mut tps, mut dirs) = (Vec::new(), Vec::new());
+        for tp in std::mem::take(&mut self.assignments.queued) {
+            let withdraws = self.hang.as_ref().is_some_and(|hang| hang.withdrawn.contains(&tp))
+                || self.repairs.get(&tp).is_some_and(|case| case.withdraws(env));
+            let dir = if withdraws { directory::WITHDRAWN } else { log_dir(self.id) };
+            let partition = self.image.partition_by_id(tp.topic, tp.partition);
+            if partition.and_then(|it| it.directory_of(self.id)).is_some_and(|known| known != dir) {
+                let partitions = vec![PartitionData::default().with_partition_index(tp.partition)];
+                let topic = TopicData::default().with_topic_id(tp.topic.0).with_partitions(partitions);
+                dirs.push(DirectoryData::default().with_id(dir).with_topics(vec![topic]));
+                tps.push(tp);
+            }
+        }
+        if tps.is_empty() {
+            return;
+        }
+        let request = AssignReplicasToDirsRequest::default()
+            .with_broker_id(BrokerId(self.id))
+            .with_broker_epoch(self.epoch)
+            .with_directories(dirs);
+        let (id, command) = (env.id(), Box::new(Command::AssignReplicasToDirs(request)));
+        env.send(self.hint, Message::Command { id, command });
+        self.assignments.sent = Some((Asked { id, deadline: env.now.plus(REQUEST_TIMEOUT_MS) }, tps));
+    }
+
+    /// Ends the request, or lets it be sent again soon.
+    pub(super) fn dirs_answered(&mut self, now: Millis, answer: Result<Box<Answer>, Option<NodeId>>) {
+        if matches!(answer.as_deref(), Ok(Answer::AssignReplicasToDirs(it)) if it.error_code == 0) {
+            self.assignments.sent = None;
+        } else if let Some((asked, _)) = &mut self.assignments.sent {
+            asked.deadline = now.plus(50);
+        }
+    }
+}

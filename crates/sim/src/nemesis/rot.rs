@@ -1,0 +1,53 @@
+//! Damages stored batches.
+
+use ottla_metadata::Partition;
+use ottla_types::{NodeId, TopicPartitionId};
+
+use crate::{log::Damage, message::short, world::World};
+
+/// Damages batches on some replicas of the node's partitions.
+pub(super) fn rot(world: &mut World, node: NodeId) {
+    let tps: Vec<_> = world.nodes[&node].disk.logs.keys().copied().collect();
+    for tp in tps {
+        let partition = world.oracle.image.partition_by_id(tp.topic, tp.partition).cloned();
+        let Some(partition) = partition.filter(|_| world.rng.permille(400)) else { continue };
+        for victim in &partition.replicas {
+            for _ in 0..world.rng.below(3) {
+                damage(world, tp, *victim, &partition);
+            }
+        }
+    }
+}
+
+/// Restores the damaged batches that retention has deleted on other replicas, as an operator does from a backup.
+pub(crate) fn restore_deleted(world: &mut World) {
+    for (tp, log) in world.nodes.values_mut().flat_map(|node| &mut node.disk.logs) {
+        log.damage.retain(|last, _| *last >= world.oracle.deleted_before(*tp));
+    }
+}
+
+/// Damages a committed batch, if another in-sync replica has a healthy and synced copy.
+fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &Partition) -> Option<()> {
+    let log = world.nodes[&victim].disk.logs.get(&tp)?;
+    let committed = log.read(log.start(), log.high_watermark(), usize::MAX);
+    let last = committed.get(world.rng.index(committed.len()))?.facts.last_offset;
+    let entry = log.entry(last);
+    // Only old records rot. A start takes damage behind the recovery point for a torn end.
+    for log in world.nodes.values_mut().filter_map(|node| node.disk.logs.get_mut(&tp)) {
+        log.sync_to(last + 1);
+    }
+    let may_go =
+        |node| partition.adding_replicas.contains(node) || partition.removing_replicas.contains(node);
+    let mut others = partition.isr.iter().filter(|node| **node != victim && !may_go(*node));
+    others.find(|node| {
+        world.nodes[*node].disk.logs.get(&tp).is_some_and(|log| {
+            // A replica that is about to start over does not count. Neither does a log that a start may cut.
+            let stays = log.damage.iter().all(|(at, damage)| *at != last && damage.is_copyable);
+            stays && world.is_up(**node) && log.entry(last) == entry && log.durable_end() > last
+        })
+    })?;
+    let damage = Damage { is_copyable: world.rng.permille(750), is_found: false };
+    world.nodes.get_mut(&victim)?.disk.logs.get_mut(&tp)?.damage.insert(last, damage);
+    world.trace_line(victim, &format!("{}@{last} rots: {damage:?}", short(tp)));
+    Some(())
+}
