@@ -1,5 +1,6 @@
 """`ottla storage check` finds damage in the log dir of a stopped broker, and cuts it out."""
 
+import os
 import subprocess
 
 import pytest
@@ -101,6 +102,23 @@ def test_cuts_only_when_the_answer_is_yes(originals):
     for index, cut in enumerate(cuts):
         assert_consumer_gets_all_but(originals, index, cut)
     assert not rot.lines(node, " ERROR ")
+
+
+@pytest.mark.parametrize("field, said", [("value", "is damaged: offsets"), ("magic", "damaged log ends")])
+def test_reports_damage_when_the_broker_was_killed(originals, field, said):
+    originals.machines.kill(node := originals.machines.nodes[1])
+    damage(node, 0, -1, field)
+    before = segments(node)
+    status, output = check(node)
+    assert status == 1 and said in output, output
+    assert (segments(node) == before) == (field == "value")
+
+
+@pytest.mark.root("changes the owner of a file")
+def test_refuses_root_when_the_broker_is_another_user(originals):
+    os.chown((node := stopped(originals)).data / ".lock", 1234, 1234)
+    status, output = check(node)
+    assert status == 1 and "sudo -u '#1234'" in output, output
 
 
 @pytest.mark.long

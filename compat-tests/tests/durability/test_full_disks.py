@@ -74,6 +74,17 @@ def test_alerts_hold_only_while_the_disk_is_full(new_watched):
     machines.until("the end of both alerts", lambda: alerted() == [set(), set()])
 
 
+def test_starts_when_the_disk_fills_after_a_clean_stop(new_watched):
+    machines = new_watched("1")
+    operator, node = Operator(machines, {}), machines.nodes[1]
+    machines.terminate(node)
+    with (node.data / "other.bin").open("wb", buffering=0) as other, pytest.raises(OSError, match="No space"):
+        while True:
+            other.write(LARGE)
+    machines.boot()
+    assert len(checks.read_to(machines, operator.client, ("small", 0), 1).records) == 1
+
+
 @pytest.mark.parametrize("file_system", ["ext4", pytest.param("xfs", marks=pytest.mark.long)])
 def test_frees_active_segment_when_all_records_are_deleted(new_watched, file_system):
     machines = new_watched("1", file_system=file_system)

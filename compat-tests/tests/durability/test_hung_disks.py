@@ -195,6 +195,17 @@ def test_serves_good_dir_when_hang_is_not_noticed_yet(new_watched):
     scene.assert_recovered()
 
 
+@pytest.mark.long
+def test_applies_metadata_when_a_move_meets_a_hung_dir(new_watched):
+    scene = two_dirs(new_watched, SHORT)
+    move = {"Dirs": [{"Path": str(scene.disk.place), "Topics": [{"Name": "good", "Partitions": [0]}]}]}
+    with scene.disk.frozen(), Connection(scene.victim) as connection:
+        assert error_in(connection.ask("AlterReplicaLogDirs", 1, move)) == KAFKA_STORAGE_ERROR
+        assert error_in(scene.client.ask(scene.other, *requests.create_topic(4, "new", [scene.leads]))) == 0
+        scene.write(("new", 0))
+        assert scene.states()["new", 0][0] == scene.victim.number
+
+
 @pytest.mark.parametrize(
     "is_active, disk, times",
     [

@@ -91,4 +91,4 @@ pub use registry::HostedTopic;
 pub use repair::REPAIR_TAG;
 pub use replica::Replica;
 pub use ticket::Ticket;
-pub use transactions::Verification;
+pub use transactions::{Verification, abort_markers};

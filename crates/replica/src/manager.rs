@@ -435,6 +435,7 @@ impl ReplicaManager {
     /// - `UNKNOWN_TOPIC_OR_PARTITION` if the cluster has no such partition
     /// - `REPLICA_NOT_AVAILABLE` if the replica does not exist here yet
     pub fn alter_log_dir(&self, name: &TopicPartition, path: &str) -> Result<(), ErrorCode> {
+        self.parts.dirs.settle();
         self.hosting.lock().alter_log_dir(name, path)
     }
 

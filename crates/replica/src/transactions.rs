@@ -1,13 +1,15 @@
 //! The begin and the end of transactions in a partition.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
-use ottla_partition::{Marker, Origin, TransactionEnd};
+use bytes::Bytes;
+use ottla_partition::{AbortedTransaction, LeaderEpochs, Marker, Origin, TransactionEnd};
 use ottla_protocol::persisted::control::{ControlType, EndTxnMarker, encode_marker};
-use ottla_records::{BatchBuilder, NO_SEQUENCE, Producer};
-use ottla_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
+use ottla_records::{Batch, BatchBuilder, NO_SEQUENCE, Producer};
+use ottla_storage::{Fault, Log};
+use ottla_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TopicPartition};
 
-use crate::{AppendOptions, Replica, Ticket};
+use crate::{AppendOptions, Replica, Ticket, load};
 
 /// A verification of a transaction by its coordinator (KIP-890). Keep it until the transaction's first batch
 /// is appended.
@@ -64,16 +66,49 @@ impl Replica {
     pub fn end_transaction(
         self: &Arc<Self>,
         (id, epoch): (ProducerId, ProducerEpoch),
-        TransactionEnd { marker, coordinator_epoch }: TransactionEnd,
+        end: TransactionEnd,
         transaction_version: i16,
     ) -> Result<Ticket, ErrorCode> {
-        let kind = if marker == Marker::Commit { ControlType::Commit } else { ControlType::Abort };
-        let value = encode_marker(&EndTxnMarker { coordinator_epoch });
-        let producer = Producer { id, epoch, base_sequence: NO_SEQUENCE };
-        let mut batch = BatchBuilder::new(0).producer(producer).transactional(true).control(true);
-        batch.append(self.clock.wall().0, Some(&kind.key()), Some(&value), &[]);
-        let origin = Origin::Marker { coordinator_epoch, transaction_version };
-        let appended = self.append(&batch.build(), &AppendOptions::coordinator(origin, None));
+        let batch = marker(BatchBuilder::new(0), (id, epoch), end, self.clock.wall().0);
+        let origin = Origin::Marker { coordinator_epoch: end.coordinator_epoch, transaction_version };
+        let appended = self.append(&batch, &AppendOptions::coordinator(origin, None));
         Ok(appended.map_err(|refusal| refusal.code)?.ticket)
     }
+}
+
+fn marker(
+    batch: BatchBuilder,
+    (id, epoch): (ProducerId, ProducerEpoch),
+    end: TransactionEnd,
+    time: i64,
+) -> Bytes {
+    let kind = if end.marker == Marker::Commit { ControlType::Commit } else { ControlType::Abort };
+    let value = encode_marker(&EndTxnMarker { coordinator_epoch: end.coordinator_epoch });
+    let producer = Producer { id, epoch, base_sequence: NO_SEQUENCE };
+    let mut batch = batch.producer(producer).transactional(true).control(true);
+    batch.append(time, Some(&kind.key()), Some(&value), &[]);
+    batch.build()
+}
+
+/// Builds the abort markers at these offsets again, from the stored state of a log's producers. Ordered by offset.
+///
+/// # Errors
+/// [`Fault`] if the store fails.
+pub fn abort_markers(log: &Log, offsets: Range<Offset>) -> Result<Vec<Batch>, Fault> {
+    let (reader, epochs) = (log.reader(), LeaderEpochs::new(log.epochs()));
+    let stored_end = reader.aborted_end();
+    let mut aborted = reader.aborted(offsets.clone(), stored_end)?;
+    aborted.extend(load::replay(log).0.aborted(offsets.start.max(stored_end), offsets.end));
+    aborted.retain(|one| offsets.contains(&one.last_offset));
+    let build = |one: &AbortedTransaction| {
+        let first =
+            reader.batches_from(one.first_offset).next().and_then(Result::ok).map(|batch| batch.header);
+        let first = first.filter(|header| header.producer_id == one.producer_id);
+        let (epoch, time) = first.map_or((0, -1), |header| (header.producer_epoch, header.max_timestamp));
+        let batch =
+            BatchBuilder::new(one.last_offset).leader_epoch(epochs.epoch_of(one.last_offset).unwrap_or(-1));
+        let end = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
+        ottla_records::batches(marker(batch, (one.producer_id, epoch), end, time)).next()?.ok()
+    };
+    Ok(aborted.iter().filter_map(build).collect())
 }

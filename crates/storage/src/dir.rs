@@ -260,6 +260,8 @@ impl LogDir {
         self.shared.deleter.finish();
         start::end(&self.shared.path, &self.shared.store, broker_epoch)?;
         self.shared.store.quiesce();
+        // Other programs may fill the disk before the next start. The stop is clean without the reserve, too.
+        drop(self.allocate_reserve());
         Ok(())
     }
 }

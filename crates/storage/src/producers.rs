@@ -22,11 +22,11 @@ const LATEST: u8 = 0;
 const SYNCED: u8 = 1;
 
 /// Passes the snapshot to the owner, then the batches that came after it. Batches from `quiet_from` on concern no
-/// producer, and are not read a second time.
+/// producer, and are not read a second time. `has_damage` is true if the start has seen a damaged batch.
 pub(crate) fn restore(
     reader: &LogReader,
     known: Option<&Checkpoint>,
-    quiet_from: Offset,
+    (quiet_from, has_damage): (Offset, bool),
     loader: &mut dyn PartitionLoader,
 ) -> Result<(), Fault> {
     let (log_start, log_end) = (reader.log_start(), reader.log_end());
@@ -44,10 +44,10 @@ pub(crate) fn restore(
     let restored = snapshots.latest.as_ref().filter(|(offset, bytes)| loader.restore(*offset, bytes));
     let from = restored.map_or(log_start, |(offset, _)| *offset);
     let whole = restored.is_none();
-    let seen = match known {
-        Some(_) => replay_verified(reader, from..quiet_from, loader)?,
+    let seen = match known.is_some() || has_damage {
+        true => replay_verified(reader, from..quiet_from, loader)?,
         // The start has just read these headers, and no index knows better ones.
-        None => replay(reader, from..quiet_from, loader)?,
+        false => replay(reader, from..quiet_from, loader)?,
     };
     if whole {
         snapshots.latest = (!seen).then(|| (log_end, Bytes::new()));
@@ -143,6 +143,12 @@ fn replay(
         while let Some(header) = reader.header(&mut scanner, &view, at)?
             && header.base_offset < offsets.end
         {
+            let read = |e| Fault::io("read", reader.segment_path(view.handle.base))(e);
+            if header.is_control() && !scanner.is_checksum_valid(at, &header).map_err(read)? {
+                return Ok(
+                    replay_verified(reader, header.base_offset.max(from)..offsets.end, loader)? || seen
+                );
+            }
             if header.next_offset() > from {
                 seen |= pass(reader, (&mut scanner, &view, at), header, loader)?;
             }

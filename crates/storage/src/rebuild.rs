@@ -51,6 +51,8 @@ pub(crate) struct Rebuild<'a> {
     pub(crate) last_of: Vec<(i32, Offset)>,
     /// The verification has read all batches from this offset on, and none of them concerns a producer.
     pub(crate) quiet_from: Offset,
+    /// True if the verification has kept a damaged batch.
+    pub(crate) has_damage: bool,
     /// True while the checkpoint has matched every segment.
     trusts_checkpoint: bool,
     /// True if the files contradict the checkpoint.
@@ -89,6 +91,7 @@ impl<'a> Rebuild<'a> {
             epochs: Vec::new(),
             last_of: Vec::new(),
             quiet_from: 0,
+            has_damage: false,
             trusts_checkpoint: checkpoint.is_some(),
             stale: false,
             window: Vec::new(),
@@ -291,7 +294,7 @@ impl<'a> Rebuild<'a> {
         }))
     }
 
-    /// Verifies the batches from the segment's current size on, up to the first damage.
+    /// Verifies the batches from the segment's current size on, up to a torn end.
     fn check(
         &mut self,
         segment: &mut Segment,
@@ -306,7 +309,8 @@ impl<'a> Rebuild<'a> {
         let path = self.path(segment.base);
         let file = fs::File::open(&path).map_err(Fault::io("open", &path))?;
         // The metadata log can be opened after `LogDir::load`, and its unverified part is small.
-        if checksums && (self.shared.witness.is_doubted() || &*self.partition.topic == METADATA_TOPIC) {
+        let is_metadata = &*self.partition.topic == METADATA_TOPIC;
+        if checksums && (self.shared.witness.is_doubted() || is_metadata) {
             size = witness::drop_cache(&file, &path)?.unwrap_or(size);
         }
         // One large read is faster than the kernel's growing read-ahead. This is only a hint.
@@ -316,7 +320,7 @@ impl<'a> Rebuild<'a> {
         let read = |e| Fault::io("read", &path)(e);
         let torn = loop {
             let position = segment.size;
-            let header = match scanner.at(position).map_err(read)? {
+            let mut header = match scanner.at(position).map_err(read)? {
                 At::Batch(header) => header,
                 At::End => break None,
                 At::Torn(what) => break Some(what),
@@ -328,8 +332,15 @@ impl<'a> Rebuild<'a> {
             if header.base_offset < self.log_end {
                 break Some("an offset is lower than the one before");
             }
-            if checksums && !scanner.is_checksum_valid(position, &header).map_err(read)? {
-                break Some("a checksum is wrong");
+            let is_rotten = checksums && !scanner.is_checksum_valid(position, &header).map_err(read)?;
+            if is_rotten {
+                // Raft repairs the metadata log.
+                let next = scanner.after_rotten(position, &header).map_err(read)?.filter(|_| !is_metadata);
+                let Some(next) = next else { break Some("a checksum is wrong") };
+                // The batch stays for a repair. Reads must verify it, and its timestamp may be wrong.
+                let end = position + header.size_in_bytes() as u64;
+                *segment.handle.recent.lock() = Some(Recent::new(self.shared.clock.monotonic(), end));
+                (header.max_timestamp, self.has_damage) = (next.max_timestamp, true);
             }
             if !segment.note(index, &header, self.config.index_interval_bytes) {
                 break Some("an offset is too high for the segment");
@@ -338,7 +349,7 @@ impl<'a> Rebuild<'a> {
                 self.report.checked_bytes += header.size_in_bytes() as u64;
             }
             self.log_end = header.next_offset();
-            if header.has_producer_id() || header.is_control() {
+            if header.has_producer_id() || header.is_control() || is_rotten {
                 self.quiet_from = self.log_end;
             }
             let (epoch, base) = (header.partition_leader_epoch, header.base_offset);

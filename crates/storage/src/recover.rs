@@ -201,7 +201,7 @@ pub(crate) fn load_one(
     };
     let mut rebuild = Rebuild::new(shared, (partition, &dir), &config, checkpoint.as_ref());
     let loss = rebuild.run(&mut listing, &expected)?.filter(|_| &*partition.topic != METADATA_TOPIC);
-    let (mut report, quiet_from) = (rebuild.report, rebuild.quiet_from);
+    let (mut report, verified) = (rebuild.report, (rebuild.quiet_from, rebuild.has_damage));
     let changed = report.recovered > 0;
     let (last_of, stale) = (std::mem::take(&mut rebuild.last_of), rebuild.stale || loss.is_some());
     let mut state = rebuild.into_state(&listing);
@@ -220,7 +220,7 @@ pub(crate) fn load_one(
     let mut log = Log::new(shared, partition, topic_id, (state, place.future.clone()), config);
     // The loss is stored first, because a new checkpoint hides it.
     log.note_loss(loss).or_else(Fault::unless_temporary)?;
-    producers::restore(&log.reader(), checkpoint.as_ref(), quiet_from, &mut *loader)?;
+    producers::restore(&log.reader(), checkpoint.as_ref(), verified, &mut *loader)?;
     if let Some(stale) = stale {
         // Replace the stale checkpoint now, not at the next regular one. A start in between could mistake new
         // batches at the same offsets for the lost ones.

@@ -3,13 +3,14 @@
 use std::{
     fs::File,
     io::{self, Seek},
+    ops::Range,
     os::unix::fs::FileExt,
     sync::Arc,
 };
 
 use bytes::Bytes;
 use ottla_partition::repair::Copied;
-use ottla_records::{BatchHeader, NO_SEQUENCE, write_empty};
+use ottla_records::{Batch, BatchHeader, NO_SEQUENCE, write_empty};
 use ottla_types::Offset;
 
 use crate::{
@@ -131,11 +132,11 @@ impl Log {
     }
 
     /// Replaces ranges of one segment by batches without records. Their records are lost. `ranges` must be all known
-    /// damage of that segment, in order.
+    /// damage of that segment, in order. Sorted `markers` take their offsets in these ranges.
     ///
     /// # Errors
     /// [`ReadError`] if the disk has no room for a copy of the segment, or fails.
-    pub fn cut_out(&mut self, ranges: &[Damage]) -> Result<(), ReadError> {
+    pub fn cut_out(&mut self, ranges: &[Damage], markers: &[Batch]) -> Result<(), ReadError> {
         let Some(base) = ranges.first().map(|damage| damage.segment) else { return Ok(()) };
         self.restore_files()?;
         if base == self.reader.sealed_end() {
@@ -147,21 +148,39 @@ impl Log {
         let mut next = base.max(self.log_start());
         for damage in ranges {
             copy(&self.reader, next..damage.offsets.start, &mut new)?;
-            let epochs = ottla_partition::LeaderEpochs::new(self.epochs());
-            let epoch = epochs.epoch_of(damage.offsets.start.max(self.log_start())).unwrap_or(-1);
-            new.add(&Unpaced, |out| Ok(Some(write_empty(&header_for(damage, epoch), out))))?;
+            next = damage.offsets.start;
+            for marker in markers.iter().filter(|marker| damage.offsets.contains(&marker.header.base_offset))
+            {
+                self.add_empty(next..marker.header.base_offset, &mut new)?;
+                add(marker, &mut new)?;
+                next = marker.header.next_offset();
+            }
+            self.add_empty(next..damage.offsets.end, &mut new)?;
             next = damage.offsets.end;
         }
         copy(&self.reader, next..end, &mut new)?;
         Ok(new.replace(&Unpaced).map(drop)?)
     }
+
+    fn add_empty(&self, offsets: Range<Offset>, to: &mut SegmentRewrite) -> Result<(), Fault> {
+        if !offsets.is_empty() {
+            let epochs = ottla_partition::LeaderEpochs::new(self.epochs());
+            let epoch = epochs.epoch_of(offsets.start.max(self.log_start())).unwrap_or(-1);
+            to.add(&Unpaced, |out| Ok(Some(write_empty(&header_for(&offsets, epoch), out))))?;
+        }
+        Ok(())
+    }
 }
 
-fn copy(
-    from: &Arc<LogReader>,
-    offsets: std::ops::Range<Offset>,
-    to: &mut SegmentRewrite,
-) -> Result<(), ReadError> {
+fn add(batch: &Batch, to: &mut SegmentRewrite) -> Result<(), Fault> {
+    to.add(&Unpaced, |out| {
+        out.extend_from_slice(&batch.bytes);
+        Ok(Some(batch.header))
+    })?;
+    Ok(())
+}
+
+fn copy(from: &Arc<LogReader>, offsets: Range<Offset>, to: &mut SegmentRewrite) -> Result<(), ReadError> {
     let (mut batches, mut next) = (from.batches_from(offsets.start), offsets.start);
     while next < offsets.end {
         let batch = match batches.next() {
@@ -179,22 +198,19 @@ fn copy(
             Some(Ok(_)) | None => break,
         };
         next = batch.header.next_offset();
-        to.add(&Unpaced, |out| {
-            out.extend_from_slice(&batch.bytes);
-            Ok(Some(batch.header))
-        })?;
+        add(&batch, to)?;
     }
     Ok(())
 }
 
-fn header_for(damage: &Damage, partition_leader_epoch: i32) -> BatchHeader {
+fn header_for(offsets: &Range<Offset>, partition_leader_epoch: i32) -> BatchHeader {
     BatchHeader {
-        base_offset: damage.offsets.start,
+        base_offset: offsets.start,
         batch_length: BatchHeader::MIN_LENGTH,
         partition_leader_epoch,
         crc: 0,
         attributes: 0,
-        last_offset_delta: i32::try_from(damage.offsets.end - damage.offsets.start - 1).unwrap_or(i32::MAX),
+        last_offset_delta: i32::try_from(offsets.end - offsets.start - 1).unwrap_or(i32::MAX),
         base_timestamp: -1,
         max_timestamp: -1,
         producer_id: -1,

@@ -17,6 +17,11 @@ pub(crate) const NOT_FOLLOWED: &str = "no batch follows this one: check the disk
 /// a whole window.
 const SMALL: usize = 2 << 10;
 
+/// Smallest unit that a disk writes, in bytes.
+const SECTOR: u64 = 512;
+/// The end of a sector that was not written, or only in part.
+const ZEROS: [u8; 16] = [0; 16];
+
 /// Content of a segment at some position.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum At {
@@ -145,6 +150,27 @@ impl<'a> Scanner<'a> {
     pub(crate) fn is_followed(&mut self, position: u64, header: &BatchHeader) -> io::Result<bool> {
         let next = position + header.size_in_bytes() as u64;
         Ok(next <= self.end && matches!(self.at(next)?, At::Batch(_) | At::End))
+    }
+
+    /// Returns the next batch's header if a batch with a wrong checksum was once written whole.
+    ///
+    /// A power cut or a failed sync leaves zeros up to the end of a sector. Without such zeros, a sound batch with the
+    /// next offset shows that the bytes have changed later.
+    pub(crate) fn after_rotten(
+        &mut self,
+        position: u64,
+        header: &BatchHeader,
+    ) -> io::Result<Option<BatchHeader>> {
+        let end = position + header.size_in_bytes() as u64;
+        for sector_end in
+            ((position + ZEROS.len() as u64).next_multiple_of(SECTOR)..=end).step_by(SECTOR as usize)
+        {
+            if self.bytes(sector_end - ZEROS.len() as u64, ZEROS.len())? == ZEROS {
+                return Ok(None);
+            }
+        }
+        let At::Batch(next) = self.at(end)? else { return Ok(None) };
+        Ok((next.base_offset == header.next_offset() && self.is_checksum_valid(end, &next)?).then_some(next))
     }
 
     /// Reads the whole batch at `position`.

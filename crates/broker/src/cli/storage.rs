@@ -127,11 +127,11 @@ options:
 
 const CHECK_USAGE: &str = "ottla storage check [-h] [--cut [--yes]] LOG_DIR";
 const CHECK_HELP: &str = "\
-Verifies all records in a log directory of a stopped broker. Exits with 1 if damage is left.
+Verifies all partitions in a log directory of a stopped broker. Exits with 1 if damage is left.
 A running broker repairs damage by itself if another replica has a healthy copy.
 
 options:
-  --cut                  Asks for each damaged range whether to give up its records.
+  --cut                  Asks for each damaged segment whether to give up its damaged records.
   -y, --yes              Answers all questions with yes.
   -h, --help             Prints this help and exits.";
 
@@ -198,6 +198,9 @@ fn check(mut parser: Parser) -> Result<Cli, CliError> {
         }
     }
     let dir = dir.ok_or_else(|| error("argument LOG_DIR is required".into()))?;
+    if yes && !cut {
+        return Err(error("argument --yes needs --cut".into()));
+    }
     Ok(Cli::Check(CheckArgs { dir, cut, yes }))
 }
 

@@ -1,12 +1,15 @@
 //! `ottla storage check`: verifies all logs of a stopped broker, and cuts out damage on request.
 
 use std::{
+    fs,
     io::{self, Write},
+    os::unix::fs::MetadataExt,
+    path::Path,
     process::ExitCode,
     sync::Arc,
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Result, anyhow, bail, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_storage::{Collect, Damage, DirOptions, Fault, Loader, Log, LogDir, MissingLog, PartitionLoader};
 use ottla_types::{Clock, TopicId, TopicPartition};
@@ -43,16 +46,19 @@ pub fn run(args: &CheckArgs, clock: Arc<dyn Clock>) -> ExitCode {
     match check(args, clock) {
         Ok(0) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
-        Err(problem) => ottla_tools::print("", &format!("{problem:#}\n"), 1),
+        Err(problem) => ottla_tools::print("", &format!("{problem}\n"), 1),
     }
 }
 
 /// Returns the number of problems that are left.
 fn check(args: &CheckArgs, clock: Arc<dyn Clock>) -> Result<usize> {
-    let dir = LogDir::open(&args.dir, DirOptions::default(), clock)?;
+    let dir = open(&args.dir, clock)?;
     let found = Found::default();
-    dir.load(&found)?;
+    let removed = dir.load(&found)?.truncated_bytes;
     let (mut problems, mut logs) = (found.problems.into_inner(), found.logs.into_logs());
+    if removed > 0 {
+        problems.push(format!("Removed {removed} bytes of damaged log ends after a crash, as a start does"));
+    }
     let total = logs.iter().map(|log| log.reader().size()).sum();
     let style = ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta} left")?;
     let bar = ProgressBar::new(total).with_style(style);
@@ -73,13 +79,29 @@ fn check(args: &CheckArgs, clock: Arc<dyn Clock>) -> Result<usize> {
         // The epoch promises the controller that no record is missing.
         dir.close(epoch.filter(|_| !has_loss).unwrap_or(-1))?;
     }
-    writeln!(io::stdout(), "Checked {count} logs with {total} bytes. Problems left: {left}")?;
+    writeln!(io::stdout(), "Logs checked: {count}, with {total} bytes. Problems left: {left}")?;
     if left > problems.len() && !args.cut {
         let hint =
             "A running broker copies damaged records from other replicas. Without a healthy copy, use --cut";
         writeln!(io::stdout(), "{hint}")?;
     }
     Ok(left)
+}
+
+fn open(path: &Path, clock: Arc<dyn Clock>) -> Result<LogDir> {
+    let (shown, user) = (path.display(), rustix::process::geteuid());
+    let owner = fs::metadata(path.join(".lock")).map_or(0, |lock| lock.uid());
+    ensure!(
+        !user.is_root() || owner == 0,
+        "The broker of {shown} could not open files that root writes. Run the check with `sudo -u '#{owner}'`"
+    );
+    match LogDir::open(path, DirOptions::default(), clock) {
+        Err(Fault::NotFormatted { .. }) => {
+            bail!("{shown} has no meta.properties. Name one entry of log.dirs")
+        }
+        Err(Fault::Locked { .. }) => bail!("{shown} is locked by another process. Stop its broker first"),
+        opened => Ok(opened?),
+    }
 }
 
 /// Verifies a log. Adds the problems that cannot be cut out.
@@ -119,7 +141,10 @@ fn settle(log: &mut Log, ranges: &[Damage], args: &CheckArgs) -> Result<bool> {
     {
         return Ok(false);
     }
-    log.cut_out(ranges).with_context(|| format!("Cannot cut the damage out of {}", path.display()))?;
+    let markers =
+        ottla_replica::abort_markers(log, ranges[0].offsets.start..ranges[ranges.len() - 1].offsets.end)?;
+    log.cut_out(ranges, &markers)
+        .map_err(|fault| anyhow!("Cannot cut the damage out of {}: {fault}", path.display()))?;
     writeln!(io::stdout(), "{name}: cut the damage out of {}", path.display())?;
     Ok(true)
 }
@@ -127,6 +152,8 @@ fn settle(log: &mut Log, ranges: &[Damage], args: &CheckArgs) -> Result<bool> {
 fn ask(question: &str) -> io::Result<bool> {
     write!(io::stderr(), "{question} [y/N] ")?;
     let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
+    if io::stdin().read_line(&mut answer)? == 0 {
+        writeln!(io::stderr(), "no answer. In a script, use --yes")?;
+    }
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }

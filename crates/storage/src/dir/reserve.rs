@@ -52,6 +52,12 @@ impl LogDir {
     /// # Errors
     /// [`Fault`] if the disk is full or fails.
     pub fn fill_reserve(&self) -> Result<(), Fault> {
+        self.allocate_reserve()?;
+        self.shared.deleter.set_disk_full(false);
+        self.shared.store.resume_compactions()
+    }
+
+    pub(super) fn allocate_reserve(&self) -> Result<(), Fault> {
         let (path, size) = (path(self.path()), self.reserve_size()?);
         let reserved = self.shared.files.with_room(|| {
             let file = fs::File::create(&path).map_err(Fault::io("create", &path))?;
@@ -62,9 +68,8 @@ impl LogDir {
         });
         // An incomplete reserve is useless, so remove it.
         reserved.inspect_err(|_| drop(fs::remove_file(&path)))?;
-        self.shared.deleter.set_disk_full(false);
         self.reserve_inodes();
-        self.shared.store.resume_compactions()
+        Ok(())
     }
 
     /// Reserves inodes for the next start, if the volume has a fixed number and can spare them.

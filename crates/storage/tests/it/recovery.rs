@@ -122,6 +122,25 @@ fn truncates_at_a_flipped_bit() {
     }
 }
 
+/// Only zeros at the end of a sector look like a power cut.
+#[test]
+fn keeps_a_damaged_batch_when_it_is_not_torn() {
+    let files = TestDir::new();
+    let (dir, mut log) = create(&files);
+    let of_ones = |base| batch(base, 0, &[1], &[1; 2000], Producer::NONE, Codec::None).stamped();
+    log.append(&[of_ones(0), of_ones(1), of_ones(2)]).expect("appends");
+    drop((log, dir));
+    for (zeros, end) in [(3000..3001, 3), (2560..3072, 1), (3000..3072, 1)] {
+        let (_temporary, _dir, log, _) = open_copy(&files, |segment| {
+            let mut bytes = fs::read(segment).expect("reads");
+            bytes[zeros].fill(0);
+            fs::write(segment, bytes).expect("writes");
+        });
+        let damaged: Vec<_> = log.reader().damage().into_iter().map(|damage| damage.offsets.start).collect();
+        assert_eq!((log.log_end(), damaged), (end, if end == 3 { vec![1] } else { vec![] }));
+    }
+}
+
 #[test]
 fn truncates_zeros_and_garbage_behind_the_log() {
     let (files, _) = killed();

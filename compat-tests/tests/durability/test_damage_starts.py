@@ -1,0 +1,78 @@
+"""Damage that a start meets: in the newest records of a killed broker, and in the markers of transactions."""
+
+import shutil
+
+import pytest
+
+from harness.clients import rdkafka
+from harness.disks import checks, rot
+from harness.disks.client import Client
+from harness.disks.originals import PLAIN, Originals
+from harness.wire import markers
+from harness.wire.raw import build_batch
+
+pytestmark = pytest.mark.only("ottla", reason="Kafka does not repair damaged segments")
+
+SETTINGS = rot.COLD | rot.NO_SCRUB | markers.UNVERIFIED
+STORE = "__cluster_metadata-2147483647"
+PARTITION, COMMITTED = ("t", 0), [b"0", b"2", b"4", b"end"]
+
+
+def test_keeps_all_records_when_killed_replicas_have_damage(tmp_path):
+    """No checkpoint has these records, so each start must tell the damage from a torn end."""
+    with rot.Rotting(tmp_path, "3", rot.NO_SCRUB) as machines:
+        originals = Originals(machines)
+        partitions = originals.create(PLAIN, [[1, 2, 3]])
+        originals.write(partitions, 12)
+        originals.until_stored(partitions)
+        machines.kill(*machines.brokers)
+        for node in machines.brokers:
+            rot.spots(*node.segments(PLAIN))[2 * node.number].flip("value")
+        machines.boot()
+        originals.until_healed(partitions)
+
+
+def damage_abort_marker(machines: rot.Rotting) -> None:
+    """Commits and aborts in turn. Then stops node 1, and damages its first abort marker in a sealed segment."""
+    client, node = Client(machines), machines.nodes[1]
+    client.create("t", [list(machines.nodes)], {"internal.segment.bytes": "2000"})
+    checks.until_in_sync(machines, client, {"t"})
+    for number in range(6):
+        client.insist(PARTITION, *markers.record("t", 70, number, bytes(600), b"%d" % number))
+        client.insist(PARTITION, *markers.marker("t", 70, number % 2 == 0))
+    client.produce(PARTITION, build_batch([b"end"]))
+    machines.terminate(node)
+    # The last byte of the producer id.
+    spot = rot.spots(node.segments("t")[0])[3]
+    rot.flip(spot.file, spot.position + 50)
+
+
+def committed(machines: rot.Rotting) -> list[bytes]:
+    return [message.value() for message in rdkafka.read_all(machines.bootstrap, "t")]
+
+
+def test_hides_aborted_record_when_marker_and_store_rot(tmp_path):
+    with rot.Rotting(tmp_path, "3", SETTINGS) as machines:
+        damage_abort_marker(machines)
+        node, client = machines.nodes[1], Client(machines)
+        shutil.rmtree(node.data / STORE)
+        machines.boot()
+        machines.until_logged(node, "t-0: repaired offsets 3 to 3")
+        checks.until_in_sync(machines, client, {"t"})
+        client.insist((), "ElectLeaders", 1, {"ElectionType": 0, "TopicPartitions": None})
+        machines.until("node 1 to lead", lambda: client.partitions(node, "t")[PARTITION]["LeaderId"] == 1)
+        assert committed(machines) == COMMITTED
+
+
+def test_keeps_transactions_when_an_abort_marker_is_cut(tmp_path):
+    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+        damage_abort_marker(machines)
+        node = machines.nodes[1]
+        assert node.storage("check", "--cut", "--yes", str(node.data)).returncode == 0
+        machines.boot()
+        assert committed(machines) == COMMITTED
+        # Without its store, the node knows only the segments, like a new follower.
+        machines.terminate(node)
+        shutil.rmtree(node.data / STORE)
+        machines.boot()
+        assert committed(machines) == COMMITTED
