@@ -9,6 +9,8 @@ from bench.run import Run, Single
 
 #: The seconds between two syncs of rolled segments by Ottla's flusher.
 FLUSH_INTERVAL = 30
+#: The seconds for which Ottla serves written or verified records without a check.
+VERIFY_INTERVAL = 30
 
 
 def start(run: Run) -> None:
@@ -64,6 +66,10 @@ def throughput(run: Run) -> None:
             if "partitions" in arguments:
                 node.load("partitions", topic=arguments["topic"], partitions=arguments["partitions"])
             run.record_throughput(f"produce {name}", node.load("produce", **arguments))
+            if arguments["topic"] == "pall":
+                written = time.monotonic()
+        if not run.is_kafka:
+            time.sleep(max(0, written + VERIFY_INTERVAL - time.monotonic()))
         cold = system.drop_caches()
         first = node.load("consume", topic="pall", **large)
         if cold:
