@@ -63,6 +63,15 @@ class Operator:
         return requests.only_partition(answer, "bulk")["LowWatermark"]
 
 
+def fill_with_other_file(node, leave: int) -> None:
+    """Takes the space that only root may use, too. Then frees up to `leave` bytes."""
+    with (node.data / "other.bin").open("wb", buffering=0) as other:
+        with pytest.raises(OSError, match="No space"):
+            while True:
+                other.write(LARGE)
+        other.truncate(max(0, other.tell() - leave))
+
+
 def test_alerts_hold_only_while_the_disk_is_full(new_watched):
     machines = new_watched("1")
     operator, node = Operator(machines, {}), machines.nodes[1]
@@ -74,13 +83,28 @@ def test_alerts_hold_only_while_the_disk_is_full(new_watched):
     machines.until("the end of both alerts", lambda: alerted() == [set(), set()])
 
 
+@pytest.mark.long
+def test_deletes_topics_when_no_metadata_snapshot_fits(new_watched):
+    snapshots = {"metadata.log.max.record.bytes.between.snapshots": "8192", "metadata.max.retention.bytes": "1"}
+    machines = new_watched("1", overrides=snapshots)
+    operator, node = Operator(machines, {}), machines.nodes[1]
+    # Each topic adds 30 KB to a snapshot.
+    large = {"leader.replication.throttled.replicas": ",".join(f"{number}:1" for number in range(4400))}
+    for number in range(100):
+        operator.client.create(f"large{number}", [[1]], large)
+    operator.fill()
+    fill_with_other_file(node, leave=2_000_000)
+    operator.configure(large)
+    machines.until("a line about the snapshot", lambda: "The metadata snapshot is left out" in node.log)
+    operator.client.delete("bulk")
+    operator.until_accepted()
+
+
 def test_starts_when_the_disk_fills_after_a_clean_stop(new_watched):
     machines = new_watched("1")
     operator, node = Operator(machines, {}), machines.nodes[1]
     machines.terminate(node)
-    with (node.data / "other.bin").open("wb", buffering=0) as other, pytest.raises(OSError, match="No space"):
-        while True:
-            other.write(LARGE)
+    fill_with_other_file(node, leave=0)
     machines.boot()
     assert len(checks.read_to(machines, operator.client, ("small", 0), 1).records) == 1
 

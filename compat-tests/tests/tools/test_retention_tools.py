@@ -70,7 +70,7 @@ def test_deletes_records_as_kafka_does(new_broker, tools, tmp_path):
     delete(("kept", 0, 3), ("kept", 1, -1))
     delete(("kept", 0, 2))
     until("the segments to go", lambda: len(broker.segments("kept")) == 2)
-    # Only Ottla removes an active segment without records (docs/differences.md). After another record, Kafka does so, too.
+    # Only Ottla removes a purged active segment (docs/differences.md). After another record, Kafka does so, too.
     append(broker, "kept", 1, partition=1)
     until("the segments to go", lambda: [int(file.stem) for file in broker.segments("kept", 1)] == [2])
     sizes()

@@ -185,10 +185,9 @@ pub(crate) fn add(dir: &Path, id: SnapshotId, batches: &[Bytes]) -> Result<(), F
     // Kafka uses the same name for unfinished checkpoints, and deletes them at start.
     let part = path.with_extension("checkpoint.part");
     let mut file = File::create(&part).map_err(fault(&part))?;
-    for batch in batches {
-        file.write_all(batch).map_err(fault(&part))?;
-    }
-    file.sync_all().map_err(fault(&part))?;
+    let written = batches.iter().try_for_each(|batch| file.write_all(batch)).and_then(|()| file.sync_all());
+    // A part must not keep a disk full.
+    written.map_err(fault(&part)).inspect_err(|_| drop(fs::remove_file(&part)))?;
     fs::rename(&part, &path).map_err(fault(&path))?;
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(fault(dir))
 }

@@ -59,6 +59,10 @@ pub trait Files: Send + 'static {
     fn size(&self, id: SnapshotId) -> Result<u64, Fault>;
     /// Writes a snapshot atomically and syncs it.
     fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault>;
+    /// Same as [`write`](Self::write), but waits for room on a full disk.
+    fn write_needed(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault> {
+        self.write(id, batches)
+    }
     /// Deletes a snapshot.
     fn remove(&mut self, id: SnapshotId) -> Result<(), Fault>;
     /// Takes a damaged snapshot out of use, and logs the reason `why`.
@@ -88,7 +92,7 @@ impl Disk {
     /// log's own flag ([`SegmentLog::stopping`](crate::SegmentLog::stopping)).
     pub fn new(store: Store, log: impl MetadataLog, dir: PathBuf, stopping: Arc<AtomicBool>) -> Self {
         let keys = Box::new(StoreKeys(store, Arc::clone(&stopping)));
-        Self { keys, log: Box::new(log), files: Box::new(DirFiles(dir)), stopping }
+        Self { keys, log: Box::new(log), files: Box::new(DirFiles(dir, Arc::clone(&stopping))), stopping }
     }
 }
 
@@ -123,13 +127,13 @@ impl Keys for StoreKeys {
 }
 
 /// Repeats a write until the disk has room or the node stops. The quorum cannot continue without the write.
-pub(crate) fn wait_for_room<T>(
+pub(crate) fn wait_for_room<T, E: Into<Fault>>(
     stopping: &AtomicBool,
-    mut write: impl FnMut() -> Result<T, ottla_storage::Fault>,
+    mut write: impl FnMut() -> Result<T, E>,
 ) -> Result<T, Fault> {
     let mut is_reported = false;
     loop {
-        match write() {
+        match write().map_err(Into::into) {
             Err(fault) if fault.is_disk_full() && !stopping.load(Ordering::Relaxed) => {
                 if !is_reported {
                     tracing::error!("The metadata quorum waits for disk space: {fault}");
@@ -137,13 +141,13 @@ pub(crate) fn wait_for_room<T>(
                 }
                 std::thread::sleep(FULL_DISK_PAUSE);
             }
-            done => return Ok(done?),
+            done => return done,
         }
     }
 }
 
-/// Files in the metadata log's directory.
-struct DirFiles(PathBuf);
+/// Files in the metadata log's directory, and [`Disk::stopping`].
+struct DirFiles(PathBuf, Arc<AtomicBool>);
 
 impl Files for DirFiles {
     fn snapshots(&self) -> Result<Vec<SnapshotId>, Fault> {
@@ -160,6 +164,10 @@ impl Files for DirFiles {
 
     fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault> {
         checkpoint::add(&self.0, id, batches)
+    }
+
+    fn write_needed(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault> {
+        wait_for_room(&self.1, || checkpoint::add(&self.0, id, batches))
     }
 
     fn remove(&mut self, id: SnapshotId) -> Result<(), Fault> {

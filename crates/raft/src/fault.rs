@@ -83,6 +83,17 @@ pub enum Fault {
 }
 
 impl Fault {
+    /// True if the write can be repeated when the disk has room.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        use std::io::ErrorKind::{QuotaExceeded, StorageFull};
+        match self {
+            Self::Storage(fault) => fault.is_disk_full(),
+            Self::File { source, .. } => matches!(source.kind(), StorageFull | QuotaExceeded),
+            _ => false,
+        }
+    }
+
     /// Returns the message without the remedy, for a member that repairs the damage by itself.
     pub(crate) fn problem(&self) -> String {
         match self {

@@ -195,7 +195,14 @@ impl Store {
         let batches = batches.collect::<Result<Vec<_>, _>>();
         let batches = batches.map_err(|why| Fault::InvalidRecords { offset: id.end_offset, why })?;
         self.log.sync()?;
-        checkpoint::write(&self.dir, id, &checkpoint::assemble(quorum, batches, at, at))?;
+        match checkpoint::write(&self.dir, id, &checkpoint::assemble(quorum, batches, at, at)) {
+            Err(fault) if fault.is_disk_full() => {
+                tracing::warn!("The metadata snapshot is left out until the next one is due: {fault}");
+                self.since_snapshot = 0;
+                return Ok(());
+            }
+            written => written?,
+        }
         self.log.advance_start(id.end_offset)?;
         (self.snapshot, self.since_snapshot) = (Some(id), 0);
         info!("Wrote the metadata snapshot {}-{}", id.end_offset, id.epoch);
@@ -255,7 +262,10 @@ impl Store {
             Ok(applied) => applied,
             Err(e) => return Ok(Err(format!("The controller sent a snapshot that cannot be read: {e}"))),
         };
-        checkpoint::write(&self.dir, id, &[whole])?;
+        match checkpoint::write(&self.dir, id, &[whole]) {
+            Err(fault) if fault.is_disk_full() => return Ok(Err(format!("The disk is full: {fault}"))),
+            written => written?,
+        }
         self.log.reset(id.end_offset)?;
         (self.applied, self.snapshot, self.since_snapshot) = (applied, Some(id), 0);
         Ok(Ok(()))

@@ -108,7 +108,15 @@ impl<M: Machine> Core<M> {
             return Ok(());
         }
         self.log.sync()?;
-        self.files.write(id, &batches)?;
+        match self.files.write(id, &batches) {
+            // The log has all records. A wait would block the deletions that make room.
+            Err(fault) if fault.is_disk_full() => {
+                tracing::warn!("The metadata snapshot is left out until the next one is due: {fault}");
+                self.snapshots.bytes = 1;
+                return Ok(());
+            }
+            written => written?,
+        }
         (self.snapshots.newest, self.snapshots.bytes) = (Some(id), 0);
         self.retain(ctx.wall)
     }
