@@ -91,6 +91,8 @@ enum Stage {
     Copying(Millis),
     /// Only a new log can help.
     Unrepairable,
+    /// The replica has just begun to withdraw, to start over from this healthy broker.
+    Withdrawing(NodeId),
     /// The replica withdraws since this time, to start over from this healthy broker.
     Leaving(NodeId, Millis),
     /// The replica fetches its log again.
@@ -142,6 +144,12 @@ impl Repair {
                     None => self.fail(now),
                 }
             }
+            // This withdrawal is an older one, and the return from it may be on its way.
+            Stage::Withdrawing(_) if facts.is_withdrawn => self.fail(now),
+            Stage::Withdrawing(source) => {
+                self.stage = Stage::Leaving(source, now);
+                poll
+            }
             Stage::Leaving(_, since) if !facts.is_withdrawn && now.since(since) < CONTROLLER_MS => poll,
             // Another replica leads. If it is damaged, it gives up leadership at its next attempt.
             Stage::Leaving(source, since)
@@ -183,7 +191,9 @@ impl Repair {
     /// Notes the result of [`Step::ReadSource`]. Without a healthy source, the replica keeps its records.
     pub fn source_read(&mut self, now: Millis, source: NodeId, is_healthy: bool) {
         if is_healthy {
-            (self.stage, self.withdraws) = (Stage::Leaving(source, now), true);
+            self.stage =
+                if self.withdraws { Stage::Leaving(source, now) } else { Stage::Withdrawing(source) };
+            self.withdraws = true;
         } else if matches!(self.stage, Stage::Leaving(..)) {
             self.reread = self.after_pause(now);
         } else {
@@ -267,6 +277,15 @@ mod tests {
         repair.next(NOW, &Facts { has_loss: true, ..WITHDRAWN });
         assert!(repair.withdraws());
         assert_eq!((repair.next(NOW, &WITHDRAWN), repair.withdraws()), (Step::Done, false));
+    }
+
+    #[test]
+    fn keeps_its_log_when_the_withdrawal_is_an_older_one() {
+        let follows = Facts { leader: 2, ..LEADS };
+        let mut repair = with_other_bytes(&follows);
+        assert_eq!(repair.next(NOW, &follows), Step::ReadSource(2));
+        repair.source_read(NOW, 2, true);
+        assert_eq!((repair.next(NOW, &WITHDRAWN), repair.withdraws()), (Step::Wait(Millis(1000)), false));
     }
 
     #[test]

@@ -110,6 +110,8 @@ impl Repairs {
     fn advance(&self, replica: &Arc<Replica>, case: &mut Case) -> Option<Millis> {
         let registry = &self.parts.registry;
         while !self.is_stopped() {
+            // A withdrawal begins before the image is read. So no return is sent after the image that the rules see.
+            self.parts.assignments.set_withdrawn(replica, Withdrawal::Repair, case.repair.withdraws());
             let (now, image) = (registry.clock.ticks(), registry.image());
             if replica.is_offline() {
                 return (!replica.place().dir.is_offline()).then(|| now.plus(PAUSE_MS));
