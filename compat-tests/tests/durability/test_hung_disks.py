@@ -196,6 +196,35 @@ def test_serves_good_dir_when_hang_is_not_noticed_yet(new_watched):
 
 
 @pytest.mark.long
+def test_cleans_good_dir_when_cleaning_meets_a_hung_dir(new_watched):
+    """Retention and compaction each have work on the hung disk, before the watchdog notices it."""
+    often = {
+        "log.retention.check.interval.ms": "100",
+        "log.initial.task.delay.ms": "0",
+        "log.cleaner.backoff.ms": "100",
+    }
+    machines = new_watched("1", overrides=often | {HANG_TIMEOUT: "5000"}, two_dirs=(1,))
+    node, client = machines.nodes[1], Client(machines)
+    disk = machines.second_disks[node]
+    policies = {"old": {"retention.ms": "1"}, "keyed": {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"}}
+    for place, prefix in ((disk.place, "hung"), (node.data, "good")):
+        for kind in policies:
+            client.create(topic := f"{prefix}-{kind}", [[1]], {"internal.segment.bytes": "1024"})
+            log_dirs.move(node, topic, [0], place)
+            for _ in range(5):
+                client.produce((topic, 0), build_batch([bytes(600)], key=b"same"))
+    # Time alone makes the work due, because a change of settings would wait for the watchdog.
+    for prefix, delay in (("hung", "3000"), ("good", "8000")):
+        view.configure(node, view.TOPIC_CONFIGS, f"{prefix}-old", {"retention.ms": delay})
+        view.configure(
+            node, view.TOPIC_CONFIGS, f"{prefix}-keyed", policies["keyed"] | {"min.compaction.lag.ms": delay}
+        )
+    with disk.frozen():
+        for line in ("compacted a log partition=good-keyed-0", "deleted old segments partition=good-old-0"):
+            machines.until(line, lambda: line in node.log)
+
+
+@pytest.mark.long
 def test_applies_metadata_when_a_move_meets_a_hung_dir(new_watched):
     scene = two_dirs(new_watched, SHORT)
     move = {"Dirs": [{"Path": str(scene.disk.place), "Topics": [{"Name": "good", "Partitions": [0]}]}]}

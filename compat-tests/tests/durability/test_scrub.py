@@ -74,3 +74,21 @@ def test_scrub_continues_when_killed_after_a_minute(machines, sizes):
     metric = start(machines, 1 << 30)
     machines.until("the end of the pass", lambda: metric(PASSES))
     assert metric(SCRUBBED) == sum(sizes[2:])
+
+
+def test_scrub_continues_when_broker_has_stopped_cleanly(machines, sizes):
+    metric = start(machines, ONE_SEGMENT)
+    machines.until("a step", lambda: metric(SCRUBBED))
+    machines.terminate(machines.nodes[1])
+    metric = start(machines, 1 << 30)
+    machines.until("the end of the pass", lambda: metric(PASSES))
+    assert metric(SCRUBBED) == sum(sizes[1:])
+
+
+def test_keeps_verified_share_when_broker_restarts(machines, sizes):
+    metric = start(machines, ONE_SEGMENT)
+    machines.until("a step", lambda: metric(SCRUBBED))
+    machines.terminate(machines.nodes[1])
+    metric = start(machines, ONE_SEGMENT)
+    machines.until("a step", lambda: metric(SCRUBBED))
+    machines.until("the share", lambda: metric(PROGRESS) == pytest.approx(sum(sizes[:2]) / sum(sizes)))

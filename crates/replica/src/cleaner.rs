@@ -102,12 +102,12 @@ impl Taken {
     /// Takes a log, unless another thread has it or it moves to another log dir. A truncation would change
     /// the assessment, so the lock is held until the segments are listed.
     fn new(replica: &Replica, now: Millis) -> Option<Self> {
-        replica.with(|owned| {
+        replica.with_unless(DiskState::Stalls, |owned| {
             let dirtiness = dirtiness(replica, now).filter(|found| found.due && is_free(owned))?;
             let ends = Arc::clone(owned.cleaning.insert(Arc::default()));
             let place = Arc::clone(&replica.place());
             Some(Self { segments: place.reader.sealed_segments(dirtiness.end), place, dirtiness, ends })
-        })
+        })?
     }
 }
 
@@ -159,8 +159,11 @@ impl Cleaner {
         let mut busy_since = None;
         loop {
             let config = self.registry.config().cleaner.clone();
-            let threads = usize::try_from(config.threads).unwrap_or(0);
-            if let Err(error) = self.add_thread(threads) {
+            let wanted = usize::try_from(config.threads).unwrap_or(0);
+            // A hung disk may hold all threads. So a spare one waits, if there are other disks.
+            let hung = self.dirs.opened().iter().filter(|dir| dir.hangs()).count();
+            let threads = if wanted == 0 { 0 } else { wanted + hung };
+            if let Err(error) = self.add_thread(threads + usize::from(self.dirs.opened().len() > 1)) {
                 tracing::warn!(%error, "cannot start another log cleaner thread");
             }
             // `log.cleaner.threads` can change while the broker runs. Surplus threads only wait. With 0 threads,
@@ -214,8 +217,16 @@ impl Cleaner {
 
     fn take_dirtiest(&self) -> Option<(Arc<Replica>, Taken)> {
         let (now, wall) = (self.registry.clock.ticks(), self.registry.clock.wall());
-        let (mut due, listed) = (self.due.lock(), self.backlog.lock().listed);
-        if due.is_empty() || now.since(listed) >= self.registry.config().cleaner.backoff_ms {
+        let is_old = now.since(self.backlog.lock().listed) >= self.registry.config().cleaner.backoff_ms;
+        let lists = is_old || self.due.lock().is_empty();
+        if lists {
+            // No lock is held here, because a disk may begin to hang.
+            for dir in self.dirs.online().filter(|dir| dir.activity.state() == DiskState::Answers) {
+                dir.check(dir.storage.write_cleaned_offsets());
+            }
+        }
+        let mut due = self.due.lock();
+        if lists {
             *due = self.list_due(now, wall);
         }
         while let Some((_, id)) = due.pop() {
@@ -227,12 +238,8 @@ impl Cleaner {
         None
     }
 
-    /// Lists the logs that are due. Also writes the offsets up to which logs are cleaned. Runs at intervals
-    /// and not for each cleaning, because there can be many logs.
+    /// Lists the logs that are due. Runs at intervals and not for each cleaning, because there can be many logs.
     fn list_due(&self, now: Millis, wall: Millis) -> Vec<(f64, TopicPartitionId)> {
-        for dir in self.dirs.online().filter(|dir| dir.activity.state() == DiskState::Answers) {
-            dir.check(dir.storage.write_cleaned_offsets());
-        }
         let failed = {
             let (failed, by_id) = (&mut self.backlog.lock().failed, |id| self.registry.by_id(id));
             failed
@@ -246,7 +253,9 @@ impl Cleaner {
             let id = replica.id();
             let found = dirtiness(replica, wall)?;
             max_ratio = f64::max(max_ratio, found.ratio);
-            let wanted = found.due && !failed.contains_key(&id) && replica.with(|owned| is_free(owned));
+            let wanted = found.due
+                && !failed.contains_key(&id)
+                && replica.with_unless(DiskState::Stalls, |owned| is_free(owned)) == Some(true);
             wanted.then_some((found.ratio, id))
         };
         let mut due: Vec<_> = replicas.filter_map(due).collect();

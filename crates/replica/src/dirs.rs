@@ -54,12 +54,15 @@ pub(crate) struct Threads {
     pub(crate) upkeep: Worker,
     pub(crate) flusher: Worker,
     pub(crate) scrub: Worker,
+    pub(crate) retention: Worker,
     probe: Worker,
 }
 
 impl Threads {
     pub(crate) fn stop(&self) {
-        [&self.upkeep, &self.flusher, &self.scrub, &self.probe].into_iter().for_each(Worker::stop);
+        [&self.upkeep, &self.flusher, &self.scrub, &self.retention, &self.probe]
+            .into_iter()
+            .for_each(Worker::stop);
     }
 }
 

@@ -84,12 +84,12 @@ impl ReplicaManager {
     fn start_threads(&self) -> std::io::Result<()> {
         for (dir, upkeep) in self.parts.dirs.opened().iter().zip(&self.upkeep) {
             upkeep.start()?;
+            upkeep.retention.start()?;
             flusher::start(dir, Arc::clone(&self.parts.registry))?;
             scrub::start(dir, &self.parts)?;
         }
         watchdog::start(&self.watchdog, self.parts.clone())?;
-        self.cleaner.start()?;
-        self.parts.retention.start()
+        self.cleaner.start()
     }
 
     /// Closes all logs and marks the dirs as clean. Pending syncs are completed first. Later requests find no
@@ -122,7 +122,7 @@ impl ReplicaManager {
         self.watchdog.stop();
         self.parts.dirs.opened().iter().for_each(|dir| dir.threads.stop());
         self.cleaner.stop();
-        self.parts.retention.stop();
+
         self.parts.dirs.opened().iter().for_each(|dir| dir.syncer.stop());
     }
 
@@ -435,8 +435,12 @@ impl ReplicaManager {
     /// - `UNKNOWN_TOPIC_OR_PARTITION` if the cluster has no such partition
     /// - `REPLICA_NOT_AVAILABLE` if the replica does not exist here yet
     pub fn alter_log_dir(&self, name: &TopicPartition, path: &str) -> Result<(), ErrorCode> {
-        self.parts.dirs.settle();
         self.hosting.lock().alter_log_dir(name, path)
+    }
+
+    /// Waits until each disk has answered a probe, or hangs. Moves after this call do not wait for a hung disk.
+    pub fn probe_dirs(&self) {
+        self.parts.dirs.settle();
     }
 
     /// Waits until the controller knows the log dirs of all replicas (KIP-858).
@@ -453,7 +457,7 @@ impl ReplicaManager {
 
     /// Deletes old segments now, as the periodic check does. Tests with their own clock can call it.
     pub fn delete_old_segments(&self) {
-        self.parts.retention.check_now();
+        self.upkeep.iter().for_each(|upkeep| upkeep.retention.check_now());
     }
 
     /// Compacts all logs that are due, as the cleaner threads do. Tests with their own clock can call it.

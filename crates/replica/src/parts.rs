@@ -13,7 +13,6 @@ use crate::{
     leaderless::Leaderless,
     moves::Moves,
     registry::Registry,
-    retention::Retention,
     throttle::Throttles,
 };
 
@@ -33,7 +32,7 @@ pub(crate) struct Parts {
     pub(crate) assignments: Arc<Assignments>,
     /// Moves of replicas between log dirs.
     pub(crate) moves: Arc<Moves>,
-    pub(crate) retention: Arc<Retention>,
+
     /// Fetchers, which follow leaders.
     pub(crate) replication: Arc<Replication>,
 }
@@ -49,7 +48,7 @@ impl Parts {
             in_sync: Arc::new(InSync::new(Arc::clone(&registry), Arc::clone(&options.metrics))),
             leaderless: Arc::new(Leaderless::new(Arc::clone(&registry))),
             moves: Arc::new(Moves::new(Arc::clone(&registry), Arc::clone(&assignments))),
-            retention: Arc::new(Retention::new(Arc::clone(&registry))),
+
             replication: Arc::new(Replication::new(Arc::clone(&registry), Arc::clone(&throttles))),
             registry,
             throttles,

@@ -1,4 +1,4 @@
-//! Deletes old segments (`cleanup.policy=delete`), on a thread of its own.
+//! Deletes old segments (`cleanup.policy=delete`), on one thread for each log dir.
 //!
 //! The rules are in `ottla_partition::retention`. Leaders and followers delete their own segments. A check of
 //! all logs reads only memory. Long checks are followed by long pauses, so checks take about one percent of
@@ -6,9 +6,12 @@
 //!
 //! The files of a segment are renamed to `.deleted` at once, and removed after `file.delete.delay.ms`.
 
-mod files;
-
-use std::{collections::HashMap, io, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    io,
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_config::TopicConfig;
 use ottla_partition::retention::{Expired, RetentionLimits, StoredLog, StoredSegment};
@@ -16,80 +19,97 @@ use ottla_storage::{DetachedHead, LogReader, SegmentInfo};
 use ottla_types::{Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 
-use self::files::DeletedFiles;
-use crate::{
-    DiskState, Replica,
-    dirs::Dir,
-    registry::Registry,
-    replica::Owned,
-    worker::{Alarm, Worker},
-};
+use crate::{DiskState, Replica, dirs::Dir, registry::Registry, replica::Owned, worker::Alarm};
 
 /// The pause after a check is at least this many times as long as the check.
 const PAUSE_FACTOR: u32 = 100;
 /// Longest pause that a long check causes. A check also takes long if it waits for a lock or a stalled disk.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
-/// Deletes old segments.
+/// Deletes the old segments of one log dir.
 pub(crate) struct Retention {
     registry: Arc<Registry>,
+    dir: Arc<Dir>,
     checks: Mutex<Checks>,
     files: Mutex<DeletedFiles>,
     /// Segments whose timestamps in the future were logged.
     warned: Mutex<HashMap<TopicPartitionId, Offset>>,
-    thread: Worker,
+}
+
+/// Files of deleted segments that wait for their removal.
+#[derive(Default)]
+struct DeletedFiles {
+    /// Segments by the time of their removal, and then by the order of their arrival.
+    segments: BTreeMap<(Millis, u64), DetachedHead>,
+    /// Number of segments that were ever added.
+    added: u64,
+}
+
+impl DeletedFiles {
+    /// Adds files that must be removed at the time `at`.
+    fn add(&mut self, at: Millis, head: DetachedHead) {
+        for segment in head.by_segment() {
+            self.segments.insert((at, self.added), segment);
+            self.added += 1;
+        }
+    }
+
+    /// Returns the earliest time of a removal.
+    fn next_time(&self) -> Option<Millis> {
+        self.segments.first_key_value().map(|((at, _), _)| *at)
+    }
 }
 
 /// Times of the next check.
 struct Checks {
     next: Millis,
-    /// Earliest time of the next check if a disk is full.
+    /// Earliest time of the next check if the disk is full.
     earliest: Millis,
 }
 
 impl Retention {
-    pub(crate) fn new(registry: Arc<Registry>) -> Self {
+    pub(crate) fn new(registry: Arc<Registry>, dir: Arc<Dir>) -> Self {
         let now = registry.clock.ticks();
         let next = now.plus(registry.config().dirs.log_initial_task_delay_ms);
         Self {
             registry,
+            dir,
             checks: Mutex::new(Checks { next, earliest: now }),
             files: Mutex::default(),
             warned: Mutex::default(),
-            thread: Worker::default(),
         }
     }
 
-    /// Starts the thread.
+    /// Starts the thread. After its end, the next start removes the files that are still there.
     pub(crate) fn start(self: &Arc<Self>) -> io::Result<()> {
-        let (retention, alarm) = (Arc::clone(self), Arc::clone(&self.thread.alarm));
-        self.thread.start("log-retention", move || while alarm.sleep(retention.run(&alarm)) {})
+        let retention = Arc::clone(self);
+        let name = format!("log-retention-{}", self.dir.number);
+        self.dir.threads.retention.start(&name, move || while retention.alarm().sleep(retention.run()) {})
     }
 
-    /// Ends the thread. The next start removes the files that are still there.
-    pub(crate) fn stop(&self) {
-        self.thread.stop();
+    fn alarm(&self) -> &Alarm {
+        &self.dir.threads.retention.alarm
     }
 
     /// Deletes old segments now, and removes the files whose delay is over.
     pub(crate) fn check_now(&self) {
-        self.delete_old_segments(&self.thread.alarm);
+        self.delete_old_segments();
         while self.remove_next_files() {}
     }
 
-    /// Checks as soon as possible, because a disk is full.
+    /// Checks as soon as possible, because the disk is full.
     pub(crate) fn make_room(&self) {
         let mut checks = self.checks.lock();
         checks.next = checks.next.min(checks.earliest);
         drop(checks);
-        self.thread.alarm.ring();
+        self.alarm().ring();
     }
 
     /// Does the work that is due. Returns the time until the next run.
-    fn run(&self, alarm: &Alarm) -> Duration {
+    fn run(&self) -> Duration {
         let clock = &self.registry.clock;
         if self.checks.lock().next <= clock.ticks() {
-            let took = self.delete_old_segments(alarm);
+            let took = self.delete_old_segments();
             let now = clock.ticks();
             let interval_ms = self.registry.config().dirs.log_retention_check_interval_ms;
             let earliest = now.plus(pause_ms_after(took));
@@ -103,12 +123,12 @@ impl Retention {
     }
 
     /// Deletes the old segments of all logs. Returns the duration of the check without the deletions.
-    fn delete_old_segments(&self, alarm: &Alarm) -> Duration {
-        let clock = &self.registry.clock;
+    fn delete_old_segments(&self) -> Duration {
+        let (clock, alarm) = (&self.registry.clock, self.alarm());
         let (started, wall) = (clock.monotonic(), clock.wall());
         let (mut due, mut warned) = (Vec::new(), self.warned.lock());
         let before = std::mem::take(&mut *warned);
-        self.registry.each(|replica| {
+        self.registry.each_in(&self.dir, |replica| {
             let check = |log: &StoredLog<'_>, limits| {
                 (log.expired(limits, wall), log.waits_for_future(limits, wall).copied())
             };
@@ -128,22 +148,21 @@ impl Retention {
         });
         drop(warned);
         let took = clock.monotonic().saturating_sub(started);
-        // All log starts move first, so that one sync serves all logs of a dir.
+        // All log starts move first, so that one sync serves all logs.
         due.retain(|replica| !alarm.is_stopped() && replica.expire(wall).is_some());
         for replica in due {
             if alarm.is_stopped() {
                 break;
             }
-            if let Some((dir, head)) = replica.detach_expired() {
+            if let Some(head) = replica.detach_expired(&self.dir) {
                 let at = clock.ticks().plus(replica.settings.load().file_delete_delay_ms);
-                self.files.lock().add(&dir, at, head);
+                self.files.lock().add(at, head);
             }
         }
         took
     }
 
-    /// Removes the files whose delay is over, until the next check is due. Freeing the space of one disk takes
-    /// time, and another disk may be full meanwhile.
+    /// Removes the files whose delay is over, until the next check is due. Freeing space takes time.
     fn remove_files(&self) {
         while self.remove_next_files() && self.registry.clock.ticks() < self.checks.lock().next {}
     }
@@ -151,11 +170,14 @@ impl Retention {
     /// Removes the files of one segment: on a full disk at once, otherwise when their delay is over. Returns
     /// false if there are none.
     fn remove_next_files(&self) -> bool {
-        let now = self.registry.clock.ticks();
-        let Some((dir, head)) = self.files.lock().take_next(now) else { return false };
+        let (dir, mut files) = (&self.dir, self.files.lock());
+        let is_due = |at| at <= self.registry.clock.ticks() || !dir.space().accepts(false);
+        let next = files.segments.first_entry().filter(|first| is_due(first.key().0));
+        let Some(head) = next.map(|first| first.remove()) else { return false };
+        drop(files);
         if !dir.is_offline() {
             // A broker that stops does not wait, either.
-            let gently = || dir.space().accepts(false) && !self.thread.alarm.is_stopped();
+            let gently = || dir.space().accepts(false) && !self.alarm().is_stopped();
             dir.check(head.remove_files(&gently));
         }
         true
@@ -213,14 +235,14 @@ impl Replica {
         Some(())
     }
 
-    /// Removes the segments below the log start from the log. Returns the log dir and the files that are left
-    /// to remove. Does not take the partition's lock, because appends would then wait for syncs.
-    fn detach_expired(&self) -> Option<(Arc<Dir>, DetachedHead)> {
-        if !self.is_in_service() {
+    /// Removes the segments below the log start from the log. Returns the files that are left to remove.
+    /// Does not take the partition's lock, because appends would then wait for syncs.
+    fn detach_expired(&self, dir: &Dir) -> Option<DetachedHead> {
+        let (place, mut head) = (Arc::clone(&self.place()), DetachedHead::default());
+        if !self.is_in_service() || place.dir.number != dir.number {
             return None;
         }
-        let (place, mut head) = (Arc::clone(&self.place()), DetachedHead::default());
-        place.dir.check(place.reader.detach_below_start(&mut head));
+        dir.check(place.reader.detach_below_start(&mut head));
         if head.deletion.segments == 0 {
             // The disk may have been too full to store the new log start.
             return None;
@@ -229,7 +251,7 @@ impl Replica {
             partition = %self.name, segments = head.deletion.segments, bytes = head.deletion.bytes,
             log_start = self.view().log_start, "deleted old segments"
         );
-        Some((Arc::clone(&place.dir), head))
+        Some(head)
     }
 }
 

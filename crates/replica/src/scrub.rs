@@ -42,8 +42,11 @@ pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
             };
             if !own.threads.scrub.alarm.sleep(repairs.run().map_or(next_step, |ms| millis(ms).min(next_step)))
             {
-                return;
+                break;
             }
+        }
+        if let Some(pass) = pass.filter(|_| !own.is_offline()) {
+            pass.save(&own);
         }
     })
 }
@@ -76,8 +79,7 @@ fn step(dir: &Dir, registry: &Registry, current: &mut Option<Pass>) -> Duration 
     let bytes = pass.verify_next(dir, registry);
     let (now, is_over) = (registry.clock.ticks(), pass.logs.is_empty());
     if is_over || now.since(pass.saved) >= SAVE_MS {
-        let next = pass.logs.last().map(|name| (name.clone(), pass.offset));
-        dir.check(dir.storage.set_scrub_position(&ScrubPosition { began: pass.began, next }));
+        pass.save(dir);
         pass.saved = now;
     }
     let counts = &dir.counts;
@@ -115,6 +117,14 @@ fn plan(dir: &Dir, registry: &Registry) -> Result<Pass, i64> {
     });
     logs.sort_unstable_by(|a, b| b.cmp(a));
     let offset = next.filter(|(name, _)| logs.last() == Some(name)).map_or(0, |(_, offset)| offset);
+    if let Some(replica) = logs.last().and_then(|name| registry.by_name(name)) {
+        let segments = replica.place().reader.segments();
+        done += segments
+            .windows(2)
+            .filter(|pair| pair[1].base_offset <= offset)
+            .map(|pair| pair[0].size)
+            .sum::<u64>();
+    }
     Ok(Pass {
         began,
         logs,
@@ -128,6 +138,11 @@ fn plan(dir: &Dir, registry: &Registry) -> Result<Pass, i64> {
 }
 
 impl Pass {
+    fn save(&self, dir: &Dir) {
+        let next = self.logs.last().map(|name| (name.clone(), self.offset));
+        dir.check(dir.storage.set_scrub_position(&ScrubPosition { began: self.began, next }));
+    }
+
     /// Returns the number of verified bytes.
     fn verify_next(&mut self, dir: &Dir, registry: &Registry) -> u64 {
         let replica = self.logs.last().and_then(|name| registry.by_name(name));

@@ -5,7 +5,9 @@ use std::{io, sync::Arc, time::Duration};
 use ottla_types::Millis;
 use parking_lot::Mutex;
 
-use crate::{DiskState, ReplicaOptions, dirs::Dir, disk_space, hosting::Hosting, parts::Parts};
+use crate::{
+    DiskState, ReplicaOptions, dirs::Dir, disk_space, hosting::Hosting, parts::Parts, retention::Retention,
+};
 
 /// Longest time between two runs, in ms. Jobs without a timer run this often.
 const TICK_MS: i64 = 1_000;
@@ -38,6 +40,7 @@ pub(crate) struct Upkeep {
     dir: Arc<Dir>,
     hosting: Arc<Mutex<Hosting>>,
     timers: Mutex<Timers>,
+    pub(crate) retention: Arc<Retention>,
 }
 
 impl Upkeep {
@@ -57,7 +60,8 @@ impl Upkeep {
             high_watermarks: timer(options.high_watermark_checkpoint_ms),
             producers: timer(options.config.producer_id_expiration_check_interval_ms.into()),
         };
-        Self { parts, dir, hosting, timers: Mutex::new(timers) }
+        let retention = Arc::new(Retention::new(Arc::clone(&parts.registry), Arc::clone(&dir)));
+        Self { parts, dir, hosting, timers: Mutex::new(timers), retention }
     }
 
     /// Starts the thread.
@@ -117,7 +121,7 @@ impl Upkeep {
     /// Accepts no appends on a full disk, and deletes old segments there.
     fn check_disk_space(&self) {
         let Some(full) = disk_space::check(&self.dir) else { return };
-        self.parts.retention.make_room();
+        self.retention.make_room();
         if full.is_new {
             disk_space::report(&self.dir, &full, &self.parts.registry, self.hosting.lock().unhosted());
         }

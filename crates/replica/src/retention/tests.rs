@@ -11,24 +11,30 @@ use crate::ReplicaOptions;
 
 /// A log dir with one log.
 struct Disk {
-    dir: Arc<Dir>,
+    retention: Retention,
     log: Log,
     _temporary: tempfile::TempDir,
 }
 
 impl Disk {
-    fn open(number: usize, options: &ReplicaOptions) -> Self {
+    fn open() -> Self {
+        let options = &ReplicaOptions::new(1);
         let temporary = tempfile::tempdir().expect("a temporary directory");
         let meta = MetaProperties { cluster_id: "test".into(), node_id: 1, directory_id: None };
         meta.format(temporary.path()).expect("formats");
         let storage = LogDir::open(temporary.path(), DirOptions::default(), Arc::new(SystemClock::new()));
-        let dir = Dir::open(number, storage.expect("opens"), options, &Arc::default()).expect("opens");
+        let dir = Dir::open(0, storage.expect("opens"), options, &Arc::default()).expect("opens");
         let log = dir.create(&TopicPartition::new("t", 0), TopicId::METADATA, Arc::default());
-        Self { dir: Arc::new(dir), log: log.expect("creates"), _temporary: temporary }
+        let registry = Registry::new(Arc::clone(&options.config), Arc::new(SystemClock::new()));
+        Self {
+            retention: Retention::new(Arc::new(registry), Arc::new(dir)),
+            log: log.expect("creates"),
+            _temporary: temporary,
+        }
     }
 
-    /// Writes and deletes `count` segments, whose files `retention` must remove at the time `at`.
-    fn delete(&mut self, count: usize, retention: &Retention, at: i64) {
+    /// Writes and deletes `count` segments, whose files must be removed at the time `at`.
+    fn delete(&mut self, count: usize, at: i64) {
         let log = &mut self.log;
         for _ in 0..count {
             let mut builder = BatchBuilder::new(log.log_end());
@@ -39,7 +45,7 @@ impl Disk {
         log.advance_log_start(log.log_end(), b"").expect("moves");
         let mut head = DetachedHead::default();
         log.reader().detach_below_start(&mut head).expect("detaches");
-        retention.files.lock().add(&self.dir, Millis(at), head);
+        self.retention.files.lock().add(Millis(at), head);
     }
 
     fn deleted_files(&self) -> usize {
@@ -50,36 +56,31 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        self.dir.syncer.stop();
+        self.retention.dir.syncer.stop();
     }
-}
-
-fn retention(options: &ReplicaOptions) -> Retention {
-    Retention::new(Arc::new(Registry::new(Arc::clone(&options.config), Arc::new(SystemClock::new()))))
 }
 
 #[test]
 fn removes_files_of_one_segment_when_a_check_is_due() {
-    let options = ReplicaOptions::new(1);
-    let (retention, mut disks) = (retention(&options), [0, 1].map(|number| Disk::open(number, &options)));
-    disks[0].delete(3, &retention, 0);
-    disks[1].delete(1, &retention, i64::MAX);
-    retention.checks.lock().next = Millis(0);
+    let mut disk = Disk::open();
+    disk.delete(2, 0);
+    disk.delete(1, i64::MAX);
+    disk.retention.checks.lock().next = Millis(0);
     let remove = || {
-        retention.remove_files();
-        disks.each_ref().map(Disk::deleted_files)
+        disk.retention.remove_files();
+        disk.deleted_files()
     };
-    assert_eq!(remove(), [2, 1]);
-    disks[1].dir.space().write_failed();
-    assert_eq!([remove(), remove(), remove()], [[2, 0], [1, 0], [0, 0]], "the full disk comes first");
+    assert_eq!([remove(), remove(), remove()], [2, 1, 1]);
+    disk.retention.dir.space().write_failed();
+    assert_eq!(remove(), 0, "a full disk does not wait");
 }
 
 #[test]
 fn removes_files_with_a_shorter_delay_first() {
-    let options = ReplicaOptions::new(1);
-    let (retention, mut disk) = (retention(&options), Disk::open(0, &options));
-    disk.delete(1, &retention, i64::MAX);
-    disk.delete(2, &retention, 0);
+    let mut disk = Disk::open();
+    disk.delete(1, i64::MAX);
+    disk.delete(2, 0);
+    let retention = &disk.retention;
     assert_eq!(retention.files.lock().next_time(), Some(Millis(0)));
     while retention.remove_next_files() {}
     assert_eq!((disk.deleted_files(), retention.files.lock().next_time()), (1, Some(Millis(i64::MAX))));

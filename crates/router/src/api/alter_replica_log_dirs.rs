@@ -72,8 +72,10 @@ impl Handler for AlterReplicaLogDirs {
         // As in Kafka, the response omits topics without partitions.
         wanted.retain(|_, partitions| !partitions.is_empty());
         // Each move creates a directory, which blocks.
-        let results =
-            aside(|| wanted.into_iter().map(|(name, partitions)| self.alter(name, partitions)).collect());
+        let results = aside(|| {
+            self.replicas.probe_dirs();
+            wanted.into_iter().map(|(name, partitions)| self.alter(name, partitions)).collect()
+        });
         Reply::Now(AlterReplicaLogDirsResponse::default().with_results(results))
     }
 }
