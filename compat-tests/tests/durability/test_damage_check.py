@@ -104,14 +104,15 @@ def test_cuts_only_when_the_answer_is_yes(originals):
     assert not rot.lines(node, " ERROR ")
 
 
-@pytest.mark.parametrize("field, said", [("value", "is damaged: offsets"), ("magic", "damaged log ends")])
-def test_reports_damage_when_the_broker_was_killed(originals, field, said):
+@pytest.mark.parametrize("number, said", [(8, "is damaged: offsets"), (-1, "damaged log ends")])
+def test_reports_damage_when_the_broker_was_killed(originals, number, said):
+    """Damage in the last batch looks like a torn end."""
     originals.machines.kill(node := originals.machines.nodes[1])
-    damage(node, 0, -1, field)
+    rot.spots(node.segments(PLAIN)[-1])[number].flip("value")
     before = segments(node)
     status, output = check(node)
     assert status == 1 and said in output, output
-    assert (segments(node) == before) == (field == "value")
+    assert (segments(node) == before) == (number >= 0)
 
 
 @pytest.mark.root("changes the owner of a file")

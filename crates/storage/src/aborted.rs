@@ -27,7 +27,7 @@ impl Log {
             let value = [one.producer_id, one.first_offset, one.last_stable_offset].map(i64::to_le_bytes);
             changes.put(Family::Index, &key(one.last_offset), value.as_flattened());
         }
-        reader.shared.check_room(&reader.path(), changes.size_in_bytes() as u64)?;
+        crate::check_room(&reader.shared.path, changes.size_in_bytes() as u64)?;
         changes.commit()?;
         reader.state.write().aborted_end = last.last_offset + 1;
         reader.mark_dirty();

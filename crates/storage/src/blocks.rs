@@ -120,7 +120,7 @@ impl BlockWriter {
     fn write(&mut self, bytes: usize) -> Result<(), Fault> {
         // The end of the disk is left to producers and the store.
         if (self.written + bytes as u64) / ROOM_STEP > self.written / ROOM_STEP {
-            self.shared.check_room(&self.path, ROOM_STEP)?;
+            crate::check_room(&self.shared.path, ROOM_STEP)?;
         }
         let step = self.begin..self.begin + bytes;
         if self.direct {

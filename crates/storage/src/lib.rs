@@ -26,6 +26,7 @@ mod fault;
 mod files;
 mod free;
 mod head;
+mod headers;
 mod history;
 mod index;
 mod leftovers;
@@ -63,7 +64,7 @@ mod write;
 
 pub use append::Appended;
 pub use config::{DirOptions, LogConfig};
-pub use dir::{CheckpointReport, LogDir};
+pub use dir::{CheckpointReport, LogDir, reserve::check_room};
 pub use fault::{Fault, ReadError};
 pub use head::{DetachedHead, HeadDeletion};
 pub use load::{Collect, LoadReport, Loader, PartitionLoader};

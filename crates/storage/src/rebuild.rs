@@ -8,6 +8,7 @@ use std::{
 };
 
 use ottla_partition::recovery::{self, Expected, Judgement, Loss, judge};
+
 use ottla_types::{Offset, TopicPartition};
 use rustix::fs::{Advice, fadvise};
 
@@ -19,6 +20,7 @@ use crate::{
     epochs,
     fault::Fault,
     files::SealedIndex,
+    headers::{self, Before},
     index::{self, Index},
     leftovers::Listing,
     load::LoadReport,
@@ -318,9 +320,26 @@ impl<'a> Rebuild<'a> {
         let mut window = std::mem::take(&mut self.window);
         let mut scanner = Scanner::new(&file, size, if checksums { WHOLE } else { HEADERS }, &mut window);
         let read = |e| Fault::io("read", &path)(e);
+        // Raft repairs the metadata log. The offsets of a segment that overlaps the one before prove nothing.
+        let may_restore = checksums && !is_metadata && (segment.size > 0 || segment.base == self.log_end);
         let torn = loop {
             let position = segment.size;
-            let mut header = match scanner.at(position).map_err(read)? {
+            let mut at = scanner.at(position).map_err(read)?;
+            let mut is_sound = match at {
+                At::Batch(header) => {
+                    !checksums || scanner.is_checksum_valid(position, &header).map_err(read)?
+                }
+                _ => false,
+            };
+            let before = self.before();
+            if may_restore
+                && !(is_sound && before.is_continued_by(at))
+                && let Some(header) = headers::restore(&mut scanner, position, before).map_err(read)?
+            {
+                headers::write(&path, position, &header)?;
+                (at, is_sound) = (At::Batch(header), true);
+            }
+            let mut header = match at {
                 At::Batch(header) => header,
                 At::End => break None,
                 At::Torn(what) => break Some(what),
@@ -332,15 +351,16 @@ impl<'a> Rebuild<'a> {
             if header.base_offset < self.log_end {
                 break Some("an offset is lower than the one before");
             }
-            let is_rotten = checksums && !scanner.is_checksum_valid(position, &header).map_err(read)?;
+            let is_rotten = !is_sound;
             if is_rotten {
-                // Raft repairs the metadata log.
                 let next = scanner.after_rotten(position, &header).map_err(read)?.filter(|_| !is_metadata);
                 let Some(next) = next else { break Some("a checksum is wrong") };
                 // The batch stays for a repair. Reads must verify it, and its timestamp may be wrong.
                 let end = position + header.size_in_bytes() as u64;
                 *segment.handle.recent.lock() = Some(Recent::new(self.shared.clock.monotonic(), end));
-                (header.max_timestamp, self.has_damage) = (next.max_timestamp, true);
+                let now = self.shared.clock.wall().0;
+                (header.max_timestamp, self.has_damage) =
+                    (header.max_timestamp.min(now).max(next.max_timestamp), true);
             }
             if !segment.note(index, &header, self.config.index_interval_bytes) {
                 break Some("an offset is too high for the segment");
@@ -363,6 +383,13 @@ impl<'a> Rebuild<'a> {
             tracing::warn!(path = %path.display(), position = segment.size, "the valid batches end at this position: {what}");
         }
         Ok(())
+    }
+
+    /// Returns the end of the verified batches, and the leader epoch there.
+    fn before(&self) -> Before {
+        let known = self.checkpoint.filter(|_| !self.stale).map_or(&[][..], |known| &known.epochs);
+        let known = || known[..known.partition_point(|(_, start)| *start <= self.log_end)].last();
+        Before { end: self.log_end, epoch: self.epochs.last().or_else(known).map(|(epoch, _)| *epoch) }
     }
 
     /// True if the batches of a segment need a checksum verification.

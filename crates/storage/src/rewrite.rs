@@ -68,7 +68,7 @@ impl SegmentRewrite {
         }
         let path = reader.segment_path(base).with_extension("log.cleaned");
         if old.len() > 1 {
-            reader.shared.check_room(&path, old.iter().map(SealedSegment::size).sum())?;
+            crate::check_room(&reader.shared.path, old.iter().map(SealedSegment::size).sum())?;
         }
         let options = || File::options().read(true).write(true).create(true).truncate(true).open(&path);
         let file = reader.shared.files.with_room(|| options().map_err(Fault::io("create", &path)))?;

@@ -53,7 +53,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Returns `len` bytes from `position`, or fewer at the end.
-    fn bytes(&mut self, position: u64, len: usize) -> io::Result<&[u8]> {
+    pub(crate) fn bytes(&mut self, position: u64, len: usize) -> io::Result<&[u8]> {
         let available = usize::try_from(self.end.saturating_sub(position)).unwrap_or(usize::MAX);
         let len = len.min(available);
         let inside = position >= self.start && position + len as u64 <= self.start + self.window.len() as u64;
@@ -152,6 +152,12 @@ impl<'a> Scanner<'a> {
         Ok(next <= self.end && matches!(self.at(next)?, At::Batch(_) | At::End))
     }
 
+    /// True if a sector ends within `len` bytes, and has only zeros from `position` on.
+    pub(crate) fn may_be_unwritten(&mut self, position: u64, len: u64) -> io::Result<bool> {
+        let rest = SECTOR - position % SECTOR;
+        Ok(rest <= len && self.bytes(position, rest as usize)?.iter().all(|byte| *byte == 0))
+    }
+
     /// Returns the next batch's header if a batch with a wrong checksum was once written whole.
     ///
     /// A power cut or a failed sync leaves zeros up to the end of a sector. Without such zeros, a sound batch with the
@@ -162,8 +168,9 @@ impl<'a> Scanner<'a> {
         header: &BatchHeader,
     ) -> io::Result<Option<BatchHeader>> {
         let end = position + header.size_in_bytes() as u64;
+        // The next batch may begin in a lost sector, because its first bytes are zeros.
         for sector_end in
-            ((position + ZEROS.len() as u64).next_multiple_of(SECTOR)..=end).step_by(SECTOR as usize)
+            ((position + ZEROS.len() as u64).next_multiple_of(SECTOR)..=end + 8).step_by(SECTOR as usize)
         {
             if self.bytes(sector_end - ZEROS.len() as u64, ZEROS.len())? == ZEROS {
                 return Ok(None);

@@ -94,29 +94,33 @@ impl LogDir {
 impl Shared {
     /// Returns the size of the directory's volume and its free space, both in bytes.
     pub(super) fn space(&self) -> Result<(u64, u64), Fault> {
-        let path = &self.path;
-        let found = rustix::fs::statvfs(path).map_err(Fault::os("read the free space of", path))?;
-        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-        Ok((bytes(found.f_blocks), bytes(found.f_bavail)))
+        space(&self.path)
     }
 
     /// True if the store may write a producer snapshot of this size. RocksDB needs room for several copies of it.
     pub(crate) fn has_room_for_producers(&self, bytes: usize) -> bool {
-        bytes <= SMALL_SNAPSHOT || self.check_room(&self.path, 4 * bytes as u64).is_ok()
+        bytes <= SMALL_SNAPSHOT || check_room(&self.path, 4 * bytes as u64).is_ok()
     }
+}
 
-    /// Checks that the disk has space for `bytes` more bytes of the file `path`, beside the reserve.
-    ///
-    /// # Errors
-    /// [`Fault`] for a full disk if there is too little space; another one if the disk fails.
-    pub(crate) fn check_room(&self, path: &Path, bytes: u64) -> Result<(), Fault> {
-        let (total, free) = self.space()?;
-        if free >= bytes.saturating_add(reserve_of(total)) {
-            return Ok(());
-        }
-        let text = format!("the disk has only {free} bytes left");
-        Err(Fault::io("write", path)(io::Error::new(io::ErrorKind::StorageFull, text)))
+/// Returns the size of a path's volume and its free space, both in bytes.
+fn space(path: &Path) -> Result<(u64, u64), Fault> {
+    let found = rustix::fs::statvfs(path).map_err(Fault::os("read the free space of", path))?;
+    let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+    Ok((bytes(found.f_blocks), bytes(found.f_bavail)))
+}
+
+/// Checks that the disk of the existing `path` has space for `bytes` more bytes, beside the reserve.
+///
+/// # Errors
+/// [`Fault`] for a full disk if there is too little space; another one if the disk fails.
+pub fn check_room(path: &Path, bytes: u64) -> Result<(), Fault> {
+    let (total, free) = space(path)?;
+    if free >= bytes.saturating_add(reserve_of(total)) {
+        return Ok(());
     }
+    let text = format!("the disk has only {free} bytes left");
+    Err(Fault::io("write", path)(io::Error::new(io::ErrorKind::StorageFull, text)))
 }
 
 /// Returns the size of the reserve on a volume of `total` bytes.

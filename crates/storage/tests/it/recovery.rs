@@ -112,13 +112,29 @@ fn truncates_at_a_flipped_bit() {
             bytes[before + at] ^= 0x10;
             fs::write(segment, bytes).expect("writes");
         });
-        // As in Kafka, the checksum does not cover base offset and leader epoch.
-        if (8..12).contains(&at) || at >= 16 {
-            assert_eq!(log.log_end(), 4, "byte {at}");
+        // Only a later batch could prove the base offset. The checksum proves length and format.
+        if at >= 8 {
+            assert_eq!(log.log_end(), if at <= 16 { 5 } else { 4 }, "byte {at}");
         }
         let read = read_all(&log.reader(), 0, 1 << 20);
         let expected: Vec<u8> = batches[..4].iter().flat_map(|batch| batch.to_bytes().to_vec()).collect();
         assert!(read.starts_with(&expected), "byte {at}");
+    }
+}
+
+#[test]
+fn restores_a_header_when_a_batch_follows() {
+    let (files, batches) = killed();
+    let before: usize = batches[..3].iter().map(Stamped::size_in_bytes).sum();
+    let healthy = fs::read(files.path().join(SEGMENT)).expect("reads");
+    for (at, bits) in (0..17).flat_map(|at| [1, 2, 0x80].map(|bits| (at, bits))) {
+        let (temporary, _dir, log, _) = open_copy(&files, |segment| {
+            let mut bytes = healthy.clone();
+            bytes[before + at] ^= bits;
+            fs::write(segment, bytes).expect("writes");
+        });
+        assert_eq!(read_all(&log.reader(), 0, 1 << 20), healthy, "byte {at}");
+        assert_eq!(fs::read(temporary.path().join(SEGMENT)).expect("reads"), healthy, "byte {at}");
     }
 }
 
