@@ -6,6 +6,7 @@ The first anomaly ends the campaign with status 1. Its directory then has eviden
 
 The counts form a matrix. For a partition's files, `leader` means that the node has led the partition until the damage.
 For the other files, it means that the node was the active controller.
+meta.properties is left out, because a node cannot restore its identity.
 
 This needs no root. OTTLA_BIN names a binary to use instead of a new build.
 """
@@ -21,7 +22,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from itertools import count, product
+from itertools import cycle, product
 from pathlib import Path
 
 from harness.disks import checks, logs, rot
@@ -33,15 +34,19 @@ from harness.nodes.cluster import Node
 HARMS, ROLES, STATES = ("flipped", "shortened", "removed"), ("leader", "follower"), ("running", "stopped")
 SEALED, ACTIVE, TOPIC_ID, EPOCHS = "sealed segment", "active segment", "partition.metadata", "leader-epoch-checkpoint"
 CHECKPOINT, METADATA, STORE = "checkpoint file", "metadata log", "RocksDB file"
+SNAPSHOT, QUORUM_STATE = "metadata snapshot", "quorum-state"
 #: The files of a partition, and how often each is in a shuffled deck.
 PARTITION_FILES = [SEALED] * 3 + [ACTIVE] * 2 + [TOPIC_ID, EPOCHS]
 #: The files of a whole node, as patterns below its log dir.
 NODE_FILES = {
     CHECKPOINT: ["*-offset-checkpoint"],
     METADATA: ["__cluster_metadata-0/*.log"],
+    SNAPSHOT: ["__cluster_metadata-0/*.checkpoint"],
+    QUORUM_STATE: ["__cluster_metadata-0/quorum-state"],
     STORE: [f"__cluster_metadata-2147483647/{name}" for name in ("*.sst", "*.log", "MANIFEST-*", "CURRENT")],
 }
 _PREFERRED = 0
+_MANY_SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": "4096"}
 
 
 @dataclass
@@ -63,10 +68,20 @@ class Outcome:
         return "\n".join([*rows, f"damages {self.cells.total()}, {figures}", f"anomaly: {self.anomaly or 'none'}"])
 
 
-def run(directory: Path, damages: int, seed: int, width: int = 54, say: Callable[[str], None] = print) -> Outcome:
-    """Runs rounds until that number of damages, or the first anomaly. A round damages up to `width` partitions."""
-    with rot.Rotting(directory, "3", rot.COLD | rot.FAST_SCRUB) as machines:
-        campaign = Campaign(machines, damages, seed, width)
+def run(
+    directory: Path,
+    damages: int,
+    seed: int,
+    width: int = 54,
+    say: Callable[[str], None] = print,
+    snapshots: bool = False,
+) -> Outcome:
+    """Runs rounds until that number of damages, or the first anomaly. A round damages up to `width` partitions.
+
+    With `snapshots`, the nodes write many metadata snapshots, and the rounds damage only these. Otherwise there are
+    none, because damage before the newest one stays in the metadata log."""
+    with rot.Rotting(directory, "3", rot.COLD | rot.FAST_SCRUB | (_MANY_SNAPSHOTS if snapshots else {})) as machines:
+        campaign = Campaign(machines, damages, seed, width, snapshots)
         try:
             campaign.run(say)
         except AssertionError as error:
@@ -78,8 +93,12 @@ def run(directory: Path, damages: int, seed: int, width: int = 54, say: Callable
 class Campaign:
     """The rounds on one cluster. Each round begins with whole replicas and the preferred leaders."""
 
-    def __init__(self, machines: rot.Rotting, damages: int, seed: int, width: int):
-        self.machines, self.damages, self.width = machines, damages, width
+    def __init__(self, machines: rot.Rotting, damages: int, seed: int, width: int, snapshots: bool):
+        self.machines, self.damages, self.width, self.snapshots = machines, damages, width, snapshots
+        # RocksDB has the digests and the ends of all logs. Their loss would hide other damage of the same round.
+        rounds = dict.fromkeys(STATES, [METADATA, CHECKPOINT, QUORUM_STATE]) | {STORE: [STORE]}
+        #: The kinds of node files that each kind of round damages.
+        self._rounds = dict.fromkeys(STATES, [SNAPSHOT]) if snapshots else rounds
         self.dice, self.originals, self.outcome = random.Random(seed), Originals(machines, seed, 200), Outcome()
         self.client = self.originals.client
         self.notes: list[str] = []
@@ -87,11 +106,10 @@ class Campaign:
 
     def run(self, say: Callable[[str], None]) -> None:
         self._prepare()
-        for number in count(1):
+        for number, kind in enumerate(cycle(self._rounds), 1):
             if not self._left():
                 return
-            # RocksDB has the digests and the ends of all logs. Their loss would hide other damage of the same round.
-            kind, began = ("running", "stopped", STORE)[(number - 1) % 3], time.monotonic()
+            began = time.monotonic()
             role, harm = self._draw(kind, list(product(ROLES, HARMS)))
             victim = self._victim(role)
             self.notes.append(title := f"round {number}: {kind}, node {victim.number}")
@@ -134,10 +152,13 @@ class Campaign:
         topic_ids = self._topic_ids(victim)
         if state == "stopped":
             self.machines.terminate(victim)
-        for file_kind in [STORE] if kind == STORE else [METADATA, CHECKPOINT][: self._left()]:
-            files = [file for pattern in NODE_FILES[file_kind] for file in sorted(victim.data.glob(pattern))]
-            self._damage(files, (file_kind, harm, role, state))
-        damaged = [] if kind == STORE else self._choose(roles)
+        for file_kind in self._rounds[kind][: self._left()]:
+            if files := _node_files(victim, file_kind):
+                self._damage(files, (file_kind, harm, role, state))
+            else:  # the victim has lost its only snapshot in an earlier round
+                assert file_kind == SNAPSHOT, f"{victim} has no {file_kind}"
+                self.outcome.figures["files that were not there"] += 1
+        damaged = [] if kind == STORE or self.snapshots else self._choose(roles)
         for partition in damaged:
             file_kind, harm = self._draw((roles[partition], state), list(product(PARTITION_FILES, HARMS)))
             try:
@@ -201,7 +222,7 @@ class Campaign:
     def _check(self, victim: Node, partitions: list[Partition]) -> None:
         self.originals.until_stored(partitions, victim)
         self.originals.until_in_sync()
-        if rot.lines(victim, "The index store", "is damaged"):
+        if rot.lines(victim, "The index store", "is damaged") or rot.lines(victim, "does not vote"):
             self.machines.until_voting(victim)
         self._elect_preferred()
         self.originals.until_healed(partitions, victim, None)
@@ -209,6 +230,7 @@ class Campaign:
         for partition in partitions:
             self._check_epochs(partition)
         checks._until_none(self.machines, "equal metadata logs", self._metadata_difference)
+        checks._until_none(self.machines, "whole files of the quorum", lambda: self._quorum_damage(victim))
         for node in self.machines.brokers:
             self.machines.until(
                 f"no damage on {node}", lambda: not self.machines.metric(node, "ottla_replicas_damaged")
@@ -245,6 +267,18 @@ class Campaign:
             return str(error)
         return logs.disagreement(found, compacted=False)
 
+    def _quorum_damage(self, victim: Node) -> str | None:
+        """Describes damage that is left in `quorum-state`, or in the snapshot that the next start would read."""
+        states = [[file.read_bytes() for file in _node_files(node, QUORUM_STATE)] for node in self.machines.brokers]
+        if any(state != states[0] for state in states):
+            return f"the nodes have different {QUORUM_STATE}: {states}"
+        try:
+            for file in _node_files(victim, SNAPSHOT):
+                logs._parsed(file.read_bytes())
+        except AssertionError as error:
+            return f"{file}: {error}"
+        return None
+
     def _topic_ids(self, node: Node) -> dict[Partition, bytes | None]:
         files = {partition: _files(node, partition, TOPIC_ID)[0] for partition in self.originals}
         return {partition: file.read_bytes() if file.exists() else None for partition, file in files.items()}
@@ -255,6 +289,12 @@ def _files(node: Node, partition: Partition, kind: str) -> list[Path]:
     return {SEALED: segments[:-1], ACTIVE: segments[-1:]}.get(kind, [node.data / rot.name(partition) / kind])
 
 
+def _node_files(node: Node, kind: str) -> list[Path]:
+    files = [file for pattern in NODE_FILES[kind] for file in sorted(node.data.glob(pattern))]
+    # A start reads only the newest snapshot.
+    return files[-1:] if kind == SNAPSHOT else files
+
+
 def main(arguments: list[str], build: Callable[[], None]) -> int:
     """Runs `scripts/chaos damage`. Returns the exit status."""
     parser = argparse.ArgumentParser(
@@ -262,12 +302,15 @@ def main(arguments: list[str], build: Callable[[], None]) -> int:
     )
     parser.add_argument("--count", type=int, default=1000, help="number of damages (default: 1000)")
     parser.add_argument("--seed", type=int, default=int(time.time()) % 1_000_000, help="default: from the clock")
+    parser.add_argument("--snapshots", action="store_true", help="damages only metadata snapshots")
     args = parser.parse_args(arguments)
     build()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     directory, began = Path(tempfile.mkdtemp(prefix="ottla-damage-")), time.monotonic()
     print(f"== {args.count} damages, seed {args.seed}, {directory}", flush=True)
-    outcome = run(directory, args.count, args.seed, say=lambda text: print(text, flush=True))
+    # Partitions that get no damage only show that the node works, so a few are enough.
+    width = 6 if args.snapshots else 54
+    outcome = run(directory, args.count, args.seed, width, lambda text: print(text, flush=True), args.snapshots)
     print(f"\nseed {args.seed}, {time.monotonic() - began:.0f} s\n{outcome.report()}")
     print(f"The evidence is in {directory}") if outcome.anomaly else shutil.rmtree(directory)
     return int(bool(outcome.anomaly))

@@ -1,13 +1,17 @@
 """Removes and adds voters of a dynamic quorum (KIP-853), with the same requests as kafka-metadata-quorum."""
 
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from harness import settings
 from harness.nodes import view
 from harness.nodes.cluster import Cluster, Node
+from harness.wire import requests
 from harness.wire.connection import Connection, Request
 
 DUPLICATE_VOTER, VOTER_NOT_FOUND = 126, 127
+#: Raft's log keeps only the newest 10,000 to 15,000 entries. Each change is one entry.
+CONNECTIONS, EACH = 40, 400
 
 
 def whole(cluster: Cluster) -> bool:
@@ -56,3 +60,21 @@ def _change(cluster: Cluster, what: str, request: Request, done: int, patience: 
             last = f"node {node.number}: error {code}, {words!r}"
         time.sleep(0.05)
     raise AssertionError(f"{what} was not completed in {patience:.0f} s; last response: {last}")
+
+
+def change_much(node: Node, topic: str) -> None:
+    """Makes many changes, each of which becomes a batch of the log. The requests use many connections and do not wait
+    for responses. Every value is new, because Kafka does not log a change without an effect."""
+
+    def one(which: int) -> None:
+        values = range(1_000_000 + which, 1_000_000 + EACH * CONNECTIONS, CONNECTIONS)
+        changes = [requests.alter_configs(view.TOPIC_CONFIGS, topic, {"retention.ms": str(value)}) for value in values]
+        with Connection(node) as connection:
+            # The requests and their responses fit into the buffers of the sockets.
+            connection.send(*changes)
+            for _ in changes:
+                answer = connection.response()
+                assert (answer["ThrottleTimeMs"], [one["ErrorCode"] for one in answer["Responses"]]) == (0, [0]), answer
+
+    with ThreadPoolExecutor(CONNECTIONS) as threads:
+        list(threads.map(one, range(CONNECTIONS)))

@@ -1,7 +1,6 @@
 """A controller that missed more entries than the others still have gets a snapshot, and is then a full member (KIP-630,
 KIP-853)."""
 
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -14,11 +13,8 @@ from harness.nodes import view, voters
 from harness.nodes.cluster import Cluster, Node
 from harness.nodes.view import configure
 from harness.waiting import until
-from harness.wire import requests
 from harness.wire.connection import Connection
 
-#: Raft's log keeps only the newest 10,000 to 15,000 entries. Each change is one entry.
-CONNECTIONS, EACH = 40, 400
 TOPICS = {f"topic-{n}" for n in range(40)}
 
 
@@ -54,24 +50,6 @@ def create(node: Node, names: set[str], copies: int = 3) -> None:
     assert results == {name: (0, None) for name in names}
 
 
-def change_much(node: Node, topic: str) -> None:
-    """Makes many changes, each of which becomes a batch of the log. The requests use many connections and do not wait
-    for responses. Every value is new, because Kafka does not log a change without an effect."""
-
-    def one(which: int) -> None:
-        values = range(1_000_000 + which, 1_000_000 + EACH * CONNECTIONS, CONNECTIONS)
-        changes = [requests.alter_configs(view.TOPIC_CONFIGS, topic, {"retention.ms": str(value)}) for value in values]
-        with Connection(node) as connection:
-            # The requests and their responses fit into the buffers of the sockets.
-            connection.send(*changes)
-            for _ in changes:
-                answer = connection.response()
-                assert (answer["ThrottleTimeMs"], [one["ErrorCode"] for one in answer["Responses"]]) == (0, [0]), answer
-
-    with ThreadPoolExecutor(CONNECTIONS) as threads:
-        list(threads.map(one, range(CONNECTIONS)))
-
-
 def leads(cluster: Cluster, node: Node) -> None:
     """Kills and restarts the leader of the quorum until this node leads.
     This works while one of the others is stopped."""
@@ -105,7 +83,7 @@ def test_voter_leads_after_it_got_a_snapshot(new_cluster, tools, how):
         late.terminate()
     assert not snapshots(late)
     create(leader, TOPICS)
-    change_much(leader, "changed")
+    voters.change_much(leader, "changed")
     configure(leader, view.TOPIC_CONFIGS, "changed", {"retention.ms": "7654321"})
     if how == "lost its metadata":
         late.kill()
@@ -121,7 +99,7 @@ def test_voter_leads_after_it_got_a_snapshot(new_cluster, tools, how):
     # The controller did not get the entries one by one.
     assert snapshots(late), list(metadata(late).iterdir())
     assert log_start(late) > 0
-    assert min(log(late), default=0) >= CONNECTIONS * EACH, "the changes are only in the snapshot"
+    assert min(log(late), default=0) >= voters.CONNECTIONS * voters.EACH, "the changes are only in the snapshot"
     create(late, {"tail"})
     view.until_whole(cluster, "tail", 1)
 

@@ -56,8 +56,7 @@ def test_refuses_start_when_meta_properties_is_damaged(originals, harm):
     rot.flip(file, backup.index(b"node.id=") + len("node.id=")) if harm == "flipped" else HARMS[harm](file)
     node.log_file.write_text("")
     assert node.spawn().wait(settings.PATIENCE) == 1 and STARTED not in node.log, node.tail()
-    # Without the file, the log dir counts as not formatted.
-    assert (f"{node.data} is not formatted" if harm == "removed" else str(file)) in node.log, node.tail()
+    assert str(file) in node.log, node.tail()
     assert segments() == before
     file.write_bytes(backup)
     machines.boot()

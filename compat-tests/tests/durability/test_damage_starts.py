@@ -32,6 +32,31 @@ def test_keeps_all_records_when_killed_replicas_have_damage(tmp_path):
         originals.until_healed(partitions)
 
 
+def test_restores_headers_when_a_single_node_was_killed(tmp_path):
+    with rot.Rotting(tmp_path, "1", rot.NO_SCRUB) as machines:
+        originals, node = Originals(machines), machines.nodes[1]
+        partitions = originals.create(PLAIN, [[1]])
+        originals.write(partitions, 12)
+        machines.kill(node)
+        spots = rot.spots(*node.segments(PLAIN))
+        for spot, field in zip(spots[1::3], ("base offset", "length", "leader epoch", "magic"), strict=True):
+            spot.flip(field)
+        machines.boot()
+        originals.until_healed(partitions)
+        assert len(rot.lines(node, "restored a damaged batch header")) == 4
+
+
+def test_broker_catches_up_when_controllers_log_is_damaged(tmp_path):
+    with rot.Rotting(tmp_path, "1+2", rot.COLD) as machines:
+        (controller,), (other, absent), client = machines.controllers, machines.brokers, Client(machines)
+        machines.terminate(absent)
+        client.create("missed", [[other.number]])
+        spots = rot.spots(*controller.segments("__cluster_metadata"))
+        next(spot for spot in spots if b"missed" in spot.batch.data).flip("value")
+        machines.boot()
+        assert client.partitions(absent, "missed") and rot.lines(controller, "so brokers get a snapshot")
+
+
 def damage_abort_marker(machines: rot.Rotting) -> None:
     """Commits and aborts in turn. Then stops node 1, and damages its first abort marker in a sealed segment."""
     client, node = Client(machines), machines.nodes[1]

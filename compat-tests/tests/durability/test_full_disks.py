@@ -8,7 +8,7 @@ import pytest
 from harness.disks import checks
 from harness.disks.client import Client, error_in, produce_body
 from harness.disks.watched import IS_FULL, WatchedMachines
-from harness.nodes import retention, view
+from harness.nodes import retention, view, voters
 from harness.wire import requests
 from harness.wire.raw import batches, build_batch
 
@@ -83,21 +83,67 @@ def test_alerts_hold_only_while_the_disk_is_full(new_watched):
     machines.until("the end of both alerts", lambda: alerted() == [set(), set()])
 
 
+SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": "8192", "metadata.max.retention.bytes": "1"}
+#: A topic with this setting adds 30 KB to a snapshot.
+LARGE_CONFIG = {"leader.replication.throttled.replicas": ",".join(f"{number}:1" for number in range(4400))}
+LEFT_OUT = "The metadata snapshot is left out"
+
+
+def add_3_mb_of_metadata(client: Client, broker: int) -> None:
+    for number in range(100):
+        client.create(f"large{number}", [[broker]], LARGE_CONFIG)
+
+
 @pytest.mark.long
 def test_deletes_topics_when_no_metadata_snapshot_fits(new_watched):
-    snapshots = {"metadata.log.max.record.bytes.between.snapshots": "8192", "metadata.max.retention.bytes": "1"}
-    machines = new_watched("1", overrides=snapshots)
+    machines = new_watched("1", overrides=SNAPSHOTS)
     operator, node = Operator(machines, {}), machines.nodes[1]
-    # Each topic adds 30 KB to a snapshot.
-    large = {"leader.replication.throttled.replicas": ",".join(f"{number}:1" for number in range(4400))}
-    for number in range(100):
-        operator.client.create(f"large{number}", [[1]], large)
+    add_3_mb_of_metadata(operator.client, 1)
     operator.fill()
     fill_with_other_file(node, leave=2_000_000)
-    operator.configure(large)
-    machines.until("a line about the snapshot", lambda: "The metadata snapshot is left out" in node.log)
+    operator.configure(LARGE_CONFIG)
+    machines.until("a line about the snapshot", lambda: LEFT_OUT in node.log)
     operator.client.delete("bulk")
     operator.until_accepted()
+
+
+def return_to_full_disk(machines: WatchedMachines) -> tuple:
+    """Lets the last node miss so much metadata that it needs a snapshot, which does not fit."""
+    client, (first, *_, last) = Client(machines), machines.brokers
+    machines.terminate(last)
+    add_3_mb_of_metadata(client, first.number)
+    if last in machines.controllers:
+        voters.change_much(first, "large0")
+    # The reserve counts as free space during a start.
+    for reserve in last.data.glob("*/reserve"):
+        reserve.unlink()
+    fill_with_other_file(last, leave=2_000_000)
+    machines.begin(last)
+    return client, last
+
+
+@pytest.mark.long
+def test_broker_starts_when_fetched_snapshot_does_not_fit(new_watched):
+    machines = new_watched("1+2", overrides=SNAPSHOTS)
+    client, node = return_to_full_disk(machines)
+    machines.boot()
+    assert "Fetching the metadata snapshot" in node.log and LEFT_OUT in node.log
+    # Its own next snapshot does not fit, either.
+    client.create("later", [[machines.brokers[0].number]], LARGE_CONFIG)
+    machines.until("another line about a snapshot", lambda: node.log.count(LEFT_OUT) > 1)
+    machines.terminate(node)
+    machines.boot()
+    assert client.partitions(node, "large99") and client.partitions(node, "later")
+
+
+@pytest.mark.long
+def test_voter_waits_when_leaders_snapshot_does_not_fit(new_watched):
+    machines = new_watched("3", overrides=SNAPSHOTS)
+    client, node = return_to_full_disk(machines)
+    machines.until("a line about the wait", lambda: "The metadata quorum waits for disk space" in node.log)
+    (node.data / "other.bin").unlink()
+    machines.boot()
+    machines.until("the newest topic", lambda: client.partitions(node, "large99"))
 
 
 def test_starts_when_the_disk_fills_after_a_clean_stop(new_watched):

@@ -13,7 +13,10 @@ pub(crate) fn apply(fixed: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
     let mut configs = Configs::default();
     if let Err(fault) = read(log, &mut configs) {
         // The code that applies the log repairs it or explains the damage.
-        warn!("Some dynamic values take effect late, because the metadata log cannot be read: {fault}");
+        warn!(
+            "Some dynamic values take effect late, because the metadata log cannot be read: {}",
+            fault.problem()
+        );
     }
     let (cluster, own) = (configs.broker_default(), configs.broker(fixed.node_id));
     if cluster.is_empty() && own.is_empty() {

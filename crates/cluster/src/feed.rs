@@ -229,7 +229,10 @@ impl Runner {
                 accepted
             }
             Action::Truncate { epoch, end } => self.store.truncate(epoch, end)?,
-            Action::BeginSnapshot(id) => Ok(self.store.begin_snapshot(id)?),
+            Action::BeginSnapshot(id) => {
+                self.store.begin_snapshot(id);
+                Ok(())
+            }
             Action::AppendToSnapshot { id, bytes, last } => {
                 let accepted = self.store.append_to_snapshot(id, &bytes, last)?;
                 if last && accepted.is_ok() {

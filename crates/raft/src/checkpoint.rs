@@ -179,6 +179,26 @@ pub fn write(dir: &Path, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault>
     Ok(())
 }
 
+/// Runs `write` if `dir` has room for the snapshot beside its reserve. Otherwise logs a warning and returns false.
+/// A wait would block the deletions that make room.
+///
+/// # Errors
+/// If the disk fails.
+pub fn if_room(
+    dir: &Path,
+    batches: &[Bytes],
+    write: impl FnOnce() -> Result<(), Fault>,
+) -> Result<bool, Fault> {
+    let room = ottla_storage::check_room(dir, batches.iter().map(|batch| batch.len() as u64).sum());
+    match room.map_err(Fault::from).and_then(|()| write()) {
+        Err(fault) if fault.is_disk_full() => {
+            tracing::warn!("The metadata snapshot is left out until the next one is due: {fault}");
+            Ok(false)
+        }
+        written => written.map(|()| true),
+    }
+}
+
 /// Writes a snapshot atomically: after a crash the file is complete or absent.
 pub(crate) fn add(dir: &Path, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault> {
     let path = id.path(dir);

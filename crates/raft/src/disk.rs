@@ -57,11 +57,11 @@ pub trait Files: Send + 'static {
     fn read(&self, id: SnapshotId) -> Result<Bytes, Fault>;
     /// Returns the size of a snapshot in bytes.
     fn size(&self, id: SnapshotId) -> Result<u64, Fault>;
-    /// Writes a snapshot atomically and syncs it.
+    /// Writes a snapshot atomically and syncs it. Waits for room on a full disk.
     fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault>;
-    /// Same as [`write`](Self::write), but waits for room on a full disk.
-    fn write_needed(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault> {
-        self.write(id, batches)
+    /// Same as [`write`](Self::write), but writes nothing and returns false on a full disk.
+    fn write_if_room(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<bool, Fault> {
+        self.write(id, batches).map(|()| true)
     }
     /// Deletes a snapshot.
     fn remove(&mut self, id: SnapshotId) -> Result<(), Fault>;
@@ -163,11 +163,11 @@ impl Files for DirFiles {
     }
 
     fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault> {
-        checkpoint::add(&self.0, id, batches)
+        wait_for_room(&self.1, || checkpoint::add(&self.0, id, batches))
     }
 
-    fn write_needed(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault> {
-        wait_for_room(&self.1, || checkpoint::add(&self.0, id, batches))
+    fn write_if_room(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<bool, Fault> {
+        checkpoint::if_room(&self.0, batches, || checkpoint::add(&self.0, id, batches))
     }
 
     fn remove(&mut self, id: SnapshotId) -> Result<(), Fault> {

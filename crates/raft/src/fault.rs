@@ -95,7 +95,8 @@ impl Fault {
     }
 
     /// Returns the message without the remedy, for a member that repairs the damage by itself.
-    pub(crate) fn problem(&self) -> String {
+    #[must_use]
+    pub fn problem(&self) -> String {
         match self {
             Self::Gap { from, to } => format!("the metadata records from offset {from} up to {to} are lost"),
             Self::DamagedSnapshot { path, why } => {

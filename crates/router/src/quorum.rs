@@ -22,6 +22,9 @@ pub trait Quorum: Send + Sync + 'static {
     /// Returns the voters and observers with their progress. Only the leader has complete data.
     fn view(&self) -> QuorumView;
 
+    /// Requests a snapshot of the committed state. A busy quorum may ignore the request.
+    fn request_snapshot(&self);
+
     /// Records that an observer fetched from `offset` at `now` (wall clock). The observer has every record before `offset`.
     fn observer_fetched(&self, replica: NodeId, directory: Uuid, offset: Offset, now: Millis);
 
@@ -42,6 +45,10 @@ pub trait Quorum: Send + Sync + 'static {
 }
 
 impl Quorum for Handle<Controller> {
+    fn request_snapshot(&self) {
+        let _ = self.snapshot();
+    }
+
     fn deliver(
         &self,
         connection: u64,

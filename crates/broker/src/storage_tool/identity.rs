@@ -60,6 +60,14 @@ pub fn ensure_formatted(
             known.unwrap_or_default()
         ));
     }
+    let path = std::path::Path::new(&dirs[0]);
+    if found[0].is_none() && !format_all && path.join("__cluster_metadata-0").exists() {
+        return Err(format!(
+            "{} is missing, but its directory contains data. Restore the file. If it is lost for good, run ottla storage \
+             format -t CLUSTER_ID -c with this configuration file and the cluster's old id",
+            path.join("meta.properties").display()
+        ));
+    }
     if found[0].is_none() && !format_all {
         let needs_voters = config.is_controller
             && config.quorum.voters.is_empty()

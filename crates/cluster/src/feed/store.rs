@@ -1,8 +1,6 @@
 //! The local copy of the metadata log, its snapshots, and the image that results from them.
 
 use std::{
-    fs::{File, OpenOptions},
-    io::Write,
     path::PathBuf,
     sync::{Arc, atomic::AtomicBool},
 };
@@ -30,6 +28,8 @@ pub(super) struct Store {
     dir: PathBuf,
     applied: Applied,
     snapshot: Option<SnapshotId>,
+    /// The bytes so far of a snapshot that a controller sends.
+    download: Vec<u8>,
     /// `metadata.log.max.record.bytes.between.snapshots`.
     snapshot_bytes: u64,
     /// Bytes that were applied since the newest snapshot.
@@ -63,8 +63,16 @@ impl Store {
     pub(super) fn open(log: SegmentLog, snapshot_bytes: u64, errors: Arc<Counter>) -> Result<Self> {
         let dir = log.path();
         let applied = Applied { errors, ..Applied::default() };
-        let mut store =
-            Self { applied, snapshot: None, snapshot_bytes, since_snapshot: 0, unsynced: 0, dir, log };
+        let mut store = Self {
+            applied,
+            snapshot: None,
+            download: Vec::new(),
+            snapshot_bytes,
+            since_snapshot: 0,
+            unsynced: 0,
+            dir,
+            log,
+        };
         store.load_snapshot()?;
         if store.log.start() > store.applied.next {
             warn!(
@@ -195,16 +203,12 @@ impl Store {
         let batches = batches.collect::<Result<Vec<_>, _>>();
         let batches = batches.map_err(|why| Fault::InvalidRecords { offset: id.end_offset, why })?;
         self.log.sync()?;
-        match checkpoint::write(&self.dir, id, &checkpoint::assemble(quorum, batches, at, at)) {
-            Err(fault) if fault.is_disk_full() => {
-                tracing::warn!("The metadata snapshot is left out until the next one is due: {fault}");
-                self.since_snapshot = 0;
-                return Ok(());
-            }
-            written => written?,
+        self.since_snapshot = 0;
+        if !self.save(id, &checkpoint::assemble(quorum, batches, at, at))? {
+            return Ok(());
         }
         self.log.advance_start(id.end_offset)?;
-        (self.snapshot, self.since_snapshot) = (Some(id), 0);
+        self.snapshot = Some(id);
         info!("Wrote the metadata snapshot {}-{}", id.end_offset, id.epoch);
         Ok(())
     }
@@ -230,15 +234,15 @@ impl Store {
         Ok(Ok(self.log.truncate(to)?))
     }
 
-    /// Returns the path of an unfinished snapshot.
-    fn unfinished_path(&self, id: SnapshotId) -> PathBuf {
-        id.path(&self.dir).with_extension("checkpoint.part")
+    /// Writes a snapshot's file. Returns false on a full disk.
+    fn save(&self, id: SnapshotId, batches: &[Bytes]) -> Result<bool> {
+        Ok(checkpoint::if_room(&self.dir, batches, || checkpoint::write(&self.dir, id, batches))?)
     }
 
-    /// Creates an empty file for a snapshot.
-    pub(super) fn begin_snapshot(&self, id: SnapshotId) -> Result<()> {
+    /// Begins the download of a snapshot.
+    pub(super) fn begin_snapshot(&mut self, id: SnapshotId) {
         info!("Fetching the metadata snapshot {}-{}", id.end_offset, id.epoch);
-        File::create(self.unfinished_path(id)).context("Creating a snapshot").map(drop)
+        self.download.clear();
     }
 
     /// Appends bytes to the unfinished snapshot. After the last ones, the snapshot replaces the image and the
@@ -249,23 +253,18 @@ impl Store {
         bytes: &[u8],
         last: bool,
     ) -> Result<Accepted> {
-        let path = self.unfinished_path(id);
-        let mut file = OpenOptions::new().append(true).open(&path).context("Writing a snapshot")?;
-        file.write_all(bytes).context("Writing a snapshot")?;
+        self.download.extend_from_slice(bytes);
         if !last {
             return Ok(Ok(()));
         }
-        let whole = Bytes::from(std::fs::read(&path).context("Reading a snapshot")?);
-        std::fs::remove_file(&path).context("Removing an unfinished snapshot")?;
+        let whole = Bytes::from(std::mem::take(&mut self.download));
         let parsed = checkpoint::parse(whole.clone()).map_err(anyhow::Error::from);
         let applied = match parsed.and_then(|batches| self.applied.restored(&batches, id)) {
             Ok(applied) => applied,
             Err(e) => return Ok(Err(format!("The controller sent a snapshot that cannot be read: {e}"))),
         };
-        match checkpoint::write(&self.dir, id, &[whole]) {
-            Err(fault) if fault.is_disk_full() => return Ok(Err(format!("The disk is full: {fault}"))),
-            written => written?,
-        }
+        // Without the file, the next start fetches a snapshot again.
+        self.save(id, &[whole])?;
         self.log.reset(id.end_offset)?;
         (self.applied, self.snapshot, self.since_snapshot) = (applied, Some(id), 0);
         Ok(Ok(()))

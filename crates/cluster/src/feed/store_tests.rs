@@ -165,10 +165,10 @@ fn replaces_its_log_only_by_an_intact_snapshot() {
     let mut store = open(dir.path(), u64::MAX);
     let mut damaged = bytes.clone();
     *damaged.last_mut().expect("not empty") ^= 1;
-    store.begin_snapshot(id).expect("created");
+    store.begin_snapshot(id);
     assert!(store.append_to_snapshot(id, &damaged, true).expect("the disk works").is_err());
     assert_eq!((store.end().offset, topics(&store)), (0, Vec::new()));
-    store.begin_snapshot(id).expect("created");
+    store.begin_snapshot(id);
     let (half, rest) = bytes.split_at(bytes.len() / 2);
     for (piece, last) in [(half, false), (rest, true)] {
         store.append_to_snapshot(id, piece, last).expect("the disk works").expect("accepted");

@@ -121,7 +121,7 @@ impl<M: Machine> Core<M> {
         // The node may crash between these steps. The snapshot file alone has no effect. The second step
         // makes the snapshot valid: raft's log then begins at the snapshot's end. If only the last step is
         // missing, recovery resets the metadata log.
-        self.files.write_needed(id, &[bytes])?;
+        self.files.write(id, &[bytes])?;
         let metadata = snapshot.get_metadata();
         let cut = CompactionPoint { index: metadata.index, term: metadata.term, offset: id.end_offset };
         hard_state.commit = hard_state.commit.max(cut.index);

@@ -108,16 +108,12 @@ impl<M: Machine> Core<M> {
             return Ok(());
         }
         self.log.sync()?;
-        match self.files.write(id, &batches) {
-            // The log has all records. A wait would block the deletions that make room.
-            Err(fault) if fault.is_disk_full() => {
-                tracing::warn!("The metadata snapshot is left out until the next one is due: {fault}");
-                self.snapshots.bytes = 1;
-                return Ok(());
-            }
-            written => written?,
+        if self.files.write_if_room(id, &batches)? {
+            (self.snapshots.newest, self.snapshots.bytes) = (Some(id), 0);
+        } else {
+            // The log has all records, and the next snapshot stays due.
+            self.snapshots.bytes = 1;
         }
-        (self.snapshots.newest, self.snapshots.bytes) = (Some(id), 0);
         self.retain(ctx.wall)
     }
 

@@ -56,6 +56,8 @@ impl FakeQuorum {
 }
 
 impl Quorum for FakeQuorum {
+    fn request_snapshot(&self) {}
+
     fn submit(&self, command: Command) -> BoxFuture<'static, Result<Answer, SubmitError>> {
         self.asked.lock().push(command);
         let leader = self.status.borrow().leader;

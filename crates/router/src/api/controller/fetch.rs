@@ -28,7 +28,6 @@ use ottla_raft::SnapshotId;
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Offset, TopicId};
 use tokio::{sync::watch, time::Instant};
-use tracing::error;
 
 use crate::{
     Handler, MetadataLogView, Quorum, Reply, RequestContext, Screen,
@@ -182,14 +181,19 @@ impl Served {
             Place::Valid if wanted.from < end => match self.log.read(wanted.from, wanted.max_bytes) {
                 Ok(records) => partition.records = records,
                 Err(e) => {
-                    error!("The metadata log could not be read from offset {}: {e}", wanted.from);
-                    return (self.refused(wanted, ErrorCode::UNKNOWN_SERVER_ERROR), true);
+                    self.warnings
+                        .warn(format!("The metadata log cannot be read, so brokers get a snapshot: {e}"));
+                    let Some(id) = self.log.latest_snapshot().filter(|id| id.end_offset > wanted.from) else {
+                        self.leader.quorum.request_snapshot();
+                        return (self.refused(wanted, ErrorCode::UNKNOWN_SERVER_ERROR), true);
+                    };
+                    partition.snapshot = Some((id.end_offset, id.epoch));
                 }
             },
             Place::Valid => {}
         }
         let news = place != Place::Valid || wanted.known_high_watermark < end;
-        let is_final = news || !partition.records.is_empty();
+        let is_final = news || partition.snapshot.is_some() || !partition.records.is_empty();
         (self.reply(wanted, partition), is_final)
     }
 
