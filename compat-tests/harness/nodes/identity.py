@@ -80,10 +80,18 @@ class Provider:
 
     def token(self, **claims) -> str:
         """Returns a signed token, which is valid for an hour."""
+        return self.sign(self.claims(**claims))
+
+    @staticmethod
+    def claims(**changes) -> str:
+        """Returns the JSON of claims that are valid for an hour."""
         now = int(time.time())
-        claims = {"sub": "ann", "iss": "provider", "aud": "kafka", "iat": now, "exp": now + 3600} | claims
-        header = {"alg": "RS256", "kid": self.name}
-        signed = ".".join(encode(json.dumps(part).encode()) for part in (header, claims))
+        return json.dumps({"sub": "ann", "iss": "provider", "aud": "kafka", "iat": now, "exp": now + 3600} | changes)
+
+    def sign(self, claims: str, **header) -> str:
+        """Returns a token with any text as its claims."""
+        header = {"alg": "RS256", "kid": self.name} | header
+        signed = ".".join(encode(part.encode()) for part in (json.dumps(header), claims))
         signature = self._openssl("dgst", "-sha256", "-sign", str(self.private), stdin=signed.encode())
         return f"{signed}.{encode(signature)}"
 

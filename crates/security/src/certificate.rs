@@ -34,7 +34,7 @@ pub struct CertificateNames {
     pub common_name: Option<String>,
     /// Subject alternative names, each as its DER encoding.
     pub alternatives: Vec<Vec<u8>>,
-    /// True if an alternative name is a host name or address. Then the common name is no host name.
+    /// True if an alternative name is a host name. Then the common name is no host name. As in Java, addresses do not count.
     pub has_hosts: bool,
 }
 
@@ -45,8 +45,6 @@ impl CertificateNames {
         let certificate = certificate.tbs_certificate();
         let names = certificate.get_extension::<SubjectAltName>().ok()?.map(|(_, names)| names.0);
         let names = names.unwrap_or_default();
-        let is_host =
-            |name: &GeneralName| matches!(name, GeneralName::DnsName(_) | GeneralName::IpAddress(_));
         Some(Self {
             subject: distinguished_name(certificate.subject()),
             common_name: certificate
@@ -55,7 +53,7 @@ impl CertificateNames {
                 .filter(|attribute| attribute.oid.to_string() == KEYWORDS[0].0)
                 .last()
                 .and_then(text),
-            has_hosts: names.iter().any(is_host),
+            has_hosts: names.iter().any(|name| matches!(name, GeneralName::DnsName(_))),
             alternatives: names.iter().filter_map(|name| name.to_der().ok()).collect(),
         })
     }
@@ -116,11 +114,15 @@ fn text(attribute: &AttributeTypeAndValue) -> Option<String> {
     }
 }
 
-/// Puts a backslash before characters with a meaning in names, and before spaces at both ends.
+/// Puts a backslash before characters with a meaning in names, and before spaces at both ends. NUL becomes `\00`.
 fn escape(text: &str) -> String {
     let (first, last) = (text.len() - text.trim_start_matches(' ').len(), text.trim_end_matches(' ').len());
     let mut out = String::with_capacity(text.len());
     for (at, c) in text.char_indices() {
+        if c == '\0' {
+            out.push_str("\\00");
+            continue;
+        }
         if ",=+<>#;\"\\".contains(c) || (c == ' ' && (at < first || at >= last)) {
             out.push('\\');
         }
@@ -164,6 +166,27 @@ mod tests {
         for end in 0..certificate.len() {
             assert_eq!(CertificateNames::read(&certificate[..end]), None);
         }
+    }
+
+    /// Returns the names of `CERTIFICATE` after replacing the last `old` by `new`, which has the same length.
+    fn changed(old: &[u8], new: &[u8]) -> CertificateNames {
+        let mut certificate = STANDARD.decode(CERTIFICATE).expect("base64");
+        let at = certificate.windows(old.len()).rposition(|bytes| bytes == old).expect("present");
+        certificate[at..at + old.len()].copy_from_slice(new);
+        CertificateNames::read(&certificate).expect("a certificate")
+    }
+
+    #[test]
+    fn escapes_nul_when_the_subject_has_it() {
+        let subject = changed(b"Berlin", b"Ber\0in").subject;
+        assert!(subject.ends_with(",ST=Ber\\00in,C=DE"), "{subject}");
+    }
+
+    #[test]
+    fn has_no_hosts_when_only_an_address_is_named() {
+        // The host name becomes an email address. The IP address stays.
+        let names = changed(b"\x82\x09a.example", b"\x81\x09a@example");
+        assert_eq!((names.alternatives.len(), names.has_hosts), (3, false));
     }
 
     /// Made by openssl. They differ in their extensions, versions and issuers.

@@ -3,7 +3,7 @@
 //! rustls checks certificates more strictly than Java. Clusters that work with Kafka must also work here:
 //! - Java accepts every certificate that is itself in the trust store, for example a self-signed one. Only
 //!   certificates of authorities can also sign others.
-//! - If a certificate has no alternative names, Java takes the host name from the common name.
+//! - If a certificate has no DNS names, Java takes the host name from the common name.
 //! - Java accepts certificates of X.509 version 1.
 //! - Java accepts `CA:TRUE` in a peer's own certificate, and critical policies.
 

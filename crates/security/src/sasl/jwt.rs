@@ -1,48 +1,23 @@
-//! Tokens of identity providers: JSON Web Tokens (RFC 7519), and the keys that sign them (RFC 7517).
+//! Tokens of identity providers: JSON Web Tokens (RFC 7519).
 
-use std::{collections::BTreeMap, sync::Arc};
+mod form;
+mod keys;
+
+use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+pub use keys::{KeySet, KeySets};
 use ottla_config::{BearerRules, Claim};
 use ottla_types::Millis;
-use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::{Map, Value, json};
 
 use super::exchange::Identity;
 
 /// Maximum number of characters of a client's text in the log.
 const SHOWN: usize = 100;
-
-/// The signing keys of identity providers, by the URL that they came from.
-pub type KeySets = BTreeMap<String, Arc<KeySet>>;
-
-/// The signing keys of an identity provider.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeySet {
-    keys: Vec<Key>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Key {
-    /// Tokens name the key by this id.
-    id: Option<String>,
-    /// The only algorithm of the key. `None` for any that fits.
-    algorithm: Option<String>,
-    material: Material,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Material {
-    Rsa {
-        modulus: Vec<u8>,
-        exponent: Vec<u8>,
-    },
-    /// A point of the curve, uncompressed.
-    Ec {
-        curve: String,
-        point: Vec<u8>,
-    },
-}
+/// Maximum remaining life of a token in milliseconds, about 292 years. A token that lives longer is refused.
+/// Kafka counts a session's nanoseconds in 64 bits. So it refuses an `exp` in milliseconds, which would never expire.
+const MAX_LIFE_MS: i64 = i64::MAX / 1_000_000;
 
 /// Reason why a token is refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,89 +42,6 @@ impl From<&str> for Fault {
     }
 }
 
-impl KeySet {
-    /// Parses a JWKS document. Ignores keys of unknown types, as RFC 7517 demands.
-    ///
-    /// # Errors
-    /// The document is not JSON, or has no list of keys.
-    pub fn parse(text: &[u8]) -> Result<Self, String> {
-        let document: Value =
-            serde_json::from_slice(text).map_err(|e| format!("the document is not JSON: {e}"))?;
-        let keys = document["keys"].as_array().ok_or("the document has no list \"keys\"")?;
-        Ok(Self { keys: keys.iter().filter_map(Key::parse).collect() })
-    }
-
-    /// Finds the key for a token. Without the id of a key, this is the first one for the algorithm.
-    fn find(&self, algorithm: &str, id: Option<&str>) -> Option<(&Key, Verification)> {
-        let fits = |key: &&Key| {
-            (id.is_none() || key.id.as_deref() == id)
-                && key.algorithm.as_deref().is_none_or(|only| only == algorithm)
-        };
-        let mut keys = self.keys.iter().filter(fits);
-        keys.find_map(|key| Some((key, key.material.verification(algorithm)?)))
-    }
-}
-
-/// A way to verify signatures, for one type of keys.
-#[derive(Clone, Copy)]
-enum Verification {
-    Rsa(&'static signature::RsaParameters),
-    Ec(&'static dyn VerificationAlgorithm),
-}
-
-impl Key {
-    fn parse(key: &Value) -> Option<Self> {
-        let bytes = |name: &str| BASE64_URL_SAFE_NO_PAD.decode(key[name].as_str()?).ok();
-        let text = |name: &str| key[name].as_str().map(str::to_owned);
-        if text("use").is_some_and(|purpose| purpose != "sig") {
-            return None;
-        }
-        let material = match key["kty"].as_str()? {
-            "RSA" => Material::Rsa { modulus: bytes("n")?, exponent: bytes("e")? },
-            // 4 stands for an uncompressed point.
-            "EC" => Material::Ec { curve: text("crv")?, point: [vec![4], bytes("x")?, bytes("y")?].concat() },
-            _ => return None,
-        };
-        Some(Self { id: text("kid"), algorithm: text("alg"), material })
-    }
-
-    fn verifies(&self, verification: Verification, signed: &[u8], signature: &[u8]) -> bool {
-        match (&self.material, verification) {
-            (Material::Rsa { modulus, exponent }, Verification::Rsa(parameters)) => {
-                RsaPublicKeyComponents { n: modulus, e: exponent }
-                    .verify(parameters, signed, signature)
-                    .is_ok()
-            }
-            (Material::Ec { point, .. }, Verification::Ec(algorithm)) => {
-                UnparsedPublicKey::new(algorithm, point).verify(signed, signature).is_ok()
-            }
-            _ => false,
-        }
-    }
-}
-
-impl Material {
-    /// Returns the way to verify signatures of an algorithm. `None` if the key does not fit the algorithm. So no one can
-    /// use a public key as the secret of an HMAC (HS256), or omit the signature (`none`).
-    fn verification(&self, algorithm: &str) -> Option<Verification> {
-        Some(match (self, algorithm) {
-            (Self::Rsa { .. }, "RS256") => Verification::Rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
-            (Self::Rsa { .. }, "RS384") => Verification::Rsa(&signature::RSA_PKCS1_2048_8192_SHA384),
-            (Self::Rsa { .. }, "RS512") => Verification::Rsa(&signature::RSA_PKCS1_2048_8192_SHA512),
-            (Self::Rsa { .. }, "PS256") => Verification::Rsa(&signature::RSA_PSS_2048_8192_SHA256),
-            (Self::Rsa { .. }, "PS384") => Verification::Rsa(&signature::RSA_PSS_2048_8192_SHA384),
-            (Self::Rsa { .. }, "PS512") => Verification::Rsa(&signature::RSA_PSS_2048_8192_SHA512),
-            (Self::Ec { curve, .. }, "ES256") if curve == "P-256" => {
-                Verification::Ec(&signature::ECDSA_P256_SHA256_FIXED)
-            }
-            (Self::Ec { curve, .. }, "ES384") if curve == "P-384" => {
-                Verification::Ec(&signature::ECDSA_P384_SHA384_FIXED)
-            }
-            _ => return None,
-        })
-    }
-}
-
 /// Checks a token. Returns the user and the time at which the token expires.
 pub(super) fn check(
     token: &str,
@@ -164,10 +56,12 @@ pub(super) fn check(
         return Err("the token does not have three parts".into());
     };
     let signed = &token[..header.len() + 1 + claims.len()];
-    let (header, claims) = (object(header)?, object(claims)?);
+    let is_signed = rules.keys.is_some();
+    let (header, claims) = (object(header, is_signed)?, object(claims, is_signed)?);
     match &rules.keys {
         Some(source) => {
             check_signature(&header, signed, signature, keys.get(&source.url).map(|set| &**set))?;
+            form::check_claims(&claims, rules)?;
             check_origin(&claims, rules)?;
         }
         None if signature.is_empty() && text(&header, "alg") == Some("none") => {}
@@ -175,7 +69,9 @@ pub(super) fn check(
     }
     let expires = check_time(&claims, rules, wall)?;
     check_scope(&claims, rules)?;
-    let user = text(&claims, &rules.user_claim).filter(|user| !user.trim().is_empty());
+    // Kafka trims the user of signed tokens only.
+    let user = text(&claims, &rules.user_claim).map(|user| if is_signed { form::trim(user) } else { user });
+    let user = user.filter(|user| !user.trim().is_empty());
     let user = user.ok_or_else(|| format!("the token has no claim {}", rules.user_claim))?;
     Ok(Identity { expires: Some(expires), ..Identity::user(user) })
 }
@@ -189,19 +85,18 @@ fn check_signature(
     if header.contains_key("crit") {
         return Err("the token has extensions that must be understood".into());
     }
-    let (algorithm, id) = (text(header, "alg").unwrap_or_default(), text(header, "kid"));
-    let Some((key, verification)) = keys.and_then(|keys| keys.find(algorithm, id)) else {
-        // The client chose these texts, so the log gets the first characters only.
-        let shown = |text: &str| text.chars().take(SHOWN).collect::<String>();
-        let (algorithm, id) = (shown(algorithm), shown(id.unwrap_or_default()));
-        let text = format!("the identity provider has no key {id:?} for the algorithm {algorithm:?}");
-        return Err(Fault { wants_keys: true, ..text.into() });
-    };
-    let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).map_err(|_| "the signature is malformed")?;
-    match key.verifies(verification, signed.as_bytes(), &signature) {
-        true => Ok(()),
-        false => Err("the signature of the token is wrong".into()),
+    let content = text(header, "cty").unwrap_or_default();
+    if ["jwt", "application/jwt"].iter().any(|nested| content.eq_ignore_ascii_case(nested)) {
+        return Err("the header cty announces a nested token, which is not supported".into());
     }
+    let (algorithm, id) = (text(header, "alg").unwrap_or_default(), text(header, "kid"));
+    let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).map_err(|_| "the signature is malformed")?;
+    keys.unwrap_or(&KeySet::default()).verify(algorithm, id, signed.as_bytes(), &signature)
+}
+
+/// Returns the first characters of a text that a client or a provider chose, for the log.
+fn shown(text: &str) -> String {
+    text.chars().take(SHOWN).collect()
 }
 
 /// Checks issuer and audience, if the configuration names them.
@@ -230,8 +125,17 @@ fn check_time(claims: &Map<String, Value>, rules: &BearerRules, wall: Millis) ->
     if wall.plus(-rules.clock_skew_ms) >= expires {
         return Err("the token has expired".into());
     }
-    if is_signed && issued.is_none() {
-        return Err("the token has no claim iat".into());
+    if expires > wall.plus(MAX_LIFE_MS) {
+        return Err("the token expires in more than 292 years. Its claim exp must be in seconds".into());
+    }
+    if is_signed {
+        let issued = issued.ok_or("the token has no claim iat")?;
+        if issued < Millis(0) {
+            return Err("the claim iat is negative".into());
+        }
+        if issued > expires || time("nbf").is_some_and(|from| from > expires) {
+            return Err("the claim exp is before iat or nbf".into());
+        }
     }
     // As in Kafka, the time of issue counts only for unsigned tokens.
     let valid_from = time("nbf").max(issued.filter(|_| !is_signed));
@@ -275,7 +179,7 @@ pub fn unsigned_token(claims: &BTreeMap<String, Claim>, wall: Millis, seconds: i
 
 /// Returns the time at which a token expires, by its own words. `None` if it is malformed.
 pub fn expiry(token: &str) -> Option<Millis> {
-    let claims = object(token.split('.').nth(1)?).ok()?;
+    let claims = object(token.split('.').nth(1)?, false).ok()?;
     claims.get("exp")?.as_f64().map(|seconds| Millis((seconds * 1000.0) as i64))
 }
 
@@ -290,10 +194,15 @@ pub fn token_in_response(text: &[u8]) -> Result<String, String> {
     token.map(str::to_owned).ok_or_else(|| "the response has no access_token".into())
 }
 
-fn object(part: &str) -> Result<Map<String, Value>, Fault> {
-    let json = BASE64_URL_SAFE_NO_PAD.decode(part.trim_end_matches('=')).ok();
-    let json = json.and_then(|json| serde_json::from_slice(&json).ok());
-    json.ok_or_else(|| "a part of the token is malformed".into())
+/// Parses the header or the claims. Kafka refuses repeated names only in signed tokens.
+fn object(part: &str, is_signed: bool) -> Result<Map<String, Value>, Fault> {
+    let malformed = "a part of the token is malformed";
+    let json = BASE64_URL_SAFE_NO_PAD.decode(part.trim_end_matches('=')).map_err(|_| malformed)?;
+    let object = serde_json::from_slice(&json).map_err(|_| malformed)?;
+    if is_signed && form::repeats_name(&json, &object) {
+        return Err("the token has a claim or header twice".into());
+    }
+    Ok(object)
 }
 
 fn text<'a>(object: &'a Map<String, Value>, name: &str) -> Option<&'a str> {
@@ -311,6 +220,8 @@ fn list<'a>(object: &'a Map<String, Value>, name: &str) -> Vec<&'a str> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use ottla_config::{KeySource, Location};
     use proptest::prelude::*;
     use ring::{
@@ -408,6 +319,48 @@ mod tests {
             let refused = result(&claims, wall).expect_err(problem);
             assert!(refused.text.contains(problem), "{claims}: {refused:?}");
         }
+    }
+
+    #[test]
+    fn refuses_signed_token_when_it_is_malformed() {
+        let provider = Provider::new();
+        let keys = provider.keys(ID);
+        let result = |header: &str, claims: &str| {
+            check(&provider.sign(header, claims), &rules(), &keys, Millis(100_000))
+                .map_err(|fault| fault.text)
+        };
+        let with = |more: &str| GOOD.replace('}', &format!(",{more}}}"));
+        for more in [r#""nbf":null"#, r#""scope":["a","b"]"#, r#""scope":"a a""#, r#""scope":1"#] {
+            assert!(result(HEADER, &with(more)).is_ok(), "{more}");
+        }
+        let cases = [
+            (with(r#""nbf":"999""#), "nbf is not a number"),
+            (with(r#""nbf":101"#), "exp is before"),
+            (with(r#""jti":1"#), "jti is not a text"),
+            (with(r#""sub":"admin""#), "twice"),
+            (with(r#""scope":" ""#), "the claim scope"),
+            (with(r#""scope":["a","a "]"#), "the claim scope"),
+            (with(r#""scope":["a",1]"#), "the claim scope"),
+            (GOOD.replace("\"x\"", "1"), "the claim aud"),
+            (GOOD.replace(":100", ":1800000000000"), "must be in seconds"),
+            (GOOD.replace(":1,", ":-1,"), "iat is negative"),
+            (GOOD.replace(":1,", ":101,"), "exp is before"),
+        ];
+        for (claims, cause) in cases {
+            let refused = result(HEADER, &claims).expect_err(cause);
+            assert!(refused.contains(cause), "{claims}: {refused}");
+        }
+        for header in [r#"{"alg":"ES256","cty":"JWT"}"#, r#"{"alg":"none","alg":"ES256"}"#] {
+            assert!(result(header, GOOD).is_err(), "{header}");
+        }
+    }
+
+    #[test]
+    fn trims_user_when_the_token_is_signed() {
+        let provider = Provider::new();
+        let token = provider.sign(HEADER, &GOOD.replace("ann", " a n\\t"));
+        let identity = check(&token, &rules(), &provider.keys(ID), Millis(0)).expect("valid");
+        assert_eq!(identity.principal.as_str(), "User:a n");
     }
 
     #[test]
