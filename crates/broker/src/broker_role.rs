@@ -25,6 +25,7 @@ use tokio::{sync::watch, task::JoinHandle};
 use crate::{
     applier::Applier,
     coordinators::BrokerCoordinators,
+    dynamic_values,
     listeners::{self, Connections, OpenListeners},
     log_dirs::{OpenDirs, absolute},
     logging,
@@ -57,7 +58,13 @@ impl BrokerParts {
         security: &Security,
     ) -> Result<Self> {
         let (offline_dirs, metrics) = (dirs.offline.clone(), metrics.clone());
-        let options = ReplicaOptions { offline_dirs, metrics, ..ReplicaOptions::of(config.clone()) };
+        let options = ReplicaOptions {
+            offline_dirs,
+            metrics,
+            checkpoint_ms: config.dirs.log_flush_offset_checkpoint_interval_ms.into(),
+            high_watermark_checkpoint_ms: config.dirs.high_watermark_checkpoint_interval_ms,
+            ..ReplicaOptions::of(config.clone())
+        };
         // The dirs were opened before the dynamic values were known.
         let threads = usize::try_from(config.dirs.num_recovery_threads_per_data_dir).unwrap_or(0);
         dirs.all.iter().for_each(|dir| dir.set_recovery_threads(threads));
@@ -124,6 +131,7 @@ impl BrokerRole {
         let registration = registration::register(config, request, links).await?;
         parts.replicas.set_broker_epoch(registration.epoch());
         applier.registers(config.node_id, registration.epoch()).await;
+        dynamic_values::check(config, &applier.newest().get()).map_err(anyhow::Error::msg)?;
         applier.open();
         // Clients must not see the certificates of the configuration file if dynamic values name others.
         let current = applier.config().borrow().clone();

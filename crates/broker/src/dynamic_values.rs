@@ -1,8 +1,10 @@
 //! Dynamic values of this node in its copy of the metadata log (KIP-226). The listeners need them at the start,
 //! before a controller answers.
 
-use ottla_config::BrokerConfig;
-use ottla_metadata::Configs;
+use std::sync::Arc;
+
+use ottla_config::{BrokerConfig, check_inherited};
+use ottla_metadata::{Configs, Image};
 use ottla_raft::{Fault, MetadataLog as _, SegmentLog, checkpoint};
 use tracing::{error, warn};
 
@@ -25,6 +27,15 @@ pub(crate) fn apply(fixed: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
     let config = fixed.start_with(cluster, own);
     report(&config, fixed);
     config
+}
+
+/// Refuses metadata with values that only Kafka can obey, such as tiered topics.
+///
+/// `image` must have caught up with the controllers. An old copy could have a value that is deleted by now.
+pub(crate) fn check(config: &Arc<BrokerConfig>, image: &Image) -> Result<(), String> {
+    let config = config.reconfigure(image.configs.broker_default(), image.configs.broker(config.node_id));
+    let topics = image.topics.iter().map(|topic| (&*topic.name, &**image.topic_config(&topic.name)));
+    check_inherited(&config.layers, topics)
 }
 
 /// Logs the rules that the dynamic values of `config` break, unless `before` has broken them, too.
@@ -58,8 +69,6 @@ fn read(log: &SegmentLog, configs: &mut Configs) -> Result<(), Fault> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use ottla_config::load;
     use ottla_metadata::{Fact, ResourceType, records::encode};
     use ottla_protocol::{StrBytes, persisted::metadata::ConfigRecord};

@@ -45,7 +45,10 @@ pub(crate) fn internal_topics(config: &BrokerConfig) -> Vec<InternalTopic> {
 pub(crate) fn peers(config: &BrokerConfig, security: &Arc<PeerSecurity>) -> PeerOptions {
     PeerOptions {
         client_id: config.node_id.to_string().into(),
-        setup_timeout: Duration::from_secs(2),
+        request_timeout: Duration::from_millis(config.sockets.request_timeout_ms.into()),
+        setup_timeout: Duration::from_millis(
+            config.sockets.setup_timeout_ms.map_or(2_000, i64::unsigned_abs),
+        ),
         backoff: (Duration::from_millis(20), Duration::from_millis(500)),
         security: security.clone(),
         ..PeerOptions::default()

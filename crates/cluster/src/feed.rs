@@ -108,8 +108,8 @@ pub fn start(
         node_id: config.node_id,
         cluster_id: cluster_id.clone(),
         directory_id: directory,
-        max_bytes: 1 << 20,
-        snapshot_max_bytes: 1 << 20,
+        max_bytes: quorum.fetch_max_bytes,
+        snapshot_max_bytes: quorum.fetch_snapshot_max_bytes,
     };
     let voters = quorum.voters.iter().map(|voter| (voter.id, (Arc::from(&*voter.host), voter.port)));
     let voters: std::collections::BTreeMap<_, Address> = voters.collect();

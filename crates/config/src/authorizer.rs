@@ -1,6 +1,6 @@
 //! The typed configuration of the authorizer.
 
-use crate::{broker::Reader, fields::fields, rule::Rule};
+use crate::{broker::Reader, fields::fields, refused::foreign_class, rule::Rule};
 
 /// Kafka's own authorizer, the only one that this program has.
 const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -22,11 +22,7 @@ fn read_class(from: &mut Reader<'_>) -> bool {
     let class = from.layers.text(KEY).unwrap_or_default();
     let class = class.trim();
     if !class.is_empty() && class != STANDARD {
-        from.rules.push(Rule::new(
-            KEY,
-            format!("Java class {class} cannot be loaded, because this program is not written in Java."),
-            format!("use {STANDARD}, which is built in"),
-        ));
+        from.rules.push(foreign_class(KEY, class, format!("use {STANDARD}, which is built in")));
     }
     !class.is_empty()
 }

@@ -15,8 +15,8 @@ pub(crate) const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";
 const LOGIN_HANDLER: &str = "sasl.login.callback.handler.class";
 const VALIDATOR: &str = "sasl.oauthbearer.jwt.validator.class";
 const RETRIEVER: &str = "sasl.oauthbearer.jwt.retriever.class";
-const KEYS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
-const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
+pub(crate) const KEYS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+pub(crate) const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
 const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
 
@@ -338,6 +338,7 @@ fn unsupported<T>(key: &'static str, place: &str, name: &str, supported: &str) -
 
 fn locate(key: &'static str, place: &str, url: &str) -> Result<Location, Rule> {
     Location::parse(url).map_err(|mistake| {
+        let url = Location::without_password(url);
         let problem =
             format!("{place}: The OAuth configuration option {key} contains a URL ({url}) that {mistake}");
         Rule::new(key, problem, "write it as https://login.example.com/keys")

@@ -16,6 +16,8 @@ use crate::{
     value::Value,
 };
 
+const SETUP_TIMEOUT: &str = "socket.connection.setup.timeout.ms";
+
 /// The values that a configuration is read from, and the rules that they break.
 pub(crate) struct Reader<'a> {
     pub(crate) layers: &'a Layers,
@@ -57,7 +59,7 @@ fields! {
         dirs: Dirs = { Dirs::read(from) };
         /// `log.cleaner.*`.
         cleaner: CleanerConfig = { CleanerConfig::read(from) };
-        /// `socket.*`, threads and memory for requests.
+        /// `socket.*`, timeouts and memory for requests.
         sockets: Sockets = { Sockets::read(from) };
         /// `max.connections*`.
         connections: ConnectionLimits = { ConnectionLimits::read(from) };
@@ -104,6 +106,8 @@ fields! {
         election_timeout_ms: i32 = "controller.quorum.election.timeout.ms";
         fetch_timeout_ms: i32 = "controller.quorum.fetch.timeout.ms";
         request_timeout_ms: i32 = "controller.quorum.request.timeout.ms";
+        fetch_max_bytes: i32 = "controller.quorum.fetch.max.bytes";
+        fetch_snapshot_max_bytes: i32 = "controller.quorum.fetch.snapshot.max.bytes";
         auto_join: bool = "controller.quorum.auto.join.enable";
         max_record_bytes_between_snapshots: i64 = "metadata.log.max.record.bytes.between.snapshots";
         max_snapshot_interval_ms: i64 = "metadata.log.max.snapshot.interval.ms";
@@ -215,6 +219,7 @@ fields! {
         num_recovery_threads_per_data_dir: i32 = "num.recovery.threads.per.data.dir";
         log_flush_scheduler_interval_ms: i64 = "log.flush.scheduler.interval.ms";
         log_flush_offset_checkpoint_interval_ms: i32 = "log.flush.offset.checkpoint.interval.ms";
+        high_watermark_checkpoint_interval_ms: i64 = "replica.high.watermark.checkpoint.interval.ms";
         log_initial_task_delay_ms: i64 = "log.initial.task.delay.ms";
         log_retention_check_interval_ms: i64 = "log.retention.check.interval.ms";
         acks_all_fsync: AcksAllFsync = "ottla.acks.all.fsync";
@@ -230,7 +235,7 @@ fields! {
 }
 
 fields! {
-    /// Sockets, threads and memory for requests.
+    /// Sockets, timeouts and memory for requests.
     Sockets(from: Reader<'_>) {
         listen_backlog_size: i32 = "socket.listen.backlog.size";
         /// Negative if the kernel chooses.
@@ -243,12 +248,11 @@ fields! {
         queued_max_request_bytes: Option<i64> = {
             Some(from.layers.number("queued.max.request.bytes")).filter(|bytes| *bytes > 0)
         };
-        queued_max_requests: i32 = "queued.max.requests";
-        /// `num.network.threads`. `None` if it is not set and the broker chooses.
-        num_network_threads: Option<i32> = {
-            from.layers.set_text("num.network.threads").map(|_| from.layers.int("num.network.threads"))
+        request_timeout_ms: u32 = "request.timeout.ms";
+        /// `socket.connection.setup.timeout.ms`. `None` if it is not set and the broker chooses.
+        setup_timeout_ms: Option<i64> = {
+            from.layers.set_text(SETUP_TIMEOUT).map(|_| from.layers.number(SETUP_TIMEOUT))
         };
-        num_io_threads: i32 = "num.io.threads";
     }
 }
 
@@ -294,7 +298,6 @@ fields! {
         commit_timeout_ms: i32 = "offsets.commit.timeout.ms";
         retention_minutes: i32 = "offsets.retention.minutes";
         retention_check_interval_ms: i64 = "offsets.retention.check.interval.ms";
-        load_buffer_size: i32 = "offsets.load.buffer.size";
         topic_num_partitions: i32 = "offsets.topic.num.partitions";
         topic_replication_factor: i32 = "offsets.topic.replication.factor";
         topic_segment_bytes: i32 = "offsets.topic.segment.bytes";

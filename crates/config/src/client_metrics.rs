@@ -1,11 +1,6 @@
 //! Typed client metrics subscriptions (KIP-714).
 
-use regex::{Regex, RegexBuilder};
-
-use crate::{key::Scope, settings::Overrides, table, value::Value};
-
-/// Maximum size in bytes of a compiled pattern. Larger patterns are invalid.
-const MAX_PATTERN: usize = 1 << 20;
+use crate::{key::Scope, pattern::Pattern, settings::Overrides, table, value::Value};
 
 /// A property of clients that `match` can name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +24,7 @@ pub enum ClientProperty {
 pub struct ClientCondition {
     /// The property.
     pub property: ClientProperty,
-    pattern: Regex,
+    pattern: Pattern,
 }
 
 /// A client metrics subscription.
@@ -63,17 +58,14 @@ impl ClientCondition {
         if pattern.contains('=') {
             return None;
         }
-        let compile = |text: &str| RegexBuilder::new(text).size_limit(MAX_PATTERN).build().ok();
-        // The pattern alone must be valid, or `a)(b` would be.
-        compile(pattern.trim())?;
-        let pattern = compile(&format!("^(?:{})$", pattern.trim()))?;
+        let pattern = Pattern::new(pattern.trim())?;
         Some(Self { property, pattern })
     }
 
     /// True if the pattern matches the whole value.
     #[must_use]
     pub fn matches(&self, value: &str) -> bool {
-        self.pattern.is_match(value)
+        self.pattern.matches(value)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Checks keys that depend on each other. Kafka has the same rules and error messages.
 
-use crate::{broker::BrokerConfig, rule::Rule, settings::Layers};
+use crate::{broker::BrokerConfig, refused, rule::Rule, settings::Layers};
 
 mod listeners;
 
@@ -12,6 +12,7 @@ pub(crate) fn check(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule
     auto_join(config, rules);
     cordoned(config, layers, rules);
     limits(config, layers, rules);
+    rules.extend(refused::rules(layers));
 }
 
 fn not_empty(layers: &Layers, rules: &mut Vec<Rule>) {

@@ -1,5 +1,7 @@
 //! Maps `KAFKA_*` variables to keys, as the `apache/kafka` image does.
 
+use crate::jvm;
+
 /// Variables for Kafka's scripts and images. They do not set configuration keys.
 const NOT_KEYS: &[&str] = &[
     "KAFKA_VERSION",
@@ -35,17 +37,12 @@ pub fn key_of(variable: &str) -> Option<String> {
 
 /// Returns the path of the login file for SASL, which `KAFKA_OPTS` gives to Kafka's JVM.
 pub fn login_file(environment: &[(String, String)]) -> Option<&str> {
-    java_option(environment, "-Djava.security.auth.login.config=")
+    jvm::property(environment, "java.security.auth.login.config")
 }
 
 /// Returns the path of the Kerberos configuration, which `KAFKA_OPTS` gives to Kafka's JVM.
 pub fn kerberos_config(environment: &[(String, String)]) -> Option<&str> {
-    java_option(environment, "-Djava.security.krb5.conf=")
-}
-
-fn java_option<'a>(environment: &'a [(String, String)], name: &str) -> Option<&'a str> {
-    let (_, options) = environment.iter().find(|(name, _)| name == "KAFKA_OPTS")?;
-    options.split_whitespace().find_map(|option| option.strip_prefix(name))
+    jvm::property(environment, "java.security.krb5.conf")
 }
 
 /// Returns the variable that sets a key.

@@ -6,7 +6,8 @@ use crate::{
     broker::BrokerConfig,
     environment,
     jaas::parse_file,
-    key::{Key, Kind, Scope, Status},
+    jvm::{self, Jvm},
+    key::{Key, Kind},
     placeholders::{self, ReadFile, Sources},
     properties,
     provider::{self, Flat},
@@ -30,7 +31,7 @@ pub struct FileText<'a> {
 pub struct Inputs<'a> {
     /// `server.properties`. Without a file the process starts a cluster of one node.
     pub file: Option<FileText<'a>>,
-    /// All environment variables. Only `KAFKA_*` variables are used.
+    /// All environment variables. `KAFKA_*` variables set keys, and some others have options for Java.
     pub environment: &'a [(String, String)],
     /// Arguments `--override`, each `key=value`.
     pub overrides: &'a [String],
@@ -47,7 +48,7 @@ pub struct Loaded {
     pub settings: Arc<Settings>,
     /// The typed configuration.
     pub broker: BrokerConfig,
-    /// Warnings about unknown keys and keys without effect, one line each.
+    /// Warnings about keys without effect and about unsigned tokens, one line each.
     pub warnings: Vec<String>,
 }
 
@@ -111,6 +112,9 @@ impl ConfigErrors {
     pub fn of_rules(rules: Vec<Rule>, settings: &Settings) -> Self {
         let place = |key: &str| match settings.get(key) {
             Some(setting) if is_password(key) => format!("{}: {key}=\"[hidden]\"", setting.origin),
+            Some(setting) if key.split('.').next_back() == Some("url") => {
+                format!("{}: {key}=\"{}\"", setting.origin, crate::Location::without_password(&setting.text))
+            }
             Some(setting) => format!("{}: {key}=\"{}\"", setting.origin, setting.text),
             None => key.to_owned(),
         };
@@ -150,6 +154,7 @@ pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
     }
     let mut settings = provider::merge(&sources);
     mirror_node_id(&mut settings);
+    settings.jvm = Jvm::read(inputs.environment);
     if let Some(file) = inputs.logins {
         let path = || file.path.to_owned();
         let contexts = parse_file(file.text);
@@ -162,14 +167,14 @@ pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
     if errors.is_empty() {
         errors = check_values(&settings);
     }
+    errors.extend(jvm::refusals(inputs.environment));
     if !errors.is_empty() {
         return Err(ConfigErrors(errors));
     }
     let layers = Layers::fixed_only(settings);
     let broker =
         BrokerConfig::resolve(&layers).map_err(|rules| ConfigErrors::of_rules(rules, &layers.fixed))?;
-    let others = layers.fixed.iter().filter(|(name, _)| !placeholders::is_provider_key(&layers.fixed, name));
-    let warnings = others.filter_map(|(name, setting)| warning(name, &setting.origin)).collect();
+    let warnings = warnings::all(&broker);
     Ok(Loaded { settings: layers.fixed, broker, warnings })
 }
 
@@ -308,25 +313,10 @@ fn in_unit(key: &Key, text: &str) -> Option<String> {
     Some(format!("write it in {suffix}: {}={value}", key.name))
 }
 
-/// Returns the warning about a key that was set, if there is one.
-fn warning(name: &str, origin: &Origin) -> Option<String> {
-    if matches!(origin, Origin::ZeroConfig | Origin::Derived(_)) {
-        return None;
-    }
-    if let Some(key) = table::find_broker(name) {
-        let accepted = key.status == Status::Accepted;
-        return accepted.then(|| format!("{origin}: {name} is known but has no effect yet: {}", key.doc));
-    }
-    if let Some(reason) = table::removed(name) {
-        return Some(format!("{origin}: {name} has no effect: {reason}"));
-    }
-    Some(match table::nearest(Scope::Broker, name) {
-        Some(nearest) => format!("{origin}: unknown key {name}, did you mean {nearest}?"),
-        None => format!("{origin}: unknown key {name} has no effect"),
-    })
-}
-
+mod warnings;
 mod zero;
 
+#[cfg(test)]
+mod safety_tests;
 #[cfg(test)]
 mod tests;

@@ -23,6 +23,14 @@ pub struct WebAddress {
 }
 
 impl Location {
+    /// Returns a URL for errors and logs, without its user and password. The URL may be malformed.
+    pub fn without_password(url: &str) -> String {
+        // A password may contain any character, also `/` and `@`.
+        let Some((before, after)) = url.rsplit_once('@') else { return url.to_owned() };
+        let scheme = ["http://", "https://"].into_iter().find(|scheme| before.starts_with(scheme));
+        format!("{}[hidden]@{after}", scheme.unwrap_or_default())
+    }
+
     /// Parses a URL.
     ///
     /// # Errors
@@ -49,6 +57,9 @@ impl Location {
         let rest = rest.strip_prefix("//").ok_or("is malformed")?;
         let rest = rest.split('#').next().unwrap_or_default();
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        if authority.contains('@') {
+            return Err("has a user or password, which is not supported".into());
+        }
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
         let (host, port) = match authority.rsplit_once(':').filter(|(_, port)| !port.contains(']')) {
             Some((host, port)) => (host, port.parse().map_err(|_| "has a malformed port")?),
@@ -56,7 +67,7 @@ impl Location {
         };
         let host = host.strip_prefix('[').and_then(|inside| inside.strip_suffix(']')).unwrap_or(host);
         let is_valid = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
-        if host.is_empty() || host.contains('@') || !is_valid(host) || !is_valid(&path) {
+        if host.is_empty() || !is_valid(host) || !is_valid(&path) {
             return Err("is malformed".into());
         }
         Ok(Self::Web(WebAddress { is_encrypted, host: host.to_owned(), port, path }))
@@ -99,6 +110,19 @@ mod tests {
             "http://a/ b",
         ] {
             assert!(Location::parse(url).is_err(), "{url}");
+        }
+    }
+
+    #[test]
+    fn hides_password_when_a_url_has_one() {
+        for (url, shown) in [
+            ("https://ann:secret@host/keys", "https://[hidden]@host/keys"),
+            ("http://ann:s/e@c#ret@host", "http://[hidden]@host"),
+            ("ann:secret://@host", "[hidden]@host"),
+            ("https://host/keys", "https://host/keys"),
+        ] {
+            assert_eq!(Location::without_password(url), shown);
+            assert!(!Location::parse(url).err().unwrap_or_default().contains("secret"), "{url}");
         }
     }
 

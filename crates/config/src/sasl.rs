@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
-    bearer::{BearerRules, SERVER_HANDLER},
+    bearer::{BearerRules, KEYS_URL, SERVER_HANDLER, TOKEN_URL, TokenSource},
     broker::Reader,
     jaas::{LoginModule, Secret, parse_module},
     kerberos::KerberosRules,
@@ -202,7 +202,13 @@ fn read_mechanism(layers: &Layers, listener: &str, name: &str) -> Result<SaslRul
         users: if mechanism == SaslMechanism::Plain { users(&module) } else { own_user(&module) },
         max_reauth_ms: number(layers, listener, name, "connections.max.reauth.ms"),
         bearer: match mechanism {
-            SaslMechanism::OauthBearer => Some(Arc::new(BearerRules::read(&place, &module, &get)?)),
+            SaslMechanism::OauthBearer => {
+                let rules = BearerRules::read(&place, &module, &get)?;
+                if let Some(keys) = &rules.keys {
+                    layers.fixed.jvm.check_url(&place, KEYS_URL, &keys.url)?;
+                }
+                Some(Arc::new(rules))
+            }
             _ => None,
         },
         kerberos: match mechanism {
@@ -217,7 +223,12 @@ fn read_login(layers: &Layers, listener: &str, key: &'static str) -> Result<Sasl
     let mechanism = supported(listener, &layers.text(key).unwrap_or_default(), key)?;
     let module = login_module(layers, listener, mechanism)?;
     let get = |key: &str| text_of_listener(layers, listener, mechanism, key);
-    SaslLogin::read(mechanism, &format!("listener {listener}"), &module, &get)
+    let place = format!("listener {listener}");
+    let login = SaslLogin::read(mechanism, &place, &module, &get)?;
+    if matches!(&login, SaslLogin::Bearer(own) if !matches!(own.source, TokenSource::Unsigned(..))) {
+        layers.fixed.jvm.check_url(&place, TOKEN_URL, &get(TOKEN_URL).unwrap_or_default())?;
+    }
+    Ok(login)
 }
 
 fn supported(listener: &str, name: &str, key: &'static str) -> Result<SaslMechanism, Rule> {
@@ -249,12 +260,22 @@ fn own_user(module: &LoginModule) -> BTreeMap<String, Secret> {
     user.into_iter().map(|(name, password)| (name.to_owned(), Secret(password.to_owned()))).collect()
 }
 
-/// Returns the login module of a mechanism on a listener: from `sasl.jaas.config`, else from the login file.
+/// Returns the login module of a mechanism on a listener, if the system properties allow the module.
 pub(crate) fn login_module(
     layers: &Layers,
     listener: &str,
     mechanism: SaslMechanism,
 ) -> Result<LoginModule, Rule> {
+    let mut module = find_module(layers, listener, mechanism)?;
+    layers.fixed.jvm.check_module(JAAS, &module.class)?;
+    if mechanism == SaslMechanism::OauthBearer {
+        layers.fixed.jvm.lend_trust_store(&mut module);
+    }
+    Ok(module)
+}
+
+/// Finds a login module in `sasl.jaas.config`, else in the login file.
+fn find_module(layers: &Layers, listener: &str, mechanism: SaslMechanism) -> Result<LoginModule, Rule> {
     let key = prefixed(listener, mechanism.name(), JAAS);
     let class = mechanism.login_module();
     let remedy = || format!("set {key} to {class} required ...;");

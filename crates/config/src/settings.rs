@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use crate::{
     jaas::LoginContexts,
+    jvm::Jvm,
     key::{Key, Scope},
     placeholders::{Providers, dynamic::Secrets},
     synonyms, table,
@@ -60,6 +61,7 @@ pub struct Settings {
     by_name: BTreeMap<String, Setting>,
     logins: LoginContexts,
     pub(crate) providers: Arc<Providers>,
+    pub(crate) jvm: Jvm,
 }
 
 impl Settings {

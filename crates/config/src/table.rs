@@ -24,10 +24,13 @@ use crate::key::{DefaultValue, Importance, Key, Kind, Range, Scope, Status, Upda
 
 pub use removed::removed;
 
-/// Turns the rows of a table file into [`Key`]s. `done` keys have their effect, `accepted` keys do not yet. The
-/// broker key of a topic key is in parentheses.
+/// Turns the rows of a table file into [`Key`]s. The first word is the [`Status`], with `done` for
+/// `Implemented`. The broker key of a topic key is in parentheses.
 macro_rules! keys {
     (@status done) => { crate::key::Status::Implemented };
+    (@status needless) => { crate::key::Status::Needless };
+    (@status fixed) => { crate::key::Status::Fixed };
+    (@status refused) => { crate::key::Status::Refused };
     (@status accepted) => { crate::key::Status::Accepted };
     (@default required) => { crate::key::DefaultValue::Required };
     (@default null) => { crate::key::DefaultValue::Null };
@@ -175,6 +178,28 @@ mod tests {
         assert_eq!(all().filter(|key| !ours(key)).count() - extra, 451);
         assert_eq!(INDEX.len(), all().count(), "names are unique in their scope");
         assert!(all().all(|key| key.doc.ends_with('.') && key.doc.len() > 15), "every key has a description");
+    }
+
+    #[test]
+    fn postpones_only_keys_of_open_features() {
+        let groups = ["group.consumer.", "group.streams.", "group.coordinator.rebalance.protocols"];
+        let share_groups = ["group.share.", "share.coordinator.", "errors.deadletterqueue."];
+        let tiering = ["remote.", "log.remote.", "local.", "log.local.", "follower.fetch.last.tiered."];
+        for key in all().filter(|key| key.status == Status::Accepted) {
+            let mut open = groups.iter().chain(&share_groups).chain(&tiering);
+            assert!(
+                key.scope == Scope::Group || open.any(|begin| key.name.starts_with(begin)),
+                "{}",
+                key.name
+            );
+        }
+    }
+
+    #[test]
+    fn says_why_a_key_has_no_effect() {
+        for key in all().filter(|key| matches!(key.status, Status::Needless | Status::Fixed)) {
+            assert!(key.doc.contains(". Ottla"), "{}", key.name);
+        }
     }
 
     #[test]

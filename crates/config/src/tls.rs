@@ -26,6 +26,11 @@ impl StoreConfig {
         Self::read("certificates", |end| get(&format!("ssl.truststore.{end}")))
     }
 
+    /// True if any setting besides the format is there.
+    pub(crate) fn is_set(&self) -> bool {
+        self.location.is_some() || self.certificates.is_some() || self.password.is_some()
+    }
+
     fn read(certificates: &str, get: impl Fn(&str) -> Option<String>) -> Self {
         let text = |end| get(end).filter(|text| !text.is_empty());
         let (format, location) = (text("type").unwrap_or("JKS".into()).to_uppercase(), text("location"));
@@ -109,11 +114,13 @@ impl TlsConfig {
             Some("requested") => ClientAuth::Requested,
             _ => ClientAuth::None,
         };
+        let own_trust = revealed(StoreConfig::of_trust(whole));
+        let javas_trust = layers.fixed.jvm.trust_store.clone().filter(|_| !own_trust.is_set());
         Self {
             key_store: revealed(StoreConfig::of_keys(whole)),
             key: secret("ssl.keystore.key"),
             key_password: secret("ssl.key.password"),
-            trust_store: revealed(StoreConfig::of_trust(whole)),
+            trust_store: javas_trust.unwrap_or(own_trust),
             client_auth,
             protocols: list("ssl.enabled.protocols"),
             cipher_suites: list("ssl.cipher.suites"),

@@ -6,6 +6,7 @@ pub use group::validate_group_overrides;
 
 use crate::{
     key::{Key, Kind, Scope, Update},
+    refused::is_built_in,
     settings::{Layers, Overrides},
     table, topic,
     value::{Value, has_duplicates},
@@ -103,7 +104,7 @@ pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource
         if has_duplicates(key, text) {
             return Err(format!("Configuration '{}' values must not be duplicated.", key.name));
         }
-        if key.kind == Kind::Class && !text.is_empty() && !is_known_class(key, text.trim()) {
+        if key.kind == Kind::Class && !text.is_empty() && !is_built_in(key, text.trim()) {
             let (name, class) = (key.name, text.trim());
             return Err(format!(
                 "Invalid value {class} for configuration {name}: Class {class} could not be found."
@@ -119,12 +120,6 @@ pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource
 /// Kafka's message.
 pub fn validate_broker_override(name: &str, text: &str, resource: BrokerResource) -> Result<(), String> {
     validate_broker_overrides(&Overrides::from([(name.into(), text.into())]), resource)
-}
-
-/// True for the classes whose work Ottla does. Others cannot be loaded.
-fn is_known_class(key: &Key, class: &str) -> bool {
-    key.default_text() == Some(class)
-        || class == "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"
 }
 
 /// True for keys with TLS keys and certificates. They may change only for a single listener.

@@ -213,6 +213,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn hides_password_when_the_provider_redirects() {
+        let moved =
+            "HTTP/1.1 302 Found\r\nLocation: https://me:secret@new/token\r\nContent-Length: 0\r\n\r\n";
+        let (address, _requests) = serve(vec![moved.into()]).await;
+        let why =
+            Tokens::default().get(&source(address), &SystemClock::new(), 0).await.expect_err("no token");
+        assert!(why.ends_with("has moved to https://[hidden]@new/token. Set this URL"), "{why}");
+    }
+
+    #[tokio::test]
     async fn reads_keys_and_tokens_from_files() {
         let home = tempfile::tempdir().expect("a temporary directory");
         let path = home.path().join("token").to_string_lossy().into_owned();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_config::{TlsConfig, WebAddress};
+use ottla_config::{Location, TlsConfig, WebAddress};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
@@ -63,7 +63,9 @@ pub(crate) async fn request(
     let Response { status, location, body } = answer?;
     match (status, location) {
         (200 | 201, _) => Ok(body),
-        (300..400, Some(location)) => Err(format!("the document has moved to {location}. Set this URL")),
+        (300..400, Some(location)) => {
+            Err(format!("the document has moved to {}. Set this URL", Location::without_password(&location)))
+        }
         _ => {
             let text: String = String::from_utf8_lossy(&body).chars().take(SHOWN).collect();
             Err(format!("it answered with status {status}: {}", text.escape_debug()))

@@ -410,14 +410,14 @@ fn accepts_configurations_that_kafka_accepts() {
 #[test]
 fn warns_once_per_key() {
     let loaded = with(
-        "log.flush.offset.checkpoint.interval.ms=2\nlog.retention.hour=2\nmy.plugin=1\nnum.partitions=3\nlog.flush.offset.checkpoint.interval.ms=3",
+        "remote.fetch.max.wait.ms=2\nlog.retention.hour=2\nmy.plugin=1\nnum.partitions=3\nremote.fetch.max.wait.ms=3",
     );
     assert_eq!(
         loaded.unwrap().warnings,
         [
-            "server.properties:11: log.flush.offset.checkpoint.interval.ms is known but has no effect yet: Interval between checkpoints of the recovery points.",
             "server.properties:8: unknown key log.retention.hour, did you mean log.retention.hours?",
             "server.properties:9: unknown key my.plugin has no effect",
+            "server.properties:11: remote.fetch.max.wait.ms is known but has no effect yet: Tiered: longest wait of a fetch from remote storage.",
         ]
     );
 }

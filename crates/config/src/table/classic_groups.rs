@@ -34,16 +34,16 @@ keys! { CLASSIC_GROUPS: Broker;
         "Interval at which subscriptions by regular expression are resolved again."
     accepted "group.consumer.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly;
         "Session timeout of members of consumer groups (KIP-848)."
-    accepted "group.coordinator.append.linger.ms": Int = "-1", AtLeast(-1), Medium, ReadOnly;
-        "Time that writes of the group coordinator wait to be batched, -1 to adapt to the load."
-    accepted "group.coordinator.background.threads": Int = "2", AtLeast(1), High, ReadOnly;
-        "Threads for the coordinator's background work, such as regular expressions."
-    done "group.coordinator.cached.buffer.max.bytes": Int = "1048588", AtLeast(524_288), Medium, ClusterWide;
+    needless "group.coordinator.append.linger.ms": Int = "-1", AtLeast(-1), Medium, ReadOnly;
+        "Time that writes of the group coordinator wait to be batched, -1 to adapt to the load. Ottla does not wait, and appends all pending writes together."
+    needless "group.coordinator.background.threads": Int = "2", AtLeast(1), High, ReadOnly;
+        "Threads for the coordinator's background work, such as regular expressions. Ottla starts threads as it needs them."
+    needless "group.coordinator.cached.buffer.max.bytes": Int = "1048588", AtLeast(524_288), Medium, ClusterWide;
         "Largest append buffer that Kafka's group coordinator keeps for reuse. Ottla keeps none."
     accepted "group.coordinator.rebalance.protocols": List = "classic,consumer,streams", ListOf(&["consumer", "classic", "share", "streams"]), Medium, ReadOnly;
         "Group protocols that are served."
-    accepted "group.coordinator.threads": Int = "4", AtLeast(1), High, ReadOnly;
-        "Threads of the group coordinator."
+    needless "group.coordinator.threads": Int = "4", AtLeast(1), High, ReadOnly;
+        "Threads of the group coordinator. Ottla has one thread per processor for all connections and groups."
     done "group.initial.rebalance.delay.ms": Int = "3000", Any, Medium, ReadOnly;
         "Time that the first rebalance of an empty group waits for more members."
     done "group.max.session.timeout.ms": Int = "1800000", Any, Medium, ReadOnly;
@@ -56,14 +56,14 @@ keys! { CLASSIC_GROUPS: Broker;
         "Maximum length of the metadata of a committed offset."
     done "offsets.commit.timeout.ms": Int = "5000", AtLeast(1), High, ReadOnly;
         "Time that an offset commit waits for its replicas."
-    accepted "offsets.load.buffer.size": Int = "5242880", AtLeast(1), High, ReadOnly;
-        "Batch size while committed offsets are loaded."
+    needless "offsets.load.buffer.size": Int = "5242880", AtLeast(1), High, ReadOnly;
+        "Batch size while committed offsets are loaded. Ottla chooses the size of its reads."
     done "offsets.retention.check.interval.ms": Long = "600000", AtLeast(1), High, ReadOnly;
         "Interval between checks for expired offsets."
     done "offsets.retention.minutes": Int = "10080", AtLeast(1), High, ReadOnly;
         "Time that the offsets of an empty group are kept."
-    accepted "offsets.topic.compression.codec": Int = "0", Any, High, ReadOnly;
-        "Codec number of the batches of __consumer_offsets."
+    fixed "offsets.topic.compression.codec": Int = "0", Any, High, ReadOnly;
+        "Codec number of the batches of __consumer_offsets. Ottla writes them without compression."
     done "offsets.topic.num.partitions": Int = "50", AtLeast(1), High, ReadOnly;
         "Partitions of __consumer_offsets."
     done "offsets.topic.replication.factor": Short = "3", AtLeast(1), High, ReadOnly;

@@ -50,12 +50,12 @@ keys! { LOG: Broker;
         "Appended records after which a partition is synced to disk."
     done "log.flush.interval.ms": Long = null, Any, High, ClusterWide;
         "Longest time that records stay unsynced; by default, log.flush.scheduler.interval.ms."
-    accepted "log.flush.offset.checkpoint.interval.ms": Int = "60000", AtLeast(0), High, ReadOnly;
+    done "log.flush.offset.checkpoint.interval.ms": Int = "60000", AtLeast(0), High, ReadOnly;
         "Interval between checkpoints of the recovery points."
     done "log.flush.scheduler.interval.ms": Long = "9223372036854775807", Any, High, ReadOnly;
         "Interval between checks for unsynced records."
-    accepted "log.flush.start.offset.checkpoint.interval.ms": Int = "60000", AtLeast(0), High, ReadOnly;
-        "Interval between checkpoints of the log start offsets."
+    needless "log.flush.start.offset.checkpoint.interval.ms": Int = "60000", AtLeast(0), High, ReadOnly;
+        "Interval between checkpoints of the log start offsets. Ottla stores them with its other checkpoints."
     done "log.index.interval.bytes": Int = "4096", AtLeast(0), Medium, ClusterWide;
         "Bytes of log between two index entries."
     done "log.index.size.max.bytes": Int = "10485760", AtLeast(4), Medium, ClusterWide;

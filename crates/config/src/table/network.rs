@@ -8,9 +8,9 @@ use super::keys;
 keys! { NETWORK: Broker;
     done "advertised.listeners": List = null, Any, High, ReadOnly;
         "Addresses that clients connect to; by default, those of listeners."
-    done "background.threads": Int = "10", AtLeast(1), High, ClusterWide;
+    needless "background.threads": Int = "10", AtLeast(1), High, ClusterWide;
         "Kafka's threads for background work. Ottla starts threads as it needs them."
-    accepted "client.quota.callback.class": Class = null, Any, Low, ReadOnly;
+    refused "client.quota.callback.class": Class = null, Any, Low, ReadOnly;
         "Java class that computes client quotas."
     done "connection.failed.authentication.delay.ms": Int = "100", AtLeast(0), Low, ReadOnly;
         "Wait before a connection that failed to authenticate is closed."
@@ -22,14 +22,14 @@ keys! { NETWORK: Broker;
         "Listeners that may accept connections before the authorizer has the ACLs. Listeners of controllers always do. Listeners of brokers never need it."
     done "fetch.max.bytes": Int = "57671680", AtLeast(1024), Medium, ReadOnly;
         "Maximum bytes of a Fetch response, even if the client allows more."
-    accepted "fetch.purgatory.purge.interval.requests": Int = "1000", Any, Medium, ReadOnly;
+    needless "fetch.purgatory.purge.interval.requests": Int = "1000", Any, Medium, ReadOnly;
         "Requests between two purges of Kafka's Fetch purgatory. Ottla does not need it."
     done "inter.broker.listener.name": String = null, Any, Medium, ReadOnly;
         "Name of the listener for connections between brokers."
-    accepted "kafka.metrics.polling.interval.secs": Int = "10", AtLeast(1), Low, ReadOnly;
-        "Interval between calls of Kafka's own metrics reporters."
-    accepted "kafka.metrics.reporters": List = "", Any, Low, ReadOnly;
-        "Java classes that report Kafka's own metrics."
+    needless "kafka.metrics.polling.interval.secs": Int = "10", AtLeast(1), Low, ReadOnly;
+        "Interval between calls of Kafka's own metrics reporters. Ottla shows its metrics over HTTP instead."
+    needless "kafka.metrics.reporters": List = "", Any, Low, ReadOnly;
+        "Java classes that report Kafka's own metrics. Ottla shows its metrics over HTTP instead."
     done "listener.security.protocol.map": String = "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT", Any, Low, PerBroker;
         "Security protocol of each listener, NAME:PROTOCOL."
     done "listeners": List = "PLAINTEXT://:9092", Any, High, PerBroker;
@@ -46,34 +46,34 @@ keys! { NETWORK: Broker;
         "Maximum number of fetch sessions (KIP-227)."
     done "max.request.partition.size.limit": Int = "2000", AtLeast(1), Medium, ReadOnly;
         "Maximum number of partitions in a DescribeTopicPartitions response."
-    accepted "metric.reporters": List = "org.apache.kafka.common.metrics.JmxReporter", Any, Low, ClusterWide;
+    needless "metric.reporters": List = "org.apache.kafka.common.metrics.JmxReporter", Any, Low, ClusterWide;
         "Java classes that report metrics. Ottla shows its metrics over HTTP instead."
-    accepted "metrics.num.samples": Int = "2", AtLeast(1), Low, ReadOnly;
-        "Samples kept to compute a metric."
-    accepted "metrics.recording.level": String = "INFO", Any, Low, ReadOnly;
-        "Lowest level of metrics that are recorded."
-    accepted "metrics.sample.window.ms": Long = "30000", AtLeast(1), Low, ReadOnly;
-        "Length of a metrics sample."
-    done "num.io.threads": Int = "8", AtLeast(1), High, ClusterWide;
+    fixed "metrics.num.samples": Int = "2", AtLeast(1), Low, ReadOnly;
+        "Samples kept to compute a metric. Ottla shows counters, and keeps two samples for throttle times."
+    needless "metrics.recording.level": String = "INFO", Any, Low, ReadOnly;
+        "Lowest level of metrics that are recorded. Ottla records all its metrics."
+    fixed "metrics.sample.window.ms": Long = "30000", AtLeast(1), Low, ReadOnly;
+        "Length of a metrics sample. Ottla shows counters, and uses 30 seconds for throttle times."
+    needless "num.io.threads": Int = "8", AtLeast(1), High, ClusterWide;
         "Kafka's threads that handle requests. Ottla has one thread per processor for all connections."
-    done "num.network.threads": Int = "3", AtLeast(1), High, ClusterWide;
+    needless "num.network.threads": Int = "3", AtLeast(1), High, ClusterWide;
         "Kafka's threads that read and write connections. Ottla has one thread per processor for all connections."
     done "queued.max.request.bytes": Long = "-1", Any, Medium, ReadOnly;
         "Maximum memory for unanswered requests of all connections, -1 for the broker's choice (256 MiB). An eighth is reserved for requests of up to 16 KiB. TLS handshakes get another eighth."
-    accepted "queued.max.requests": Int = "500", AtLeast(1), High, ReadOnly;
-        "Requests that may wait before reading stops."
+    needless "queued.max.requests": Int = "500", AtLeast(1), High, ReadOnly;
+        "Requests that may wait before reading stops. Ottla limits their bytes instead: queued.max.request.bytes."
     done "quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly;
         "Samples kept for client quotas."
     done "quota.window.size.seconds": Int = "1", AtLeast(1), Low, ReadOnly;
         "Length of a sample of client quotas."
-    accepted "request.timeout.ms": Int = "30000", Any, High, ReadOnly;
+    done "request.timeout.ms": Int = "30000", Any, High, ReadOnly;
         "Timeout of the broker's own requests."
     done "security.inter.broker.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Medium, ReadOnly;
         "Security protocol of connections between brokers, if inter.broker.listener.name is not set."
-    accepted "socket.connection.setup.timeout.max.ms": Long = "30000", Any, Medium, ReadOnly;
-        "Longest time for an outbound connection to be set up."
-    accepted "socket.connection.setup.timeout.ms": Long = "10000", Any, Medium, ReadOnly;
-        "First time limit for an outbound connection to be set up."
+    fixed "socket.connection.setup.timeout.max.ms": Long = "30000", Any, Medium, ReadOnly;
+        "Longest time for an outbound connection to be set up. Ottla gives every attempt the time of socket.connection.setup.timeout.ms."
+    done "socket.connection.setup.timeout.ms": Long = "10000", Any, Medium, ReadOnly;
+        "Time limit for a connection to another node to be set up. If the key is not set, Ottla uses 2 seconds."
     done "socket.listen.backlog.size": Int = "50", AtLeast(1), Medium, ReadOnly;
         "Maximum number of connections waiting to be accepted, per listener. The default of 50 means the kernel's maximum (net.core.somaxconn)."
     done "socket.receive.buffer.bytes": Int = "102400", Any, High, ReadOnly;

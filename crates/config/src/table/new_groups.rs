@@ -126,6 +126,6 @@ keys! { NEW_GROUPS: Broker;
         "Threads of the share coordinator."
     accepted "share.coordinator.write.timeout.ms": Int = "5000", AtLeast(1), High, ReadOnly;
         "Timeout for writes of share state."
-    accepted "share.fetch.purgatory.purge.interval.requests": Int = "1000", Any, Medium, ReadOnly;
+    needless "share.fetch.purgatory.purge.interval.requests": Int = "1000", Any, Medium, ReadOnly;
         "Requests between two purges of Kafka's ShareFetch purgatory. Ottla does not need it."
 }

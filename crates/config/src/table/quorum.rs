@@ -20,46 +20,46 @@ keys! { QUORUM: Broker;
         "Moves leaders to other brokers before the process ends."
     done "controller.listener.names": List = required, Any, High, ReadOnly;
         "Names of the listeners that belong to the controller."
-    accepted "controller.performance.always.log.threshold.ms": Long = "2000", AtLeast(0), Medium, ReadOnly, internal;
-        "Controller events slower than this are always logged."
-    accepted "controller.performance.sample.period.ms": Long = "60000", AtLeast(100), Medium, ReadOnly, internal;
-        "Interval at which the controller logs a summary of its event times."
-    accepted "controller.quorum.append.linger.ms": Int = "25", AtLeast(0), Medium, ReadOnly;
-        "Time that the leader of the quorum collects writes before it flushes them."
+    needless "controller.performance.always.log.threshold.ms": Long = "2000", AtLeast(0), Medium, ReadOnly, internal;
+        "Controller events slower than this are always logged. Ottla has no such log."
+    needless "controller.performance.sample.period.ms": Long = "60000", AtLeast(100), Medium, ReadOnly, internal;
+        "Interval at which the controller logs a summary of its event times. Ottla has no such log."
+    needless "controller.quorum.append.linger.ms": Int = "25", AtLeast(0), Medium, ReadOnly;
+        "Time that the leader of the quorum collects writes before it flushes them. Ottla does not wait, and flushes all pending writes together."
     done "controller.quorum.auto.join.enable": Boolean = "false", Any, Low, ReadOnly;
         "Allows a controller to add itself to the voters of a dynamic quorum, and to replace its older incarnation (KIP-1186)."
     done "controller.quorum.bootstrap.servers": List = "", Any, High, ReadOnly;
         "Addresses of controllers of a dynamic quorum, host:port (KIP-853)."
-    accepted "controller.quorum.election.backoff.max.ms": Int = "1000", AtLeast(0), High, ReadOnly;
-        "Longest random wait after a failed election."
+    needless "controller.quorum.election.backoff.max.ms": Int = "1000", AtLeast(0), High, ReadOnly;
+        "Longest random wait after a failed election. Ottla derives the wait from controller.quorum.election.timeout.ms."
     done "controller.quorum.election.timeout.ms": Int = "1000", AtLeast(0), High, ReadOnly;
         "Time without a leader after which a voter starts an election."
-    accepted "controller.quorum.fetch.max.bytes": Int = "1048576", AtLeast(1), Low, ReadOnly;
+    done "controller.quorum.fetch.max.bytes": Int = "1048576", AtLeast(1), Low, ReadOnly;
         "Maximum bytes of the metadata log per Fetch response."
-    accepted "controller.quorum.fetch.snapshot.max.bytes": Int = "1048576", AtLeast(1), Low, ReadOnly;
+    done "controller.quorum.fetch.snapshot.max.bytes": Int = "1048576", AtLeast(1), Low, ReadOnly;
         "Maximum bytes of a metadata snapshot per FetchSnapshot response."
     done "controller.quorum.fetch.timeout.ms": Int = "2000", AtLeast(0), High, ReadOnly;
         "Time without contact to the leader after which a voter starts an election."
     done "controller.quorum.request.timeout.ms": Int = "2000", AtLeast(0), Medium, ReadOnly;
         "Timeout of the request by which a controller adds itself to the voters."
-    accepted "controller.quorum.retry.backoff.ms": Int = "20", AtLeast(0), Low, ReadOnly;
-        "Wait before a failed quorum request is sent again."
+    fixed "controller.quorum.retry.backoff.ms": Int = "20", AtLeast(0), Low, ReadOnly;
+        "Wait before a failed quorum request is sent again. Ottla begins with 20 ms."
     done "controller.quorum.voters": List = "", Any, High, ReadOnly;
         "The controllers of a static quorum, id@host:port."
     done "controller.quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly;
         "Samples kept for the quota of topic changes."
     done "controller.quota.window.size.seconds": Int = "1", AtLeast(1), Low, ReadOnly;
         "Length of a sample of the quota of topic changes."
-    accepted "controller.socket.timeout.ms": Int = "30000", Any, Medium, ReadOnly;
-        "Socket timeout between controller and brokers."
+    needless "controller.socket.timeout.ms": Int = "30000", Any, Medium, ReadOnly;
+        "Socket timeout between controller and brokers. Ottla's brokers fetch the metadata, so controllers do not send it."
     done "initial.broker.registration.timeout.ms": Int = "60000", Any, Medium, ReadOnly;
         "Time after which the process ends if it cannot register with the controller."
-    accepted "internal.metadata.delete.delay.millis": Long = "60000", Any, Low, ReadOnly, internal;
-        "Delay before deleted files of the metadata log are removed."
-    accepted "internal.metadata.log.segment.bytes": Int = null, Any, Low, ReadOnly, internal;
-        "Segment size of the metadata log, for tests."
-    accepted "internal.metadata.max.batch.size.in.bytes": Int = "8388608", Any, Low, ReadOnly, internal;
-        "Largest batch of the metadata log."
+    needless "internal.metadata.delete.delay.millis": Long = "60000", Any, Low, ReadOnly, internal;
+        "Delay before deleted files of the metadata log are removed. Ottla does not have this aid for Kafka's tests."
+    needless "internal.metadata.log.segment.bytes": Int = null, Any, Low, ReadOnly, internal;
+        "Segment size of the metadata log, for tests. Ottla does not have this aid for Kafka's tests."
+    fixed "internal.metadata.max.batch.size.in.bytes": Int = "8388608", Any, Low, ReadOnly, internal;
+        "Largest batch of the metadata log. Ottla uses 8 MiB."
     done "metadata.log.dir": String = null, Any, High, ReadOnly;
         "Directory of the metadata log; by default, the first of log.dirs."
     done "metadata.log.max.record.bytes.between.snapshots": Long = "20971520", AtLeast(1), High, ReadOnly;
@@ -70,8 +70,8 @@ keys! { QUORUM: Broker;
         "Size at which a segment of the metadata log is sealed."
     done "metadata.log.segment.ms": Long = "604800000", Any, High, ReadOnly;
         "Time after which a segment of the metadata log is sealed."
-    accepted "metadata.max.idle.interval.ms": Int = "500", AtLeast(0), Low, ReadOnly;
-        "Interval between empty records that an idle controller writes."
+    fixed "metadata.max.idle.interval.ms": Int = "500", AtLeast(0), Low, ReadOnly;
+        "Interval between empty records that an idle controller writes. Ottla writes none."
     done "metadata.max.retention.bytes": Long = "104857600", Any, High, ReadOnly;
         "Bytes of metadata log and snapshots that are kept."
     done "metadata.max.retention.ms": Long = "604800000", Any, High, ReadOnly;
@@ -80,10 +80,10 @@ keys! { QUORUM: Broker;
         "Id of this process in the cluster."
     done "process.roles": List = required, ListOf(&["broker", "controller"]), High, ReadOnly;
         "Roles of this process: broker, controller or both."
-    accepted "server.max.startup.time.ms": Long = "9223372036854775807", AtLeast(0), Medium, ReadOnly, internal;
-        "Timeout of the start."
-    accepted "unstable.api.versions.enable": Boolean = "false", Any, High, ReadOnly, internal;
-        "Offers request versions that are not final yet."
-    accepted "unstable.feature.versions.enable": Boolean = "false", Any, High, ReadOnly, internal;
-        "Allows feature levels that are not final yet."
+    fixed "server.max.startup.time.ms": Long = "9223372036854775807", AtLeast(0), Medium, ReadOnly, internal;
+        "Timeout of the start. Ottla limits only the registration: initial.broker.registration.timeout.ms."
+    fixed "unstable.api.versions.enable": Boolean = "false", Any, High, ReadOnly, internal;
+        "Offers request versions that are not final yet. Ottla serves only stable versions."
+    fixed "unstable.feature.versions.enable": Boolean = "false", Any, High, ReadOnly, internal;
+        "Allows feature levels that are not final yet. Ottla has only stable versions."
 }

@@ -62,6 +62,6 @@ keys! { REMOTE: Broker;
         "Tiered: class path of the storage manager."
     accepted "remote.log.storage.manager.impl.prefix": String = "rsm.config.", NonEmpty, Medium, ReadOnly;
         "Tiered: prefix of the keys handed to the storage manager."
-    accepted "remote.log.storage.system.enable": Boolean = "false", Any, Medium, ReadOnly;
+    refused "remote.log.storage.system.enable": Boolean = "false", Any, Medium, ReadOnly;
         "Enables tiered storage."
 }

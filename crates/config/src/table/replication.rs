@@ -6,21 +6,21 @@
 use super::keys;
 
 keys! { REPLICATION: Broker;
-    accepted "alter.config.policy.class.name": Class = null, Any, Low, ReadOnly;
+    refused "alter.config.policy.class.name": Class = null, Any, Low, ReadOnly;
         "Java class that approves configuration changes."
-    accepted "alter.log.dirs.replication.quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly;
-        "Samples kept to throttle moves between data directories."
-    accepted "alter.log.dirs.replication.quota.window.size.seconds": Int = "1", AtLeast(1), Low, ReadOnly;
-        "Length of a sample that throttles moves between data directories."
+    needless "alter.log.dirs.replication.quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly;
+        "Samples kept to throttle moves between data directories. Ottla pauses between copies, and needs no samples."
+    needless "alter.log.dirs.replication.quota.window.size.seconds": Int = "1", AtLeast(1), Low, ReadOnly;
+        "Length of a sample that throttles moves between data directories. Ottla pauses between copies, and needs no samples."
     done "auto.create.topics.enable": Boolean = "true", Any, High, ReadOnly;
         "Creates a missing topic if a client's Metadata request allows that."
     done "auto.leader.rebalance.enable": Boolean = "true", Any, High, ReadOnly;
         "Regularly returns leadership to the preferred replicas."
-    accepted "create.topic.policy.class.name": Class = null, Any, Low, ReadOnly;
+    refused "create.topic.policy.class.name": Class = null, Any, Low, ReadOnly;
         "Java class that approves new topics."
     done "default.replication.factor": Int = "1", Any, Medium, ReadOnly;
         "Replicas of topics that are created automatically or with a replication factor of -1."
-    accepted "delete.records.purgatory.purge.interval.requests": Int = "1", Any, Medium, ReadOnly;
+    needless "delete.records.purgatory.purge.interval.requests": Int = "1", Any, Medium, ReadOnly;
         "Requests between two purges of Kafka's DeleteRecords purgatory. Ottla does not need it."
     done "delete.topic.enable": Boolean = "true", Any, High, ReadOnly;
         "Allows topics to be deleted."
@@ -36,7 +36,7 @@ keys! { REPLICATION: Broker;
         "Minimum number of in-sync replicas for writes with acks=all."
     done "num.partitions": Int = "1", AtLeast(1), Medium, ReadOnly;
         "Partitions of topics that are created automatically or with -1 partitions."
-    accepted "num.replica.alter.log.dirs.threads": Int = null, Any, High, ReadOnly;
+    fixed "num.replica.alter.log.dirs.threads": Int = null, Any, High, ReadOnly;
         "Threads that move replicas between log directories. Ottla uses one thread for all moves, because they share one rate."
     done "num.replica.fetchers": Int = "1", AtLeast(1), High, ClusterWide;
         "Fetcher tasks per leader that this broker follows."
@@ -50,14 +50,14 @@ keys! { REPLICATION: Broker;
         "Maximum bytes of a response to a follower."
     done "replica.fetch.wait.max.ms": Int = "500", Any, High, ReadOnly;
         "Longest time that a follower's fetch waits for records."
-    accepted "replica.high.watermark.checkpoint.interval.ms": Long = "5000", Any, High, ReadOnly;
+    done "replica.high.watermark.checkpoint.interval.ms": Long = "5000", Any, High, ReadOnly;
         "Interval between checkpoints of the high watermarks."
     done "replica.lag.time.max.ms": Long = "30000", Any, High, ReadOnly;
         "Time after which a follower leaves the in-sync set if it has not caught up."
     done "replica.selector.class": String = null, OneOf(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]), Medium, ReadOnly;
         "Java class that chooses the replica for a consumer. By default, consumers read from the leader; with this class, from a replica in their rack (KIP-392)."
-    accepted "replica.socket.receive.buffer.bytes": Int = "65536", Any, High, ReadOnly;
-        "Receive buffer of a follower's socket."
+    fixed "replica.socket.receive.buffer.bytes": Int = "65536", Any, High, ReadOnly;
+        "Receive buffer of a follower's socket. Ottla lets the kernel adapt the size."
     done "replica.socket.timeout.ms": Int = "30000", Any, High, ReadOnly;
         "Socket timeout of a follower."
     done "replication.quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly;

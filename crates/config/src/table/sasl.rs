@@ -16,34 +16,34 @@ keys! { SASL: Broker;
         "Maximum lifetime of a delegation token."
     done "delegation.token.secret.key": Password = null, Any, Medium, ReadOnly;
         "Secret that signs delegation tokens; without it there are none."
-    accepted "principal.builder.class": Class = "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder", Any, Medium, PerBroker;
+    refused "principal.builder.class": Class = "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder", Any, Medium, PerBroker;
         "Java class that determines the user of a connection. Only the default is supported."
-    accepted "sasl.client.callback.handler.class": Class = null, Any, Medium, ReadOnly;
+    refused "sasl.client.callback.handler.class": Class = null, Any, Medium, ReadOnly;
         "Java class for SASL callbacks of the broker's own connections."
     done "sasl.enabled.mechanisms": List = "GSSAPI", Any, Medium, PerBroker;
         "SASL mechanisms that clients may use."
     done "sasl.jaas.config": Password = null, Any, Medium, PerBroker;
         "Login modules of a listener's mechanism, in JAAS form."
-    done "sasl.kerberos.kinit.cmd": String = "/usr/bin/kinit", Any, Medium, PerBroker;
+    needless "sasl.kerberos.kinit.cmd": String = "/usr/bin/kinit", Any, Medium, PerBroker;
         "Kafka's program that renews Kerberos tickets. Ottla runs none: the Kerberos library renews tickets from the keytab."
-    done "sasl.kerberos.min.time.before.relogin": Long = "60000", Any, Medium, PerBroker;
+    needless "sasl.kerberos.min.time.before.relogin": Long = "60000", Any, Medium, PerBroker;
         "Kafka's minimum time between two Kerberos logins. Ottla needs none: the Kerberos library renews tickets from the keytab."
     done "sasl.kerberos.principal.to.local.rules": List = "DEFAULT", Any, Medium, PerBroker;
         "Kerberos: rules that turn principals into user names."
     done "sasl.kerberos.service.name": String = null, Any, Medium, PerBroker;
         "Kerberos: first part of the principals of other nodes."
-    done "sasl.kerberos.ticket.renew.jitter": Double = "0.05", Any, Medium, PerBroker;
+    needless "sasl.kerberos.ticket.renew.jitter": Double = "0.05", Any, Medium, PerBroker;
         "Kafka's random share of a ticket's renewal time. Ottla needs none: the Kerberos library renews tickets from the keytab."
-    done "sasl.kerberos.ticket.renew.window.factor": Double = "0.8", Any, Medium, PerBroker;
+    needless "sasl.kerberos.ticket.renew.window.factor": Double = "0.8", Any, Medium, PerBroker;
         "Kafka's share of a ticket's life after which it is renewed. Ottla needs none: the Kerberos library renews tickets from the keytab."
     done "sasl.login.callback.handler.class": Class = null, Any, Medium, ReadOnly;
         "OAuth: source of the broker's own token. Without a class, the broker creates unsigned tokens, which are for tests."
-    accepted "sasl.login.class": Class = null, Any, Medium, ReadOnly;
+    refused "sasl.login.class": Class = null, Any, Medium, ReadOnly;
         "Java class that logs in."
-    accepted "sasl.login.connect.timeout.ms": Int = null, Any, Low, ReadOnly;
-        "OAuth: connect timeout to the identity provider."
-    accepted "sasl.login.read.timeout.ms": Int = null, Any, Low, ReadOnly;
-        "OAuth: read timeout of the identity provider."
+    fixed "sasl.login.connect.timeout.ms": Int = null, Any, Low, ReadOnly;
+        "OAuth: connect timeout to the identity provider. Ottla gives each request 10 seconds in all."
+    fixed "sasl.login.read.timeout.ms": Int = null, Any, Low, ReadOnly;
+        "OAuth: read timeout of the identity provider. Ottla gives each request 10 seconds in all."
     done "sasl.login.refresh.buffer.seconds": Short = "300", Any, Medium, PerBroker;
         "OAuth: minimum time between the refresh of a login and its expiry."
     done "sasl.login.refresh.min.period.seconds": Short = "60", Any, Medium, PerBroker;
@@ -52,10 +52,10 @@ keys! { SASL: Broker;
         "OAuth: share of a login's life after which it is refreshed."
     done "sasl.login.refresh.window.jitter": Double = "0.05", Any, Medium, PerBroker;
         "OAuth: random share of the refresh time."
-    accepted "sasl.login.retry.backoff.max.ms": Long = "10000", Any, Low, ReadOnly;
-        "OAuth: longest wait between login attempts."
-    accepted "sasl.login.retry.backoff.ms": Long = "100", Any, Low, ReadOnly;
-        "OAuth: first wait between login attempts."
+    fixed "sasl.login.retry.backoff.max.ms": Long = "10000", Any, Low, ReadOnly;
+        "OAuth: longest wait between login attempts. Ottla waits for one second."
+    fixed "sasl.login.retry.backoff.ms": Long = "100", Any, Low, ReadOnly;
+        "OAuth: first wait between login attempts. Ottla waits for one second."
     done "sasl.mechanism.controller.protocol": String = "GSSAPI", Any, High, ReadOnly;
         "SASL mechanism of connections to controllers."
     done "sasl.mechanism.inter.broker.protocol": String = "GSSAPI", Any, Medium, PerBroker;
@@ -64,27 +64,27 @@ keys! { SASL: Broker;
         "Accepts tokens without checking their audience."
     done "sasl.oauthbearer.allow.unverified.issuer": Boolean = "false", Any, Medium, ReadOnly;
         "Accepts tokens without checking their issuer."
-    accepted "sasl.oauthbearer.assertion.algorithm": String = "RS256", OneOfAnyCase(&["ES256", "RS256"]), Medium, ReadOnly;
+    refused "sasl.oauthbearer.assertion.algorithm": String = "RS256", OneOfAnyCase(&["ES256", "RS256"]), Medium, ReadOnly;
         "OAuth: algorithm that signs the client assertion."
-    accepted "sasl.oauthbearer.assertion.claim.aud": String = null, Any, Medium, ReadOnly;
+    refused "sasl.oauthbearer.assertion.claim.aud": String = null, Any, Medium, ReadOnly;
         "OAuth: audience claim of the client assertion."
-    accepted "sasl.oauthbearer.assertion.claim.exp.seconds": Int = "300", Between(0, 86_400), Low, ReadOnly;
+    refused "sasl.oauthbearer.assertion.claim.exp.seconds": Int = "300", Between(0, 86_400), Low, ReadOnly;
         "OAuth: life of the client assertion."
-    accepted "sasl.oauthbearer.assertion.claim.iss": String = null, Any, Medium, ReadOnly;
+    refused "sasl.oauthbearer.assertion.claim.iss": String = null, Any, Medium, ReadOnly;
         "OAuth: issuer claim of the client assertion."
-    accepted "sasl.oauthbearer.assertion.claim.jti.include": Boolean = "false", Any, Medium, ReadOnly;
+    refused "sasl.oauthbearer.assertion.claim.jti.include": Boolean = "false", Any, Medium, ReadOnly;
         "OAuth: puts a unique id into the client assertion."
-    accepted "sasl.oauthbearer.assertion.claim.nbf.seconds": Int = "60", Between(0, 3600), Low, ReadOnly;
+    refused "sasl.oauthbearer.assertion.claim.nbf.seconds": Int = "60", Between(0, 3600), Low, ReadOnly;
         "OAuth: seconds before its creation from which the client assertion is valid."
-    accepted "sasl.oauthbearer.assertion.claim.sub": String = null, Any, Medium, ReadOnly;
+    refused "sasl.oauthbearer.assertion.claim.sub": String = null, Any, Medium, ReadOnly;
         "OAuth: subject claim of the client assertion."
-    accepted "sasl.oauthbearer.assertion.file": String = null, Any, Medium, ReadOnly;
+    refused "sasl.oauthbearer.assertion.file": String = null, Any, Medium, ReadOnly;
         "OAuth: file that holds a ready client assertion."
-    accepted "sasl.oauthbearer.assertion.private.key.file": String = null, Any, Medium, ReadOnly;
+    refused "sasl.oauthbearer.assertion.private.key.file": String = null, Any, Medium, ReadOnly;
         "OAuth: private key that signs the client assertion."
-    accepted "sasl.oauthbearer.assertion.private.key.passphrase": Password = null, Any, Medium, ReadOnly;
+    refused "sasl.oauthbearer.assertion.private.key.passphrase": Password = null, Any, Medium, ReadOnly;
         "OAuth: passphrase of the private key that signs the client assertion."
-    accepted "sasl.oauthbearer.assertion.template.file": String = null, Any, Medium, ReadOnly;
+    refused "sasl.oauthbearer.assertion.template.file": String = null, Any, Medium, ReadOnly;
         "OAuth: template of the client assertion."
     done "sasl.oauthbearer.client.credentials.client.id": String = null, Any, Medium, ReadOnly;
         "OAuth: client id of the client credentials grant."
@@ -120,6 +120,6 @@ keys! { SASL: Broker;
         "OAuth: check of clients' tokens. Without a class, tokens must be unsigned, which is for tests."
     done "sasl.server.max.receive.size": Int = "524288", Any, Medium, ReadOnly;
         "Largest frame before a client has authenticated."
-    accepted "security.providers": String = null, Any, Low, ReadOnly;
+    refused "security.providers": String = null, Any, Low, ReadOnly;
         "Java classes that provide security algorithms."
 }

@@ -18,11 +18,11 @@ keys! { SSL: Broker;
         "TLS versions that may be used."
     done "ssl.endpoint.identification.algorithm": String = "https", Any, Low, PerBroker;
         "Checks host names of outbound TLS connections; empty turns it off."
-    accepted "ssl.engine.factory.class": Class = null, Any, Low, PerBroker;
+    refused "ssl.engine.factory.class": Class = null, Any, Low, PerBroker;
         "Java class that makes TLS engines."
     done "ssl.key.password": Password = null, Any, Medium, PerBroker;
         "Password of the private key."
-    done "ssl.keymanager.algorithm": String = "SunX509", Any, Medium, PerBroker;
+    needless "ssl.keymanager.algorithm": String = "SunX509", Any, Medium, PerBroker;
         "Name of a Java key manager. Ottla has its own."
     done "ssl.keystore.certificate.chain": Password = null, Any, Medium, PerBroker;
         "Certificate chain as PEM text."
@@ -38,11 +38,11 @@ keys! { SSL: Broker;
         "Rules that turn certificate names into user names."
     done "ssl.protocol": String = "TLSv1.3", Any, Medium, PerBroker;
         "Name of the Java TLS context. ssl.enabled.protocols has the versions that may be used."
-    done "ssl.provider": String = null, Any, Medium, PerBroker;
+    needless "ssl.provider": String = null, Any, Medium, PerBroker;
         "Name of a Java security provider for TLS. Ottla has its own."
-    done "ssl.secure.random.implementation": String = null, Any, Low, PerBroker;
+    needless "ssl.secure.random.implementation": String = null, Any, Low, PerBroker;
         "Name of a Java random number generator for TLS. Ottla has its own."
-    done "ssl.trustmanager.algorithm": String = "PKIX", Any, Medium, PerBroker;
+    needless "ssl.trustmanager.algorithm": String = "PKIX", Any, Medium, PerBroker;
         "Name of a Java trust manager. Ottla has its own."
     done "ssl.truststore.certificates": Password = null, Any, Medium, PerBroker;
         "Trusted certificates as PEM text."

@@ -66,7 +66,7 @@ keys! { TOPIC: Topic;
         "Tiered: stops copying. Remote segments stay readable."
     accepted "remote.log.delete.on.disable": Boolean = "false", Any, Medium, Dynamic;
         "Tiered: deletes the remote data when tiering is turned off."
-    accepted "remote.storage.enable": Boolean = "false", Any, Medium, Dynamic;
+    refused "remote.storage.enable": Boolean = "false", Any, Medium, Dynamic;
         "Tiered: enables tiered storage for the topic."
     done "retention.bytes" ("log.retention.bytes"): Long = "-1", Any, Medium, Dynamic;
         "Bytes a partition keeps, -1 for no limit."

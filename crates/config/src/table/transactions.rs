@@ -8,24 +8,24 @@ use super::keys;
 keys! { TRANSACTIONS: Broker;
     done "add.partitions.to.txn.retry.backoff.max.ms": Int = "100", AtLeast(0), High, ReadOnly;
         "Longest time that new partitions of a transaction wait until the previous transaction is complete."
-    accepted "add.partitions.to.txn.retry.backoff.ms": Int = "20", AtLeast(1), High, ReadOnly;
+    fixed "add.partitions.to.txn.retry.backoff.ms": Int = "20", AtLeast(1), High, ReadOnly;
         "Wait between Kafka's own retries of AddPartitionsToTxn. Ottla waits for 1 to 20 ms."
     done "producer.id.expiration.check.interval.ms": Int = "600000", AtLeast(1), Low, ReadOnly, internal;
         "Interval between checks for idle producer ids."
     done "producer.id.expiration.ms": Int = "86400000", AtLeast(1), Low, ClusterWide;
         "Time that the state of an idle producer id is kept."
-    accepted "producer.purgatory.purge.interval.requests": Int = "1000", Any, Medium, ReadOnly;
+    needless "producer.purgatory.purge.interval.requests": Int = "1000", Any, Medium, ReadOnly;
         "Requests between two purges of Kafka's Produce purgatory. Ottla does not need it."
-    accepted "transaction.abort.timed.out.transaction.cleanup.interval.ms": Int = "10000", AtLeast(1), Low, ReadOnly;
+    needless "transaction.abort.timed.out.transaction.cleanup.interval.ms": Int = "10000", AtLeast(1), Low, ReadOnly;
         "Interval between Kafka's checks for timed out transactions. Ottla aborts them on time."
     done "transaction.max.timeout.ms": Int = "900000", AtLeast(1), High, ReadOnly;
         "Longest transaction timeout a producer may ask for."
     done "transaction.partition.verification.enable": Boolean = "true", Any, Low, ClusterWide;
         "Checks that a partition belongs to the transaction before its records are taken (KIP-890)."
-    accepted "transaction.remove.expired.transaction.cleanup.interval.ms": Int = "3600000", AtLeast(1), Low, ReadOnly;
+    needless "transaction.remove.expired.transaction.cleanup.interval.ms": Int = "3600000", AtLeast(1), Low, ReadOnly;
         "Interval between Kafka's checks for expired transactional ids. Ottla removes them on time."
-    accepted "transaction.state.log.load.buffer.size": Int = "5242880", AtLeast(1), High, ReadOnly;
-        "Batch size while transaction state is loaded."
+    needless "transaction.state.log.load.buffer.size": Int = "5242880", AtLeast(1), High, ReadOnly;
+        "Batch size while transaction state is loaded. Ottla chooses the size of its reads."
     done "transaction.state.log.min.isr": Int = "2", AtLeast(1), High, ReadOnly;
         "Minimum number of in-sync replicas for writes to __transaction_state."
     done "transaction.state.log.num.partitions": Int = "50", AtLeast(1), High, ReadOnly;
@@ -34,8 +34,8 @@ keys! { TRANSACTIONS: Broker;
         "Replicas of __transaction_state."
     done "transaction.state.log.segment.bytes": Int = "104857600", AtLeast(1), High, ReadOnly;
         "Segment size of __transaction_state."
-    accepted "transaction.two.phase.commit.enable": Boolean = "false", Any, Low, ReadOnly;
-        "Allows transactions that take part in two-phase commit (KIP-939)."
+    fixed "transaction.two.phase.commit.enable": Boolean = "false", Any, Low, ReadOnly;
+        "Allows transactions that take part in two-phase commit (KIP-939). Ottla has none. Clients need an unstable version of InitProducerId for them."
     done "transactional.id.expiration.ms": Int = "604800000", AtLeast(1), High, ReadOnly;
         "Time after which an idle transactional id is removed."
 }

@@ -1,0 +1,111 @@
+"""Settings that restrict clients are obeyed, or refuse the start. Open listeners cause a warning."""
+
+import subprocess
+
+import pytest
+
+from harness import settings
+from harness.clients.rdkafka import create_topic
+from harness.nodes.broker import STARTED, Broker
+from harness.nodes.certificates import Authority, key_store, librdkafka
+from harness.ports import free_port
+from harness.waiting import until
+from harness.wire.connection import Connection, Place
+
+OWN = pytest.mark.only("ottla", reason="Kafka runs Java code, and has no --check-config")
+
+
+def check(broker: Broker, **environment: str) -> tuple[int, str]:
+    """Returns the exit status and the output of `--check-config`."""
+    command = [str(settings.OTTLA_BIN), str(broker.config), "--check-config"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=settings.PATIENCE, env=environment)
+    return done.returncode, done.stdout + done.stderr
+
+
+@OWN
+@pytest.mark.parametrize("variable", ["KAFKA_OPTS", "JAVA_TOOL_OPTIONS"])
+def test_refuses_start_when_java_checks_revocation(new_broker, variable):
+    broker = new_broker()
+    options = "-Djavax.net.ssl.trustStorePassword=hunter2 -Dcom.sun.net.ssl.checkRevocation="
+    status, output = check(broker, **{variable: f"{options}true"})
+    assert status == 1 and f"{variable}: -Dcom.sun.net.ssl.checkRevocation" in output and "hunter2" not in output
+    assert check(broker, **{variable: f"{options}false"})[0] == 0
+
+
+@OWN
+@pytest.mark.parametrize(
+    "key, value, reason",
+    [
+        ("listener.name.plaintext.principal.builder.class", "a.B", "class a.B cannot be loaded"),
+        ("create.topic.policy.class.name", "a.B", "class a.B cannot be loaded"),
+        ("remote.log.storage.system.enable", "true", "no tiered storage"),
+    ],
+    ids=["builder", "policy", "tiering"],
+)
+def test_refuses_start_when_a_key_cannot_be_obeyed(new_broker, key, value, reason):
+    status, output = check(new_broker({key: value}))
+    assert status == 1 and reason in output and f"remove {key}" in output
+
+
+@OWN
+def test_warns_when_mistakes_leave_a_listener_open(new_broker):
+    module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required"
+    properties = {
+        "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms": "OAUTHBEARER",
+        "sasl.mechanism.inter.broker.protocol": "OAUTHBEARER",
+        "sasl.oauthbearer.jwks.endpoint.url": "https://login.example.com/keys",
+        "listener.name.plaintext.oauthbearer.sasl.jaas.config": f'{module} unsecuredLoginStringClaim_sub="a";',
+        "listener.name.PLAINTEXT.ssl.client.auth": "required",
+        "listener.name.typo.ssl.client.auth": "required",
+    }
+    status, output = check(new_broker(properties))
+    assert status == 0, output
+    assert "WARN listener PLAINTEXT accepts unsigned OAuth tokens" in output
+    assert "listener.name.PLAINTEXT.ssl.client.auth has no effect: write it in lower case" in output
+    assert "listener.name.typo.ssl.client.auth has no effect: its prefix matches no listener" in output
+
+
+def test_trusts_javas_store_when_no_other_is_set(new_broker, tmp_path):
+    authority, other = Authority(tmp_path / "ca"), Authority(tmp_path / "other", "Other CA")
+    store = tmp_path / "trust.p12"
+    keytool = ["keytool", "-importcert", "-noprompt", "-storepass", "secret", "-keystore", store]
+    subprocess.run([*keytool, "-file", authority.certificate], check=True, capture_output=True)
+    broker, port = new_broker({**key_store(authority.issue("server")), "ssl.client.auth": "required"}), free_port()
+    for key in ("listeners", "advertised.listeners"):
+        broker.properties[key] += f",SSL://{broker.host}:{port}"
+    broker.properties["listener.security.protocol.map"] += ",SSL:SSL"
+    broker.write_config()
+    broker.options = f"-Djavax.net.ssl.trustStore={store} -Djavax.net.ssl.trustStorePassword=secret"
+    broker.start()
+
+    def accepts(issuer: Authority) -> bool:
+        place = Place(broker.host, port, librdkafka(authority, issuer.issue("ann")))
+        try:
+            with Connection(place) as connection:
+                return connection.ask("ApiVersions", 0)["ErrorCode"] == 0
+        except (OSError, AssertionError):
+            return False
+
+    assert accepts(authority) and not accepts(other)
+
+
+@OWN
+@pytest.mark.long
+def test_refuses_start_when_metadata_has_a_tiered_topic(new_broker):
+    """Kafka's controller accepts tiered topics without a plug-in for remote storage."""
+    controller = new_broker({"process.roles": "controller", "remote.log.storage.system.enable": "true"}, target="kafka")
+    controller.properties["listeners"] = f"CONTROLLER://127.0.0.1:{controller.controller_port}"
+    del controller.properties["advertised.listeners"], controller.properties["inter.broker.listener.name"]
+    controller.write_config()
+    voters = controller.properties["controller.quorum.voters"]
+    broker = new_broker({"process.roles": "broker", "node.id": "2", "controller.quorum.voters": voters})
+    broker.properties["listeners"] = f"PLAINTEXT://{broker.bootstrap}"
+    broker.cluster_id = controller.cluster_id
+    broker.write_config()
+    controller.start()
+    create_topic(broker.start().bootstrap, "tiered", config={"remote.storage.enable": "true"})
+    assert broker.terminate() == 0
+    broker.spawn()
+    until("the end of the second start", lambda: not broker.alive() or broker.log.count(STARTED) > 1)
+    assert not broker.alive() and "Topic tiered has remote.storage.enable=true" in broker.log, broker.tail()

@@ -1,0 +1,235 @@
+//! System properties for Kafka's JVM, such as `-Djavax.net.ssl.trustStore=...` in `KAFKA_OPTS`.
+//!
+//! Some properties restrict clients or peers. Ottla obeys such a property, or refuses to start.
+
+use crate::{
+    jaas::{LoginModule, Secret},
+    load::ConfigError,
+    rule::Rule,
+    tls::StoreConfig,
+};
+
+/// Variables from which Kafka's scripts or the JVM take options. Later ones override earlier ones.
+const VARIABLES: &[&str] = &[
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_LOG4J_OPTS",
+    "KAFKA_OPTS",
+    "EXTRA_ARGS",
+    "_JAVA_OPTIONS",
+];
+
+/// Beginnings of options that name a file with more options.
+const OPTION_FILES: &[&str] = &["@", "-XX:VMOptionsFile="];
+
+const TRUST_STORE: &str = "javax.net.ssl.trustStore";
+const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
+const ALLOWED_MODULES: &str = "org.apache.kafka.allowed.login.modules";
+const DISALLOWED_MODULES: &str = "org.apache.kafka.disallowed.login.modules";
+
+/// Beginnings of the names of Java's properties for security. Unknown properties with such a name are refused.
+const GUARDED: &[&str] = &[
+    "com.sun.net.ssl.",
+    "com.sun.security.",
+    "https.cipherSuites",
+    "https.protocols",
+    "java.security.",
+    "javax.net.ssl.",
+    "javax.security.",
+    "jdk.certpath.",
+    "jdk.disabled.",
+    "jdk.security.",
+    "jdk.tls.",
+    "jsse.",
+    "sun.security.",
+];
+
+/// Properties that Ottla obeys.
+const OBEYED: &[&str] = &[
+    "java.security.auth.login.config",
+    "java.security.krb5.conf",
+    TRUST_STORE,
+    "javax.net.ssl.trustStorePassword",
+    ALLOWED_URLS,
+    ALLOWED_MODULES,
+    DISALLOWED_MODULES,
+];
+
+/// Beginnings of the names of properties that restrict nothing here, with any value.
+const HARMLESS: &[&str] = &[
+    // These only tune the check of revocation, which `checkRevocation` turns on.
+    "com.sun.security.crl.",
+    "com.sun.security.enableCRLDP",
+    "com.sun.security.ocsp.",
+    // Ottla fetches no certificates, has no DHE, never renegotiates, and refuses client assertions.
+    "com.sun.security.enableAIAcaIssuers",
+    "jdk.tls.ephemeralDHKeySize",
+    "jdk.tls.rejectClientInitiatedRenegotiation",
+    "sun.security.ssl.allowUnsafeRenegotiation",
+    "org.apache.kafka.sasl.oauthbearer.allowed.files",
+    // Kafka's listeners do not use this key store. It is usually there for JMX.
+    "javax.net.ssl.keyStore",
+    // These choose among Java's implementations, or tune them.
+    "java.security.egd",
+    "javax.net.ssl.sessionCacheSize",
+    "javax.security.auth.useSubjectCredsOnly",
+    "jdk.tls.acknowledgeCloseNotify",
+    "jsse.enableSNIExtension",
+    "sun.security.jgss.lib",
+    "sun.security.jgss.native",
+];
+
+/// The system properties in the environment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Jvm {
+    /// `javax.net.ssl.trustStore`: the trust store for connections that have none of their own.
+    pub(crate) trust_store: Option<StoreConfig>,
+    allowed_urls: Option<Vec<String>>,
+    allowed_modules: Option<Vec<String>>,
+    disallowed_modules: Vec<String>,
+}
+
+impl Jvm {
+    /// Reads the properties that Ottla obeys.
+    pub(crate) fn read(environment: &[(String, String)]) -> Self {
+        let text = |name: &str| property(environment, name).map(str::to_owned);
+        let list = |name: &str| {
+            property(environment, name).map(|text| text.split(',').map(str::to_owned).collect::<Vec<_>>())
+        };
+        let trust_store = text(TRUST_STORE).filter(|path| !path.is_empty()).map(|path| StoreConfig {
+            // The content of the file tells JKS from PKCS12, as in Java.
+            format: "JKS".into(),
+            location: Some(path),
+            password: text("javax.net.ssl.trustStorePassword"),
+            certificates: None,
+        });
+        Self {
+            trust_store,
+            allowed_urls: list(ALLOWED_URLS),
+            allowed_modules: list(ALLOWED_MODULES),
+            disallowed_modules: list(DISALLOWED_MODULES).unwrap_or_default(),
+        }
+    }
+
+    /// Refuses the URL of an identity provider if there is a list of allowed URLs without it.
+    pub(crate) fn check_url(&self, place: &str, key: &'static str, url: &str) -> Result<(), Rule> {
+        let is_listed = |urls: &Vec<String>| urls.iter().any(|allowed| allowed == url || allowed == "*");
+        if self.allowed_urls.as_ref().is_none_or(is_listed) {
+            return Ok(());
+        }
+        let problem = format!("{place}: the system property {ALLOWED_URLS} does not allow the URL in {key}");
+        Err(Rule::new(key, problem, "add the URL to that property, or correct the key"))
+    }
+
+    /// Refuses a login module that the lists forbid. As in Kafka, a list of allowed modules takes precedence.
+    pub(crate) fn check_module(&self, key: &'static str, class: &str) -> Result<(), Rule> {
+        let has = |list: &[String]| list.iter().any(|listed| listed == class);
+        let name = match &self.allowed_modules {
+            Some(allowed) if !has(allowed) => ALLOWED_MODULES,
+            None if has(&self.disallowed_modules) => DISALLOWED_MODULES,
+            _ => return Ok(()),
+        };
+        let problem = format!("the system property {name} does not allow the login module {class}");
+        Err(Rule::new(key, problem, "change that property, or use another SASL mechanism"))
+    }
+
+    /// Gives a login module for OAuth the default trust store, unless the module has its own.
+    pub(crate) fn lend_trust_store(&self, module: &mut LoginModule) {
+        let Some(store) = &self.trust_store else { return };
+        if StoreConfig::of_trust(|key| module.option(key).map(str::to_owned)).is_set() {
+            return;
+        }
+        let format = Some(store.format.clone());
+        for (end, value) in [("type", &format), ("location", &store.location), ("password", &store.password)]
+        {
+            module
+                .options
+                .extend(value.clone().map(|value| (format!("ssl.truststore.{end}"), Secret(value))));
+        }
+    }
+}
+
+/// Returns the value of a system property. As in Java, the last one counts.
+pub(crate) fn property<'a>(environment: &'a [(String, String)], name: &str) -> Option<&'a str> {
+    let named = options(environment).filter_map(|(_, option)| split(option)).filter(|(own, _)| *own == name);
+    named.map(|(_, value)| value).last()
+}
+
+/// Returns an error for each option that restricts something and is not obeyed. Errors have no values, because
+/// these may be passwords.
+pub(crate) fn refusals(environment: &[(String, String)]) -> Vec<ConfigError> {
+    let refusal = |(variable, option): (&str, &str)| {
+        let (shown, problem, remedy) = match OPTION_FILES.iter().find(|begin| option.starts_with(**begin)) {
+            Some(begin) => (
+                format!("{begin}FILE"),
+                "Ottla does not read files with Java options, which may restrict clients",
+                "write the options into the variable",
+            ),
+            None => {
+                let (name, _) = split(option)?;
+                let problem = "Ottla cannot obey this Java property, and ignoring it may be unsafe";
+                (format!("-D{name}"), problem, remedy(name, property(environment, name)?)?)
+            }
+        };
+        let place = format!("environment variable {variable}: {shown}");
+        Some(ConfigError::Rule { place, problem: problem.into(), remedy: remedy.into() })
+    };
+    options(environment).filter_map(refusal).collect()
+}
+
+/// Returns the advice for a property that is refused. `None` if Ottla may start with this value.
+fn remedy(name: &str, value: &str) -> Option<&'static str> {
+    let begins = |list: &[&str]| list.iter().any(|begin| name.starts_with(begin));
+    let is_guarded = begins(GUARDED) || name.starts_with("org.apache.kafka.") && name.contains("allowed");
+    if !is_guarded || OBEYED.contains(&name) || begins(HARMLESS) || name.ends_with(".debug") {
+        return None;
+    }
+    let is = |words: &[&str]| words.iter().any(|word| value.eq_ignore_ascii_case(word));
+    let (is_harmless, remedy) = match name {
+        "com.sun.net.ssl.checkRevocation" => (
+            is(&["false"]),
+            "remove it if you can do without revocation, and deny the users of revoked certificates with ACLs",
+        ),
+        "javax.net.ssl.trustStoreType" => {
+            (is(&["", "JKS", "JCEKS", "PKCS12"]), "convert the trust store to PKCS12")
+        }
+        "jdk.tls.client.protocols" | "jdk.tls.server.protocols" | "https.protocols" => (
+            value.is_empty() || value.contains("TLSv1.2") && value.contains("TLSv1.3"),
+            "remove it, and set ssl.enabled.protocols",
+        ),
+        "jdk.tls.client.cipherSuites" | "jdk.tls.server.cipherSuites" | "https.cipherSuites" => {
+            (value.is_empty(), "remove it, and set ssl.cipher.suites")
+        }
+        "java.security.krb5.realm" | "java.security.krb5.kdc" => {
+            (value.is_empty(), "remove it, and name a file with this setting in -Djava.security.krb5.conf")
+        }
+        // Without a value, this property turns the security manager on.
+        "java.security.manager" => {
+            (is(&["allow", "disallow"]), "remove it, and restrict the process instead")
+        }
+        _ => (value.is_empty(), "remove it if the limits in docs/tls.md and docs/sasl.md are enough for you"),
+    };
+    (!is_harmless).then_some(remedy)
+}
+
+/// Returns all options in the JVM's order, each with its variable.
+fn options(environment: &[(String, String)]) -> impl Iterator<Item = (&str, &str)> {
+    let set = VARIABLES.iter().filter_map(|variable| environment.iter().find(|(name, _)| name == variable));
+    set.flat_map(|(name, text)| text.split_whitespace().map(move |option| (name.as_str(), unquoted(option))))
+}
+
+/// Splits `-Dname=value`. `None` for other options.
+fn split(option: &str) -> Option<(&str, &str)> {
+    let property = option.strip_prefix("-D")?;
+    let (name, value) = property.split_once('=').unwrap_or((property, ""));
+    Some((unquoted(name), unquoted(value)))
+}
+
+/// Removes quotes. The JVM accepts them in its own variables.
+fn unquoted(text: &str) -> &str {
+    text.trim_matches(['"', '\''])
+}

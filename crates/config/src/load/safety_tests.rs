@@ -1,0 +1,179 @@
+//! Tests of settings that must not be ignored silently.
+
+use super::*;
+use crate::{
+    Overrides, SaslLogin, SecurityProtocol, TlsConfig, TokenSource, check_inherited, validate_topic_overrides,
+};
+
+const BASE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
+                    listeners=IN://:9092,CONTROLLER://:9093\ninter.broker.listener.name=IN\n\
+                    listener.security.protocol.map=IN:SSL,CONTROLLER:PLAINTEXT\n";
+const UNSIGNED: &str = "listener.security.protocol.map=IN:SASL_SSL,CONTROLLER:PLAINTEXT\n\
+    sasl.enabled.mechanisms=OAUTHBEARER\nsasl.mechanism.inter.broker.protocol=OAUTHBEARER\n\
+    listener.name.in.oauthbearer.sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule \
+    required unsecuredLoginStringClaim_sub=\"a\" clientId=\"a\" clientSecret=\"b\";\n\
+    sasl.oauthbearer.jwks.endpoint.url=https://a/keys\nsasl.oauthbearer.token.endpoint.url=https://a/token\n\
+    sasl.oauthbearer.expected.issuer=a\nsasl.oauthbearer.expected.audience=b\n";
+const OAUTH: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearer";
+
+fn signed() -> String {
+    format!(
+        "{UNSIGNED}listener.name.in.oauthbearer.sasl.server.callback.handler.class={OAUTH}ValidatorCallbackHandler\n\
+         listener.name.in.oauthbearer.sasl.login.callback.handler.class={OAUTH}LoginCallbackHandler\n"
+    )
+}
+
+fn start(text: &str, variables: &[(&str, &str)]) -> Result<Loaded, String> {
+    let text = format!("{BASE}{text}");
+    let environment: Vec<_> = variables.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
+    let file = Some(FileText { path: "f", text: &text });
+    load(&Inputs { file, environment: &environment, ..Inputs::default() })
+        .map_err(|errors| errors.to_string())
+}
+
+fn with_options(text: &str, options: &str) -> Result<Loaded, String> {
+    start(text, &[("KAFKA_OPTS", options)])
+}
+
+#[test]
+fn refuses_java_options_that_restrict_something() {
+    for option in [
+        "-Dcom.sun.net.ssl.checkRevocation=true",
+        "\"-Djdk.tls.disabledAlgorithms=hunter2\"",
+        "-Djdk.tls.allowLegacyResumption=false",
+        "-Djdk.tls.client.protocols=TLSv1.3",
+        "-Djdk.certpath.disabledAlgorithms=hunter2",
+        "-Djava.security.properties==/hunter2",
+        "-Djava.security.manager",
+        "-Djavax.net.ssl.trustStoreType=PKCS11",
+        "-Dorg.apache.kafka.future.allowed.things=hunter2",
+        "@/hunter2",
+    ] {
+        for variable in ["KAFKA_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS", "JAVA_TOOL_OPTIONS", "EXTRA_ARGS"] {
+            let refused = start("", &[(variable, &format!("-Xmx1g {option}"))]).map(drop).expect_err(option);
+            assert!(refused.starts_with(&format!("environment variable {variable}: ")), "{refused}");
+            assert!(refused.contains("; ") && !refused.contains("hunter2"), "{refused}");
+        }
+    }
+}
+
+#[test]
+fn accepts_java_options_that_restrict_nothing() {
+    let options = "-Dcom.sun.net.ssl.checkRevocation=false -Djavax.net.debug=ssl -Dsun.security.krb5.debug=true \
+                   -Dcom.sun.management.jmxremote.ssl=true -Djavax.net.ssl.keyStorePassword=a -javaagent:/a.jar \
+                   -Djava.security.egd=file:/dev/./urandom -Djdk.tls.client.protocols=TLSv1.2,TLSv1.3 \
+                   -Djavax.net.ssl.trustStoreType=pkcs12 -Dorg.apache.kafka.automatic.config.providers=none";
+    let overridden = ("JAVA_TOOL_OPTIONS", "-Dcom.sun.net.ssl.checkRevocation=true");
+    assert_eq!(start("", &[("KAFKA_OPTS", options), overridden]).unwrap().warnings, Vec::<String>::new());
+}
+
+#[test]
+fn uses_javas_trust_store_when_no_other_is_set() {
+    let options = "-Djavax.net.ssl.trustStore=/java -Djavax.net.ssl.trustStorePassword=p";
+    let of_listener = |text: &str| {
+        let layers = with_options(text, options).unwrap().broker.layers;
+        let store = TlsConfig::of_listener(&layers, "IN", SecurityProtocol::Ssl).trust_store;
+        (store.location, store.password)
+    };
+    assert_eq!(of_listener(""), (Some("/java".into()), Some("p".into())));
+    assert_eq!(of_listener("listener.name.in.ssl.truststore.location=/own"), (Some("/own".into()), None));
+    assert_eq!(of_listener("ssl.truststore.certificates=text"), (None, None));
+    // Requests to the identity provider do not use the listener's trust store.
+    let sasl =
+        with_options(&format!("{}ssl.truststore.location=/own", signed()), options).unwrap().broker.sasl;
+    let keys = sasl.listeners["IN"].mechanisms[0].bearer.as_ref().unwrap().keys.as_ref().unwrap();
+    assert_eq!(keys.tls.trust_store.location.as_deref(), Some("/java"));
+    let Some(SaslLogin::Bearer(login)) = sasl.to_brokers.as_deref() else { panic!("no token") };
+    let TokenSource::Provider(provider) = &login.source else { panic!("no provider") };
+    assert_eq!(provider.tls.trust_store, keys.tls.trust_store);
+}
+
+#[test]
+fn obeys_lists_of_allowed_urls_and_modules() {
+    let urls = "sasl.oauthbearer.allowed.urls";
+    for (property, refused) in [
+        (format!("{urls}=https://a/keys,https://a/token"), None),
+        (format!("{urls}=https://a/keys"), Some("the URL in sasl.oauthbearer.token.endpoint.url")),
+        (format!("{urls}=https://a/token"), Some("the URL in sasl.oauthbearer.jwks.endpoint.url")),
+        (format!("allowed.login.modules=a.B,{OAUTH}LoginModule"), None),
+        ("allowed.login.modules=a.B".into(), Some("does not allow the login module")),
+        ("disallowed.login.modules=a.B".into(), None),
+        (format!("disallowed.login.modules={OAUTH}LoginModule"), Some("does not allow the login module")),
+    ] {
+        let errors = with_options(&signed(), &format!("-Dorg.apache.kafka.{property}")).err();
+        assert_eq!(errors.is_some(), refused.is_some(), "{property}: {errors:?}");
+        assert!(errors.unwrap_or_default().contains(refused.unwrap_or_default()), "{property}");
+    }
+    // Unsigned tokens use no URL.
+    with_options(UNSIGNED, &format!("-Dorg.apache.kafka.{urls}=")).unwrap();
+}
+
+#[test]
+fn refuses_foreign_classes_also_behind_prefixes() {
+    for name in [
+        "principal.builder.class",
+        "listener.name.in.principal.builder.class",
+        "create.topic.policy.class.name",
+        "alter.config.policy.class.name",
+        "client.quota.callback.class",
+        "listener.name.in.ssl.engine.factory.class",
+        "listener.name.in.plain.sasl.login.class",
+    ] {
+        let refused = start(&format!("{name}=a.B"), &[]).map(drop).expect_err(name);
+        assert!(
+            refused.contains("class a.B cannot be loaded") && refused.contains(&format!("remove {name}"))
+        );
+    }
+    let own = "principal.builder.class=org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder\n\
+               ssl.engine.factory.class=org.apache.kafka.common.security.ssl.DefaultSslEngineFactory\n\
+               remote.log.storage.system.enable=FALSE";
+    assert_eq!(start(own, &[]).unwrap().warnings, Vec::<String>::new());
+    let secret =
+        start("sasl.oauthbearer.assertion.private.key.passphrase=hunter2", &[]).map(drop).unwrap_err();
+    assert!(!secret.contains("hunter2"), "{secret}");
+}
+
+#[test]
+fn refuses_tiered_storage() {
+    let refused = start("remote.log.storage.system.enable=true", &[]).map(drop).unwrap_err();
+    assert!(refused.contains("no tiered storage yet"), "{refused}");
+    let layers = start("", &[]).unwrap().broker.layers;
+    let topic = |value: &str| Overrides::from([("remote.storage.enable".into(), value.into())]);
+    let (local, tiered) = (topic("false"), topic("true"));
+    assert!(validate_topic_overrides(&tiered, &layers).is_err());
+    assert_eq!(check_inherited(&layers, [("a", &local)].into_iter()), Ok(()));
+    let refused = check_inherited(&layers, [("a", &local), ("b", &tiered)].into_iter()).unwrap_err();
+    assert!(refused.starts_with("Topic b has remote.storage.enable=true"), "{refused}");
+}
+
+#[test]
+fn refuses_foreign_class_that_kafka_has_stored() {
+    let dynamic = Overrides::from([("listener.name.in.principal.builder.class".into(), "a.B".into())]);
+    let config = start("", &[]).unwrap().broker.start_with(&Overrides::new(), &dynamic);
+    let refused = check_inherited(&config.layers, std::iter::empty()).unwrap_err();
+    assert!(refused.contains("principal.builder.class is refused: Java class a.B"), "{refused}");
+}
+
+#[test]
+fn warns_when_tokens_are_unsigned() {
+    let warnings = start(UNSIGNED, &[]).unwrap().warnings;
+    assert!(matches!(&warnings[..], [one] if one.contains("IN accepts unsigned")), "{warnings:?}");
+    assert_eq!(start(&signed(), &[]).unwrap().warnings, Vec::<String>::new());
+}
+
+#[test]
+fn warns_when_prefix_matches_no_listener() {
+    let warnings = |prefix: &str| {
+        start(&format!("listener.name.{prefix}.ssl.client.auth=required"), &[]).unwrap().warnings.join("\n")
+    };
+    assert_eq!((warnings("in"), warnings("controller")), (String::new(), String::new()));
+    assert!(warnings("inner").ends_with("its prefix matches no listener of this node"));
+    assert!(warnings("IN").ends_with("write it in lower case, as listener.name.in.ssl.client.auth"));
+}
+
+#[test]
+fn warns_about_needless_key_unless_it_has_the_default() {
+    assert_eq!(start("queued.max.requests=500", &[]).unwrap().warnings, Vec::<String>::new());
+    let warnings = start("queued.max.requests=5", &[]).unwrap().warnings;
+    assert!(matches!(&warnings[..], [one] if one.contains("has no effect: ")), "{warnings:?}");
+}

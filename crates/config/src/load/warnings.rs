@@ -1,0 +1,70 @@
+//! Warnings about a valid configuration: keys without an effect, and listeners that are open to everyone.
+
+use crate::{
+    bearer::SERVER_HANDLER,
+    broker::BrokerConfig,
+    key::{Scope, Status},
+    placeholders,
+    settings::{Origin, Setting, default_of},
+    table,
+    value::Value,
+};
+
+/// Returns all warnings, one line each.
+pub(super) fn all(config: &BrokerConfig) -> Vec<String> {
+    let settings = &config.layers.fixed;
+    let own = settings.iter().filter(|(name, setting)| {
+        !placeholders::is_provider_key(settings, name)
+            && !matches!(setting.origin, Origin::ZeroConfig | Origin::Derived(_))
+    });
+    let of_keys = own.filter_map(|(name, setting)| {
+        let problem = of_prefix(name, config).or_else(|| of_key(name, setting))?;
+        Some(format!("{}: {problem}", setting.origin))
+    });
+    of_keys.chain(unsigned_tokens(config)).collect()
+}
+
+/// Finds a prefix that matches no listener. Kafka ignores such a key silently, even `ssl.client.auth`.
+fn of_prefix(name: &str, config: &BrokerConfig) -> Option<String> {
+    let rest = name.strip_prefix("listener.name.")?.to_lowercase();
+    let open = config.listeners.listeners.iter().map(|listener| &listener.endpoint.name);
+    // A broker connects to controllers with the settings of their listener.
+    let mut listeners = open.chain(&config.listeners.controllers);
+    if !listeners.any(|listener| rest.starts_with(&format!("{}.", listener.to_lowercase()))) {
+        return Some(format!("{name} has no effect: its prefix matches no listener of this node"));
+    }
+    (!name.ends_with(&rest))
+        .then(|| format!("{name} has no effect: write it in lower case, as listener.name.{rest}"))
+}
+
+fn of_key(name: &str, setting: &Setting) -> Option<String> {
+    if let Some(key) = table::find_broker(name) {
+        return match key.status {
+            Status::Implemented | Status::Refused => None,
+            Status::Accepted => Some(format!("{name} is known but has no effect yet: {}", key.doc)),
+            Status::Needless | Status::Fixed => (Value::parse(key, &setting.text).ok() != default_of(key))
+                .then(|| format!("{name} has no effect: {}", key.doc)),
+        };
+    }
+    if let Some(reason) = table::removed(name) {
+        return Some(format!("{name} has no effect: {reason}"));
+    }
+    Some(match table::nearest(Scope::Broker, name) {
+        Some(nearest) => format!("unknown key {name}, did you mean {nearest}?"),
+        None => format!("unknown key {name} has no effect"),
+    })
+}
+
+fn unsigned_tokens(config: &BrokerConfig) -> impl Iterator<Item = String> {
+    let open = config.sasl.listeners.iter().filter(|(_, listener)| {
+        listener.mechanisms.iter().filter_map(|rules| rules.bearer.as_ref()).any(|rules| rules.keys.is_none())
+    });
+    open.map(|(name, _)| {
+        format!(
+            "listener {name} accepts unsigned OAuth tokens, so everyone can log in as any user. To check signatures, \
+             set listener.name.{}.oauthbearer.{SERVER_HANDLER} to \
+             org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
+            name.to_lowercase()
+        )
+    })
+}

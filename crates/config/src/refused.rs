@@ -1,0 +1,80 @@
+//! Settings that Ottla cannot obey, and must not ignore: plug-ins in Java, and tiered storage.
+
+use crate::{
+    key::{Key, Kind, Status},
+    rule::Rule,
+    settings::{Layers, Overrides, default_of},
+    table,
+    value::Value,
+};
+
+/// Kafka's own classes whose work Ottla does, by key, in the package `org.apache.kafka.common.security`.
+const BUILT_IN: &[(&str, &str)] = &[
+    ("ssl.engine.factory.class", "ssl.DefaultSslEngineFactory"),
+    ("sasl.login.class", "authenticator.DefaultLogin"),
+    ("sasl.login.class", "kerberos.KerberosLogin"),
+    ("sasl.login.class", "oauthbearer.internals.OAuthBearerRefreshingLogin"),
+    ("sasl.client.callback.handler.class", "authenticator.SaslClientCallbackHandler"),
+    ("sasl.client.callback.handler.class", "kerberos.KerberosClientCallbackHandler"),
+    ("sasl.client.callback.handler.class", "oauthbearer.internals.OAuthBearerSaslClientCallbackHandler"),
+];
+
+const WITHOUT_TIERING: &str = "Ottla has no tiered storage yet, and would hide the records in remote storage";
+
+/// True for the classes whose work Ottla does. Others cannot be loaded.
+pub(crate) fn is_built_in(key: &Key, class: &str) -> bool {
+    let short = class.strip_prefix("org.apache.kafka.common.security.");
+    key.default_text() == Some(class) || short.is_some_and(|short| BUILT_IN.contains(&(key.name, short)))
+}
+
+/// Returns the rule that a Java class breaks.
+pub(crate) fn foreign_class(key: &'static str, class: &str, remedy: String) -> Rule {
+    let problem =
+        format!("Java class {class} cannot be loaded, because this program is not written in Java.");
+    Rule::new(key, problem, remedy)
+}
+
+/// Returns a rule for each refused key that is set, also with a listener's prefix. Defaults break no rule.
+pub(crate) fn rules(layers: &Layers) -> Vec<Rule> {
+    let rule = |name: &str| {
+        let key = table::find_broker(name).filter(|key| key.status == Status::Refused)?;
+        let text = layers.set_text(name)?.trim();
+        if text.is_empty() || is_built_in(key, text) || Value::parse(key, text).ok() == default_of(key) {
+            return None;
+        }
+        let remedy = format!("remove {name} if you can do without it");
+        Some(match key.name {
+            _ if key.kind == Kind::Class => foreign_class(key.name, text, remedy),
+            "remote.log.storage.system.enable" => Rule::new(
+                key.name,
+                WITHOUT_TIERING,
+                format!("turn tiering off for all topics while Kafka runs, then remove {name}"),
+            ),
+            _ => Rule::new(key.name, format!("Ottla supports only the default. {}", key.doc), remedy),
+        })
+    };
+    layers.set_names().filter_map(rule).collect()
+}
+
+/// Checks the dynamic values that Kafka has left in the metadata, before a broker serves clients. `layers` has
+/// those of the broker. `topics` has the name and the values of each topic.
+///
+/// # Errors
+/// The first value that Ottla can neither obey nor ignore, with the remedy.
+pub fn check_inherited<'a>(
+    layers: &Layers,
+    mut topics: impl Iterator<Item = (&'a str, &'a Overrides)>,
+) -> Result<(), String> {
+    if let Some(rule) = rules(layers).first() {
+        let (key, problem) = (rule.key, rule.problem.trim_end_matches('.'));
+        return Err(format!("The dynamic value of {key} is refused: {problem}. Delete it while Kafka runs"));
+    }
+    let is_true = |text: &str| text.trim().eq_ignore_ascii_case("true");
+    match topics.find(|(_, values)| values.get("remote.storage.enable").is_some_and(|text| is_true(text))) {
+        Some((topic, _)) => Err(format!(
+            "Topic {topic} has remote.storage.enable=true. {WITHOUT_TIERING}. \
+             Turn tiering off for all topics while Kafka runs"
+        )),
+        None => Ok(()),
+    }
+}
