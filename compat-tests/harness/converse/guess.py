@@ -314,6 +314,8 @@ DISTINCT = {
     "AddPartitionsToTxn",
     "DescribeConfigs",
     "DescribeGroups",
+    "DescribeProducers",
+    "DescribeTransactions",
     "ListOffsets",
     "OffsetCommit",
     "OffsetFetch",

@@ -365,13 +365,14 @@ def test_responses_have_the_authorized_operations(guarded):
 
 def test_log_names_denied_client(guarded):
     broker = guarded[0]
-    stranger(broker).ask("DeleteGroups", 2, {"GroupsNames": ["secret"]})
+    client = stranger(broker)
     line = (
         f"Principal = User:ANONYMOUS is Denied operation = DELETE from host = {CLIENT} "
         f"on resource = Group:LITERAL:secret "
         "for request = DeleteGroups with resourceRefCount = 1 based on rule DefaultDeny"
     )
-    until("the line", lambda: line in broker.log)
+    # The denials of earlier tests may still count against Ottla's rate limit.
+    until("the line", lambda: client.ask("DeleteGroups", 2, {"GroupsNames": ["secret"]}) and line in broker.log)
 
 
 def test_denied_producer_without_acks_is_disconnected(guarded):

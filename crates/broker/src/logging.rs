@@ -3,6 +3,8 @@
 //! Each line goes to standard output in one write. The logger is the event's target. Events that operators
 //! know from Kafka use Kafka's logger (`target: "kafka.server.KafkaRaftServer"`).
 
+mod limit;
+
 use std::{
     cell::RefCell,
     fmt::{self, Write as _},
@@ -50,6 +52,7 @@ pub fn start(environment: &[(String, String)], clock: Arc<dyn Clock>) -> Result<
         clock,
         offset: UtcOffset::current_local_offset().unwrap_or(UtcOffset::UTC),
         colours: io::stdout().is_terminal() && !no_colour,
+        limits: limit::Limits::default(),
     };
     let (filter, current) = reload::Layer::new(targets(&levels));
     // Only tests call this twice. The first subscriber stays.
@@ -130,6 +133,7 @@ struct KafkaLines {
     clock: Arc<dyn Clock>,
     offset: UtcOffset,
     colours: bool,
+    limits: limit::Limits,
 }
 
 thread_local! {
@@ -138,12 +142,19 @@ thread_local! {
 
 impl<S: Subscriber> Layer<S> for KafkaLines {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let logger = limit::applies(event.metadata()).then(|| event.metadata().target());
+        if logger.is_some_and(|logger| !self.limits.admits(logger, self.clock.monotonic())) {
+            return;
+        }
         LINE.with(|line| {
             // Formatting a value may log another event. That event is dropped, because the line is in use.
             let Ok(mut line) = line.try_borrow_mut() else { return };
             line.clear();
             let time = self.clock.wall().0;
             let written = write_line(&mut line, time, self.offset, self.colours, event);
+            if let Some(logger) = logger {
+                self.limits.wrote(logger, line.len());
+            }
             if written.is_ok() {
                 // The process continues if standard output is closed.
                 let _ = io::stdout().lock().write_all(line.as_bytes());
@@ -173,6 +184,10 @@ fn write_line(
     }
     let mut message = Message { line, started: false };
     event.record(&mut message);
+    if line.len() > limit::MAX_MESSAGE && limit::applies(event.metadata()) {
+        line.truncate(line.floor_char_boundary(limit::MAX_MESSAGE));
+        line.push_str("...");
+    }
     writeln!(line, " ({})", event.metadata().target())
 }
 

@@ -54,6 +54,9 @@ impl DecisionBuilder<'_, '_> {
         if !token::fits(request, client) {
             return response.with_error_code(ErrorCode::INVALID_REQUEST.0);
         }
+        if !token::has_room(&owner, self.state.image.security.tokens.values()) {
+            return response.with_error_code(ErrorCode::POLICY_VIOLATION.0);
+        }
         let (layers, now) = (self.state.layers(), self.ctx.wall);
         let longest = layers.number("delegation.token.max.lifetime.ms");
         let wanted = Some(request.max_lifetime_ms).filter(|ms| *ms > 0);

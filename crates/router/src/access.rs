@@ -18,7 +18,11 @@ pub type AuthorizerCell = ArcSwap<Authorizer>;
 const LOGGER: &str = "kafka.authorizer.logger";
 
 /// Result of checking a request before its handler runs.
-pub enum Screen<R> {
+pub enum Authorization<R> {
+    /// The API needs no permission.
+    Open,
+    /// The handler checks permissions while it answers, or forwards the request to a controller that does.
+    InHandler,
     /// The client may do everything that is left in the request.
     Pass,
     /// The client may do nothing of it.
@@ -27,7 +31,7 @@ pub enum Screen<R> {
     Part(Box<dyn FnOnce(R) -> R + Send>),
 }
 
-impl<R> Screen<R> {
+impl<R> Authorization<R> {
     /// Refuses the whole request with this response.
     pub fn refuse(response: R) -> Self {
         Self::Refuse(Reply::Now(response))

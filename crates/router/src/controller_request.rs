@@ -13,7 +13,8 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    Handler, Quorum, Reply, RequestContext, Screen, Throttled, quorum::refusal, support::denied::denied,
+    Authorization, Handler, Quorum, Reply, RequestContext, Throttled, quorum::refusal,
+    support::denied::denied,
 };
 
 /// Connections to the active controller. Answers come in the order of the requests, so urgent requests have a
@@ -41,12 +42,12 @@ pub trait ControllerRequest:
     const NEEDS: Operation = Operation::Alter;
 
     /// Checks what the client may do. Requests about single resources check these instead of the cluster.
-    fn screen(&mut self, ctx: &RequestContext) -> Screen<Self::Response> {
+    fn authorize(&mut self, ctx: &RequestContext) -> Authorization<Self::Response> {
         if ctx.allows(Self::NEEDS, Resource::CLUSTER) {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
         let error = denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
-        Screen::refuse(self.refuse(ctx.api_version, &error))
+        Authorization::refuse(self.refuse(ctx.api_version, &error))
     }
 
     /// True if Kafka cannot read the request, and closes the connection.
@@ -175,8 +176,8 @@ impl<R: CommandRequest> Handler for OnController<R> {
     const VERSIONS: RangeInclusive<i16> = R::SUPPORTED;
     const HAS_QUOTAS: bool = !matches!(R::NEEDS, Operation::ClusterAction);
 
-    fn screen(&self, ctx: &RequestContext, request: &mut R) -> Screen<R::Response> {
-        request.screen(ctx)
+    fn authorize(&self, ctx: &RequestContext, request: &mut R) -> Authorization<R::Response> {
+        request.authorize(ctx)
     }
 
     fn handle(&self, ctx: &RequestContext, request: R) -> Reply<R::Response> {

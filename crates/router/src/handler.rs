@@ -8,7 +8,7 @@ use ottla_metrics::ApiMetrics;
 use ottla_net::{Frame, Next};
 use ottla_protocol::{DecodeError, Encodable, EncodeError, ErrorCodes, Request};
 
-use crate::{RequestContext, Screen, Throttled};
+use crate::{Authorization, RequestContext, Throttled};
 
 /// The reply to a request.
 ///
@@ -96,9 +96,7 @@ pub trait Handler: Send + Sync + 'static {
     ///
     /// Takes the parts out of the request that the client may not use. The client must not learn from their errors whether
     /// something exists that it may not describe.
-    fn screen(&self, _: &RequestContext, _: &mut Self::Request) -> Screen<Self::Response> {
-        Screen::Pass
-    }
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response>;
 
     /// Handles a request. May lock a partition and write to its log, but never waits for other nodes or clients.
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response>;
@@ -110,7 +108,7 @@ pub trait Handler: Send + Sync + 'static {
     }
 }
 
-/// Screens a request, then handles what is left.
+/// Authorizes a request, then handles what is left.
 pub(crate) fn serve<H: Handler>(
     handler: &H,
     ctx: &RequestContext,
@@ -119,10 +117,10 @@ pub(crate) fn serve<H: Handler>(
     if ctx.authorizer.is_none() {
         return handler.handle(ctx, request);
     }
-    match handler.screen(ctx, &mut request) {
-        Screen::Pass => handler.handle(ctx, request),
-        Screen::Refuse(reply) => reply,
-        Screen::Part(add) => match handler.handle(ctx, request) {
+    match handler.authorize(ctx, &mut request) {
+        Authorization::Open | Authorization::InHandler | Authorization::Pass => handler.handle(ctx, request),
+        Authorization::Refuse(reply) => reply,
+        Authorization::Part(add) => match handler.handle(ctx, request) {
             // There is no other way to report an error to a client that expects no response (acks=0).
             Reply::None => Reply::Close,
             reply => reply.map(add),

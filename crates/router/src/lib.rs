@@ -42,7 +42,7 @@ mod support;
 mod table;
 mod throttled;
 
-pub use access::{AuthorizerCell, Screen};
+pub use access::{Authorization, AuthorizerCell};
 pub use api::write_txn_markers::own_markers;
 pub use authentication::Authenticator;
 pub use client::ClientFacts;

@@ -14,6 +14,8 @@ use crate::{Principal, sasl::scram::Hash};
 const MAX_PRINCIPAL_LENGTH: usize = 32_767;
 /// Maximum length of all renewers of a token together, in bytes. Requests with more are refused.
 const MAX_RENEWERS_LENGTH: usize = 64 << 10;
+/// Memory in bytes from which an owner gets no more tokens. Creating a token needs no permission.
+const MAX_OWNED_BYTES: usize = 4 << 20;
 
 /// Returns the HMAC of a token. `secret` is `delegation.token.secret.key`.
 pub fn hmac(secret: &str, id: &str) -> Vec<u8> {
@@ -57,6 +59,15 @@ pub fn fits(request: &CreateDelegationTokenRequest, client: &Principal) -> bool 
     let owners = [owner(request, client).as_str().len(), client.as_str().len()];
     renewers.clone().sum::<usize>() <= MAX_RENEWERS_LENGTH
         && renewers.chain(owners).all(|length| length <= MAX_PRINCIPAL_LENGTH)
+}
+
+/// True if the owner may get another token, beside those of its tokens that are in `tokens`.
+pub fn has_room<'a>(owner: &Principal, tokens: impl Iterator<Item = &'a DelegationTokenRecord>) -> bool {
+    let size = |token: &DelegationTokenRecord| {
+        let principals = token.renewers.iter().chain([&token.owner, &token.requester]);
+        size_of_val(token) + principals.map(|name| size_of_val(name) + name.len()).sum::<usize>()
+    };
+    tokens.filter(|token| *token.owner == *owner.as_str()).map(size).sum::<usize>() < MAX_OWNED_BYTES
 }
 
 /// True if the client may renew the token and end its life. `client` has the form `User:alice`.

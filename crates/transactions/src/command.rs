@@ -3,11 +3,11 @@
 //! Strings of a command stay in the coordinator after the request. The caller must copy them out of the
 //! network buffer.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 
-use crate::{IdPattern, NO_EPOCH, NO_ID, State, Transaction};
+use crate::{NO_EPOCH, NO_ID, State, Transaction};
 
 /// A request or event for the transactional ids of one partition.
 #[derive(Clone, Debug)]
@@ -87,13 +87,11 @@ pub struct Producer {
 #[derive(Clone, Debug, Default)]
 pub struct ListTransactions {
     /// Names of states. Empty for all.
-    pub states: Vec<Arc<str>>,
+    pub states: Arc<BTreeSet<Arc<str>>>,
     /// Producer ids. Empty for all.
-    pub producer_ids: Vec<ProducerId>,
+    pub producer_ids: Arc<BTreeSet<ProducerId>>,
     /// Only transactions that began more than this time ago, in milliseconds (KIP-994).
     pub longer_than_ms: Option<i64>,
-    /// Only transactional ids that match completely (KIP-1152).
-    pub pattern: Option<IdPattern>,
 }
 
 /// An answer. [`Command`] names the variant for each command.

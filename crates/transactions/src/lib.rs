@@ -35,7 +35,7 @@ pub use command::{
 };
 pub use markers::{MarkerQueue, Next, Unwritten};
 pub use producer_ids::ProducerIds;
-pub use query::{IdPattern, is_state_name};
+pub use query::is_state_name;
 pub use record::Record;
 pub use transaction::{NO_EPOCH, NO_ID, State, Transaction};
 pub use transactions::{Transactions, TransactionsConfig};

@@ -16,7 +16,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicPartition};
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::transactions::{error_for_client, producer},
 };
 
@@ -40,19 +40,19 @@ impl Handler for AddOffsetsToTxn {
     type Response = AddOffsetsToTxnResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=4;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut AddOffsetsToTxnRequest,
-    ) -> Screen<AddOffsetsToTxnResponse> {
+    ) -> Authorization<AddOffsetsToTxnResponse> {
         let code = if !ctx.allows(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
             ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
         } else if !ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
             ErrorCode::GROUP_AUTHORIZATION_FAILED
         } else {
-            return Screen::Pass;
+            return Authorization::Pass;
         };
-        Screen::refuse(AddOffsetsToTxnResponse::default().with_error_code(code.0))
+        Authorization::refuse(AddOffsetsToTxnResponse::default().with_error_code(code.0))
     }
 
     fn handle(

@@ -24,7 +24,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicPartition};
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     api::metadata::is_internal,
     support::{
         pending::all,
@@ -104,23 +104,23 @@ impl Handler for AddPartitionsToTxn {
     type Response = AddPartitionsToTxnResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut AddPartitionsToTxnRequest,
-    ) -> Screen<AddPartitionsToTxnResponse> {
+    ) -> Authorization<AddPartitionsToTxnResponse> {
         if is_for_brokers(ctx.api_version) {
             if ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
-                return Screen::Pass;
+                return Authorization::Pass;
             }
             let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-            return Screen::refuse(AddPartitionsToTxnResponse::default().with_error_code(code));
+            return Authorization::refuse(AddPartitionsToTxnResponse::default().with_error_code(code));
         }
         let id = &request.v3_and_below_transactional_id;
         if ctx.allows(Operation::Write, Resource::transactional_id(id)) {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
-        Screen::refuse(refuse(ctx, request, |_| ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED))
+        Authorization::refuse(refuse(ctx, request, |_| ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED))
     }
 
     fn handle(

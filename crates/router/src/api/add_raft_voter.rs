@@ -12,7 +12,7 @@ use crate::support::{
     text::message,
     voters::{Voters, endpoint, error_for_client},
 };
-use crate::{Handler, Reply, RequestContext, Screen, controller_request::ControllerRequest};
+use crate::{Authorization, Handler, Reply, RequestContext, controller_request::ControllerRequest};
 
 /// Serves the API on a controller.
 pub(crate) struct AddRaftVoter(pub(crate) Voters);
@@ -39,12 +39,12 @@ impl Handler for AddRaftVoter {
     const VERSIONS: RangeInclusive<i16> = 0..=1;
     const HAS_QUOTAS: bool = false;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut AddRaftVoterRequest,
-    ) -> Screen<AddRaftVoterResponse> {
-        request.screen(ctx)
+    ) -> Authorization<AddRaftVoterResponse> {
+        request.authorize(ctx)
     }
 
     fn handle(&self, _: &RequestContext, request: AddRaftVoterRequest) -> Reply<AddRaftVoterResponse> {

@@ -14,7 +14,7 @@ use ottla_security::acl::Operation;
 use ottla_types::ApiError;
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     controller_request::{CommandRequest, ControllerRequest, OnController},
     controllers::Forwarded,
     support::{
@@ -47,6 +47,10 @@ where
     type Response = AlterConfigsResponse;
     const VERSIONS: RangeInclusive<i16> = AlterConfigsRequest::SUPPORTED;
 
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
+    }
+
     fn handle(&self, ctx: &RequestContext, mut request: AlterConfigsRequest) -> Reply<AlterConfigsResponse> {
         let mut refused = Vec::new();
         request.resources.retain(|resource| {
@@ -66,7 +70,7 @@ where
 }
 
 impl ControllerRequest for AlterConfigsRequest {
-    fn screen(&mut self, ctx: &RequestContext) -> Screen<AlterConfigsResponse> {
+    fn authorize(&mut self, ctx: &RequestContext) -> Authorization<AlterConfigsResponse> {
         let mut refused = Vec::new();
         self.resources.retain(|resource| {
             let (kind, name) = (resource.resource_type, &resource.resource_name);
@@ -74,7 +78,7 @@ impl ControllerRequest for AlterConfigsRequest {
             refused.extend(error.as_ref().map(|error| refuse(resource, error)));
             error.is_none()
         });
-        Screen::without(refused, |response: &mut AlterConfigsResponse, refused| {
+        Authorization::without(refused, |response: &mut AlterConfigsResponse, refused| {
             response.responses.splice(0..0, refused);
         })
     }

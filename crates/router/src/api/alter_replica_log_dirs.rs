@@ -17,7 +17,7 @@ use ottla_replica::ReplicaManager;
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicPartition};
 
-use crate::{Handler, Reply, RequestContext, Screen};
+use crate::{Authorization, Handler, Reply, RequestContext};
 
 pub(crate) struct AlterReplicaLogDirs {
     replicas: Arc<ReplicaManager>,
@@ -34,13 +34,13 @@ impl Handler for AlterReplicaLogDirs {
     type Response = AlterReplicaLogDirsResponse;
     const VERSIONS: RangeInclusive<i16> = 1..=2;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut AlterReplicaLogDirsRequest,
-    ) -> Screen<AlterReplicaLogDirsResponse> {
+    ) -> Authorization<AlterReplicaLogDirsResponse> {
         if ctx.allows(Operation::Alter, Resource::CLUSTER) {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
         let refused = |partition| {
             AlterReplicaLogDirPartitionResult::default()
@@ -53,7 +53,7 @@ impl Handler for AlterReplicaLogDirs {
                 .with_topic_name(topic.name)
                 .with_partitions(topic.partitions.into_iter().map(refused).collect())
         });
-        Screen::refuse(AlterReplicaLogDirsResponse::default().with_results(results.collect()))
+        Authorization::refuse(AlterReplicaLogDirsResponse::default().with_results(results.collect()))
     }
 
     fn handle(

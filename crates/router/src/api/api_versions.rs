@@ -18,7 +18,7 @@ use ottla_protocol::{
 };
 use ottla_types::{ErrorCode, NodeId};
 
-use crate::{Handler, KRaftVersion, Reply, RequestContext, Served};
+use crate::{Authorization, Handler, KRaftVersion, Reply, RequestContext, Served};
 
 pub(crate) struct ApiVersions {
     advertised: Vec<ApiVersion>,
@@ -55,6 +55,10 @@ impl Handler for ApiVersions {
     type Response = ApiVersionsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
     const HAS_QUOTAS: bool = false;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::Open
+    }
 
     fn handle(&self, ctx: &RequestContext, request: ApiVersionsRequest) -> Reply<ApiVersionsResponse> {
         if names_software(ctx.api_version)

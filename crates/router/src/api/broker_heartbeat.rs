@@ -11,7 +11,7 @@ use ottla_security::acl::Operation;
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    BrokerConnections, Handler, Quorum, Reply, RequestContext, Screen,
+    Authorization, BrokerConnections, Handler, Quorum, Reply, RequestContext,
     controller_request::{Channel, CommandRequest, ControllerRequest, submit},
     support::log_once::LogOnce,
 };
@@ -34,12 +34,12 @@ impl Handler for BrokerHeartbeat {
     const VERSIONS: RangeInclusive<i16> = BrokerHeartbeatRequest::SUPPORTED;
     const HAS_QUOTAS: bool = false;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut BrokerHeartbeatRequest,
-    ) -> Screen<BrokerHeartbeatResponse> {
-        request.screen(ctx)
+    ) -> Authorization<BrokerHeartbeatResponse> {
+        request.authorize(ctx)
     }
 
     fn handle(

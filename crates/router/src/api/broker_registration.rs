@@ -19,7 +19,7 @@ use ottla_types::{ApiError, ErrorCode};
 use tracing::warn;
 
 use crate::{
-    BrokerConnections, Handler, Quorum, Reply, RequestContext, Screen,
+    Authorization, BrokerConnections, Handler, Quorum, Reply, RequestContext,
     controller_request::{Channel, CommandRequest, ControllerRequest, submit},
 };
 
@@ -56,12 +56,12 @@ impl Handler for BrokerRegistration {
     const VERSIONS: RangeInclusive<i16> = BrokerRegistrationRequest::SUPPORTED;
     const HAS_QUOTAS: bool = false;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut BrokerRegistrationRequest,
-    ) -> Screen<BrokerRegistrationResponse> {
-        request.screen(ctx)
+    ) -> Authorization<BrokerRegistrationResponse> {
+        request.authorize(ctx)
     }
 
     fn handle(

@@ -13,7 +13,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    RequestContext, Screen,
+    Authorization, RequestContext,
     controller_request::{CommandRequest, ControllerRequest, OnController, time_limit},
     support::text::message,
 };
@@ -21,11 +21,11 @@ use crate::{
 pub(crate) type CreatePartitions = OnController<CreatePartitionsRequest>;
 
 impl ControllerRequest for CreatePartitionsRequest {
-    fn screen(&mut self, ctx: &RequestContext) -> Screen<CreatePartitionsResponse> {
+    fn authorize(&mut self, ctx: &RequestContext) -> Authorization<CreatePartitionsResponse> {
         let version = ctx.api_version;
         let denied =
             ctx.take_denied(Operation::Alter, &mut self.topics, |topic| Resource::topic(&topic.name));
-        Screen::without(denied, move |response: &mut CreatePartitionsResponse, denied| {
+        Authorization::without(denied, move |response: &mut CreatePartitionsResponse, denied| {
             let error = ErrorCode::TOPIC_AUTHORIZATION_FAILED.into();
             response.results.extend(Self::default().with_topics(denied).refuse(version, &error).results);
         })

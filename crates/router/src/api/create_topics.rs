@@ -15,7 +15,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    RequestContext, Screen,
+    Authorization, RequestContext,
     controller_request::{Channel, CommandRequest, ControllerRequest, OnController, time_limit},
     support::text::message,
 };
@@ -23,7 +23,7 @@ use crate::{
 pub(crate) type CreateTopics = OnController<CreateTopicsRequest>;
 
 impl ControllerRequest for CreateTopicsRequest {
-    fn screen(&mut self, ctx: &RequestContext) -> Screen<CreateTopicsResponse> {
+    fn authorize(&mut self, ctx: &RequestContext) -> Authorization<CreateTopicsResponse> {
         let topic = |topic: &CreatableTopic| -> String { topic.name.to_string() };
         // Brokers create internal topics, and topics that a client may create by using them.
         let may_create_all = ctx.would_allow(Operation::Create, Resource::CLUSTER)
@@ -42,9 +42,9 @@ impl ControllerRequest for CreateTopicsRequest {
         };
         let hidden: HashSet<String> = self.topics.iter().filter(|it| !sees(it)).map(topic).collect();
         if refused.is_empty() && hidden.is_empty() {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
-        Screen::then(move |response: &mut CreateTopicsResponse| {
+        Authorization::then(move |response: &mut CreateTopicsResponse| {
             let created = response.topics.iter_mut().filter(|topic| topic.error_code == ErrorCode::NONE.0);
             for topic in created.filter(|topic| hidden.contains(topic.name.as_str())) {
                 topic.topic_config_error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;

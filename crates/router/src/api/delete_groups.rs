@@ -14,7 +14,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{
         groups::{DeleteGroup, ask_all},
         text::shared,
@@ -36,14 +36,14 @@ impl Handler for DeleteGroups {
     type Response = DeleteGroupsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=3;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut DeleteGroupsRequest,
-    ) -> Screen<DeleteGroupsResponse> {
+    ) -> Authorization<DeleteGroupsResponse> {
         let groups = &mut request.groups_names;
         let denied = ctx.take_denied(Operation::Delete, groups, |id| Resource::group(id));
-        Screen::without(denied, |response: &mut DeleteGroupsResponse, denied| {
+        Authorization::without(denied, |response: &mut DeleteGroupsResponse, denied| {
             let mut seen = HashSet::new();
             let refused = denied.into_iter().filter(|id| seen.insert(id.clone())).map(|id| {
                 DeletableGroupResult::default()

@@ -19,7 +19,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, Offset};
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     api::metadata::is_internal,
     support::topic_ref::{TopicRef, absent},
 };
@@ -82,14 +82,14 @@ impl Handler for DeleteRecords {
     type Response = DeleteRecordsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut DeleteRecordsRequest,
-    ) -> Screen<DeleteRecordsResponse> {
+    ) -> Authorization<DeleteRecordsResponse> {
         let topics = &mut request.topics;
         let denied = ctx.take_denied(Operation::Delete, topics, |topic| Resource::topic(&topic.name));
-        Screen::without(denied, |response: &mut DeleteRecordsResponse, denied| {
+        Authorization::without(denied, |response: &mut DeleteRecordsResponse, denied| {
             let refused = |asked: &DeleteRecordsPartition| {
                 DeleteRecordsPartitionResult::default()
                     .with_partition_index(asked.partition_index)

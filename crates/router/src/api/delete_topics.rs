@@ -15,7 +15,7 @@ use ottla_types::{ApiError, ErrorCode, TopicId};
 use uuid::Uuid;
 
 use crate::{
-    Handler, Quorum, Reply, RequestContext, Screen,
+    Authorization, Handler, Quorum, Reply, RequestContext,
     controller_request::{CommandRequest, ControllerRequest, OnController, time_limit},
     support::{
         denied::denied,
@@ -44,18 +44,18 @@ impl Handler for DeleteTopics {
     type Response = DeleteTopicsResponse;
     const VERSIONS: RangeInclusive<i16> = DeleteTopicsRequest::SUPPORTED;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut DeleteTopicsRequest,
-    ) -> Screen<DeleteTopicsResponse> {
+    ) -> Authorization<DeleteTopicsResponse> {
         if !self.enabled || ctx.would_allow(Operation::Delete, Resource::CLUSTER) {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
         let image = self.image.load();
         if image.position.offset < 0 {
             // After a start, a controller can be active before the handlers have the topics. The sender tries again.
-            return Screen::refuse(request.refuse(ctx.api_version, &ErrorCode::NOT_CONTROLLER.into()));
+            return Authorization::refuse(request.refuse(ctx.api_version, &ErrorCode::NOT_CONTROLLER.into()));
         }
         let mut refused = Vec::new();
         request.topic_names.retain(|name| {
@@ -80,7 +80,7 @@ impl Handler for DeleteTopics {
             refused.push(failed(name.as_ref(), topic.topic_id, &error));
             false
         });
-        Screen::without(refused, |response: &mut DeleteTopicsResponse, refused| {
+        Authorization::without(refused, |response: &mut DeleteTopicsResponse, refused| {
             response.responses.extend(refused);
         })
     }

@@ -14,7 +14,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{denied::denied, text::message},
 };
 
@@ -33,10 +33,14 @@ impl Handler for DescribeAcls {
     type Response = DescribeAclsResponse;
     const VERSIONS: RangeInclusive<i16> = 1..=3;
 
-    fn screen(&self, ctx: &RequestContext, _: &mut DescribeAclsRequest) -> Screen<DescribeAclsResponse> {
+    fn authorize(
+        &self,
+        ctx: &RequestContext,
+        _: &mut DescribeAclsRequest,
+    ) -> Authorization<DescribeAclsResponse> {
         match ctx.allows(Operation::Describe, Resource::CLUSTER) {
-            true => Screen::Pass,
-            false => Screen::refuse(refused(&denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))),
+            true => Authorization::Pass,
+            false => Authorization::refuse(refused(&denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))),
         }
     }
 

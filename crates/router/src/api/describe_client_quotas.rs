@@ -15,7 +15,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{
         denied::denied,
         text::{message, wire},
@@ -45,14 +45,14 @@ impl Handler for DescribeClientQuotas {
     type Response = DescribeClientQuotasResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=1;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         _: &mut DescribeClientQuotasRequest,
-    ) -> Screen<DescribeClientQuotasResponse> {
+    ) -> Authorization<DescribeClientQuotasResponse> {
         match ctx.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
-            true => Screen::Pass,
-            false => Screen::refuse(refused(&denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))),
+            true => Authorization::Pass,
+            false => Authorization::refuse(refused(&denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))),
         }
     }
 

@@ -17,7 +17,7 @@ use ottla_types::ErrorCode;
 
 use super::metadata::any_broker;
 use crate::access::OMITTED;
-use crate::{Handler, Reply, RequestContext};
+use crate::{Authorization, Handler, Reply, RequestContext};
 
 /// Endpoint type of a broker's listener.
 pub(crate) const BROKERS: i8 = 1;
@@ -39,6 +39,10 @@ impl Handler for DescribeCluster {
     type Request = DescribeClusterRequest;
     type Response = DescribeClusterResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
+    }
 
     fn handle(
         &self,

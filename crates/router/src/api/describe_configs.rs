@@ -28,7 +28,7 @@ use ottla_security::acl::Operation;
 use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{
         denied::config_denial,
         loggers::Loggers,
@@ -116,11 +116,11 @@ impl Handler for DescribeConfigs {
     type Response = DescribeConfigsResponse;
     const VERSIONS: RangeInclusive<i16> = 1..=4;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut DescribeConfigsRequest,
-    ) -> Screen<DescribeConfigsResponse> {
+    ) -> Authorization<DescribeConfigsResponse> {
         let mut refused = Vec::new();
         request.resources.retain(|resource| {
             let (kind, name) = (resource.resource_type, &resource.resource_name);
@@ -134,7 +134,7 @@ impl Handler for DescribeConfigs {
             }));
             error.is_none()
         });
-        Screen::without(refused, |response: &mut DescribeConfigsResponse, refused| {
+        Authorization::without(refused, |response: &mut DescribeConfigsResponse, refused| {
             response.results.extend(refused);
         })
     }

@@ -21,7 +21,7 @@ use ottla_security::{
 };
 use ottla_types::ErrorCode;
 
-use crate::{Handler, Reply, RequestContext, support::tokens::may_use_tokens};
+use crate::{Authorization, Handler, Reply, RequestContext, support::tokens::may_use_tokens};
 
 pub(crate) struct DescribeDelegationToken {
     image: Arc<ImageCell>,
@@ -39,6 +39,10 @@ impl Handler for DescribeDelegationToken {
     type Request = DescribeDelegationTokenRequest;
     type Response = DescribeDelegationTokenResponse;
     const VERSIONS: RangeInclusive<i16> = 1..=3;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
+    }
 
     fn handle(
         &self,

@@ -17,7 +17,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     access::OMITTED,
     support::{
         groups::{DescribeGroup, ask_all},
@@ -40,13 +40,13 @@ impl Handler for DescribeGroups {
     type Response = DescribeGroupsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=6;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut DescribeGroupsRequest,
-    ) -> Screen<DescribeGroupsResponse> {
+    ) -> Authorization<DescribeGroupsResponse> {
         let denied = ctx.take_denied(Operation::Describe, &mut request.groups, |id| Resource::group(id));
-        Screen::without(denied, |response: &mut DescribeGroupsResponse, denied| {
+        Authorization::without(denied, |response: &mut DescribeGroupsResponse, denied| {
             let refused = |id| {
                 DescribedGroup::default()
                     .with_group_id(id)

@@ -20,7 +20,7 @@ use ottla_replica::{DescribedDir, DescribedLog, ReplicaManager};
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicPartition};
 
-use crate::{Handler, Reply, RequestContext, Screen};
+use crate::{Authorization, Handler, Reply, RequestContext};
 
 pub(crate) struct DescribeLogDirs {
     replicas: Arc<ReplicaManager>,
@@ -40,16 +40,16 @@ impl Handler for DescribeLogDirs {
     type Response = DescribeLogDirsResponse;
     const VERSIONS: RangeInclusive<i16> = 1..=5;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         _: &mut DescribeLogDirsRequest,
-    ) -> Screen<DescribeLogDirsResponse> {
+    ) -> Authorization<DescribeLogDirsResponse> {
         if ctx.allows(Operation::Describe, Resource::CLUSTER) {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
         let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-        Screen::refuse(DescribeLogDirsResponse::default().with_error_code(code))
+        Authorization::refuse(DescribeLogDirsResponse::default().with_error_code(code))
     }
 
     fn handle(&self, _: &RequestContext, request: DescribeLogDirsRequest) -> Reply<DescribeLogDirsResponse> {

@@ -2,7 +2,11 @@
 //!
 //! Returns the idempotent producers of partitions. Every replica answers, not only the leader.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    ops::RangeInclusive,
+    sync::Arc,
+};
 
 use ottla_controller::check_topic_name;
 use ottla_protocol::messages::{
@@ -14,7 +18,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{denied::denied, text::message, topic_ref::absent},
 };
 
@@ -51,14 +55,14 @@ impl Handler for DescribeProducers {
     type Response = DescribeProducersResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut DescribeProducersRequest,
-    ) -> Screen<DescribeProducersResponse> {
+    ) -> Authorization<DescribeProducersResponse> {
         let topics = &mut request.topics;
         let taken = ctx.take_denied(Operation::Read, topics, |topic| Resource::topic(&topic.name));
-        Screen::without(taken, |response: &mut DescribeProducersResponse, topics| {
+        Authorization::without(taken, |response: &mut DescribeProducersResponse, topics| {
             let error = denied(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
             let refused = |partition: &i32| {
                 PartitionResponse::default()
@@ -78,7 +82,11 @@ impl Handler for DescribeProducers {
         _: &RequestContext,
         request: DescribeProducersRequest,
     ) -> Reply<DescribeProducersResponse> {
-        let topics = request.topics.into_iter().map(|topic| {
+        // Describe each partition once, so that a small request cannot cause a huge response.
+        let mut seen: HashMap<_, HashSet<i32>> = HashMap::new();
+        let topics = request.topics.into_iter().map(|mut topic| {
+            let seen = seen.entry(topic.name.clone()).or_default();
+            topic.partition_indexes.retain(|partition| seen.insert(*partition));
             let partitions = topic.partition_indexes.iter().map(|partition| {
                 let described = PartitionResponse::default().with_partition_index(*partition);
                 match self.describe(&topic.name, *partition) {

@@ -25,7 +25,7 @@ use ottla_types::{ApiError, ErrorCode, NO_LEADER};
 use uuid::Uuid;
 
 use crate::{
-    Handler, Quorum, Reply, RequestContext, Screen,
+    Authorization, Handler, Quorum, Reply, RequestContext,
     controller_request::ControllerRequest,
     support::text::{message, wire},
 };
@@ -99,15 +99,15 @@ impl Handler for DescribeQuorum {
     const VERSIONS: RangeInclusive<i16> = 0..=2;
     const HAS_QUOTAS: bool = false;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut DescribeQuorumRequest,
-    ) -> Screen<DescribeQuorumResponse> {
+    ) -> Authorization<DescribeQuorumResponse> {
         // Brokers wait with this request until they have a change. They may fetch the whole metadata log anyway.
         match ctx.would_allow(Operation::ClusterAction, Resource::CLUSTER) {
-            true => Screen::Pass,
-            false => request.screen(ctx),
+            true => Authorization::Pass,
+            false => request.authorize(ctx),
         }
     }
 

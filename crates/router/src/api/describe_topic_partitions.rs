@@ -22,7 +22,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use super::metadata;
-use crate::{Handler, Reply, RequestContext};
+use crate::{Authorization, Handler, Reply, RequestContext};
 
 pub(crate) struct DescribeTopicPartitions {
     image: Arc<ImageCell>,
@@ -40,6 +40,10 @@ impl Handler for DescribeTopicPartitions {
     type Request = DescribeTopicPartitionsRequest;
     type Response = DescribeTopicPartitionsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
+    }
 
     fn handle(
         &self,

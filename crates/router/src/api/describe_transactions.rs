@@ -1,6 +1,6 @@
 //! DescribeTransactions (65), version 0 (KIP-664).
 
-use std::{ops::RangeInclusive, sync::Arc};
+use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
 use ottla_coordinator::{
     Coordinators, Outcome,
@@ -14,7 +14,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicPartition};
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{
         pending::all,
         text::{shared, wire},
@@ -36,15 +36,15 @@ impl Handler for DescribeTransactions {
     type Response = DescribeTransactionsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut DescribeTransactionsRequest,
-    ) -> Screen<DescribeTransactionsResponse> {
+    ) -> Authorization<DescribeTransactionsResponse> {
         let ids = &mut request.transactional_ids;
         let denied = ctx.take_denied(Operation::Describe, ids, |id| Resource::transactional_id(id));
         let ctx = ctx.clone();
-        Screen::then(move |response: &mut DescribeTransactionsResponse| {
+        Authorization::then(move |response: &mut DescribeTransactionsResponse| {
             for transaction in &mut response.transaction_states {
                 let sees = |topic: &TopicData| ctx.allows(Operation::Describe, Resource::topic(&topic.topic));
                 transaction.topics.retain(sees);
@@ -62,7 +62,9 @@ impl Handler for DescribeTransactions {
         _: &RequestContext,
         request: DescribeTransactionsRequest,
     ) -> Reply<DescribeTransactionsResponse> {
-        let ids = request.transactional_ids;
+        // Describe each transaction once, so that a small request cannot cause a huge response.
+        let (mut ids, mut seen) = (request.transactional_ids, HashSet::new());
+        ids.retain(|id| seen.insert(id.clone()));
         let submit = |id: &TransactionalId| self.coordinators.submit(id, Command::Describe(shared(id)));
         all(ids.iter().map(submit).collect()).map(move |outcomes| {
             let states = ids.into_iter().zip(outcomes).map(|(id, outcome)| state(id, outcome));

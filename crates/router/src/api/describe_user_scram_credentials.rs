@@ -15,7 +15,7 @@ use ottla_protocol::{
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
-use crate::{Handler, Reply, RequestContext};
+use crate::{Authorization, Handler, Reply, RequestContext};
 
 pub(crate) struct DescribeUserScramCredentials {
     image: Arc<ImageCell>,
@@ -31,6 +31,10 @@ impl Handler for DescribeUserScramCredentials {
     type Request = DescribeUserScramCredentialsRequest;
     type Response = DescribeUserScramCredentialsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
+    }
 
     fn handle(
         &self,

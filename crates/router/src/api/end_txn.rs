@@ -13,7 +13,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::transactions::{error_for_client, producer},
 };
 
@@ -41,12 +41,12 @@ impl Handler for EndTxn {
     type Response = EndTxnResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
 
-    fn screen(&self, ctx: &RequestContext, request: &mut EndTxnRequest) -> Screen<EndTxnResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut EndTxnRequest) -> Authorization<EndTxnResponse> {
         if ctx.allows(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
         let code = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.0;
-        Screen::refuse(EndTxnResponse::default().with_error_code(code))
+        Authorization::refuse(EndTxnResponse::default().with_error_code(code))
     }
 
     fn handle(&self, ctx: &RequestContext, request: EndTxnRequest) -> Reply<EndTxnResponse> {

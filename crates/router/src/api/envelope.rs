@@ -19,7 +19,7 @@ use ottla_security::{
 use ottla_types::ErrorCode;
 use tracing::{debug, error};
 
-use crate::{Handler, Reply, RequestContext, Screen, Table, handler::Inner, quotas::Meter};
+use crate::{Authorization, Handler, Reply, RequestContext, Table, handler::Inner, quotas::Meter};
 
 /// APIs that brokers forward.
 pub(crate) const FORWARDED: [i16; 20] = [
@@ -114,10 +114,10 @@ impl Handler for Envelope {
     const HAS_QUOTAS: bool = false;
 
     /// Checks the sender. The inner request is checked for its own client.
-    fn screen(&self, ctx: &RequestContext, _: &mut EnvelopeRequest) -> Screen<EnvelopeResponse> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut EnvelopeRequest) -> Authorization<EnvelopeResponse> {
         match ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
-            true => Screen::Pass,
-            false => Screen::refuse(refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
+            true => Authorization::Pass,
+            false => Authorization::refuse(refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
         }
     }
 
@@ -222,6 +222,10 @@ mod tests {
         type Request = CreateTopicsRequest;
         type Response = CreateTopicsResponse;
         const VERSIONS: RangeInclusive<i16> = 7..=7;
+
+        fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+            Authorization::Open
+        }
 
         fn handle(&self, ctx: &RequestContext, _: CreateTopicsRequest) -> Reply<CreateTopicsResponse> {
             self.0.lock().push((ctx.principal.clone(), ctx.peer.ip(), ctx.api_version));

@@ -49,7 +49,7 @@ use request::{allowed, partitions, reader, refuse_isolation};
 use versions::{knows_follower_fetching, names_leaders, uses_ids};
 
 use crate::{
-    Bill, Handler, Reply, RequestContext,
+    Authorization, Bill, Handler, Reply, RequestContext,
     fetch_session::{Begun, FetchSessions, Mode, Owner, PartitionKey, SessionRequest, Wanted, Watched},
     support::{text::wire, topic_ref::TopicRef},
 };
@@ -127,6 +127,10 @@ impl Handler for Fetch {
     type Request = FetchRequest;
     type Response = FetchReply;
     const VERSIONS: std::ops::RangeInclusive<i16> = 4..=18;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
+    }
 
     fn handle(&self, ctx: &RequestContext, request: FetchRequest) -> Reply<FetchReply> {
         let shared = &self.shared;

@@ -22,7 +22,7 @@ use ottla_types::ErrorCode;
 use tracing::error;
 
 use crate::support::quorum_leader::{QuorumLeader, check_leader};
-use crate::{Handler, MetadataLogView, Quorum, Reply, RequestContext, Screen};
+use crate::{Authorization, Handler, MetadataLogView, Quorum, Reply, RequestContext};
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Maximum size of a piece in bytes. The observer requests the rest.
@@ -79,12 +79,16 @@ impl Handler for FetchSnapshot {
     const VERSIONS: RangeInclusive<i16> = 0..=1;
     const HAS_QUOTAS: bool = false;
 
-    fn screen(&self, ctx: &RequestContext, _: &mut FetchSnapshotRequest) -> Screen<FetchSnapshotResponse> {
+    fn authorize(
+        &self,
+        ctx: &RequestContext,
+        _: &mut FetchSnapshotRequest,
+    ) -> Authorization<FetchSnapshotResponse> {
         if ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
         let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-        Screen::refuse(FetchSnapshotResponse::default().with_error_code(code))
+        Authorization::refuse(FetchSnapshotResponse::default().with_error_code(code))
     }
 
     fn handle(&self, ctx: &RequestContext, request: FetchSnapshotRequest) -> Reply<FetchSnapshotResponse> {

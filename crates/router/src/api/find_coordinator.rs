@@ -26,7 +26,7 @@ use ottla_types::{ErrorCode, NodeId, partition_for_key};
 
 use super::metadata;
 use crate::{
-    Controllers, Handler, Losses, Reply, RequestContext, Screen,
+    Authorization, Controllers, Handler, Losses, Reply, RequestContext,
     support::{
         denied::denied,
         text::{MALFORMED, message, wire},
@@ -59,25 +59,25 @@ impl Handler for FindCoordinator {
     type Response = FindCoordinatorResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=6;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut FindCoordinatorRequest,
-    ) -> Screen<FindCoordinatorResponse> {
+    ) -> Authorization<FindCoordinatorResponse> {
         let (resource, code): (fn(&str) -> Resource<'_>, _) = match request.key_type {
             GROUP => (|id| Resource::group(id), ErrorCode::GROUP_AUTHORIZATION_FAILED),
             TRANSACTION => {
                 (|id| Resource::transactional_id(id), ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
             }
-            _ => return Screen::Pass,
+            _ => return Authorization::Pass,
         };
         if !has_several_keys(ctx.api_version) {
             if ctx.allows(Operation::Describe, resource(&request.key)) {
-                return Screen::Pass;
+                return Authorization::Pass;
             }
             let text = message(&denied(code)).filter(|_| says_none(ctx.api_version));
             let refused = FindCoordinatorResponse::default().with_error_code(code.0).with_error_message(text);
-            return Screen::refuse(refused.with_node_id(BrokerId(-1)).with_port(-1));
+            return Authorization::refuse(refused.with_node_id(BrokerId(-1)).with_port(-1));
         }
         let keys = &mut request.coordinator_keys;
         let refused =
@@ -89,7 +89,7 @@ impl Handler for FindCoordinator {
                     .with_error_code(code.0)
                     .with_error_message(Some(StrBytes::default()))
             });
-        Screen::without(refused.collect(), |response: &mut FindCoordinatorResponse, refused| {
+        Authorization::without(refused.collect(), |response: &mut FindCoordinatorResponse, refused| {
             response.coordinators.extend(refused);
         })
     }

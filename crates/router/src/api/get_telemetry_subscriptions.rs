@@ -13,7 +13,7 @@ use ottla_records::Codec;
 use ottla_telemetry::Telemetry;
 
 use crate::{
-    Handler, Reply, RequestContext,
+    Authorization, Handler, Reply, RequestContext,
     support::telemetry_client::{forget_at_close, with_client},
 };
 
@@ -35,6 +35,10 @@ impl Handler for GetTelemetrySubscriptions {
     type Request = GetTelemetrySubscriptionsRequest;
     type Response = GetTelemetrySubscriptionsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::Open
+    }
 
     fn handle(
         &self,

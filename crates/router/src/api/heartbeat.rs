@@ -10,7 +10,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{groups::ask, text::shared},
 };
 
@@ -29,10 +29,14 @@ impl Handler for Heartbeat {
     type Response = HeartbeatResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=4;
 
-    fn screen(&self, ctx: &RequestContext, request: &mut HeartbeatRequest) -> Screen<HeartbeatResponse> {
+    fn authorize(
+        &self,
+        ctx: &RequestContext,
+        request: &mut HeartbeatRequest,
+    ) -> Authorization<HeartbeatResponse> {
         match ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
-            true => Screen::Pass,
-            false => Screen::refuse(response(Err(ErrorCode::GROUP_AUTHORIZATION_FAILED))),
+            true => Authorization::Pass,
+            false => Authorization::refuse(response(Err(ErrorCode::GROUP_AUTHORIZATION_FAILED))),
         }
     }
 

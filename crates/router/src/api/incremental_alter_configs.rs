@@ -20,7 +20,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     controller_request::{CommandRequest, ControllerRequest, OnController},
     handler::serve,
     support::{
@@ -97,6 +97,10 @@ where
     type Response = IncrementalAlterConfigsResponse;
     const VERSIONS: RangeInclusive<i16> = IncrementalAlterConfigsRequest::SUPPORTED;
 
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
+    }
+
     fn handle(
         &self,
         ctx: &RequestContext,
@@ -129,7 +133,7 @@ where
 }
 
 impl ControllerRequest for IncrementalAlterConfigsRequest {
-    fn screen(&mut self, ctx: &RequestContext) -> Screen<IncrementalAlterConfigsResponse> {
+    fn authorize(&mut self, ctx: &RequestContext) -> Authorization<IncrementalAlterConfigsResponse> {
         let mut refused = Vec::new();
         self.resources.retain(|resource| {
             let (kind, name) = (resource.resource_type, &resource.resource_name);
@@ -137,7 +141,7 @@ impl ControllerRequest for IncrementalAlterConfigsRequest {
             refused.extend(error.as_ref().map(|error| answer(resource, error)));
             error.is_none()
         });
-        Screen::without(refused, |response: &mut IncrementalAlterConfigsResponse, refused| {
+        Authorization::without(refused, |response: &mut IncrementalAlterConfigsResponse, refused| {
             response.responses.splice(0..0, refused);
         })
     }

@@ -16,7 +16,7 @@ use ottla_security::acl::{Operation, Resource, ResourceKind};
 use ottla_types::ErrorCode;
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{producer_ids::ProducerIdBlocks, text::shared, transactions::error_for_client},
 };
 
@@ -45,15 +45,15 @@ impl Handler for InitProducerId {
     type Response = InitProducerIdResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut InitProducerIdRequest,
-    ) -> Screen<InitProducerIdResponse> {
+    ) -> Authorization<InitProducerIdResponse> {
         if let Some(id) = &request.transactional_id {
             return match ctx.allows(Operation::Write, Resource::transactional_id(id)) {
-                true => Screen::Pass,
-                false => Screen::refuse(refused(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)),
+                true => Authorization::Pass,
+                false => Authorization::refuse(refused(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)),
             };
         }
         // A client that may write to any topic may also do so idempotently (KIP-679).
@@ -61,9 +61,9 @@ impl Handler for InitProducerId {
             || ctx.allows_any(Operation::Write, ResourceKind::Topic)
             || ctx.allows(Operation::IdempotentWrite, Resource::CLUSTER);
         if is_allowed {
-            Screen::Pass
+            Authorization::Pass
         } else {
-            Screen::refuse(refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
+            Authorization::refuse(refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
         }
     }
 

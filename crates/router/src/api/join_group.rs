@@ -20,7 +20,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{
         groups::ask,
         text::{owned, shared, wire, wire_option},
@@ -42,10 +42,14 @@ impl Handler for JoinGroup {
     type Response = JoinGroupResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=9;
 
-    fn screen(&self, ctx: &RequestContext, request: &mut JoinGroupRequest) -> Screen<JoinGroupResponse> {
+    fn authorize(
+        &self,
+        ctx: &RequestContext,
+        request: &mut JoinGroupRequest,
+    ) -> Authorization<JoinGroupResponse> {
         match ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
-            true => Screen::Pass,
-            false => Screen::refuse(response(
+            true => Authorization::Pass,
+            false => Authorization::refuse(response(
                 ctx.api_version,
                 &Arc::from(""),
                 Err(ErrorCode::GROUP_AUTHORIZATION_FAILED),

@@ -14,7 +14,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{
         groups::ask,
         text::{shared, wire, wire_option},
@@ -36,10 +36,16 @@ impl Handler for LeaveGroup {
     type Response = LeaveGroupResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
 
-    fn screen(&self, ctx: &RequestContext, request: &mut LeaveGroupRequest) -> Screen<LeaveGroupResponse> {
+    fn authorize(
+        &self,
+        ctx: &RequestContext,
+        request: &mut LeaveGroupRequest,
+    ) -> Authorization<LeaveGroupResponse> {
         match ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
-            true => Screen::Pass,
-            false => Screen::refuse(response(ctx.api_version, Err(ErrorCode::GROUP_AUTHORIZATION_FAILED))),
+            true => Authorization::Pass,
+            false => {
+                Authorization::refuse(response(ctx.api_version, Err(ErrorCode::GROUP_AUTHORIZATION_FAILED)))
+            }
         }
     }
 

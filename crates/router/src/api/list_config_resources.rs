@@ -17,7 +17,7 @@ use ottla_protocol::{
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
-use crate::{Handler, Reply, RequestContext, Screen};
+use crate::{Authorization, Handler, Reply, RequestContext};
 
 /// Resource types of version 1, in the order of the response.
 const TYPES: [ResourceType; 5] = [
@@ -43,16 +43,16 @@ impl Handler for ListConfigResources {
     type Response = ListConfigResourcesResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=1;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         _: &mut ListConfigResourcesRequest,
-    ) -> Screen<ListConfigResourcesResponse> {
+    ) -> Authorization<ListConfigResourcesResponse> {
         if ctx.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
         let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-        Screen::refuse(ListConfigResourcesResponse::default().with_error_code(code))
+        Authorization::refuse(ListConfigResourcesResponse::default().with_error_code(code))
     }
 
     fn handle(

@@ -18,7 +18,7 @@ use ottla_protocol::messages::{
 use ottla_security::acl::{Operation, Resource};
 
 use crate::support::text::{shared, wire};
-use crate::{Handler, Reply, RequestContext, Screen};
+use crate::{Authorization, Handler, Reply, RequestContext};
 
 pub(crate) struct ListGroups {
     coordinators: Arc<Coordinators>,
@@ -35,12 +35,16 @@ impl Handler for ListGroups {
     type Response = ListGroupsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
 
-    fn screen(&self, ctx: &RequestContext, _: &mut ListGroupsRequest) -> Screen<ListGroupsResponse> {
+    fn authorize(
+        &self,
+        ctx: &RequestContext,
+        _: &mut ListGroupsRequest,
+    ) -> Authorization<ListGroupsResponse> {
         if ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
         let ctx = ctx.clone();
-        Screen::then(move |response: &mut ListGroupsResponse| {
+        Authorization::then(move |response: &mut ListGroupsResponse| {
             response
                 .groups
                 .retain(|group| ctx.would_allow(Operation::Describe, Resource::group(&group.group_id)));

@@ -29,7 +29,7 @@ use ottla_replica::{FoundOffset, Isolation, OffsetQuery, ReplicaManager};
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
-use crate::{Handler, Reply, RequestContext, Screen, support::topic_ref::TopicRef};
+use crate::{Authorization, Handler, Reply, RequestContext, support::topic_ref::TopicRef};
 
 /// Serves ListOffsets.
 pub(crate) struct ListOffsets {
@@ -54,10 +54,14 @@ impl Handler for ListOffsets {
     type Response = ListOffsetsResponse;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=11;
 
-    fn screen(&self, ctx: &RequestContext, request: &mut ListOffsetsRequest) -> Screen<ListOffsetsResponse> {
+    fn authorize(
+        &self,
+        ctx: &RequestContext,
+        request: &mut ListOffsetsRequest,
+    ) -> Authorization<ListOffsetsResponse> {
         let topics = &mut request.topics;
         let denied = ctx.take_denied(Operation::Describe, topics, |topic| Resource::topic(&topic.name));
-        Screen::without(denied, |response: &mut ListOffsetsResponse, denied| {
+        Authorization::without(denied, |response: &mut ListOffsetsResponse, denied| {
             let denied = ListOffsetsRequest::default().with_topics(denied);
             response.topics.extend(refuse_all(denied, ErrorCode::TOPIC_AUTHORIZATION_FAILED).topics);
         })

@@ -5,10 +5,12 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use futures::FutureExt;
+use ottla_config::Pattern;
 use ottla_coordinator::{
     Coordinators,
-    transactions::{IdPattern, ListTransactions as Filter, ListedTransaction, Transactions, is_state_name},
+    transactions::{ListTransactions as Filter, ListedTransaction, Transactions, is_state_name},
 };
+use ottla_net::blocking::aside;
 use ottla_protocol::{
     StrBytes,
     messages::{
@@ -20,7 +22,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::text::{shared, wire},
 };
 
@@ -39,37 +41,39 @@ impl Handler for ListTransactions {
     type Response = ListTransactionsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
 
-    fn screen(
-        &self,
-        ctx: &RequestContext,
-        _: &mut ListTransactionsRequest,
-    ) -> Screen<ListTransactionsResponse> {
-        let ctx = ctx.clone();
-        Screen::then(move |response: &mut ListTransactionsResponse| {
-            response.transaction_states.retain(|listed| {
-                ctx.would_allow(Operation::Describe, Resource::transactional_id(&listed.transactional_id))
-            });
-        })
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
     }
 
     fn handle(
         &self,
-        _: &RequestContext,
+        ctx: &RequestContext,
         request: ListTransactionsRequest,
     ) -> Reply<ListTransactionsResponse> {
         let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
-        let Ok(pattern) = pattern.map(|pattern| IdPattern::new(&pattern)).transpose() else {
+        let compile = |text: StrBytes| aside(|| Pattern::new(&text)).ok_or(());
+        let Ok(pattern) = pattern.map(compile).transpose() else {
             let error = ErrorCode::INVALID_REGULAR_EXPRESSION;
             return Reply::Now(ListTransactionsResponse::default().with_error_code(error.0));
         };
         let filter = Filter {
-            states: request.state_filters.iter().map(shared).collect(),
-            producer_ids: request.producer_id_filters.iter().map(|id| id.0).collect(),
+            states: Arc::new(request.state_filters.iter().map(shared).collect()),
+            producer_ids: Arc::new(request.producer_id_filters.iter().map(|id| id.0).collect()),
             longer_than_ms: Some(request.duration_filter).filter(|ms| *ms >= 0),
-            pattern,
         };
         let unknown = request.state_filters.into_iter().filter(|name| !is_state_name(name)).collect();
-        Reply::later(self.coordinators.list(filter).map(|listed| response(listed, unknown)))
+        let ctx = ctx.clone();
+        let select = move |mut listed: Vec<ListedTransaction>| {
+            // A pattern meets only the ids that the client may see, and no coordinator waits for it.
+            listed.retain(|one| {
+                ctx.would_allow(Operation::Describe, Resource::transactional_id(&one.transactional_id))
+            });
+            if let Some(pattern) = pattern {
+                aside(|| listed.retain(|one| pattern.matches(&one.transactional_id)));
+            }
+            listed
+        };
+        Reply::later(self.coordinators.list(filter).map(|listed| response(listed.map(select), unknown)))
     }
 }
 

@@ -36,7 +36,7 @@ use ottla_types::{ErrorCode, NO_LEADER, NodeId, TopicId};
 use uuid::Uuid;
 
 use crate::{
-    Controllers, DeletedTopics, Handler, Losses, Reply, RequestContext,
+    Authorization, Controllers, DeletedTopics, Handler, Losses, Reply, RequestContext,
     access::OMITTED,
     support::topic_ref::{TopicRef, take_refused},
 };
@@ -76,6 +76,10 @@ impl Handler for Metadata {
     type Request = MetadataRequest;
     type Response = MetadataResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=13;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
+    }
 
     fn handle(&self, ctx: &RequestContext, request: MetadataRequest) -> Reply<MetadataResponse> {
         if !may_leave_name_out(ctx.api_version) && request.topics.iter().flatten().any(is_by_id) {

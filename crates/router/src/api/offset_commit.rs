@@ -22,7 +22,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicId};
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{
         groups::ask,
         text::shared,
@@ -46,21 +46,21 @@ impl Handler for OffsetCommit {
     type Response = OffsetCommitResponse;
     const VERSIONS: RangeInclusive<i16> = 2..=10;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut OffsetCommitRequest,
-    ) -> Screen<OffsetCommitResponse> {
+    ) -> Authorization<OffsetCommitResponse> {
         if !ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
             let topics = refused(&request.topics, ErrorCode::GROUP_AUTHORIZATION_FAILED);
-            return Screen::refuse(OffsetCommitResponse::default().with_topics(topics));
+            return Authorization::refuse(OffsetCommitResponse::default().with_topics(topics));
         }
         let (image, by_id) = (self.image.load(), has_topic_ids(ctx.api_version));
         let denied = take_refused(&mut request.topics, |topic| {
             let named = TopicRef::new(by_id, TopicId(topic.topic_id), &topic.name);
             named.check(ctx, Operation::Read, &image)
         });
-        Screen::without(denied, |response: &mut OffsetCommitResponse, denied| {
+        Authorization::without(denied, |response: &mut OffsetCommitResponse, denied| {
             response.topics.extend(denied.into_iter().flat_map(|(topic, code)| refused(&[topic], code)));
         })
     }

@@ -19,7 +19,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{groups::ask, text::shared},
 };
 
@@ -39,18 +39,18 @@ impl Handler for OffsetDelete {
     type Response = OffsetDeleteResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut OffsetDeleteRequest,
-    ) -> Screen<OffsetDeleteResponse> {
+    ) -> Authorization<OffsetDeleteResponse> {
         if !ctx.allows(Operation::Delete, Resource::group(&request.group_id)) {
             let code = ErrorCode::GROUP_AUTHORIZATION_FAILED.0;
-            return Screen::refuse(OffsetDeleteResponse::default().with_error_code(code));
+            return Authorization::refuse(OffsetDeleteResponse::default().with_error_code(code));
         }
         let topics = &mut request.topics;
         let denied = ctx.take_denied(Operation::Read, topics, |topic| Resource::topic(&topic.name));
-        Screen::without(denied, |response: &mut OffsetDeleteResponse, denied| {
+        Authorization::without(denied, |response: &mut OffsetDeleteResponse, denied| {
             // An error of the group is the whole response.
             if response.error_code != ErrorCode::NONE.0 {
                 return;

@@ -30,7 +30,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicId};
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{
         groups::ask_all,
         text::{shared, wire},
@@ -54,20 +54,22 @@ fn screen_single(
     image: &Image,
     ctx: &RequestContext,
     request: &mut OffsetFetchRequest,
-) -> Screen<OffsetFetchResponse> {
+) -> Authorization<OffsetFetchResponse> {
     let version = ctx.api_version;
     if !ctx.allows(Operation::Describe, Resource::group(&request.group_id)) {
         let refused = Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
-        return Screen::refuse(Wanted::single(request).answer(image, version, refused).single(version));
+        return Authorization::refuse(
+            Wanted::single(request).answer(image, version, refused).single(version),
+        );
     }
     let Some(topics) = &mut request.topics else {
         let ctx = ctx.clone();
-        return Screen::then(move |response: &mut OffsetFetchResponse| {
+        return Authorization::then(move |response: &mut OffsetFetchResponse| {
             response.topics.retain(|topic| ctx.allows(Operation::Describe, Resource::topic(&topic.name)));
         });
     };
     let denied = ctx.take_denied(Operation::Describe, topics, |topic| Resource::topic(&topic.name));
-    Screen::without(denied, move |response: &mut OffsetFetchResponse, denied| {
+    Authorization::without(denied, move |response: &mut OffsetFetchResponse, denied| {
         if response.error_code == ErrorCode::NONE.0 {
             let denied = OffsetFetchRequest::default().with_topics(Some(denied));
             response.topics.extend(Wanted::single(&denied).denied().single(version).topics);
@@ -80,7 +82,7 @@ fn screen_groups(
     image: Arc<Image>,
     ctx: &RequestContext,
     request: &mut OffsetFetchRequest,
-) -> Screen<OffsetFetchResponse> {
+) -> Authorization<OffsetFetchResponse> {
     let version = ctx.api_version;
     let refused =
         ctx.take_denied(Operation::Describe, &mut request.groups, |group| Resource::group(&group.group_id));
@@ -100,7 +102,7 @@ fn screen_groups(
         }
     }
     let ctx = ctx.clone();
-    Screen::then(move |response: &mut OffsetFetchResponse| {
+    Authorization::then(move |response: &mut OffsetFetchResponse| {
         for denied in &denied {
             let is_same = |group: &&mut OffsetFetchResponseGroup| {
                 group.group_id == denied.group_id && group.error_code == ErrorCode::NONE.0
@@ -124,7 +126,11 @@ impl Handler for OffsetFetch {
     type Response = OffsetFetchResponse;
     const VERSIONS: RangeInclusive<i16> = 1..=10;
 
-    fn screen(&self, ctx: &RequestContext, request: &mut OffsetFetchRequest) -> Screen<OffsetFetchResponse> {
+    fn authorize(
+        &self,
+        ctx: &RequestContext,
+        request: &mut OffsetFetchRequest,
+    ) -> Authorization<OffsetFetchResponse> {
         let image = self.image.get();
         match has_several_groups(ctx.api_version) {
             true => screen_groups(image, ctx, request),

@@ -18,7 +18,7 @@ use ottla_replica::{EpochEnd, HostedTopic, ReplicaManager};
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
-use crate::{Handler, Reply, RequestContext, Screen, support::topic_ref::TopicRef};
+use crate::{Authorization, Handler, Reply, RequestContext, support::topic_ref::TopicRef};
 
 pub(crate) struct OffsetForLeaderEpoch {
     replicas: Arc<ReplicaManager>,
@@ -57,17 +57,17 @@ impl Handler for OffsetForLeaderEpoch {
     type Response = OffsetForLeaderEpochResponse;
     const VERSIONS: RangeInclusive<i16> = 2..=4;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut OffsetForLeaderEpochRequest,
-    ) -> Screen<OffsetForLeaderEpochResponse> {
+    ) -> Authorization<OffsetForLeaderEpochResponse> {
         if ctx.would_allow(Operation::ClusterAction, Resource::CLUSTER) {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
         let topics = &mut request.topics;
         let denied = ctx.take_denied(Operation::Describe, topics, |topic| Resource::topic(&topic.topic));
-        Screen::without(denied, |response: &mut OffsetForLeaderEpochResponse, denied| {
+        Authorization::without(denied, |response: &mut OffsetForLeaderEpochResponse, denied| {
             let refused = |asked: &OffsetForLeaderPartition| {
                 EpochEndOffset::default()
                     .with_partition(asked.partition)

@@ -9,7 +9,7 @@ use ottla_types::{ErrorCode, NodeId};
 use tracing::debug;
 
 use crate::support::log_once::LogOnce;
-use crate::{Handler, Quorum, Reply, RequestContext, Screen};
+use crate::{Authorization, Handler, Quorum, Reply, RequestContext};
 
 /// Maximum number of endpoints that are kept per node. Further ones are ignored.
 const ENDPOINTS: usize = 16;
@@ -69,12 +69,12 @@ impl Handler for OttlaRaft {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const HAS_QUOTAS: bool = false;
 
-    fn screen(&self, ctx: &RequestContext, _: &mut OttlaRaftRequest) -> Screen<OttlaRaftResponse> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut OttlaRaftRequest) -> Authorization<OttlaRaftResponse> {
         if ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
         let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-        Screen::refuse(OttlaRaftResponse { error_code: code, ..OttlaRaftResponse::default() })
+        Authorization::refuse(OttlaRaftResponse { error_code: code, ..OttlaRaftResponse::default() })
     }
 
     fn handle(&self, ctx: &RequestContext, request: OttlaRaftRequest) -> Reply<OttlaRaftResponse> {

@@ -54,7 +54,7 @@ use self::{
     transaction::{Joined, Joining, adds_partitions},
 };
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{
         leader_hint::leader_hint,
         topic_ref::{TopicRef, take_refused},
@@ -123,24 +123,28 @@ impl Handler for Produce {
     const VERSIONS: std::ops::RangeInclusive<i16> = 3..=13;
     const ADVERTISED_FROM: i16 = 0;
 
-    fn screen(&self, ctx: &RequestContext, request: &mut ProduceRequest) -> Screen<ProduceResponse> {
+    fn authorize(
+        &self,
+        ctx: &RequestContext,
+        request: &mut ProduceRequest,
+    ) -> Authorization<ProduceResponse> {
         if let Some(id) = &request.transactional_id
             && has_transactional_records(request)
             && !ctx.allows(Operation::Write, Resource::transactional_id(id))
         {
             if request.acks == 0 {
-                return Screen::Refuse(Reply::Close);
+                return Authorization::Refuse(Reply::Close);
             }
             let refused = std::mem::take(request);
             let code = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
-            return Screen::refuse(refuse_all(refused, code, None));
+            return Authorization::refuse(refuse_all(refused, code, None));
         }
         let (image, by_id) = (self.appender.replicas.image(), uses_ids(ctx.api_version));
         let refused = take_refused(&mut request.topic_data, |topic| {
             let named = TopicRef::new(by_id, TopicId(topic.topic_id), &topic.name);
             named.check(ctx, Operation::Write, &image)
         });
-        Screen::without(refused, |response: &mut ProduceResponse, refused| {
+        Authorization::without(refused, |response: &mut ProduceResponse, refused| {
             for (topic, code) in refused {
                 let request = ProduceRequest::default().with_topic_data(vec![topic]);
                 response.responses.extend(refuse_all(request, code, None).responses);

@@ -10,7 +10,7 @@ use ottla_telemetry::{Push, Telemetry};
 use ottla_types::ErrorCode;
 
 use crate::{
-    Handler, Reply, RequestContext,
+    Authorization, Handler, Reply, RequestContext,
     support::telemetry_client::{forget_at_close, with_client},
 };
 
@@ -29,6 +29,10 @@ impl Handler for PushTelemetry {
     type Request = PushTelemetryRequest;
     type Response = PushTelemetryResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::Open
+    }
 
     fn handle(&self, ctx: &RequestContext, request: PushTelemetryRequest) -> Reply<PushTelemetryResponse> {
         let configs = self.image.load().configs.clone();

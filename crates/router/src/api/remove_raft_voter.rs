@@ -12,7 +12,7 @@ use crate::support::{
     text::message,
     voters::{Voters, error_for_client},
 };
-use crate::{Handler, Reply, RequestContext, Screen, controller_request::ControllerRequest};
+use crate::{Authorization, Handler, Reply, RequestContext, controller_request::ControllerRequest};
 
 /// Serves the API on a controller.
 pub(crate) struct RemoveRaftVoter(pub(crate) Voters);
@@ -31,12 +31,12 @@ impl Handler for RemoveRaftVoter {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const HAS_QUOTAS: bool = false;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut RemoveRaftVoterRequest,
-    ) -> Screen<RemoveRaftVoterResponse> {
-        request.screen(ctx)
+    ) -> Authorization<RemoveRaftVoterResponse> {
+        request.authorize(ctx)
     }
 
     fn handle(&self, _: &RequestContext, request: RemoveRaftVoterRequest) -> Reply<RemoveRaftVoterResponse> {

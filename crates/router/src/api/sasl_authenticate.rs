@@ -11,7 +11,7 @@ use ottla_protocol::{
 };
 use ottla_types::ErrorCode;
 
-use crate::{Handler, Reply, RequestContext};
+use crate::{Authorization, Handler, Reply, RequestContext};
 
 pub(crate) struct SaslAuthenticate;
 
@@ -24,6 +24,10 @@ impl Handler for SaslAuthenticate {
     type Request = SaslAuthenticateRequest;
     type Response = SaslAuthenticateResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::Open
+    }
 
     fn handle(&self, _: &RequestContext, _: SaslAuthenticateRequest) -> Reply<SaslAuthenticateResponse> {
         let message = "SaslAuthenticate request received after successful authentication";

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use ottla_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use ottla_types::ErrorCode;
 
-use crate::{Handler, Reply, RequestContext};
+use crate::{Authorization, Handler, Reply, RequestContext};
 
 pub(crate) struct SaslHandshake;
 
@@ -16,6 +16,10 @@ impl Handler for SaslHandshake {
     type Request = SaslHandshakeRequest;
     type Response = SaslHandshakeResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=1;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::Open
+    }
 
     fn handle(&self, _: &RequestContext, _: SaslHandshakeRequest) -> Reply<SaslHandshakeResponse> {
         Reply::Now(SaslHandshakeResponse::default().with_error_code(ErrorCode::ILLEGAL_SASL_STATE.0))

@@ -15,7 +15,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{
         groups::ask,
         text::{owned, shared, wire_option},
@@ -37,10 +37,14 @@ impl Handler for SyncGroup {
     type Response = SyncGroupResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
 
-    fn screen(&self, ctx: &RequestContext, request: &mut SyncGroupRequest) -> Screen<SyncGroupResponse> {
+    fn authorize(
+        &self,
+        ctx: &RequestContext,
+        request: &mut SyncGroupRequest,
+    ) -> Authorization<SyncGroupResponse> {
         match ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
-            true => Screen::Pass,
-            false => Screen::refuse(response(Err(ErrorCode::GROUP_AUTHORIZATION_FAILED))),
+            true => Authorization::Pass,
+            false => Authorization::refuse(response(Err(ErrorCode::GROUP_AUTHORIZATION_FAILED))),
         }
     }
 

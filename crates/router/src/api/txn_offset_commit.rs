@@ -26,7 +26,7 @@ use ottla_types::{ErrorCode, TopicId};
 
 use super::offset_commit::{fill_in, refused, sort_out};
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{
         text::shared,
         topic_ref::{TopicRef, take_refused},
@@ -82,11 +82,11 @@ impl Handler for TxnOffsetCommit {
     type Response = TxnOffsetCommitResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=6;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut TxnOffsetCommitRequest,
-    ) -> Screen<TxnOffsetCommitResponse> {
+    ) -> Authorization<TxnOffsetCommitResponse> {
         let version = ctx.api_version;
         let refuse = move |topics: &[TxnOffsetCommitRequestTopic], code| {
             let topics: Vec<_> = topics.iter().map(as_offset_commit).collect();
@@ -94,17 +94,17 @@ impl Handler for TxnOffsetCommit {
         };
         if !ctx.allows(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
             let code = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
-            return Screen::refuse(refuse(&request.topics, code));
+            return Authorization::refuse(refuse(&request.topics, code));
         }
         if !ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
-            return Screen::refuse(refuse(&request.topics, ErrorCode::GROUP_AUTHORIZATION_FAILED));
+            return Authorization::refuse(refuse(&request.topics, ErrorCode::GROUP_AUTHORIZATION_FAILED));
         }
         let image = self.replicas.image();
         let denied = take_refused(&mut request.topics, |topic| {
             let named = TopicRef::new(has_topic_ids(version), TopicId(topic.topic_id), &topic.name);
             named.check(ctx, Operation::Read, &image)
         });
-        Screen::without(denied, move |response: &mut TxnOffsetCommitResponse, denied| {
+        Authorization::without(denied, move |response: &mut TxnOffsetCommitResponse, denied| {
             response
                 .topics
                 .extend(denied.into_iter().flat_map(|(topic, code)| refuse(&[topic], code).topics));

@@ -13,7 +13,7 @@ use ottla_raft::VoterChange;
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    Handler, Quorum, Reply, RequestContext, Screen,
+    Authorization, Handler, Quorum, Reply, RequestContext,
     controller_request::{ControllerRequest, PendingChange, is_not_controller},
     quorum::refusal,
     support::text::message,
@@ -34,12 +34,12 @@ impl Handler for UpdateFeatures {
     type Response = UpdateFeaturesResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut UpdateFeaturesRequest,
-    ) -> Screen<UpdateFeaturesResponse> {
-        request.screen(ctx)
+    ) -> Authorization<UpdateFeaturesResponse> {
+        request.authorize(ctx)
     }
 
     fn handle(&self, ctx: &RequestContext, request: UpdateFeaturesRequest) -> Reply<UpdateFeaturesResponse> {

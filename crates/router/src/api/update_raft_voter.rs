@@ -16,7 +16,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     support::{
         quorum_leader::{QuorumLeader, check_leader},
         voters::{Voters, endpoint, error_for_client},
@@ -62,16 +62,16 @@ impl Handler for UpdateRaftVoter {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const HAS_QUOTAS: bool = false;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         _: &mut UpdateRaftVoterRequest,
-    ) -> Screen<UpdateRaftVoterResponse> {
+    ) -> Authorization<UpdateRaftVoterResponse> {
         if ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
         let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-        Screen::refuse(UpdateRaftVoterResponse::default().with_error_code(code))
+        Authorization::refuse(UpdateRaftVoterResponse::default().with_error_code(code))
     }
 
     fn handle(

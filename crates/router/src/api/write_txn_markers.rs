@@ -25,7 +25,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{Handler, Reply, RequestContext, Screen, support::topic_ref::TopicRef};
+use crate::{Authorization, Handler, Reply, RequestContext, support::topic_ref::TopicRef};
 
 /// Longest wait until the in-sync replicas have the markers. Partitions without them then get `REQUEST_TIMED_OUT`, and the
 /// transaction coordinator sends their markers again. The wait is limited, because the coordinator sends no other markers to
@@ -151,22 +151,22 @@ impl Handler for WriteTxnMarkers {
     const VERSIONS: RangeInclusive<i16> = 1..=2;
     const HAS_QUOTAS: bool = false;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut WriteTxnMarkersRequest,
-    ) -> Screen<WriteTxnMarkersResponse> {
+    ) -> Authorization<WriteTxnMarkersResponse> {
         // Operators may end transactions, too (KIP-664).
         if ctx.would_allow(Operation::Alter, Resource::CLUSTER)
             || ctx.allows(Operation::ClusterAction, Resource::CLUSTER)
         {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
         let refused = request.markers.drain(..).map(|marker| {
             let partitions = marker.topics.iter().map(|topic| topic.partition_indexes.len()).sum();
             result(marker, vec![ErrorCode::CLUSTER_AUTHORIZATION_FAILED; partitions])
         });
-        Screen::refuse(WriteTxnMarkersResponse::default().with_markers(refused.collect()))
+        Authorization::refuse(WriteTxnMarkersResponse::default().with_markers(refused.collect()))
     }
 
     fn handle(&self, _: &RequestContext, request: WriteTxnMarkersRequest) -> Reply<WriteTxnMarkersResponse> {

@@ -18,7 +18,7 @@ use tracing::warn;
 
 use super::{Controllers, Question};
 use crate::{
-    Handler, IntoFrame, Quorum, Reply, RequestContext,
+    Authorization, Handler, IntoFrame, Quorum, Reply, RequestContext,
     controller_request::{Channel, CommandRequest, ControllerRequest, OnController, PendingChange},
     handler::serve,
 };
@@ -53,6 +53,10 @@ where
     type Request = R;
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = H::VERSIONS;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
+    }
 
     fn handle(&self, ctx: &RequestContext, request: R) -> Reply<R::Response> {
         if request.is_malformed() {

@@ -8,7 +8,7 @@ use ottla_security::Principal;
 use ottla_types::ErrorCode;
 
 use crate::{
-    Handler, IntoFrame, Quorum, Reply, RequestContext,
+    Authorization, Handler, IntoFrame, Quorum, Reply, RequestContext,
     controller_request::{ControllerRequest, submit_command},
     controllers::Forwarded,
 };
@@ -67,6 +67,10 @@ impl<R: TokenRequest> Handler for TokensOnController<R> {
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = R::SUPPORTED;
 
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
+    }
+
     fn handle(&self, ctx: &RequestContext, request: R) -> Reply<R::Response> {
         if let Some(refused) = check(ctx, &request) {
             return refused;
@@ -88,6 +92,10 @@ impl<R: TokenRequest> Handler for TokensOnBroker<R> {
     type Request = R;
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = R::SUPPORTED;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
+    }
 
     fn handle(&self, ctx: &RequestContext, request: R) -> Reply<R::Response> {
         check(ctx, &request).unwrap_or_else(|| self.0.handle(ctx, request))

@@ -9,7 +9,7 @@
 //! - `add TOKEN NAME PRODUCER [v=] PARTITION...`, `verify TOKEN NAME PRODUCER PARTITION...`
 //! - `commit TOKEN NAME PRODUCER [v=]`, `abort TOKEN NAME PRODUCER [v=]`
 //! - `written NAME PRODUCER PARTITION...`: reports markers.
-//! - `describe TOKEN NAME`, `list TOKEN [states=...] [producers=...] [longer=MS] [pattern=]`
+//! - `describe TOKEN NAME`, `list TOKEN [states=...] [producers=...] [longer=MS]`
 //! - `version LEVEL`: changes the cluster's `transaction.version`.
 //! - `ids COUNT`: refills the producer ids.
 //! - `tick MS`: lets time pass. Each timer runs at its own time.

@@ -17,7 +17,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, NO_LEADER};
 
 use crate::{
-    Handler, Quorum, Reply, RequestContext, Screen,
+    Authorization, Handler, Quorum, Reply, RequestContext,
     access::OMITTED,
     api::describe_cluster,
     support::{denied::denied, text::message},
@@ -41,17 +41,17 @@ impl Handler for DescribeCluster {
     const VERSIONS: RangeInclusive<i16> = 0..=2;
 
     /// As in Kafka, only operators may see the controllers.
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         _: &mut DescribeClusterRequest,
-    ) -> Screen<DescribeClusterResponse> {
+    ) -> Authorization<DescribeClusterResponse> {
         if ctx.allows(Operation::Alter, Resource::CLUSTER) {
-            return Screen::Pass;
+            return Authorization::Pass;
         }
         let error = denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
         let refused = DescribeClusterResponse::default().with_error_code(error.code.0);
-        Screen::refuse(refused.with_error_message(message(&error)))
+        Authorization::refuse(refused.with_error_message(message(&error)))
     }
 
     fn handle(

@@ -30,7 +30,7 @@ use ottla_types::{Clock, ErrorCode, LeaderEpoch, Offset, TopicId};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    Handler, MetadataLogView, Quorum, Reply, RequestContext, Screen,
+    Authorization, Handler, MetadataLogView, Quorum, Reply, RequestContext,
     api::fetch::{FetchReply, PartitionReply, TopicReply},
     support::{
         log_once::LogOnce,
@@ -97,10 +97,10 @@ impl Handler for Fetch {
     const VERSIONS: RangeInclusive<i16> = 4..=18;
     const HAS_QUOTAS: bool = false;
 
-    fn screen(&self, ctx: &RequestContext, _: &mut FetchRequest) -> Screen<FetchReply> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut FetchRequest) -> Authorization<FetchReply> {
         match ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
-            true => Screen::Pass,
-            false => Screen::refuse(FetchReply::refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
+            true => Authorization::Pass,
+            false => Authorization::refuse(FetchReply::refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
         }
     }
 

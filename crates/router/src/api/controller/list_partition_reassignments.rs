@@ -8,7 +8,7 @@ use ottla_controller::list_reassignments;
 use ottla_metadata::ImageCell;
 use ottla_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 
-use crate::{Handler, Reply, RequestContext, Screen, controller_request::ControllerRequest};
+use crate::{Authorization, Handler, Reply, RequestContext, controller_request::ControllerRequest};
 
 pub(crate) struct ListPartitionReassignments {
     image: Arc<ImageCell>,
@@ -25,12 +25,12 @@ impl Handler for ListPartitionReassignments {
     type Response = ListPartitionReassignmentsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
-    fn screen(
+    fn authorize(
         &self,
         ctx: &RequestContext,
         request: &mut ListPartitionReassignmentsRequest,
-    ) -> Screen<ListPartitionReassignmentsResponse> {
-        request.screen(ctx)
+    ) -> Authorization<ListPartitionReassignmentsResponse> {
+        request.authorize(ctx)
     }
 
     fn handle(

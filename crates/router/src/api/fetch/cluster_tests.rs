@@ -36,7 +36,7 @@ use uuid::Uuid;
 
 use super::{Fetch, FetchOptions};
 use crate::{
-    Handler, Reply, RequestContext, Screen,
+    Authorization, Handler, Reply, RequestContext,
     api::{offset_for_leader_epoch::OffsetForLeaderEpoch, produce::Produce, write_txn_markers::own_markers},
     support::testing::{Stopped, answer, ask, body, context, only},
 };
@@ -439,7 +439,9 @@ async fn produce_does_not_look_up_unknown_ids_again() {
         TopicProduceData::default().with_topic_id(id).with_partition_data(partitions)
     };
     let mut request = ProduceRequest::default().with_topic_data(vec![topic(unknown), topic(TOPIC)]);
-    let Screen::Part(add) = leader.produce().screen(&ctx, &mut request) else { panic!("an unknown id") };
+    let Authorization::Part(add) = leader.produce().authorize(&ctx, &mut request) else {
+        panic!("an unknown id")
+    };
     assert_eq!(request.topic_data, [topic(TOPIC)]);
     let refused = add(ProduceResponse::default()).responses.remove(0);
     assert_eq!((refused.topic_id, refused.partition_responses[0].error_code), (unknown, 100));

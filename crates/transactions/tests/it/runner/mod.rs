@@ -7,8 +7,8 @@ use std::{collections::BTreeMap, error::Error, sync::Arc};
 use goldenscript::{ArgumentConsumer, Command as Line, Context};
 use ottla_machine::{Coordinator, Core, Ctx, Decision, Token};
 use ottla_transactions::{
-    Answer, Command, IdPattern, InitProducerId, ListTransactions, Producer, ProducerIds, Record, State,
-    Transaction, Transactions, TransactionsConfig,
+    Answer, Command, InitProducerId, ListTransactions, Producer, ProducerIds, Record, State, Transaction,
+    Transactions, TransactionsConfig,
 };
 use ottla_types::{ErrorCode, Millis, TopicPartition};
 
@@ -168,12 +168,11 @@ fn command(name: &str, args: &mut ArgumentConsumer<'_>) -> Result<Command> {
         }
         "describe" => Command::Describe(required(args.next_pos(), "NAME")?.into()),
         "list" => Command::List(ListTransactions {
-            states: list(args.take_key("states")).map(Into::into).collect(),
-            producer_ids: list(args.take_key("producers"))
-                .map(str::parse)
-                .collect::<std::result::Result<_, _>>()?,
+            states: std::sync::Arc::new(list(args.take_key("states")).map(Into::into).collect()),
+            producer_ids: std::sync::Arc::new(
+                list(args.take_key("producers")).map(str::parse).collect::<std::result::Result<_, _>>()?,
+            ),
             longer_than_ms: args.take_key("longer").map(str::parse).transpose()?,
-            pattern: args.take_key("pattern").map(IdPattern::new).transpose()?,
         }),
         other => return Err(format!("no such command: {other}").into()),
     })

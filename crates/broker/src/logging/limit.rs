@@ -1,0 +1,60 @@
+//! Limits the rate of log lines that clients can cause.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tracing::{Level, Metadata};
+
+/// Prefixes of the loggers whose lines clients can cause without any permission.
+const LOGGERS: [&str; 3] = ["kafka.authorizer.logger", "ottla_router", "ottla_net"];
+/// Length of a window in ms, and the bytes after which a logger writes no more lines in it.
+const WINDOW: (u128, usize) = (100, 6_000);
+/// Maximum length of a message in bytes.
+pub(super) const MAX_MESSAGE: usize = 1_500;
+/// Time from the first line that is left out to the report of their number.
+const REPORT_AFTER: Duration = Duration::from_secs(1);
+
+/// The recent output of each limited logger.
+#[derive(Default)]
+pub(super) struct Limits(Arc<Mutex<HashMap<&'static str, Output>>>);
+
+#[derive(Default)]
+struct Output {
+    window: u128,
+    bytes: usize,
+    left_out: u64,
+}
+
+/// True if lines of this kind are limited. Operators who ask for DEBUG get all lines of that level.
+pub(super) fn applies(line: &Metadata<'_>) -> bool {
+    *line.level() <= Level::INFO && LOGGERS.iter().any(|prefix| line.target().starts_with(prefix))
+}
+
+impl Limits {
+    /// True if the logger may write a line at `now` (monotonic). Otherwise, counts the line for a report.
+    pub(super) fn admits(&self, logger: &'static str, now: Duration) -> bool {
+        let (mut outputs, window) = (self.0.lock(), now.as_millis() / WINDOW.0);
+        let output = outputs.entry(logger).or_default();
+        if output.window < window {
+            (output.window, output.bytes) = (window, 0);
+        }
+        let runtime = (output.bytes >= WINDOW.1).then(Handle::try_current);
+        let Some(Ok(runtime)) = runtime else { return true };
+        output.left_out += 1;
+        if output.left_out == 1 {
+            let outputs = Arc::clone(&self.0);
+            runtime.spawn(async move {
+                tokio::time::sleep(REPORT_AFTER).await;
+                let count = std::mem::take(&mut outputs.lock().entry(logger).or_default().left_out);
+                tracing::warn!("Left out {count} lines of {logger}, because clients cause too many");
+            });
+        }
+        false
+    }
+
+    /// Counts a written line.
+    pub(super) fn wrote(&self, logger: &'static str, bytes: usize) {
+        self.0.lock().entry(logger).or_default().bytes += bytes;
+    }
+}
