@@ -195,6 +195,7 @@ impl Cleaner {
             skipped: Default::default(),
         };
         let (started, dir) = (self.registry.clock.monotonic(), &log.place.dir);
+        dir.activity.note_use();
         let repairs = dir.counts.repaired.get();
         let space = dir.storage.space().ok().map(|(_, free)| (free, log.place.reader.sealed_end()));
         match run.clean() {

@@ -5,7 +5,7 @@
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
-use ottla_records::{Batch, BatchHeader};
+use ottla_records::{Batch, BatchHeader, Codec};
 use ottla_types::{LeaderEpoch, Offset};
 
 use crate::{
@@ -18,6 +18,9 @@ const FORMAT_AT: usize = 16;
 
 /// Number of bytes that one step of a search looks at.
 const PIECE: usize = 4096;
+
+/// Greatest length in bytes that a search finds.
+const MAX_LENGTH: i32 = 16 << 20;
 
 /// The log before a batch.
 #[derive(Clone, Copy)]
@@ -48,7 +51,10 @@ pub(crate) fn restore(
     before: Before,
 ) -> io::Result<Option<BatchHeader>> {
     let Some(&stored) = scanner.bytes(position, BatchHeader::LEN)?.first_chunk() else { return Ok(None) };
-    let mut lenient: [u8; BatchHeader::LEN] = stored;
+    if stored == [0; BatchHeader::LEN] || scanner.may_be_unwritten(position, BatchHeader::CRC_FROM as u64)? {
+        return Ok(None);
+    }
+    let mut lenient = stored;
     lenient[FORMAT_AT] = 2;
     if BatchHeader::parse(&lenient).is_err() {
         lenient[8..12].copy_from_slice(&BatchHeader::MIN_LENGTH.to_be_bytes());
@@ -57,7 +63,7 @@ pub(crate) fn restore(
     let Some(next_offset) = before.end.checked_add(i64::from(header.last_offset_delta) + 1) else {
         return Ok(None);
     };
-    if header.last_offset_delta < 0 || scanner.may_be_unwritten(position, FORMAT_AT as u64)? {
+    if header.last_offset_delta < 0 {
         return Ok(None);
     }
     if !scanner.is_checksum_valid(position, &header)? {
@@ -70,12 +76,24 @@ pub(crate) fn restore(
         };
         header.batch_length = batch_length;
     }
-    if let At::Batch(next) = scanner.at(position + header.size_in_bytes() as u64)? {
-        if next.base_offset == next_offset {
+    let end = position + header.size_in_bytes() as u64;
+    if let At::Batch(next) = scanner.at(end)? {
+        // The damage is in the next batch if the one after it disagrees.
+        let (agrees_on_offset, agrees_on_epoch) = match scanner.at(end + next.size_in_bytes() as u64)? {
+            At::Batch(third) => (
+                third.base_offset == next.next_offset(),
+                third.partition_leader_epoch == next.partition_leader_epoch,
+            ),
+            _ => (true, true),
+        };
+        if next.base_offset == next_offset && agrees_on_offset {
             header.base_offset = before.end;
         }
         // Old versions of Kafka have written batches without an epoch.
-        if before.epoch == Some(next.partition_leader_epoch) && header.partition_leader_epoch != -1 {
+        if before.epoch == Some(next.partition_leader_epoch)
+            && agrees_on_epoch
+            && header.partition_leader_epoch != -1
+        {
             header.partition_leader_epoch = next.partition_leader_epoch;
         }
     }
@@ -97,9 +115,13 @@ fn true_length(
         let step = found.unwrap_or(if piece.len() < PIECE { piece.len() } else { PIECE - wanted.len() });
         (at, crc) = (at + step as u64, crc32c::crc32c_append(crc, &piece[..step]));
         let length = i32::try_from(at - position - BatchHeader::LOG_OVERHEAD as u64);
-        let (1.., Ok(batch_length)) = (step, length) else { return Ok(None) };
+        let (1.., Ok(batch_length @ ..=MAX_LENGTH)) = (step, length) else { return Ok(None) };
         if crc == header.crc && batch_length >= BatchHeader::MIN_LENGTH {
-            // A producer can give the first part of a batch the checksum of the whole. That part lacks records.
+            // A producer can give the first part of a batch the checksum of the whole, and hide a forged batch behind it.
+            // That part lacks records, unless they are compressed.
+            if batch_length < header.batch_length && !matches!(header.compression(), Ok(Codec::None)) {
+                return Ok(None);
+            }
             let header = BatchHeader { batch_length, ..header };
             let batch = Batch { header, bytes: scanner.whole(position, &header)? };
             let is_complete = batch.entries().and_then(|entries| entries.for_each(|_, _| ())).is_ok();

@@ -12,6 +12,9 @@ use crate::{Fault, SnapshotId, checkpoint, control};
 /// Maximum number of records in one batch of a snapshot. Large records make smaller batches.
 const RECORDS_PER_BATCH: usize = 1000;
 
+/// Time in ms for which requests for a snapshot wait, after one did not fit on the disk.
+const FULL_PAUSE_MS: i64 = 10_000;
+
 /// State that decides when the next snapshot is due.
 pub(super) struct SnapshotState {
     newest: Option<SnapshotId>,
@@ -22,11 +25,13 @@ pub(super) struct SnapshotState {
     /// Index of the snapshot that is kept in memory for followers.
     offered: u64,
     requested: bool,
+    /// True if the last snapshot did not fit on the disk.
+    is_left_out: bool,
 }
 
 impl SnapshotState {
     pub(super) fn new(newest: Option<SnapshotId>, bytes: u64, now: Millis) -> Self {
-        Self { newest, bytes, since: now, offered: 0, requested: false }
+        Self { newest, bytes, since: now, offered: 0, requested: false, is_left_out: false }
     }
 
     pub(super) fn installed(&mut self, id: SnapshotId) {
@@ -52,7 +57,10 @@ impl<M: Machine> Core<M> {
             self.offer_snapshot(ctx)?;
         }
         let due = self.snapshot_due().is_some_and(|at| at <= ctx.now);
-        if self.snapshots.requested || due || self.snapshots.bytes > self.options.max_bytes_between_snapshots
+        let pauses = self.snapshots.is_left_out && ctx.now.since(self.snapshots.since) < FULL_PAUSE_MS;
+        if (self.snapshots.requested && !pauses)
+            || due
+            || self.snapshots.bytes > self.options.max_bytes_between_snapshots
         {
             self.write_snapshot(ctx)?;
         }
@@ -108,11 +116,12 @@ impl<M: Machine> Core<M> {
             return Ok(());
         }
         self.log.sync()?;
-        if self.files.write_if_room(id, &batches)? {
-            (self.snapshots.newest, self.snapshots.bytes) = (Some(id), 0);
-        } else {
+        self.snapshots.is_left_out = !self.files.write_if_room(id, &batches)?;
+        if self.snapshots.is_left_out {
             // The log has all records, and the next snapshot stays due.
             self.snapshots.bytes = 1;
+        } else {
+            (self.snapshots.newest, self.snapshots.bytes) = (Some(id), 0);
         }
         self.retain(ctx.wall)
     }

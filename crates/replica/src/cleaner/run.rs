@@ -329,6 +329,8 @@ impl Transfers for Run<'_> {
     /// Waits if the transfers exceed `log.cleaner.io.max.bytes.per.second`, or if Produce requests wait for the
     /// same disk.
     fn transferred(&self, bytes: usize) -> Result<(), End> {
+        // The watchdog must notice a hang, even if no client uses this disk.
+        self.log.place.dir.activity.note_use();
         let rate = || self.registry.config().cleaner.io_max_bytes_per_second;
         let planned = rate();
         let (now, syncs) = (self.registry.clock.monotonic(), self.log.place.dir.syncer.count());

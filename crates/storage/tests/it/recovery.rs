@@ -138,6 +138,36 @@ fn restores_a_header_when_a_batch_follows() {
     }
 }
 
+/// Returns a killed dir with these batches, and its segment. No checkpoint has the batches.
+fn killed_with(batches: &[Stamped]) -> (TestDir, Vec<u8>) {
+    let files = TestDir::new();
+    let (dir, mut log) = create(&files);
+    log.append(batches).expect("appends");
+    drop((log, dir));
+    let bytes = fs::read(files.path().join(SEGMENT)).expect("reads");
+    (files, bytes)
+}
+
+#[test]
+fn keeps_the_start_of_an_epoch_when_the_next_batch_rots() {
+    let of = |(base, epoch)| batch(base, epoch, &[1], b"value", Producer::NONE, Codec::None).stamped();
+    let (files, healthy) = killed_with(&[(0, 4), (1, 5), (2, 5), (3, 5)].map(of));
+    let mut bytes = healthy.clone();
+    bytes[healthy.len() / 2 + 15] ^= 1;
+    let (_temporary, _dir, log, _) = open_copy(&files, |segment| fs::write(segment, bytes).expect("writes"));
+    assert_eq!(read_all(&log.reader(), 0, 1 << 20), healthy);
+}
+
+/// The bytes are those of a torn batch, whose producer has put another batch behind the end of its stream.
+#[test]
+fn cuts_a_compressed_batch_when_it_may_hide_another() {
+    let compressed = batch(1, 0, &[1], b"value", Producer::NONE, Codec::Gzip).stamped();
+    let (files, mut bytes) = killed_with(&[simple(0, 20), compressed, simple(2, 20)]);
+    bytes[simple(0, 20).size_in_bytes() + 10] ^= 1;
+    let (_temporary, _dir, log, _) = open_copy(&files, |segment| fs::write(segment, bytes).expect("writes"));
+    assert_eq!(log.log_end(), 1);
+}
+
 /// Only zeros at the end of a sector look like a power cut.
 #[test]
 fn keeps_a_damaged_batch_when_it_is_not_torn() {
