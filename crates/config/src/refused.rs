@@ -27,6 +27,12 @@ pub(crate) fn is_built_in(key: &Key, class: &str) -> bool {
     key.default_text() == Some(class) || short.is_some_and(|short| BUILT_IN.contains(&(key.name, short)))
 }
 
+/// True if a refused key must not have this value.
+pub(crate) fn is_unsupported(key: &Key, text: &str) -> bool {
+    let text = text.trim();
+    !text.is_empty() && !is_built_in(key, text) && Value::parse(key, text).ok() != default_of(key)
+}
+
 /// Returns the rule that a Java class breaks.
 pub(crate) fn foreign_class(key: &'static str, class: &str, remedy: String) -> Rule {
     let problem =
@@ -39,7 +45,7 @@ pub(crate) fn rules(layers: &Layers) -> Vec<Rule> {
     let rule = |name: &str| {
         let key = table::find_broker(name).filter(|key| key.status == Status::Refused)?;
         let text = layers.set_text(name)?.trim();
-        if text.is_empty() || is_built_in(key, text) || Value::parse(key, text).ok() == default_of(key) {
+        if !is_unsupported(key, text) {
             return None;
         }
         let remedy = format!("remove {name} if you can do without it");

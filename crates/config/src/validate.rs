@@ -110,7 +110,12 @@ pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource
                 "Invalid value {class} for configuration {name}: Class {class} could not be found."
             ));
         }
-        Value::parse(key, text).map(drop)
+        Value::parse(key, text)?;
+        // The next start would refuse such a value.
+        if key.status == crate::Status::Refused && crate::refused::is_unsupported(key, text) {
+            return Err(format!("Ottla supports only the default of {}.", key.name));
+        }
+        Ok(())
     })
 }
 

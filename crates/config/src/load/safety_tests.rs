@@ -177,3 +177,10 @@ fn warns_about_needless_key_unless_it_has_the_default() {
     let warnings = start("queued.max.requests=5", &[]).unwrap().warnings;
     assert!(matches!(&warnings[..], [one] if one.contains("has no effect: ")), "{warnings:?}");
 }
+
+#[test]
+fn refuses_a_dynamic_value_when_a_start_would() {
+    let resource = crate::BrokerResource::Default;
+    let refused = crate::validate_broker_override("listener.name.x.security.providers", "a", resource);
+    assert_eq!(refused, Err("Ottla supports only the default of security.providers.".into()));
+}

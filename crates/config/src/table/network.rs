@@ -73,7 +73,7 @@ keys! { NETWORK: Broker;
     fixed "socket.connection.setup.timeout.max.ms": Long = "30000", Any, Medium, ReadOnly;
         "Longest time for an outbound connection to be set up. Ottla gives every attempt the time of socket.connection.setup.timeout.ms."
     done "socket.connection.setup.timeout.ms": Long = "10000", Any, Medium, ReadOnly;
-        "Time limit for a connection to another node to be set up. If the key is not set, Ottla uses 2 seconds."
+        "Time limit to set up a connection for requests to other nodes, except fetches and raft. If the key is not set, Ottla uses 2 seconds."
     done "socket.listen.backlog.size": Int = "50", AtLeast(1), Medium, ReadOnly;
         "Maximum number of connections waiting to be accepted, per listener. The default of 50 means the kernel's maximum (net.core.somaxconn)."
     done "socket.receive.buffer.bytes": Int = "102400", Any, High, ReadOnly;
