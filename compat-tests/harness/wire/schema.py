@@ -99,6 +99,13 @@ def message(name: str) -> Message:
 
 
 @cache
+def api_names() -> dict[int, str]:
+    """Returns the name of each API by its key."""
+    names = filter(None, (re.fullmatch(r"common/message/(\w+)Request\.json", path) for path in _jar().namelist()))
+    return {int(re.search(rb'"apiKey":\s*(\d+)', _jar().read(name[0]))[1]): name[1] for name in names}
+
+
+@cache
 def _jar() -> zipfile.ZipFile:
     return zipfile.ZipFile(_JAR)
 

@@ -1,0 +1,1 @@
+"""The program behind `scripts/costs`: small requests with a large cost."""

@@ -1,0 +1,166 @@
+"""Usual values of fields. They name things that exist, so that a request reaches the work behind the checks."""
+
+from dataclasses import dataclass, field
+
+from harness.wire.raw import build_batch
+from harness.wire.schema import NO_ID, Field, default
+
+
+@dataclass
+class Known:
+    """The things that exist. The first of each kind is the largest."""
+
+    topics: list[str]
+    topic_ids: list[str]
+    groups: list[str]
+    transactions: list[str]
+    partitions: int
+    #: Values that the broker has chosen, by field: the first group's member and the first transaction's producer.
+    chosen: dict = field(default_factory=dict)
+
+
+#: Values by the name of a field. Nothing waits, and no node or feature changes.
+_BY_NAME = {
+    "Acks": 1,
+    "AllowAutoTopicCreation": False,
+    "BrokerId": 7,
+    "BrokerIds": 1,
+    "ClientSoftwareName": "costs",
+    "ClientSoftwareVersion": "1",
+    "ConfigurationKeys": "retention.ms",
+    "ControllerId": 7,
+    "Count": 1000,
+    "CurrentLeaderEpoch": -1,
+    "EntityType": "user",
+    "Feature": "transaction.version",
+    "Host": "*",
+    "Iterations": 4096,
+    "Key": "producer_byte_rate",
+    "MaxBytes": 1 << 20,
+    "MaxVersionLevel": 2,
+    "Mechanism": 1,
+    "NumPartitions": 1,
+    "Operation": 3,
+    "OwnerPrincipalName": None,
+    "OwnerPrincipalType": None,
+    "PartitionMaxBytes": 1 << 20,
+    "PatternTypeFilter": 1,
+    "PermissionType": 3,
+    "Principal": "User:other",
+    "PrincipalType": "User",
+    "ProtocolName": "range",
+    "ProtocolType": "consumer",
+    "RebalanceTimeoutMs": 100,
+    "ReplicaId": -1,
+    "Replicas": 1,
+    "ReplicationFactor": 1,
+    "ResourcePatternType": 3,
+    "ResourceType": 2,
+    "ResourceTypeFilter": 1,
+    "ResourceTypes": 2,
+    "SessionTimeoutMs": 600_000,
+    "StateFilters": "Empty",
+    "StatesFilter": "Stable",
+    "TimeoutMs": 1000,
+    "TransactionTimeoutMs": 600_000,
+    "TypesFilter": "classic",
+    "UpgradeType": 1,
+    "ValidateOnly": True,
+    "VoterId": 7,
+    "timeoutMs": 1000,
+    "validateOnly": True,
+}
+#: Values by the name of an array and of its item's field.
+_BY_PLACE = {
+    "Configs.Name": "retention.ms",
+    "Configs.Value": "100000000",
+    "Filters.PrincipalFilter": "User:none",
+    "Ops.Value": 1e9,
+    "Protocols.Name": "range",
+}
+_RESOURCES = [
+    {},
+    {"ResourceType": 4, "ResourceName": "1", "Configs.Name": "log.retention.ms"},
+    {"ResourceType": 16, "ResourceName": "metrics", "Configs.Name": "match", "Configs.Value": "client_id=a"},
+]
+#: APIs whose work depends on a few fields. Each variant gets all shapes.
+VARIANTS = {
+    "DescribeConfigs": _RESOURCES[:2],
+    "AlterConfigs": _RESOURCES,
+    "IncrementalAlterConfigs": _RESOURCES,
+    "CreateTopics": [{"Topics.Name": "new"}],
+    "FindCoordinator": [{}, {"KeyType": 1}],
+    "InitProducerId": [{"ProducerId": -1, "ProducerEpoch": -1}],
+    "ListOffsets": [{"Timestamp": -1}, {"Timestamp": 1}],
+    "DescribeQuorum": [{"TopicName": "__cluster_metadata"}],
+    "DeleteTopics": [{"Topics.Name": None}],
+    "Metadata": [{}, {"TopicId": NO_ID}],
+    "Produce": [{"TransactionalId": None}],
+}
+#: Arrays that narrow a request, or contradict other fields. They are empty unless a shape fills them.
+_EMPTY = {"StateFilters", "ProducerIdFilters", "StatesFilter", "TypesFilter", "ForgottenTopicsData", "Assignments"}
+_PARTITIONS = {"Partition", "Partitions", "PartitionIndex", "PartitionIndexes", "Index"}
+
+
+def existing(each: Field, known: Known) -> list:
+    """Returns all existing things that a field can name."""
+    if each.item == "uuid":
+        return known.topic_ids if each.name == "TopicId" else []
+    if each.item == "int32":
+        return list(range(known.partitions)) if each.name in _PARTITIONS else []
+    if each.entity == "topicName" or each.name == "ResourceName":
+        return known.topics
+    if each.entity == "groupId" or each.name == "CoordinatorKeys":
+        return known.groups
+    return known.transactions if each.entity == "transactionalId" else []
+
+
+@dataclass
+class Usual:
+    """Builds the usual values for one version and one variant of an API."""
+
+    known: Known
+    version: int
+    variant: dict
+
+    def struct(self, fields: tuple[Field, ...], parent: str = "") -> dict:
+        """Returns a struct. Its arrays are null if possible, because null asks for everything."""
+        body = {}
+        for each in fields:
+            if self.version not in each.versions or self.version in each.tagged:
+                continue
+            if (each.is_array or each.fields) and self.version in each.nullable:
+                body[each.name] = None
+            elif each.is_array:
+                body[each.name] = [] if each.name in _EMPTY else [self.item(each, parent)]
+            else:
+                body[each.name] = self.item(each, parent)
+        return body
+
+    def item(self, each: Field, parent: str):
+        """Returns the value of a field, or one item of an array."""
+        if each.fields:
+            return self.struct(each.fields, each.name)
+        for table in (self.variant, _BY_PLACE, self.known.chosen, _BY_NAME):
+            for key in (f"{parent}.{each.name}", each.name.removeprefix("V3AndBelow")):
+                if key in table and self._fits(each, table[key]):
+                    return table[key]
+        if things := existing(each, self.known):
+            return things[0]
+        if each.item == "records":
+            return build_batch([b"a"])
+        if each.item in ("string", "bytes"):
+            return None if self.version in each.nullable and not each.is_array else "a"
+        if each.is_array:
+            return empty(each)
+        return each.name.startswith("Include") or default(each)
+
+    def _fits(self, each: Field, value) -> bool:
+        if value is None:
+            return self.version in each.nullable
+        return isinstance(value, str) == (each.item in ("string", "uuid"))
+
+
+def empty(each: Field):
+    """Returns the smallest item of an array."""
+    return {} if each.fields else {"string": "", "bytes": "", "uuid": NO_ID}.get(each.item, 0)
