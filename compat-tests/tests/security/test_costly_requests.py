@@ -34,6 +34,27 @@ def test_answers_once_when_a_name_is_repeated(new_broker):
         assert [state["TransactionalId"] for state in states] == ["x", "y"]
 
 
+def test_quotes_a_part_when_a_topic_name_is_huge(broker):
+    name, many = "n" * 20_000, list(range(100))
+    reassigned = [{"PartitionIndex": index, "Replicas": [1]} for index in many]
+    with Connection(broker) as client:
+        for request in (
+            ("DescribeProducers", 0, {"Topics": [{"Name": name, "PartitionIndexes": many}]}),
+            ("ElectLeaders", 2, {"TopicPartitions": [{"Topic": name, "Partitions": many}], "TimeoutMs": 30_000}),
+            ("AlterPartitionReassignments", 0, {"Topics": [{"Name": name, "Partitions": reassigned}]}),
+        ):
+            assert 100 * 500 < len(str(client.ask(*request))) < 200_000, request[0]
+
+
+def test_cuts_a_log_line_when_it_quotes_a_huge_name(new_broker):
+    broker = new_broker().start()
+    new = {"TransactionalId": "x" * 20_000, "TransactionTimeoutMs": 9000, "ProducerId": -1, "ProducerEpoch": -1}
+    with Connection(broker) as client:
+        client.ask("FindCoordinator", 3, {"Key": "x", "KeyType": 1})
+        until("a producer id", lambda: client.ask("InitProducerId", 4, new)["ErrorCode"] == 0)
+    assert 8000 < max(map(len, broker.log.splitlines())) < 8100
+
+
 def test_counts_denials_when_it_leaves_their_lines_out(new_broker):
     broker, count = new_broker(PROPERTIES).start(), 5000
     with protect(broker), stranger(broker) as client:

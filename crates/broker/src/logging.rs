@@ -184,10 +184,7 @@ fn write_line(
     }
     let mut message = Message { line, started: false };
     event.record(&mut message);
-    if line.len() > limit::MAX_MESSAGE && limit::applies(event.metadata()) {
-        line.truncate(line.floor_char_boundary(limit::MAX_MESSAGE));
-        line.push_str("...");
-    }
+    limit::cut(line, event.metadata());
     writeln!(line, " ({})", event.metadata().target())
 }
 

@@ -87,7 +87,7 @@ impl DecisionBuilder<'_, '_> {
     fn elect(&mut self, topic: &str, index: i32, election: Election) -> Result<(), ApiError> {
         let unknown = |why: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
         let known = self.image().topic(topic).cloned();
-        let known = known.ok_or_else(|| unknown(format!("No such topic as {topic}")))?;
+        let known = known.ok_or_else(|| unknown(format!("No such topic as {}", crate::quoted(topic))))?;
         if known.partition(index).is_none() {
             return Err(unknown(format!("No such partition as {topic}-{index}")));
         }

@@ -293,6 +293,11 @@ impl DecisionBuilder<'_, '_> {
     }
 }
 
+/// Returns the first 500 bytes of a topic name, for an error. A response may repeat the error for each partition.
+fn quoted(name: &str) -> &str {
+    &name[..name.floor_char_boundary(500)]
+}
+
 fn text(s: &str) -> StrBytes {
     StrBytes::from_string(s.to_owned())
 }

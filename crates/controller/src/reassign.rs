@@ -68,7 +68,8 @@ impl DecisionBuilder<'_, '_> {
         let index = wanted.partition_index;
         let unknown = |why: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
         let topic = self.image().topic(name).cloned();
-        let topic = topic.ok_or_else(|| unknown(format!("Unable to find a topic named {name}.")))?;
+        let topic =
+            topic.ok_or_else(|| unknown(format!("Unable to find a topic named {}.", crate::quoted(name))))?;
         let partition = self.partition(&topic, index);
         let partition =
             partition.ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;

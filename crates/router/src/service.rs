@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use ottla_config::Endpoint;
 use ottla_metrics::{Metrics, SoftwareCounts};
-use ottla_net::{ConnectionInfo, Frame, FrameService, Outcome};
+use ottla_net::{ConnectionInfo, Frame, FrameService, Outcome, blocking::aside};
 use ottla_protocol::{api, header};
 use ottla_security::{Principal, quotas::Quotas, sasl::Stage};
 use ottla_types::Clock;
@@ -22,6 +22,9 @@ use crate::{
     quotas::Meter,
     request_log::Logged,
 };
+
+/// Size in bytes from which a request leaves the worker thread, because it may name thousands of things.
+const LARGE_REQUEST: usize = 8 << 10;
 
 /// Reads request headers and calls the handlers.
 pub struct Router {
@@ -126,8 +129,11 @@ impl Router {
             bill: metered.map(|client| client.bill(key, frame_bytes)),
             now: arrived.into(),
         };
-        let reply =
-            entry.serve(&ctx, frame).map_err(|e| format!("{} version {version}: {e}", entry.served.name))?;
+        // Produce and Fetch are often large, and a change of threads would cost more than their work.
+        let is_large =
+            frame_bytes > LARGE_REQUEST && entry.has_quotas && ![api::PRODUCE, api::FETCH].contains(&key);
+        let reply = if is_large { aside(|| entry.serve(&ctx, frame)) } else { entry.serve(&ctx, frame) };
+        let reply = reply.map_err(|e| format!("{} version {version}: {e}", entry.served.name))?;
         let (name, handled) = (entry.served.name, self.clock.monotonic());
         let local = handled.saturating_sub(arrived);
         if let Some(bill) = &ctx.bill {

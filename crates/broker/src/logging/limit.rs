@@ -10,8 +10,8 @@ use tracing::{Level, Metadata};
 const LOGGERS: [&str; 3] = ["kafka.authorizer.logger", "ottla_router", "ottla_net"];
 /// Length of a window in ms, and the bytes after which a logger writes no more lines in it.
 const WINDOW: (u128, usize) = (100, 6_000);
-/// Maximum length of a message in bytes.
-pub(super) const MAX_MESSAGE: usize = 1_500;
+/// Maximum length in bytes of a line of these loggers, and of other lines. Those can quote a client's names, too.
+const MAX_LINE: (usize, usize) = (1_500, 8_000);
 /// Time from the first line that is left out to the report of their number.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
 
@@ -29,6 +29,15 @@ struct Output {
 /// True if lines of this kind are limited. Operators who ask for DEBUG get all lines of that level.
 pub(super) fn applies(line: &Metadata<'_>) -> bool {
     *line.level() <= Level::INFO && LOGGERS.iter().any(|prefix| line.target().starts_with(prefix))
+}
+
+/// Cuts a line that is too long.
+pub(super) fn cut(line: &mut String, kind: &Metadata<'_>) {
+    let most = if applies(kind) { MAX_LINE.0 } else { MAX_LINE.1 };
+    if line.len() > most && *kind.level() <= Level::INFO {
+        line.truncate(line.floor_char_boundary(most));
+        line.push_str("...");
+    }
 }
 
 impl Limits {

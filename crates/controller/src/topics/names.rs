@@ -15,7 +15,7 @@ pub fn check_topic_name(name: &str) -> Result<(), String> {
     } else if name == "." || name == ".." {
         format!("'{name}' is not allowed")
     } else if name.encode_utf16().count() > MAX_LENGTH {
-        format!("the length of '{name}' is longer than the max allowed length {MAX_LENGTH}")
+        format!("the length of '{}' is longer than the max allowed length {MAX_LENGTH}", crate::quoted(name))
     } else if !name.chars().all(legal) {
         format!("'{name}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'")
     } else {
