@@ -168,6 +168,12 @@ impl<'a> Scanner<'a> {
         header: &BatchHeader,
     ) -> io::Result<Option<BatchHeader>> {
         let end = position + header.size_in_bytes() as u64;
+        // Flipped bits do not leave only zeros in the checksummed fields.
+        let fields =
+            self.bytes(position + BatchHeader::CRC_FROM as u64, BatchHeader::LEN - BatchHeader::CRC_FROM)?;
+        if fields.iter().all(|byte| *byte == 0) {
+            return Ok(None);
+        }
         // The next batch may begin in a lost sector, because its first bytes are zeros.
         for sector_end in
             ((position + ZEROS.len() as u64).next_multiple_of(SECTOR)..=end + 8).step_by(SECTOR as usize)
