@@ -1,5 +1,5 @@
-//! Sends small Produce requests over one connection, as a producer without linger does. Each has one record of 100
-//! bytes.
+//! Sends small Produce requests over one connection, as a producer without linger does. Each has one record
+//! of 100 bytes.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -24,7 +24,8 @@ pub fn run(args: &Args) -> Result<()> {
         connection.write_all(&together)?;
         for _ in 0..TOGETHER {
             let response = connections::receive(&mut *connection)?;
-            // Behind the correlation id, the number of topics, the name, the number of partitions, and the index.
+            // Behind the correlation id, the number of topics, the name, the number of partitions, and the
+            // index.
             let code = response.get(18 + topic.len()..20 + topic.len());
             ensure!(code == Some(&[0, 0]), "the broker has refused a record: {response:?}");
         }
@@ -58,8 +59,8 @@ fn request(topic: &str) -> Result<Vec<u8>> {
 
 /// Returns a batch of one record.
 fn batch() -> Result<Vec<u8>> {
-    // Attributes, timestamp and offset deltas, no key, the value's length, the value, no headers. Lengths are zigzag
-    // varints.
+    // Attributes, timestamp and offset deltas, no key, the value's length, the value, no headers. Lengths are
+    // zigzag varints.
     let mut record = vec![0, 0, 0, 1, (VALUE as u8 * 2) | 0x80, 1];
     record.extend([b'v'; VALUE]);
     record.push(0);

@@ -27,8 +27,9 @@ pub(crate) struct AllBound {
 
 /// Binds all listeners. `fixed` is the configuration without dynamic values.
 ///
-/// The controller's listeners have their fixed addresses, as in Kafka. If a dynamic address of the broker cannot be
-/// bound, logs the reason and uses the fixed one. A listener that only dynamic values define is left out then.
+/// The controller's listeners have their fixed addresses, as in Kafka. If a dynamic address of the broker
+/// cannot be bound, logs the reason and uses the fixed one. A listener that only dynamic values define is
+/// left out then.
 pub(crate) async fn bind(
     config: &BrokerConfig,
     fixed: &BrokerConfig,
@@ -108,15 +109,16 @@ fn backlog(configured: i32) -> u32 {
     if configured == 50 { u16::MAX.into() } else { configured.unsigned_abs() }
 }
 
-/// Limits the connections of this process by `max.connection*` and by quotas of addresses, also when these change.
+/// Limits the connections of this process by `max.connection*` and by quotas of addresses, also when these
+/// change.
 pub(crate) struct Connections {
     pub(crate) admission: Arc<Admission>,
     following: JoinHandle<()>,
 }
 
 impl Connections {
-    /// Applies the limits of the current configuration, and follows its changes. They are those of the controller's
-    /// listeners, or of the broker's.
+    /// Applies the limits of the current configuration, and follows its changes. They are those of the
+    /// controller's listeners, or of the broker's.
     pub(crate) async fn follow(
         mut configs: watch::Receiver<Arc<BrokerConfig>>,
         image: &Arc<ImageCell>,

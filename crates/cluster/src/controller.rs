@@ -87,8 +87,8 @@ fn address(
         .or_else(|| configured().map(|at| ControllerAddress { id, host: (*at.host).into(), port: at.port }))
 }
 
-/// Returns the endpoint of a registered controller on the first of the controllers' listeners. Connections use the
-/// login and the TLS settings of this listener.
+/// Returns the endpoint of a registered controller on the first of the controllers' listeners. Connections
+/// use the login and the TLS settings of this listener.
 fn registered<'a>(config: &BrokerConfig, image: &'a Image, id: NodeId) -> Option<&'a Endpoint> {
     let name = config.listeners.controllers.first()?;
     image.controllers.get(&id)?.listeners.iter().find(|at| *at.name == **name)

@@ -15,7 +15,8 @@ pub fn ports(bound: &[Bound]) -> Ports {
     bound.iter().filter_map(port).collect()
 }
 
-/// Returns the endpoints of the broker's open listeners. If a configured port is 0, the port comes from `open`.
+/// Returns the endpoints of the broker's open listeners. If a configured port is 0, the port comes from
+/// `open`.
 pub fn of_broker(config: &BrokerConfig, open: &Ports) -> Vec<Endpoint> {
     let listeners = &config.listeners;
     let is_open = |at: &&ottla_config::Endpoint| {
@@ -25,7 +26,8 @@ pub fn of_broker(config: &BrokerConfig, open: &Ports) -> Vec<Endpoint> {
     advertised.map(|at| endpoint(config, open, at, at.host.is_empty())).collect()
 }
 
-/// Returns the endpoints of the controller's listeners. If a configured port is 0, the port comes from `open`.
+/// Returns the endpoints of the controller's listeners. If a configured port is 0, the port comes from
+/// `open`.
 pub fn of_controller(config: &BrokerConfig, open: &Ports) -> Vec<Endpoint> {
     let listeners = &config.listeners;
     let endpoints = listeners.controllers.iter().filter_map(|name| {
@@ -45,8 +47,8 @@ fn endpoint(
     at: &ottla_config::Endpoint,
     use_host_name: bool,
 ) -> Endpoint {
-    // Without `advertised.listeners`, this is the address of the listener. It may be open on another port, if a dynamic
-    // address was in use.
+    // Without `advertised.listeners`, this is the address of the listener. It may be open on another port, if
+    // a dynamic address was in use.
     let is_own = config.listeners.listeners.iter().any(|listener| listener.endpoint == *at);
     let port = match open.get(at.name.as_str()) {
         Some(port) if at.port == 0 || is_own => *port,

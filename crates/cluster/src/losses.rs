@@ -3,9 +3,9 @@
 //! When a broker is lost, its clients ask another broker for the new leaders at once. The controller may not
 //! have elected them yet. If the answer names the old leader, some clients ask again only after a second
 //! (librdkafka does). So an answer that would name a lost broker waits for the controller's decision: the
-//! controller fences the broker and elects new leaders. This takes milliseconds, and half a second at most. The
-//! client may also ask before this broker has noticed the loss. Therefore the brokers in an answer are first
-//! probed, see `probes`.
+//! controller fences the broker and elects new leaders. This takes milliseconds, and half a second at most.
+//! The client may also ask before this broker has noticed the loss. Therefore the brokers in an answer are
+//! first probed, see `probes`.
 //!
 //! Answers still list a lost broker for a while, although it leads no partition. If the first answer with the
 //! new leader lacked the old one, librdkafka would ignore the new leader for a second.

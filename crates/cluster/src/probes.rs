@@ -37,7 +37,8 @@ impl Count {
         self.wanted
     }
 
-    /// Returns true if the caller must send a probe, because a request waits for it. Counts the probe as sent.
+    /// Returns true if the caller must send a probe, because a request waits for it. Counts the probe as
+    /// sent.
     fn send_wanted(&mut self) -> bool {
         let wanted = self.wanted > self.sent;
         self.sent += u64::from(wanted);

@@ -217,10 +217,12 @@ impl Registration {
         );
     }
 
-    /// Replaces the addresses that other nodes and clients see. Returns when the controller has recorded them.
+    /// Replaces the addresses that other nodes and clients see. Returns when the controller has recorded
+    /// them.
     ///
-    /// The process registers once more with the same incarnation id, and keeps its epoch and its state. Kafka's
-    /// controllers before 3.7 would treat this as a restart. With them, the addresses change at the next start.
+    /// The process registers once more with the same incarnation id, and keeps its epoch and its state.
+    /// Kafka's controllers before 3.7 would treat this as a restart. With them, the addresses change at the
+    /// next start.
     pub async fn advertise(&self, listeners: Vec<Endpoint>) {
         let Links { controller, image, replicas } = &self.links;
         let id = self.node_id;
@@ -280,8 +282,8 @@ impl Registration {
         }
     }
 
-    /// Sends heartbeats until the future is dropped. A failed log dir and a log without a leader are reported at
-    /// once. Returns the reason if this process has to end because of its log dirs.
+    /// Sends heartbeats until the future is dropped. A failed log dir and a log without a leader are reported
+    /// at once. Returns the reason if this process has to end because of its log dirs.
     pub async fn keep_alive(self, interval: Duration, mut dirs: DirWatch) -> String {
         let mut wait = interval;
         let mut logged = String::new();

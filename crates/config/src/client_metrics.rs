@@ -70,8 +70,8 @@ impl ClientCondition {
 }
 
 impl Subscription {
-    /// Reads the values of a subscription. Returns `None` if one of them is invalid. The controller refuses such values, but
-    /// Kafka's controllers accept more patterns.
+    /// Reads the values of a subscription. Returns `None` if one of them is invalid. The controller refuses
+    /// such values, but Kafka's controllers accept more patterns.
     #[must_use]
     pub fn read(values: &Overrides) -> Option<Self> {
         let value = |name| {

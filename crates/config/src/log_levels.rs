@@ -1,5 +1,5 @@
-//! Levels of loggers (KIP-412). Kafka's loggers have the names of its packages and classes. Here, each stands for
-//! the modules that do the same work.
+//! Levels of loggers (KIP-412). Kafka's loggers have the names of its packages and classes. Here, each stands
+//! for the modules that do the same work.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,8 +54,8 @@ pub const ROOT_LOGGER: &str = "root";
 /// Packages with all of Kafka's classes. Every class in them has a logger.
 const PACKAGES: [&str; 2] = ["kafka", "org.apache.kafka"];
 
-/// Modules that write log lines, and Kafka's loggers for the same work. A module with its own line differs from the
-/// rest of its crate.
+/// Modules that write log lines, and Kafka's loggers for the same work. A module with its own line differs
+/// from the rest of its crate.
 const MODULES: &[(&str, &[&str])] = &[
     (
         "ottla_broker",
@@ -113,7 +113,8 @@ impl Default for LogLevels {
 }
 
 impl LogLevels {
-    /// Gives all loggers a level. As in Kafka, requests are only logged if `kafka.request.logger` has its own level.
+    /// Gives all loggers a level. As in Kafka, requests are only logged if `kafka.request.logger` has its own
+    /// level.
     pub fn new(root: LogLevel) -> Self {
         let requests = ("kafka.request.logger".to_owned(), root.min(LogLevel::Warn));
         Self { root, own: BTreeMap::from([requests]) }
@@ -170,8 +171,8 @@ impl LogLevels {
         self.root
     }
 
-    /// Returns the level of the most specific of Kafka's loggers that stand for the same work. More log lines appear
-    /// if the logger of a single class asks for them.
+    /// Returns the level of the most specific of Kafka's loggers that stand for the same work. More log lines
+    /// appear if the logger of a single class asks for them.
     fn module_level(&self, module: &str) -> LogLevel {
         let known = MODULES.iter().filter(|(known, _)| module.starts_with(known));
         let Some((_, kafkas)) = known.max_by_key(|(known, _)| known.len()) else { return self.root };

@@ -1,4 +1,5 @@
-//! Regular expressions from clients, in RE2's syntax as in Kafka. Their cost has a bound before they are compiled.
+//! Regular expressions from clients, in RE2's syntax as in Kafka. Their cost has a bound before they are
+//! compiled.
 
 use std::convert::Infallible;
 

@@ -1,5 +1,5 @@
-//! Placeholders in values, such as `${file:/run/secrets/tls:password}` (KIP-297). Config providers replace them, so
-//! that the configuration file needs no secrets.
+//! Placeholders in values, such as `${file:/run/secrets/tls:password}` (KIP-297). Config providers replace
+//! them, so that the configuration file needs no secrets.
 
 pub(crate) mod dynamic;
 

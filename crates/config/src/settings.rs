@@ -109,7 +109,8 @@ pub struct Layers {
     /// Dynamic values of this broker.
     pub broker: Overrides,
     effective: BTreeMap<String, String>,
-    /// Values of the placeholders in dynamic values. Empty, unless [`crate::BrokerConfig::start_with`] read them.
+    /// Values of the placeholders in dynamic values. Empty, unless [`crate::BrokerConfig::start_with`] read
+    /// them.
     pub(crate) secrets: Secrets,
 }
 
@@ -119,8 +120,8 @@ impl Layers {
         let mut effective: BTreeMap<String, String> =
             fixed.iter().map(|(name, setting)| (name.to_owned(), setting.text.clone())).collect();
         for (name, text) in cluster.iter().chain(&broker) {
-            // As in Kafka, a dynamic value also removes the values of synonyms with lower rank. But a value for one
-            // listener does not remove the value for all others.
+            // As in Kafka, a dynamic value also removes the values of synonyms with lower rank. But a value
+            // for one listener does not remove the value for all others.
             if table::listener_base(name).is_none() {
                 for synonym in synonyms::of_broker_key(name) {
                     effective.remove(synonym);

@@ -55,7 +55,8 @@ pub(crate) struct Change<'a> {
     new_dir: &'a dyn Fn(NodeId) -> Uuid,
     /// Rule for the election, if the change needs an election.
     pub(crate) election: Election,
-    /// True if the last known leader must not lead just because it led last. Another log may be more complete.
+    /// True if the last known leader must not lead just because it led last. Another log may be more
+    /// complete.
     pub(crate) waits_for_reports: bool,
     /// Active replica with the most complete log. It leads if no replica is known to have all records.
     pub(crate) most_complete: Option<NodeId>,

@@ -102,7 +102,8 @@ impl<C: Kind> Driver<C> {
         blocking::lock(&self.state)
     }
 
-    /// True if the shard is locked while its disk is in `state` or worse. Waits until one of the two is known.
+    /// True if the shard is locked while its disk is in `state` or worse. Waits until one of the two is
+    /// known.
     pub(crate) fn is_stuck(&self, state: DiskState) -> bool {
         self.lock_unless(state).is_none()
     }

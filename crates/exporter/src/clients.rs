@@ -1,6 +1,7 @@
 //! Metrics that clients have pushed (KIP-714).
 //!
-//! They have a page of their own. So a client can neither enlarge nor damage the page with the broker's metrics.
+//! They have a page of their own. So a client can neither enlarge nor damage the page with the broker's
+//! metrics.
 
 use std::{collections::BTreeMap, sync::Arc};
 

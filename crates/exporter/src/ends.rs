@@ -1,5 +1,5 @@
-//! High watermarks of partitions, for the lag of consumer groups. If this broker has no replica of a partition, it
-//! asks the leader.
+//! High watermarks of partitions, for the lag of consumer groups. If this broker has no replica of a
+//! partition, it asks the leader.
 
 use std::{
     collections::{HashMap, HashSet},

@@ -13,10 +13,12 @@ use tokio::time::timeout;
 
 use crate::{Broker, Detail, ends::Ends};
 
-/// Timeout for the coordinators, whose answers can wait for other replicas. Afterwards, the page has no groups.
+/// Timeout for the coordinators, whose answers can wait for other replicas. Afterwards, the page has no
+/// groups.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// States of groups, as in the names of Kafka's metrics. Dead groups are deleted at once, so their number is 0.
+/// States of groups, as in the names of Kafka's metrics. Dead groups are deleted at once, so their number is
+/// 0.
 const STATES: [&str; 5] = ["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty"];
 
 /// The groups of this broker, and the high watermarks of the partitions that they read.

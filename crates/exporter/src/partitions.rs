@@ -1,5 +1,5 @@
-//! Partitions on this broker: Kafka's `ReplicaManager`, `LogManager`, `Partition` and `Log`, and the metrics of
-//! kafka_exporter about partitions.
+//! Partitions on this broker: Kafka's `ReplicaManager`, `LogManager`, `Partition` and `Log`, and the metrics
+//! of kafka_exporter about partitions.
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
-//! Fuzzes the authentication of a connection. The input is a list of steps: a byte for the kind, a byte for the length, and
-//! as many bytes. Nobody but `ann` may succeed. If the first byte is 255, the rest has two messages of a false server.
-//! If it is 254, the rest has the header and the claims of an OAuth token, and a provider's keys. Zero bytes separate them.
+//! Fuzzes the authentication of a connection. The input is a list of steps: a byte for the kind, a byte for
+//! the length, and as many bytes. Nobody but `ann` may succeed. If the first byte is 255, the rest has two
+//! messages of a false server. If it is 254, the rest has the header and the claims of an OAuth token, and a
+//! provider's keys. Zero bytes separate them.
 
 #![no_main]
 
@@ -38,7 +39,8 @@ const KEYS: &str = r#"{"keys":[{"kty":"EC","crv":"P-256","kid":"k",
 /// The only OAuth token that this key has signed. It is for `ann`, and expires 1000 seconds after the start.
 const SIGNED: &str = "eyJhbGciOiJFUzI1NiIsImtpZCI6ImsifQ.eyJzdWIiOiJhbm4iLCJpc3MiOiJtZSIsImF1ZCI6ImthZmthIiwiaWF0IjoxLCJle\
     HAiOjIwMDB9.WDC1PnlapirJdP59v_Cqq6gwBlBBrbT3pAGDacCyj49155duFHVxXuwgi59mALcqW5xD2vGaomu8IT-qqPaFcA";
-/// Sessions end after ten seconds, so that clients may authenticate again. The listener OPEN accepts unsigned tokens.
+/// Sessions end after ten seconds, so that clients may authenticate again. The listener OPEN accepts unsigned
+/// tokens.
 const SETTINGS: &str = r#"
 node.id=1
 process.roles=broker
@@ -59,7 +61,8 @@ sasl.oauthbearer.expected.audience=kafka
 listener.name.open.sasl.enabled.mechanisms=OAUTHBEARER
 listener.name.open.oauthbearer.sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;
 "#;
-/// Mechanisms of the logins of `ann`: three with her password, one with her delegation token, one with her OAuth token.
+/// Mechanisms of the logins of `ann`: three with her password, one with her delegation token, one with her
+/// OAuth token.
 const MECHANISMS: [&str; 5] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "SCRAM-SHA-256", "OAUTHBEARER"];
 
 /// The rules of the listeners, and the credentials of `ann`.
@@ -175,7 +178,8 @@ fuzz_target!(|data: &[u8]| {
     }
 });
 
-/// Our own client gets the messages of a server that does not know the credential. The client must not be satisfied.
+/// Our own client gets the messages of a server that does not know the credential. The client must not be
+/// satisfied.
 fn deceive(messages: &[u8]) {
     let (first, last) = messages.split_at(messages.len() / 2);
     let (mut client, _) = client(1);

@@ -32,8 +32,8 @@ pub trait Machine {
         command: Self::Command,
     ) -> Decision<Self::Record, Self::Answer>;
 
-    /// True if the command's records may be logged in several batches when they are too many for one. A new leader may
-    /// then find only the first batches, so the command must tolerate that.
+    /// True if the command's records may be logged in several batches when they are too many for one. A new
+    /// leader may then find only the first batches, so the command must tolerate that.
     fn is_divisible(_command: &Self::Command) -> bool {
         false
     }

@@ -9,8 +9,9 @@ pub const UNASSIGNED: Uuid = Uuid::from_u128(1);
 /// The replica cannot be served: its log is lost, or its log dir is offline and has no known id.
 pub const LOST: Uuid = Uuid::from_u128(2);
 
-/// The replica has withdrawn for now, because its disk hangs or it repairs its log. No log dir has this id, so all
-/// controllers count it as offline. Kafka reserves the first hundred ids, and uses only the first three.
+/// The replica has withdrawn for now, because its disk hangs or it repairs its log. No log dir has this id,
+/// so all controllers count it as offline. Kafka reserves the first hundred ids, and uses only the first
+/// three.
 pub const WITHDRAWN: Uuid = Uuid::from_u128(79);
 /// The replica was created before log dirs had ids.
 pub const MIGRATING: Uuid = Uuid::nil();

@@ -45,15 +45,15 @@ impl Fact {
     }
 }
 
-/// Maximum size of an encoded batch in bytes. More records are an error. The length field of a batch could hold twice as
-/// much.
+/// Maximum size of an encoded batch in bytes. More records are an error. The length field of a batch could
+/// hold twice as much.
 const MAX_ENCODED_BYTES: usize = 1 << 30;
 
 /// Encodes records as one batch with base offset 0. Every record gets the timestamp `at`.
 ///
 /// # Errors
-/// A text with the reason: a record has a string of over 32,767 bytes, or a field that its version lacks. Or the
-/// records exceed 1 GiB.
+/// A text with the reason: a record has a string of over 32,767 bytes, or a field that its version lacks. Or
+/// the records exceed 1 GiB.
 pub fn encode(facts: &[Fact], at: Millis) -> Result<Bytes, String> {
     let mut batch = BatchBuilder::with_capacity(0, facts.len() * 64);
     for fact in facts {

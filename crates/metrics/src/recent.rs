@@ -5,8 +5,8 @@ use std::{
     time::Duration,
 };
 
-/// Average and maximum of the times since the second-to-last call of [`rotate`](Self::rotate). For rare events, because
-/// adding takes a lock.
+/// Average and maximum of the times since the second-to-last call of [`rotate`](Self::rotate). For rare
+/// events, because adding takes a lock.
 #[derive(Debug, Default)]
 pub struct RecentTimes(Mutex<[Sum; 2]>);
 

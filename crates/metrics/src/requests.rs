@@ -93,8 +93,8 @@ impl ApiMetrics {
         times.remote.record(micros(remote));
     }
 
-    /// Counts the error codes in a response. `visit` calls its argument with each of them. Nearly always they are all equal,
-    /// and take one addition.
+    /// Counts the error codes in a response. `visit` calls its argument with each of them. Nearly always they
+    /// are all equal, and take one addition.
     pub fn count_errors(&self, visit: impl FnOnce(&mut dyn FnMut(i16))) {
         let errors = self.errors.get_or_init(|| Box::new(std::array::from_fn(|_| Counter::default())));
         let add = |code: i16, count| {

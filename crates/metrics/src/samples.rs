@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 /// Values of the latest time, in samples of equal length.
 ///
-/// One sample more than the window has is kept, because the oldest sample is only partly in the window. Times are
-/// milliseconds of any clock.
+/// One sample more than the window has is kept, because the oldest sample is only partly in the window. Times
+/// are milliseconds of any clock.
 #[derive(Clone, Debug)]
 pub struct Samples {
     count: usize,
@@ -56,8 +56,8 @@ impl Samples {
         self.age_ms(now).max(self.sample_ms)
     }
 
-    /// Returns the milliseconds that Kafka divides a client's sum by. Samples without values count, so the time is never much
-    /// shorter than the window.
+    /// Returns the milliseconds that Kafka divides a client's sum by. Samples without values count, so the
+    /// time is never much shorter than the window.
     pub fn window_ms(&mut self, now: i64) -> i64 {
         let age = self.age_ms(now);
         let complete = i64::try_from(self.count - 1).unwrap_or(i64::MAX);

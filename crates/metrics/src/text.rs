@@ -5,7 +5,8 @@ use std::fmt::{Display, Write as _};
 /// Size in bytes at which a part of a page is sent.
 const PART: usize = 64 << 10;
 
-/// A page of metrics. All samples of a metric must follow each other, so write one [`Family`] after the other.
+/// A page of metrics. All samples of a metric must follow each other, so write one [`Family`] after the
+/// other.
 ///
 /// The page is sent in parts, because thousands of partitions need megabytes.
 pub struct Text {

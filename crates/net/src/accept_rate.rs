@@ -1,7 +1,8 @@
 //! Limits the rate of new connections (KIP-612): in total, per listener and per client address.
 //!
-//! Above the first two limits, the listener waits before it serves the connection. Above the limit of its address, a connection is
-//! closed after the wait, so that a client that reconnects at once cannot do so more often.
+//! Above the first two limits, the listener waits before it serves the connection. Above the limit of its
+//! address, a connection is closed after the wait, so that a client that reconnects at once cannot do so more
+//! often.
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
@@ -9,13 +10,15 @@ use ottla_security::quotas::{Usage, Window};
 use ottla_types::Millis;
 use parking_lot::Mutex;
 
-/// Maximum number of addresses whose rates are measured. Beyond it, addresses without recent connections are forgotten, or else all.
+/// Maximum number of addresses whose rates are measured. Beyond it, addresses without recent connections
+/// are forgotten. If that frees nothing, all are forgotten.
 const MAX_ADDRESSES: usize = 10_000;
 
 /// Limits of new connections per second.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AcceptRates {
-    /// `max.connection.creation.rate`, for all listeners except [`ConnectionLimits::exempt`](crate::ConnectionLimits::exempt).
+    /// `max.connection.creation.rate`, for all listeners except
+    /// [`ConnectionLimits::exempt`](crate::ConnectionLimits::exempt).
     pub total: Option<f64>,
     /// `max.connection.creation.rate` with a listener's prefix.
     pub per_listener: HashMap<Arc<str>, f64>,
@@ -72,7 +75,8 @@ impl Arrivals {
         measured.limits.bounded(ms)
     }
 
-    /// Counts a connection from an address. If there are too many, returns the time after which this one must be closed.
+    /// Counts a connection from an address. If there are too many, returns the time after which this one must
+    /// be closed.
     pub(crate) fn refusal(&self, now: Millis, listener: &Arc<str>, ip: IpAddr) -> Option<Duration> {
         let mut measured = self.measured.lock();
         let limit = measured.limits.of_ip(ip)?;

@@ -73,8 +73,7 @@ pub(crate) struct Room {
     admission: Arc<Admission>,
     listener: Arc<str>,
     /// True if the place counts in the total. On the exempt listener, a place counts only after a client has
-    /// connected. Otherwise the place reserved for the next client of this listener would be missing on the
-    /// others.
+    /// connected. Otherwise this listener's reservation would take a place from other listeners.
     in_total: bool,
 }
 

@@ -72,9 +72,9 @@ impl FrameReader {
         self.waited += time;
     }
 
-    /// Returns the number of bytes that are worth waiting for before the next read. This is usually the rest of the
-    /// current frame. A quarter of a fixed receive buffer is the maximum, so that the client can go on. After two
-    /// seconds of waiting, any byte counts.
+    /// Returns the number of bytes that are worth waiting for before the next read. This is usually the rest
+    /// of the current frame. A quarter of a fixed receive buffer is the maximum, so that the client can go
+    /// on. After two seconds of waiting, any byte counts.
     pub(crate) fn missing(&self, receive_buffer: Option<usize>) -> usize {
         if self.waited >= SLOW_AFTER {
             return 1;
@@ -89,8 +89,8 @@ impl FrameReader {
         missing.min(receive_buffer.map_or(usize::MAX, |size| size / 4)).max(1)
     }
 
-    /// True if the current frame arrives so slowly that other connections should get its memory. `unread` is the
-    /// number of bytes that arrived since the last read.
+    /// True if the current frame arrives so slowly that other connections should get its memory. `unread` is
+    /// the number of bytes that arrived since the last read.
     pub(crate) fn is_slow(&self, unread: usize) -> bool {
         let read = self.partial.as_ref().map_or(self.head.len(), |partial| partial.filled);
         let arrived = read + unread;

@@ -1,4 +1,4 @@
-//! Held connections: the next request is served only after the previous answer was sent.
+//! Held connections: the next request is served only after the previous response was sent.
 
 use tokio::time::{sleep, timeout};
 

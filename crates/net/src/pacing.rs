@@ -1,7 +1,7 @@
 //! Turns off packet pacing for connections within this machine.
 //!
 //! The congestion control BBR delays the packets of each connection with timers. Connections within a machine
-//! cannot be congested. For them these timers are most of the cost of an answer (docs/benchmarks.md). Other
+//! cannot be congested. For them these timers are most of the cost of a response (docs/benchmarks.md). Other
 //! connections keep the congestion control of the system or of their route.
 //!
 //! A socket that has used BBR stays paced, even if its congestion control is changed later. So the congestion

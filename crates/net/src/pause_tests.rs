@@ -1,4 +1,4 @@
-//! Paused connections: a client above its quota gets its answer at once, and its next request waits.
+//! Paused connections: a client above its quota gets its response at once, and its next request waits.
 
 use ottla_security::quotas::Window;
 use tokio::{net::TcpSocket, time::timeout};

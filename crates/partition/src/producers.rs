@@ -265,7 +265,8 @@ impl ProducerTable {
         &self.transactions.aborted
     }
 
-    /// Removes aborted transactions whose markers are before `end`, because the driver has stored them elsewhere.
+    /// Removes aborted transactions whose markers are before `end`, because the driver has stored them
+    /// elsewhere.
     pub fn release_aborted(&mut self, end: Offset) {
         let aborted = &mut self.transactions.aborted;
         aborted.drain(..aborted.partition_point(|ended| ended.last_offset < end));

@@ -1,7 +1,7 @@
 //! Repair of a replica with damaged batches (docs/adr/0027).
 //!
-//! A replica that *withdraws* tells the controller that its log is offline. It then leaves the in-sync set, and
-//! cannot be elected.
+//! A replica that *withdraws* tells the controller that its log is offline. It then leaves the in-sync set,
+//! and cannot be elected.
 
 use ottla_types::{Millis, NO_LEADER, NodeId};
 
@@ -45,8 +45,8 @@ impl Facts<'_> {
         self.leader != NO_LEADER && self.others().count() >= needed
     }
 
-    /// Returns a broker that may have a healthy log. A leader tries the others in turn, because its damage blocks
-    /// consumers and new followers.
+    /// Returns a broker that may have a healthy log. A leader tries the others in turn, because its damage
+    /// blocks consumers and new followers.
     fn source(&self, attempt: u32) -> Option<NodeId> {
         match self.leader == self.node {
             true => self.others().nth((attempt as usize).checked_rem(self.others().count())?),

@@ -81,7 +81,8 @@ impl StoredLog<'_> {
         })
     }
 
-    /// Returns the oldest segment with records after the log start, if only a timestamp in the future lets it stay.
+    /// Returns the oldest segment with records after the log start, if only a timestamp in the future lets it
+    /// stay.
     pub fn waits_for_future(&self, limits: RetentionLimits, now: Millis) -> Option<&StoredSegment> {
         let first = self.segments.partition_point(|segment| segment.base <= self.log_start).max(1) - 1;
         let oldest = self.segments[first..].iter().find(|segment| segment.size > 0)?;
@@ -91,8 +92,8 @@ impl StoredLog<'_> {
 
     /// Returns the number of the first segment that stays by its age. The search begins at segment `first`.
     ///
-    /// Compaction can leave empty segments, which are as old as their files. They do not keep old records behind
-    /// them. In Kafka they do, so its result depends on whether compaction or retention comes first.
+    /// Compaction can leave empty segments, which are as old as their files. They do not keep old records
+    /// behind them. In Kafka they do, so its result depends on whether compaction or retention comes first.
     fn end_of_old(&self, first: usize, is_old: impl Fn(&StoredSegment) -> bool) -> usize {
         let segments = (first..).map_while(|number| Some((number, self.deletable(number)?)));
         let without_new_records = segments.take_while(|(_, segment)| is_old(segment) || segment.size == 0);

@@ -30,9 +30,9 @@ impl Verifications {
 
     /// Returns the result of a verification from the coordinator's answer: `NONE` permits the batch.
     ///
-    /// If the transaction has ended since the verification began, the answer is about an earlier transaction. The
-    /// result is then `INVALID_TXN_STATE`. If the leader has changed, it is `NOT_LEADER_OR_FOLLOWER`, so that the
-    /// producer tries again.
+    /// If the transaction has ended since the verification began, the answer is about an earlier transaction.
+    /// The result is then `INVALID_TXN_STATE`. If the leader has changed, it is `NOT_LEADER_OR_FOLLOWER`, so
+    /// that the producer tries again.
     pub fn result(
         &self,
         producer: ProducerId,

@@ -79,8 +79,8 @@ impl View {
     }
 
     /// Checks whether a reader may continue from its position. Returns where the reader's log diverges from
-    /// this one, if it does. `divergence` compares the logs; it is only called if the reader sent the epoch of
-    /// its last record.
+    /// this one, if it does. `divergence` compares the logs; it is only called if the reader sent the epoch
+    /// of its last record.
     ///
     /// # Errors
     /// Those of [`check_epoch`](Self::check_epoch), `NOT_LEADER_OR_FOLLOWER`, `OFFSET_OUT_OF_RANGE`.

@@ -32,6 +32,7 @@ pub use private::OTTLA_RAFT;
 
 /// A response with error codes.
 pub trait ErrorCodes {
-    /// Calls `each` with every error code that Kafka counts in its metric `ErrorsPerSec`. Most are 0, for success.
+    /// Calls `each` with every error code that Kafka counts in its metric `ErrorsPerSec`. Most are 0, for
+    /// success.
     fn error_codes(&self, version: i16, each: &mut dyn FnMut(i16));
 }

@@ -179,8 +179,8 @@ pub fn write(dir: &Path, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault>
     Ok(())
 }
 
-/// Runs `write` if `dir` has room for the snapshot beside its reserve. Otherwise logs a warning and returns false.
-/// A wait would block the deletions that make room.
+/// Runs `write` if `dir` has room for the snapshot beside its reserve. Otherwise logs a warning and returns
+/// false. A wait would block the deletions that make room.
 ///
 /// # Errors
 /// If the disk fails.

@@ -13,8 +13,8 @@ pub type Decoded<M> = Result<Vec<<M as Machine>::Record>, String>;
 /// `decode(encode(records))` must return `stamp(..)` followed by `records`, because the leader applies the
 /// original records, and all other members apply the decoded ones.
 pub struct Codec<M: Machine> {
-    /// Encodes records as one batch with base offset 0 and the given append time. Returns the reason if a record
-    /// cannot be encoded, for example because a client sent a text that is too long.
+    /// Encodes records as one batch with base offset 0 and the given append time. Returns the reason if a
+    /// record cannot be encoded, for example because a client sent a text that is too long.
     pub encode: fn(&[M::Record], Millis) -> Result<Bytes, String>,
     /// Decodes the records of a batch, with [`stamp`](Self::stamp) first. Control batches yield records too,
     /// because each takes an offset.

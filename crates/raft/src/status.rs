@@ -2,8 +2,8 @@
 
 use ottla_types::{LeaderEpoch, NodeId, Offset};
 
-/// Maximum size of a batch in the metadata log, in bytes. Kafka has the same limit. Larger decisions are divided into
-/// several batches, or refused if their command is not divisible.
+/// Maximum size of a batch in the metadata log, in bytes. Kafka has the same limit. Larger decisions are
+/// divided into several batches, or refused if their command is not divisible.
 pub const MAX_BATCH_BYTES: usize = 8 << 20;
 
 /// Reason why a command has no answer.

@@ -167,8 +167,8 @@ impl RaftStore {
             put(HARD_STATE, hard_state.encode_to_vec()),
         ];
         changes.extend(lost_term.map(|term| put(REJOINING, term.to_be_bytes().to_vec())));
-        // An empty disk needs no sync. Nothing depends on this write before the first vote or entry, and their
-        // write syncs this one, too.
+        // An empty disk needs no sync. Nothing depends on this write before the first vote or entry, and
+        // their write syncs this one, too.
         let sync = old.is_ok() || lost_term.is_some_and(|term| term > 0);
         let mut keys = old.map_or_else(|keys| keys, |old| old.keys);
         keys.write(changes, sync)?;

@@ -39,8 +39,8 @@ impl BatchFilter {
     /// `limit` bytes are refused.
     ///
     /// # Errors
-    /// [`BatchError::Crc`] if the batch is damaged: a wrong key could remove records of another key. Otherwise
-    /// as [`Records::try_next`](crate::Records::try_next).
+    /// [`BatchError::Crc`] if the batch is damaged: a wrong key could remove records of another key.
+    /// Otherwise as [`Records::try_next`](crate::Records::try_next).
     pub fn choose<T>(
         &mut self,
         header: &BatchHeader,

@@ -17,7 +17,8 @@ use crate::worker::Alarm;
 pub(crate) struct Agenda<T> {
     alarm: Arc<Alarm>,
     syncs: Mutex<BTreeMap<(Millis, TopicPartitionId), Weak<T>>>,
-    /// Bytes appended since the last checkpoint. A start after a crash verifies them, even if they are synced.
+    /// Bytes appended since the last checkpoint. A start after a crash verifies them, even if they are
+    /// synced.
     unchecked: AtomicU64,
     checkpoint_bytes: u64,
 }

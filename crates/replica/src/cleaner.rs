@@ -4,7 +4,8 @@
 //! for `log.cleaner.backoff.ms`. The rules are in `ottla_partition::compaction`. Leaders and followers clean
 //! their own logs.
 //!
-//! A log that cannot be cleaned waits for a repair, or for room on its disk. The threads continue with other logs.
+//! A log that cannot be cleaned waits for a repair, or for room on its disk. The threads continue with other
+//! logs.
 
 mod pace;
 mod run;
@@ -166,8 +167,8 @@ impl Cleaner {
             if let Err(error) = self.add_thread(threads + usize::from(self.dirs.opened().len() > 1)) {
                 tracing::warn!(%error, "cannot start another log cleaner thread");
             }
-            // `log.cleaner.threads` can change while the broker runs. Surplus threads only wait. With 0 threads,
-            // no log is compacted, as in Kafka.
+            // `log.cleaner.threads` can change while the broker runs. Surplus threads only wait. With 0
+            // threads, no log is compacted, as in Kafka.
             let since = *busy_since.get_or_insert_with(|| self.registry.clock.monotonic());
             let cleaned = number < threads && self.clean_dirtiest(alarm, since);
             if !cleaned {
@@ -181,8 +182,8 @@ impl Cleaner {
         }
     }
 
-    /// Cleans the dirtiest log. Returns false if no log is due. `busy_since` is the time since which this thread
-    /// always had a log to clean.
+    /// Cleans the dirtiest log. Returns false if no log is due. `busy_since` is the time since which this
+    /// thread always had a log to clean.
     pub(crate) fn clean_dirtiest(&self, alarm: &Alarm, busy_since: Duration) -> bool {
         let Some((replica, log)) = self.take_dirtiest() else { return false };
         let run = Run {
@@ -239,7 +240,8 @@ impl Cleaner {
         None
     }
 
-    /// Lists the logs that are due. Runs at intervals and not for each cleaning, because there can be many logs.
+    /// Lists the logs that are due. Runs at intervals and not for each cleaning, because there can be many
+    /// logs.
     fn list_due(&self, now: Millis, wall: Millis) -> Vec<(f64, TopicPartitionId)> {
         let failed = {
             let (failed, by_id) = (&mut self.backlog.lock().failed, |id| self.registry.by_id(id));

@@ -258,8 +258,8 @@ impl Dirs {
         self.opened.iter().filter(|dir| !dir.is_offline())
     }
 
-    /// Waits until each disk has answered a probe, or hangs. The caller can then use the dirs that do not hang.
-    /// With one dir, there is no other one to protect.
+    /// Waits until each disk has answered a probe, or hangs. The caller can then use the dirs that do not
+    /// hang. With one dir, there is no other one to protect.
     pub(crate) fn settle(&self) {
         if self.opened.len() > 1 {
             let probes: Vec<_> = self.online().filter_map(|dir| Some((dir, dir.probe()?))).collect();
@@ -311,8 +311,8 @@ impl Dirs {
     }
 
     /// Chooses the dir for a replica without a log. Takes the dir that the controller has assigned, else
-    /// `preferred`, else the dir with the fewest logs by `counts`. Cordoned dirs come last, and full ones before
-    /// them. `None` if the log may be in an offline dir, or if the chosen dir hangs.
+    /// `preferred`, else the dir with the fewest logs by `counts`. Cordoned dirs come last, and full ones
+    /// before them. `None` if the log may be in an offline dir, or if the chosen dir hangs.
     pub(crate) fn choose(
         &self,
         config: &BrokerConfig,

@@ -16,8 +16,8 @@ use crate::{dirs::Dir, load::Logs, registry::Registry};
 
 /// Number of topics in the log line about a full disk.
 const LARGEST: usize = 5;
-/// With fewer free inodes, a full disk stays full, and the log names inodes as the cause. The limit is above 0, because
-/// a failed write and the reserve free some.
+/// With fewer free inodes, a full disk stays full, and the log names inodes as the cause. The limit is above
+/// 0, because a failed write and the reserve free some.
 const FEW_INODES: u64 = 16;
 
 /// Appends that a log dir accepts.
@@ -56,7 +56,8 @@ impl DiskSpace {
         self.accepts.load(Ordering::Relaxed) <= most as u8
     }
 
-    /// Returns the size of the volume and its free space at the last check, in bytes. `None` before the first one.
+    /// Returns the size of the volume and its free space at the last check, in bytes. `None` before the first
+    /// one.
     pub(crate) fn measured(&self) -> Option<(u64, u64)> {
         let [total, free] = self.measured.each_ref().map(|bytes| bytes.load(Ordering::Relaxed));
         (total > 0).then_some((total, free))

@@ -1,13 +1,14 @@
 //! Syncs logs in the background, where no acknowledgement has asked for it.
 //!
-//! A start after a crash verifies all records behind a log's recovery point. And only a loss before that point
-//! can be told from the effects of a power cut. So the recovery point must not fall far behind.
+//! A start after a crash verifies all records behind a log's recovery point. And only a loss before that
+//! point can be told from the effects of a power cut. So the recovery point must not fall far behind.
 
 use std::{io, sync::Arc, time::Duration};
 
 use crate::{dirs::Dir, registry::Registry};
 
-/// Time between two passes. The kernel writes dirty pages of about this age anyway, so a sync has little to do.
+/// Time between two passes. The kernel writes dirty pages of about this age anyway, so a sync has little to
+/// do.
 const INTERVAL: Duration = Duration::from_secs(30);
 /// Unsynced bytes from which a log is synced although it has not rolled. Fewer are quickly verified.
 const MIN_BYTES: u64 = 1 << 20;

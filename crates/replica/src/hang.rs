@@ -69,7 +69,8 @@ impl Activity {
         result
     }
 
-    /// Runs a read that may take long on a healthy disk, too. Only the probe then tells whether the disk hangs.
+    /// Runs a read that may take long on a healthy disk, too. Only the probe then tells whether the disk
+    /// hangs.
     pub(crate) fn scan<R>(&self, work: impl FnOnce() -> R) -> R {
         self.note_use();
         on_disk(work)

@@ -96,7 +96,8 @@ impl InSync {
         waiting.into_iter().filter_map(|id| Some((id, pending(id)?))).collect()
     }
 
-    /// Returns a replica, unless a stalled disk keeps it locked. Its proposal then waits, so that others need not.
+    /// Returns a replica, unless a stalled disk keeps it locked. Its proposal then waits, so that others need
+    /// not.
     fn unlocked(&self, id: TopicPartitionId) -> Option<Arc<Replica>> {
         let replica = self.registry.by_id(id)?;
         if replica.with_unless(DiskState::Stalls, |_| ()).is_none() {
@@ -110,7 +111,8 @@ impl InSync {
     pub(crate) fn answered(&self, id: TopicPartitionId, asked: IsrProposal, answer: IsrAnswer) {
         let Some(replica) = self.unlocked(id) else { return };
         match &answer {
-            // The leader has only reported the end of its recovery. After a crash, all partitions may do that.
+            // The leader has only reported the end of its recovery. After a crash, all partitions may do
+            // that.
             IsrAnswer::Decided { .. } if asked.isr.len() == asked.members_before => {}
             IsrAnswer::Decided { partition_epoch, isr, .. } => {
                 tracing::info!(

@@ -1,5 +1,5 @@
-//! Replicas whose partitions have no leader. Heartbeats report their logs, so that the controller can elect the
-//! most complete one (docs/adr/0024).
+//! Replicas whose partitions have no leader. Heartbeats report their logs, so that the controller can elect
+//! the most complete one (docs/adr/0024).
 
 use std::{collections::BTreeMap, sync::Arc};
 

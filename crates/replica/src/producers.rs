@@ -1,4 +1,5 @@
-//! Keeps the cost of a replica's producers flat: moves older aborted transactions to the store, and limits snapshots.
+//! Keeps the cost of a replica's producers flat: moves older aborted transactions to the store, and limits
+//! snapshots.
 
 use std::{
     ops::Range,
@@ -20,7 +21,8 @@ pub(crate) const ABORTED_STEP: usize = 4096;
 /// Size in bytes up to which each checkpoint gets a new snapshot.
 const CHEAP_SNAPSHOT: usize = 4 << 10;
 
-/// A larger snapshot is renewed after the log has grown by this multiple of its size. A start reads these bytes.
+/// A larger snapshot is renewed after the log has grown by this multiple of its size. A start reads these
+/// bytes.
 const GROWTH: usize = 20;
 
 impl Owned {
@@ -52,7 +54,8 @@ impl Owned {
 }
 
 impl Replica {
-    /// Reads the producers from the log. Sets `is_incomplete`, and asks for a repair, if batches cannot be read.
+    /// Reads the producers from the log. Sets `is_incomplete`, and asks for a repair, if batches cannot be
+    /// read.
     pub(crate) fn replay(&self, log: &Log, is_incomplete: &mut bool) -> ProducerTable {
         let dir = &self.place().dir;
         let (producers, error) = dir.activity.scan(|| load::replay(log));
@@ -102,8 +105,8 @@ impl Replica {
         });
     }
 
-    /// Returns the aborted transactions with records in `offsets`, ordered by their markers. `None` if the store
-    /// fails, or if the log has left its dir meanwhile.
+    /// Returns the aborted transactions with records in `offsets`, ordered by their markers. `None` if the
+    /// store fails, or if the log has left its dir meanwhile.
     pub(crate) fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<AbortedTransaction>> {
         let (place, end, newest) = self.with(|owned| {
             let place = Arc::clone(&self.place());

@@ -75,7 +75,8 @@ impl Repairs {
         self.dir.threads.scrub.alarm.is_stopped()
     }
 
-    /// Verifies a whole segment after a failed read, because damage seldom comes alone. Opens a case for the findings.
+    /// Verifies a whole segment after a failed read, because damage seldom comes alone. Opens a case for the
+    /// findings.
     fn inspect(&mut self, replica: &Replica, segment: Offset, now: Millis) {
         let reader = Arc::clone(&replica.place().reader);
         if let Entry::Vacant(entry) = self.inspected.entry((replica.id(), segment)) {
@@ -106,11 +107,13 @@ impl Repairs {
         }
     }
 
-    /// Carries out the next steps of a repair. Returns the time of the next step; `None` if the repair is over.
+    /// Carries out the next steps of a repair. Returns the time of the next step; `None` if the repair is
+    /// over.
     fn advance(&self, replica: &Arc<Replica>, case: &mut Case) -> Option<Millis> {
         let registry = &self.parts.registry;
         while !self.is_stopped() {
-            // A withdrawal begins before the image is read. So no return is sent after the image that the rules see.
+            // A withdrawal begins before the image is read. So no return is sent after the image that the
+            // rules see.
             self.parts.assignments.set_withdrawn(replica, Withdrawal::Repair, case.repair.withdraws());
             let (now, image) = (registry.clock.ticks(), registry.image());
             if replica.is_offline() {

@@ -278,8 +278,8 @@ fn stored(
 ) -> StoredSegment {
     let is_new = segment.size == 0 && segment.base_offset == active;
     let newest = match segment.max_timestamp {
-        // Records of old clients have no timestamps, and compaction can remove all records of a segment. Both are
-        // rare, so the time of the file's last write is seldom read.
+        // Records of old clients have no timestamps, and compaction can remove all records of a segment. Both
+        // are rare, so the time of the file's last write is seldom read.
         -1 if !is_new && limits.ms >= 0 => log.last_write(segment.base_offset).unwrap_or(now),
         timestamp => Millis(timestamp),
     };

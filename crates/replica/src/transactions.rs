@@ -90,7 +90,8 @@ fn marker(
     batch.build()
 }
 
-/// Builds the abort markers at these offsets again, from the stored state of a log's producers. Ordered by offset.
+/// Builds the abort markers at these offsets again, from the stored state of a log's producers. Ordered by
+/// offset.
 ///
 /// # Errors
 /// [`Fault`] if the store fails.

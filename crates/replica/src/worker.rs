@@ -57,8 +57,8 @@ impl Alarm {
 
 /// Starts a thread whose panic ends the process.
 ///
-/// Without the thread, disks would fill or acknowledgements would wait for ever, and the broker would still seem
-/// to work. A restart recovers the logs as after a crash.
+/// Without the thread, disks would fill or acknowledgements would wait for ever, and the broker would still
+/// seem to work. A restart recovers the logs as after a crash.
 pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     Builder::new().name(name.to_owned()).spawn(|| {
         let _guard = AbortOnPanic;

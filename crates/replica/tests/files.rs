@@ -1,4 +1,5 @@
-//! Runs out of file descriptors. This file is a process of its own, because the limit applies to the whole process.
+//! Runs out of file descriptors. This file is a process of its own, because the limit applies to the whole
+//! process.
 
 #[path = "it/support/mod.rs"]
 mod support;

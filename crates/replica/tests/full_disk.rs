@@ -16,7 +16,8 @@ const ONE: AppendOptions<'static> =
 const CHILD: &str = "OTTLA_REPLICA_FULL_DISK";
 
 /// Runs one test of this file again, with temporary directories on a disk of 96 MB.
-/// The names of the callers end with `_a_small_disk`, so that `scripts/test` can leave them out without user namespaces.
+/// The names of the callers end with `_a_small_disk`, so that `scripts/test` can leave them out without user
+/// namespaces.
 fn on_a_small_disk(test: &str) {
     let disk = tempfile::tempdir().expect("a temporary directory");
     let script = "mount -t tmpfs -o size=96m tmpfs \"$0\" && exec \"$@\"";
@@ -65,7 +66,8 @@ fn child_closes_on_a_full_disk() {
         let replica = node.create(&manager, &format!("t{number}"), 1);
         manager.append(&replica, &batch(10), &ONE).expect("appended");
     }
-    // The upkeep thread would free the reserve on a nearly full disk, and the other file would take its space.
+    // The upkeep thread would free the reserve on a nearly full disk, and the other file would take its
+    // space.
     manager.halt();
     write_other_file(&node, u64::MAX);
     manager.close(1).expect("closes");

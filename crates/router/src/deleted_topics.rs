@@ -1,8 +1,8 @@
 //! Names of topics that were deleted a short while ago.
 //!
 //! Some clients delete a topic, then request its metadata until it is gone. Such a request may also create
-//! topics. So Metadata answers UNKNOWN_TOPIC_OR_PARTITION for these names, as Kafka does, and creates the topic
-//! after the answer. Metadata creates topics with other names before it answers (ADR 0007).
+//! topics. So Metadata answers UNKNOWN_TOPIC_OR_PARTITION for these names, as Kafka does, and creates the
+//! topic after the response. Metadata creates topics with other names before it answers (ADR 0007).
 
 use std::{
     collections::{HashMap, VecDeque},

@@ -1,8 +1,8 @@
 //! Warns if clients on other machines, or in other containers, are told to connect to localhost.
 //!
-//! A client asks any broker for metadata. Then it connects to the advertised addresses of the brokers. If the advertised host
-//! is localhost, a client elsewhere tries to reach its own machine. Such a client keeps its first connection open, and sends
-//! nothing but requests that any broker can answer.
+//! A client asks any broker for metadata. Then it connects to the advertised addresses of the brokers. If the
+//! advertised host is localhost, a client elsewhere tries to reach its own machine. Such a client keeps its
+//! first connection open, and sends nothing but requests that any broker can answer.
 
 use std::{
     collections::VecDeque,
@@ -18,7 +18,8 @@ use parking_lot::Mutex;
 
 /// Time between the first metadata and the warning. Clients that can use the address connect within a second.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Maximum number of addresses per listener whose clients are known to reach this broker. The oldest is forgotten first.
+/// Maximum number of addresses per listener whose clients are known to reach this broker. The oldest is
+/// forgotten first.
 const MAX_KNOWN: usize = 64;
 
 /// The listeners of this broker whose advertised address is a loopback address.
@@ -84,8 +85,8 @@ pub(crate) struct Visit {
 }
 
 impl Visit {
-    /// Observes a request. Returns a future at the first request for metadata. The future waits, and then returns the warning
-    /// if the client seems unable to use the advertised address.
+    /// Observes a request. Returns a future at the first request for metadata. The future waits, and then
+    /// returns the warning if the client seems unable to use the advertised address.
     pub(crate) fn request(&mut self, key: i16) -> Option<impl Future<Output = Option<String>> + use<>> {
         if !is_for_any_broker(key) {
             if !self.is_reaching {
@@ -142,7 +143,8 @@ impl std::fmt::Debug for Listener {
     }
 }
 
-/// True if clients send the request to any broker that they know, also before they connect to advertised addresses.
+/// True if clients send the request to any broker that they know, also before they connect to advertised
+/// addresses.
 fn is_for_any_broker(key: i16) -> bool {
     matches!(
         key,

@@ -28,8 +28,8 @@ pub trait MetadataLogView: Send + Sync + 'static {
     /// Returns the leader epochs in the log with their first offsets, oldest first.
     fn epochs(&self) -> Vec<(LeaderEpoch, Offset)>;
 
-    /// Reads whole batches, starting with the one that contains `from`. Returns at most `max_bytes`, but always the first
-    /// batch. Returns nothing if `from` is the end of the log.
+    /// Reads whole batches, starting with the one that contains `from`. Returns at most `max_bytes`, but
+    /// always the first batch. Returns nothing if `from` is the end of the log.
     ///
     /// # Errors
     /// If the disk fails, or `from` lies outside the log.
@@ -38,7 +38,8 @@ pub trait MetadataLogView: Send + Sync + 'static {
     /// Returns the newest snapshot, except the bootstrap snapshot.
     fn latest_snapshot(&self) -> Option<SnapshotId>;
 
-    /// Reads at most `max_bytes` of a snapshot from `position` on. Returns `None` if the snapshot does not exist.
+    /// Reads at most `max_bytes` of a snapshot from `position` on. Returns `None` if the snapshot does not
+    /// exist.
     ///
     /// # Errors
     /// If the disk fails.

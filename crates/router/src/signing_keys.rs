@@ -1,4 +1,5 @@
-//! The keys that sign OAuth tokens. The broker loads them, and the [`Authenticator`](crate::Authenticator) uses them.
+//! The keys that sign OAuth tokens. The broker loads them, and the [`Authenticator`](crate::Authenticator)
+//! uses them.
 
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 
 use fancy_regex::{Error, Regex, RegexBuilder};
 
-/// Maximum number of steps back in one search. Only look-around and back references need any. Beyond the limit, the
-/// search fails and the client is refused.
+/// Maximum number of steps back in one search. Only look-around and back references need any. Beyond the
+/// limit, the search fails and the client is refused.
 const MAX_BACKTRACKS: usize = 100_000;
 
 /// Names of the classes such as `\p{Alnum}`, which have only ASCII characters in Java.
@@ -22,7 +22,8 @@ pub(crate) fn partial(pattern: &str) -> Result<Regex, Error> {
     compile(&translate(pattern))
 }
 
-/// Returns the message for a search that has failed. Later rules must not be tried, because they would make another user.
+/// Returns the message for a search that has failed. Later rules must not be tried, because they would make
+/// another user.
 pub(crate) fn failure(name: &str, error: &Error) -> String {
     format!("A rule cannot be applied to {name}: {error}. Simplify its pattern")
 }
@@ -61,7 +62,8 @@ fn translate(pattern: &str) -> String {
     out + rest
 }
 
-/// Returns the members of the class that an escape names, and the text after the escape. `rest` follows the letter.
+/// Returns the members of the class that an escape names, and the text after the escape. `rest` follows the
+/// letter.
 fn class(letter: char, rest: &str) -> Option<(String, &str)> {
     let members = match letter.to_ascii_lowercase() {
         'd' => "[:digit:]",

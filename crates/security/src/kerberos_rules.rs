@@ -1,5 +1,5 @@
-//! `sasl.kerberos.principal.to.local.rules`: turns a Kerberos principal into the name of a user. The syntax is that of
-//! `auth_to_local` in `krb5.conf`.
+//! `sasl.kerberos.principal.to.local.rules`: turns a Kerberos principal into the name of a user. The syntax
+//! is that of `auth_to_local` in `krb5.conf`.
 
 use std::sync::LazyLock;
 

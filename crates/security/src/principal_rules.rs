@@ -88,7 +88,8 @@ impl PrincipalRules {
     /// Returns the name of a user for the distinguished name in its certificate.
     ///
     /// # Errors
-    /// Kafka's message if no rule matches, or a message if a rule takes too many steps. The connection must then be refused.
+    /// Kafka's message if no rule matches, or a message if a rule takes too many steps. The connection must
+    /// then be refused.
     pub fn user(&self, name: &str) -> Result<String, String> {
         let found = self.rules.iter().find_map(|rule| rule.apply(name));
         let found = found.ok_or_else(|| format!("No rules apply to {name}, rules {}", self.text))?;
@@ -105,7 +106,8 @@ impl Rule {
     }
 }
 
-/// Replaces `$1` by the first group and `${name}` by a named one, as Java does. A number without a group stays as it is.
+/// Replaces `$1` by the first group and `${name}` by a named one, as Java does. A number without a group
+/// stays as it is.
 pub(crate) fn replace(replacement: &str, groups: &fancy_regex::Captures<'_, str>) -> String {
     let mut out = String::new();
     let mut chars = replacement.chars().peekable();

@@ -1,8 +1,8 @@
 //! Delegation tokens (KIP-48): a client that has authenticated gets a token, and others can use the token to
 //! authenticate as this client.
 //!
-//! The metadata has the facts about a token. The secret of the cluster turns its id into its HMAC. Whoever knows
-//! the HMAC can use the token.
+//! The metadata has the facts about a token. The secret of the cluster turns its id into its HMAC. Whoever
+//! knows the HMAC can use the token.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use ottla_protocol::{messages::CreateDelegationTokenRequest, persisted::metadata::DelegationTokenRecord};
@@ -22,8 +22,8 @@ pub fn hmac(secret: &str, id: &str) -> Vec<u8> {
     Hash::Sha512.hmac(secret.as_bytes(), id.as_bytes())
 }
 
-/// Returns the key of a token in an index by HMAC. The time of a search with these keys tells nothing about the
-/// HMACs in the index.
+/// Returns the key of a token in an index by HMAC. The time of a search with these keys tells nothing about
+/// the HMACs in the index.
 pub fn index_key(hmac: &[u8]) -> Vec<u8> {
     Hash::Sha512.digest(hmac)
 }
@@ -52,8 +52,8 @@ pub fn are_users(request: &CreateDelegationTokenRequest) -> bool {
     request.renewers.iter().all(|renewer| *renewer.principal_type == *"User")
 }
 
-/// True if the principals of a new token can be stored. The record has the type in front of each name, so a name that fits
-/// into the request may be too long for the record.
+/// True if the principals of a new token can be stored. The record has the type in front of each name, so a
+/// name that fits into the request may be too long for the record.
 pub fn fits(request: &CreateDelegationTokenRequest, client: &Principal) -> bool {
     let renewers = request.renewers.iter().map(|one| "User:".len() + one.principal_name.len());
     let owners = [owner(request, client).as_str().len(), client.as_str().len()];
@@ -75,8 +75,8 @@ pub fn belongs_to(token: &DelegationTokenRecord, client: &str) -> bool {
     *token.owner == *client || token.renewers.iter().any(|renewer| **renewer == *client)
 }
 
-/// True if `matches` accepts a principal of the token: its owner, its requester or a renewer. All of them may see the
-/// token (KIP-373). The requester may not renew it, see [`belongs_to`].
+/// True if `matches` accepts a principal of the token: its owner, its requester or a renewer. All of them may
+/// see the token (KIP-373). The requester may not renew it, see [`belongs_to`].
 pub fn concerns(token: &DelegationTokenRecord, matches: impl Fn(&str) -> bool) -> bool {
     matches(&token.owner)
         || matches(&token.requester)

@@ -63,8 +63,8 @@ impl Disk {
         std::mem::replace(self, Self { quorum, ..Self::default() }).logs.into_keys().collect()
     }
 
-    /// Recovers all logs at a start. Returns the broker epoch of the last process if it stopped cleanly, and no
-    /// log has lost records since.
+    /// Recovers all logs at a start. Returns the broker epoch of the last process if it stopped cleanly, and
+    /// no log has lost records since.
     pub(crate) fn recover(&mut self, env: &Env<'_>) -> Option<i64> {
         let clean = self.clean.take();
         self.logs.values_mut().for_each(|log| log.recover(env, clean.is_none()));

@@ -3,7 +3,8 @@
 //! Each fault sits in the simulation's own drivers, or wraps the input and output of a core. Production code
 //! has no faults.
 //!
-//! Each fault has a seed that shows it. If the seed no longer does, `tests/planted.rs` searches and prints another.
+//! Each fault has a seed that shows it. If the seed no longer does, `tests/planted.rs` searches and prints
+//! another.
 
 macro_rules! faults {
     ($($(#[doc = $doc:literal])* $name:ident = $text:literal, seed $seed:literal;)*) => {

@@ -154,8 +154,8 @@ pub(crate) fn damage_stopped(world: &mut World, node: NodeId) {
 
 /// Gives a node an empty disk. A run has one such fault, because no quorum survives the loss of its majority.
 ///
-/// The worst moment for a voter comes if another one lags, and the third is then out of reach. So the first call
-/// for a voter only cuts that voter off. The next fault replaces the disk of another voter.
+/// The worst moment for a voter comes if another one lags, and the third is then out of reach. So the first
+/// call for a voter only cuts that voter off. The next fault replaces the disk of another voter.
 fn replace_disk(world: &mut World, node: NodeId, nodes: &[NodeId]) {
     let mut voters = world.known.controllers.clone();
     let replaced = match world.nemesis.replacement {

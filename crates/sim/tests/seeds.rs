@@ -23,7 +23,8 @@ fn keeps_all_promises_in_a_hundred_seeds() {
     });
     let failures: Vec<_> = results.iter().filter_map(|it| Some(it.as_ref().err()?.to_string())).collect();
     assert!(failures.is_empty(), "{} of {SEEDS} seeds failed:\n{}", failures.len(), failures.join("\n"));
-    // A cluster without commits loses nothing, and an allowed loss relaxes some checks. Both would hide faults.
+    // A cluster without commits loses nothing, and an allowed loss relaxes some checks. Both would hide
+    // faults.
     let sum = |count: fn(&Report) -> usize| results.iter().flatten().map(count).sum::<usize>();
     let (transactions, committed) = (sum(|it| it.transactions), sum(|it| it.committed));
     let (recoveries, tainted) = (sum(|it| it.recoveries), sum(|it| it.tainted));

@@ -1,4 +1,5 @@
-//! Older aborted transactions. They are written to the store once, and deleted with the segment of their marker.
+//! Older aborted transactions. They are written to the store once, and deleted with the segment of their
+//! marker.
 
 use std::ops::{ControlFlow, Range};
 
@@ -8,8 +9,8 @@ use ottla_types::Offset;
 use crate::{codec::Reader, fault::Fault, log::Log, names, reader::LogReader, store::Family};
 
 impl Log {
-    /// Stores the next aborted transactions, ordered by their markers. Producer snapshots then need not contain
-    /// them. Ignores those that are stored already.
+    /// Stores the next aborted transactions, ordered by their markers. Producer snapshots then need not
+    /// contain them. Ignores those that are stored already.
     ///
     /// # Errors
     /// [`Fault`] if the disk is full or the store fails.
@@ -57,8 +58,8 @@ impl LogReader {
         self.state.read().aborted_end
     }
 
-    /// Returns the stored aborted transactions with records in `offsets`, ordered by their markers. `end` is a result of
-    /// [`aborted_end`](Self::aborted_end). Later markers are left out.
+    /// Returns the stored aborted transactions with records in `offsets`, ordered by their markers. `end` is
+    /// a result of [`aborted_end`](Self::aborted_end). Later markers are left out.
     ///
     /// # Errors
     /// [`Fault`] if the store fails.

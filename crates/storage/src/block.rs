@@ -67,7 +67,8 @@ impl Block {
         batches.fold((self.digests[0], 0), add) == (self.digests[1], self.len())
     }
 
-    /// Returns the parts that cannot be proven whole, in order. `epochs` are the log's epochs with their first offsets.
+    /// Returns the parts that cannot be proven whole, in order. `epochs` are the log's epochs with their
+    /// first offsets.
     pub(crate) fn damage(&self, bytes: &[u8], epochs: &[(LeaderEpoch, Offset)]) -> Vec<Span> {
         if self.has_whole_headers(bytes) {
             return self.wrong_checksums(bytes);
@@ -89,7 +90,8 @@ impl Block {
         found
     }
 
-    /// Returns the part between the batches whose offsets continue from the block's begin, and those that lead to its end.
+    /// Returns the part between the batches whose offsets continue from the block's begin, and those that
+    /// lead to its end.
     fn between_whole_ends(&self, bytes: &[u8], epochs: &[(LeaderEpoch, Offset)]) -> Option<Span> {
         let (start, first) = follow(bytes, self.offsets.start, epochs);
         if start == bytes.len() {
@@ -107,7 +109,8 @@ impl Block {
     }
 }
 
-/// Follows sound batches with consecutive offsets and the expected epochs. Returns the position and the offset after them.
+/// Follows sound batches with consecutive offsets and the expected epochs. Returns the position and the
+/// offset after them.
 fn follow(bytes: &[u8], mut offset: Offset, epochs: &[(LeaderEpoch, Offset)]) -> (usize, Offset) {
     let mut at = 0;
     for batch @ (header, _) in batches(bytes) {

@@ -38,8 +38,8 @@ pub(crate) struct BlockWriter {
     file: File,
     /// True if the file is open with `O_DIRECT`.
     direct: bool,
-    /// The bytes from index `begin` on are not in the file yet. `O_DIRECT` needs an address that is a multiple
-    /// of the page size, so `begin` is seldom 0.
+    /// The bytes from index `begin` on are not in the file yet. `O_DIRECT` needs an address that is a
+    /// multiple of the page size, so `begin` is seldom 0.
     buffer: Vec<u8>,
     begin: usize,
     written: u64,
@@ -66,8 +66,8 @@ impl BlockWriter {
         &self.file
     }
 
-    /// Writes the buffered bytes in steps of at most 128 KiB. The rest stays in the buffer, because small writes
-    /// cost more.
+    /// Writes the buffered bytes in steps of at most 128 KiB. The rest stays in the buffer, because small
+    /// writes cost more.
     ///
     /// # Errors
     /// [`Fault`] if the disk is full or fails, and any error of `transfers`.

@@ -1,7 +1,8 @@
 //! Checkpoints: the state of a log in the store, and how it is written.
 //!
-//! A checkpoint describes all written batches, also unsynced ones. But a start trusts it only up to its recovery
-//! point. A power cut or a failed sync may have lost later batches, and other batches may have replaced them.
+//! A checkpoint describes all written batches, also unsynced ones. But a start trusts it only up to its
+//! recovery point. A power cut or a failed sync may have lost later batches, and other batches may have
+//! replaced them.
 
 use std::{ops::Range, sync::Arc};
 
@@ -91,8 +92,8 @@ impl Checkpoint {
         }
     }
 
-    /// Returns the first offset from the segment at `place` on that must be in a file. Skips segments that are
-    /// empty, or that compaction was about to merge into an earlier one.
+    /// Returns the first offset from the segment at `place` on that must be in a file. Skips segments that
+    /// are empty, or that compaction was about to merge into an earlier one.
     pub(crate) fn next_needed(&self, place: usize) -> Offset {
         let needed = self.segments.iter().skip(place).find(|segment| segment.size != UNVERIFIED);
         needed.map_or(self.log_end, |segment| segment.base.min(self.log_end))

@@ -52,7 +52,8 @@ pub struct DirOptions {
     pub recovery_threads: usize,
     /// Counts and times the syncs of logs.
     pub flushes: Arc<Timings>,
-    /// `ottla.log.verify.interval.ms`: reads skip the verification of bytes that were written or verified within this time.
+    /// `ottla.log.verify.interval.ms`: reads skip the verification of bytes that were written or verified
+    /// within this time.
     pub verify_interval: Duration,
 }
 

@@ -42,8 +42,8 @@ struct RemovedLog {
 }
 
 impl Deleter {
-    /// Deletes the directory `path` of a removed log later. `read` has the files that readers have not finished
-    /// with. Failures are logged, and the next start tries again.
+    /// Deletes the directory `path` of a removed log later. `read` has the files that readers have not
+    /// finished with. Failures are logged, and the next start tries again.
     pub(crate) fn delete(&self, path: PathBuf, read: OpenFiles) {
         {
             let mut queue = self.work.queue.lock();
@@ -69,7 +69,8 @@ impl Deleter {
         self.work.disk_full.store(full, Ordering::Relaxed);
     }
 
-    /// Waits until all directories are deleted. Their disk space is then freed at once, and not in small steps.
+    /// Waits until all directories are deleted. Their disk space is then freed at once, and not in small
+    /// steps.
     pub(crate) fn finish(&self) {
         self.work.hurry.store(true, Ordering::Relaxed);
         self.wait();

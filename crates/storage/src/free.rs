@@ -16,7 +16,8 @@ use ottla_types::Offset;
 
 use crate::{fault::Fault, files::Handle, names, reader::LogReader};
 
-/// Maximum number of bytes that are freed at once. The page cache's largest unit has the same size, see [`shorten`].
+/// Maximum number of bytes that are freed at once. The page cache's largest unit has the same size, see
+/// [`shorten`].
 const STEP: u64 = 2 << 20;
 
 /// Files that readers have not finished with, with the base offsets of their segments.
@@ -48,8 +49,9 @@ impl OldSegment {
         Self { log: Arc::downgrade(log), base: handle.base, file, read: handle.close() }
     }
 
-    /// Removes the file and frees its disk space: in small steps as long as `gently` returns true, otherwise at
-    /// once. Does nothing if the log was closed or removed. A new log may then have a file with the same name.
+    /// Removes the file and frees its disk space: in small steps as long as `gently` returns true, otherwise
+    /// at once. Does nothing if the log was closed or removed. A new log may then have a file with the same
+    /// name.
     ///
     /// # Errors
     /// [`Fault`] if the disk fails.
@@ -99,8 +101,8 @@ pub(crate) fn remove_dir(
     fs::remove_dir_all(dir)
 }
 
-/// Opens a large file to shorten it. Returns `None` if a reader uses the file, if `expected` refuses it, or if
-/// it cannot be opened. Also returns `None` for links: backups may share the file with this log dir.
+/// Opens a large file to shorten it. Returns `None` if a reader uses the file, if `expected` refuses it, or
+/// if it cannot be opened. Also returns `None` for links: backups may share the file with this log dir.
 fn open_unread(path: &Path, read: &Weak<File>, expected: impl Fn(&Metadata) -> bool) -> Option<File> {
     let found = fs::symlink_metadata(path).ok()?;
     let own = found.is_file() && found.nlink() == 1 && expected(&found);
@@ -112,8 +114,8 @@ fn open_unread(path: &Path, read: &Weak<File>, expected: impl Fn(&Metadata) -> b
 fn shorten(file: &File, gently: &dyn Fn() -> bool) {
     let mut size = file.metadata().map_or(0, |found| found.len());
     while size > STEP && gently() {
-        // Responses in socket buffers still use the file's pages. Truncating the file within a page would fill
-        // the rest of that page with zeros.
+        // Responses in socket buffers still use the file's pages. Truncating the file within a page would
+        // fill the rest of that page with zeros.
         size = (size - 1) / STEP * STEP;
         if file.set_len(size).and_then(|()| file.sync_data()).is_err() {
             // The rest is freed when the file is removed.

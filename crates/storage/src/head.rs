@@ -51,8 +51,9 @@ impl DetachedHead {
         self.others.iter().try_for_each(|path| remove_if_there(path))
     }
 
-    /// Divides the files into one part per segment, so that the caller can do other work between the removals.
-    /// The first part also has Kafka's small files. The parts have no [`deletion`](Self::deletion) numbers.
+    /// Divides the files into one part per segment, so that the caller can do other work between the
+    /// removals. The first part also has Kafka's small files. The parts have no [`deletion`](Self::deletion)
+    /// numbers.
     pub fn by_segment(self) -> impl Iterator<Item = Self> {
         let mut others = self.others;
         self.segments.into_iter().map(move |segment| Self {

@@ -1,7 +1,7 @@
 //! Restores damaged batch headers that no index protects yet (docs/adr/0027).
 //!
-//! A batch's checksum does not cover its base offset, length, leader epoch and format. The checksum and the batches
-//! around it still prove their values.
+//! A batch's checksum does not cover its base offset, length, leader epoch and format. The checksum and the
+//! batches around it still prove their values.
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
@@ -117,8 +117,8 @@ fn true_length(
         let length = i32::try_from(at - position - BatchHeader::LOG_OVERHEAD as u64);
         let (1.., Ok(batch_length @ ..=MAX_LENGTH)) = (step, length) else { return Ok(None) };
         if crc == header.crc && batch_length >= BatchHeader::MIN_LENGTH {
-            // A producer can give the first part of a batch the checksum of the whole, and hide a forged batch behind it.
-            // That part lacks records, unless they are compressed.
+            // A producer can give the first part of a batch the checksum of the whole, and hide a forged
+            // batch behind it. That part lacks records, unless they are compressed.
             if batch_length < header.batch_length && !matches!(header.compression(), Ok(Codec::None)) {
                 return Ok(None);
             }

@@ -27,8 +27,8 @@ pub trait Loader: Sync {
         None
     }
 
-    /// Called for a log that the last run has left in this dir, and whose directory is gone. It may have moved
-    /// to another dir. See [`LogDir::forget_missing`](crate::LogDir::forget_missing).
+    /// Called for a log that the last run has left in this dir, and whose directory is gone. It may have
+    /// moved to another dir. See [`LogDir::forget_missing`](crate::LogDir::forget_missing).
     fn missing(&self, log: MissingLog) {
         let _ = log;
     }

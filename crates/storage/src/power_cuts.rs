@@ -1,8 +1,8 @@
 //! Simulates power cuts in unit tests, for the files of one log.
 //!
-//! A simulated disk knows only what was synced. Before each sync, it records every state that a power cut could
-//! leave. A file then has its synced content. Each file has its synced name or its current one, independently of
-//! the other files. The store is copied as it is.
+//! A simulated disk knows only what was synced. Before each sync, it records every state that a power cut
+//! could leave. A file then has its synced content. Each file has its synced name or its current one,
+//! independently of the other files. The store is copied as it is.
 
 use std::{
     cell::RefCell,

@@ -49,8 +49,8 @@ pub struct Slice {
     pub bytes: usize,
     /// Base offset of the first batch, which may be lower than the requested offset. 0 if there is no batch.
     pub first_batch_offset: Offset,
-    /// All records in `parts` are before this offset. The log has no whole batch between them and this offset. 0 if
-    /// there is no batch.
+    /// All records in `parts` are before this offset. The log has no whole batch between them and this
+    /// offset. 0 if there is no batch.
     pub end: Offset,
 }
 

@@ -24,8 +24,8 @@ use crate::{
     verify::Damage,
 };
 
-/// Returns batches of another replica, from the one that contains an offset on. The second argument is the number of
-/// bytes that are needed. `None` if no replica has a healthy copy.
+/// Returns batches of another replica, from the one that contains an offset on. The second argument is the
+/// number of bytes that are needed. `None` if no replica has a healthy copy.
 pub type Source<'a> = dyn FnMut(Offset, usize) -> Option<Bytes> + 'a;
 
 impl LogReader {
@@ -50,7 +50,8 @@ impl LogReader {
         let copied =
             spans.into_iter().map(|span| fill(&mut bytes, span, source)).fold(Copied::All, Copied::max);
         let is_whole = block.is_whole(&bytes);
-        // Bytes that were whole all along come from the page cache. The scrub has seen other bytes on the disk.
+        // Bytes that were whole all along come from the page cache. The scrub has seen other bytes on the
+        // disk.
         if is_whole || (bytes != own && block.has_whole_headers(&bytes)) {
             self.overwrite(view, block, &bytes)?;
         }
@@ -131,8 +132,8 @@ impl Log {
         reader.sync_names()
     }
 
-    /// Replaces ranges of one segment by batches without records. Their records are lost. `ranges` must be all known
-    /// damage of that segment, in order. Sorted `markers` take their offsets in these ranges.
+    /// Replaces ranges of one segment by batches without records. Their records are lost. `ranges` must be
+    /// all known damage of that segment, in order. Sorted `markers` take their offsets in these ranges.
     ///
     /// # Errors
     /// [`ReadError`] if the disk has no room for a copy of the segment, or fails.

@@ -47,14 +47,14 @@ pub struct SegmentRewrite {
 }
 
 impl SegmentRewrite {
-    /// Begins a segment that will replace `old`, a contiguous run of sealed segments of one log. `interval` is
-    /// `index.interval.bytes`.
+    /// Begins a segment that will replace `old`, a contiguous run of sealed segments of one log. `interval`
+    /// is `index.interval.bytes`.
     ///
     /// # Errors
     /// [`Fault::Broken`] if the log was removed, or an earlier write or replacement failed. The next start
-    /// completes that replacement. A second `.log.cleaned` file could make the start discard the replacement's
-    /// new segment. Another [`Fault`] if the disk fails, or if `old` has several segments and the disk has no room
-    /// for a copy of all. A single segment needs room only for the batches that stay.
+    /// completes that replacement. A second `.log.cleaned` file could make the start discard the
+    /// replacement's new segment. Another [`Fault`] if the disk fails, or if `old` has several segments and
+    /// the disk has no room for a copy of all. A single segment needs room only for the batches that stay.
     ///
     /// # Panics
     /// If `old` is empty.
@@ -119,8 +119,8 @@ impl SegmentRewrite {
     }
 
     /// Returns the base offset of the last old segment with batches, unless that is the first one. The new
-    /// segment must end after this offset. Otherwise, a start after a crash would keep that old segment beside
-    /// the new one.
+    /// segment must end after this offset. Otherwise, a start after a crash would keep that old segment
+    /// beside the new one.
     #[must_use]
     pub fn must_reach(&self) -> Option<Offset> {
         self.old[1..].iter().rfind(|old| old.size > 0).map(SealedSegment::base_offset)
@@ -131,8 +131,8 @@ impl SegmentRewrite {
     }
 
     /// Replaces the old segments by the new one. Readers of old segments can finish. Returns false and
-    /// changes nothing if the log was meanwhile truncated or removed, or has lost one of the segments. Frees the
-    /// space of the old segments in steps, and calls `transfers` before each.
+    /// changes nothing if the log was meanwhile truncated or removed, or has lost one of the segments. Frees
+    /// the space of the old segments in steps, and calls `transfers` before each.
     ///
     /// # Errors
     /// [`Fault`] if the disk or the store fails. If that happens halfway, the log accepts no more writes, and
@@ -170,8 +170,8 @@ impl SegmentRewrite {
         self.segment.base..self.end()
     }
 
-    /// Completes the replacement. Returns the old segments, whose files the caller removes. After an error, the
-    /// state in memory may not match the files until a restart.
+    /// Completes the replacement. Returns the old segments, whose files the caller removes. After an error,
+    /// the state in memory may not match the files until a restart.
     fn swap_in(&self, swap: &Path, dir: &File) -> Result<Vec<OldSegment>, Fault> {
         let reader = &self.reader;
         let sync_names = || sync_all(dir, &reader.path());
@@ -196,8 +196,8 @@ impl SegmentRewrite {
                 state.tail.pop_front();
             }
         }
-        // A reader may have opened the new file in place of an old one, because the first two have the same name.
-        // So the old files are removed by their new names.
+        // A reader may have opened the new file in place of an old one, because the first two have the same
+        // name. So the old files are removed by their new names.
         let old = self.old.iter().map(|old| OldSegment::new(reader, &old.handle)).collect();
         sync_names()?;
         // Until the next checkpoint, a start verifies the new segment.
@@ -227,8 +227,8 @@ impl Drop for SegmentRewrite {
     fn drop(&mut self) {
         let _not_removed = self.reader.syncing.lock();
         if !self.reader.is_removed() {
-            // After a replacement, the file no longer exists. If the removal fails, the next start removes the
-            // file.
+            // After a replacement, the file no longer exists. If the removal fails, the next start removes
+            // the file.
             let _ = fs::remove_file(self.out.path());
         }
     }

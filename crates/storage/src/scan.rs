@@ -160,8 +160,8 @@ impl<'a> Scanner<'a> {
 
     /// Returns the next batch's header if a batch with a wrong checksum was once written whole.
     ///
-    /// A power cut or a failed sync leaves zeros up to the end of a sector. Without such zeros, a sound batch with the
-    /// next offset shows that the bytes have changed later.
+    /// A power cut or a failed sync leaves zeros up to the end of a sector. Without such zeros, a sound batch
+    /// with the next offset shows that the bytes have changed later.
     pub(crate) fn after_rotten(
         &mut self,
         position: u64,

@@ -44,8 +44,8 @@ impl LogReader {
         self.state.read().segments.iter().map(|segment| segment.base).find(|base| *base > unreadable)
     }
 
-    /// Verifies about 1 MiB of batches from the offset `from` on. [`damage`](Self::damage) then has the findings.
-    /// Returns `None` at the log end.
+    /// Verifies about 1 MiB of batches from the offset `from` on. [`damage`](Self::damage) then has the
+    /// findings. Returns `None` at the log end.
     ///
     /// # Errors
     /// [`Fault::Segment`] if a segment is damaged and has no index; another [`Fault`] if the disk fails.
@@ -82,7 +82,8 @@ fn aligned(buffer: &mut Vec<u8>, len: usize) -> &mut [u8] {
     &mut buffer[begin..begin + len]
 }
 
-/// Reads with `O_DIRECT`, or through the page cache if the file system refuses that. Returns the number of bytes.
+/// Reads with `O_DIRECT`, or through the page cache if the file system refuses that. Returns the number of
+/// bytes.
 fn read_past_cache(path: &Path, position: u64, out: &mut [u8]) -> io::Result<usize> {
     let direct = File::options().read(true).custom_flags(OFlags::DIRECT.bits().cast_signed()).open(path);
     match direct.and_then(|file| file.read_at(out, position)) {

@@ -21,8 +21,9 @@ use crate::{
     write::{forget_cached, read_once},
 };
 
-/// Size in bytes from which a batch's length is checked before the batch is read. Only few batches are so large.
-/// The check leaves a page in the page cache, and the kernel would then read the file in many small parts.
+/// Size in bytes from which a batch's length is checked before the batch is read. Only few batches are so
+/// large. The check leaves a page in the page cache, and the kernel would then read the file in many small
+/// parts.
 const LARGE: usize = 8 << 20;
 
 /// A segment that gets no more batches.
@@ -123,9 +124,9 @@ impl SealedSegment {
         self.end
     }
 
-    /// Reads the segment in steps, which `transfers` controls. After each step, passes the complete batches to
-    /// `each`. Returns false if `each` has ended the reading with
-    /// [`ControlFlow::Break`]. `buffer` holds one step and the beginning of an incomplete batch.
+    /// Reads the segment in steps, which `transfers` controls. After each step, passes the complete batches
+    /// to `each`. Returns false if `each` has ended the reading with [`ControlFlow::Break`]. `buffer` holds
+    /// one step and the beginning of an incomplete batch.
     ///
     /// # Errors
     /// [`Fault`] if the disk fails or a batch is malformed, and any error of `transfers` or `each`.

@@ -100,7 +100,8 @@ impl LogReader {
         }
     }
 
-    /// Same as [`read`](Self::read), but only from memory. `None` if the disk is needed, or `from` is out of range.
+    /// Same as [`read`](Self::read), but only from memory. `None` if the disk is needed, or `from` is out of
+    /// range.
     #[must_use]
     pub fn read_cached(
         &self,
@@ -194,8 +195,8 @@ impl LogReader {
         }
     }
 
-    /// Returns the size of the whole batches from `found` on that fit into `max_bytes`, and the offset after them.
-    /// Ends at an index entry if there is one, so that the next read begins without a search.
+    /// Returns the size of the whole batches from `found` on that fit into `max_bytes`, and the offset after
+    /// them. Ends at an index entry if there is one, so that the next read begins without a search.
     fn cut_to(
         &self,
         found: &Located,
@@ -291,8 +292,8 @@ impl LogReader {
         }
     }
 
-    /// Reads the whole batch at `at`, whose header is known. Checks the length of a large batch first, because a
-    /// damaged one could fill the memory with the rest of the segment.
+    /// Reads the whole batch at `at`, whose header is known. Checks the length of a large batch first,
+    /// because a damaged one could fill the memory with the rest of the segment.
     pub(crate) fn batch(
         &self,
         scanner: &mut Scanner<'_>,

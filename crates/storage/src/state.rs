@@ -111,8 +111,8 @@ impl Snapshots {
         self.resets = self.resets.wrapping_add(1);
     }
 
-    /// Keeps the latest snapshot of `before`, which was taken before a sync. Under load, the latest snapshot is
-    /// always newer than the recovery point, so [`set`](Self::set) alone would never keep one.
+    /// Keeps the latest snapshot of `before`, which was taken before a sync. Under load, the latest snapshot
+    /// is always newer than the recovery point, so [`set`](Self::set) alone would never keep one.
     pub(crate) fn keep_synced(&mut self, before: Self) {
         let offset = |slot: &Option<(Offset, Bytes)>| slot.as_ref().map(|(offset, _)| *offset);
         let is_replaced = offset(&before.latest) < offset(&self.latest);

@@ -4,8 +4,8 @@
 //! thread, no statistics and no info log. Writes go through RocksDB's write-ahead log, so they survive a kill
 //! of the process. [`Changes::commit_synced`] makes them survive a power cut, too.
 //!
-//! Opening writes the write-ahead log's contents to a table, and syncs it. RocksDB would never sync the log of
-//! an earlier run. After a kill or a failed sync, its end may be in the page cache only.
+//! Opening writes the write-ahead log's contents to a table, and syncs it. RocksDB would never sync the log
+//! of an earlier run. After a kill or a failed sync, its end may be in the page cache only.
 //!
 //! After a write to a full disk, RocksDB refuses all writes until it is opened again. The next commit that
 //! finds enough space opens RocksDB again.
@@ -396,8 +396,8 @@ fn db_options() -> Result<Options, rocksdb::Error> {
     options.set_db_write_buffer_size(2 * MEMTABLE);
     options.set_enable_write_thread_adaptive_yield(false);
     options.set_allow_concurrent_memtable_write(false);
-    // The rocksdb crate has no typed setter for this option. RocksDB 7 does not know it, and writes a file with
-    // the store's id.
+    // The rocksdb crate has no typed setter for this option. RocksDB 7 does not know it, and writes a file
+    // with the store's id.
     Ok(options.get_options_from_string("write_identity_file=false").unwrap_or(options))
 }
 

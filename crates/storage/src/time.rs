@@ -47,7 +47,8 @@ impl LogReader {
         }
     }
 
-    /// Returns the greatest timestamp at or after the log start. Reads only the segment that contains the log start.
+    /// Returns the greatest timestamp at or after the log start. Reads only the segment that contains the log
+    /// start.
     fn max_after_log_start(&self) -> Result<i64, Fault> {
         let (log_start, mut max) = (self.log_start(), NONE);
         for view in self.views().iter().rev().filter(|view| view.end > log_start) {

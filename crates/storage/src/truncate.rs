@@ -34,8 +34,8 @@ impl Log {
     /// change the log end if it is lower than `offset`.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails. The log then accepts no more writes. If the disk is full, or the system is
-    /// out of file descriptors, nothing has changed.
+    /// [`Fault`] if the disk fails. The log then accepts no more writes. If the disk is full, or the system
+    /// is out of file descriptors, nothing has changed.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), Fault> {
         self.check_not_broken()?;
         if offset >= self.log_end() {
@@ -128,11 +128,12 @@ impl Log {
         Ok(())
     }
 
-    /// Replaces the state by a truncated one, and writes it to the store. Returns the old state. `starts_over` is
-    /// true if all batches go. The caller holds the dir's checkpoint lock and the lock `syncing`.
+    /// Replaces the state by a truncated one, and writes it to the store. Returns the old state.
+    /// `starts_over` is true if all batches go. The caller holds the dir's checkpoint lock and the lock
+    /// `syncing`.
     ///
-    /// Restores the old state if the disk is full. A truncation without the store's knowledge would be unsafe:
-    /// the next start could mistake new batches for the truncated ones.
+    /// Restores the old state if the disk is full. A truncation without the store's knowledge would be
+    /// unsafe: the next start could mistake new batches for the truncated ones.
     fn change_state(
         &self,
         starts_over: bool,
@@ -143,8 +144,8 @@ impl Log {
             let mut new = truncate(&mut state);
             new.truncations = state.truncations.wrapping_add(1);
             new.cuts = state.cuts.wrapping_add(1);
-            // After a power cut, a log start beyond the log end would empty the log. So a lower log start must
-            // be synced.
+            // After a power cut, a log start beyond the log end would empty the log. So a lower log start
+            // must be synced.
             let log_start = starts_over || new.log_start < state.log_start;
             let synced = log_start || state.recovery_point > new.log_end;
             (std::mem::replace(&mut *state, new), log_start, synced)

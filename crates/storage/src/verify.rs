@@ -85,8 +85,8 @@ impl LogReader {
         joined
     }
 
-    /// Verifies the blocks with bytes in the range, which begins with a batch. Returns the segment as if it ended
-    /// after these blocks, or at the first damage. The inner error is the damage at the range's begin.
+    /// Verifies the blocks with bytes in the range, which begins with a batch. Returns the segment as if it
+    /// ended after these blocks, or at the first damage. The inner error is the damage at the range's begin.
     pub(crate) fn verified(&self, view: &View, bytes: Range<u64>) -> Result<Result<View, Damage>, Fault> {
         let base = view.handle.base;
         let (span, size) = self.with_index(view, |index| {
@@ -118,8 +118,8 @@ impl LogReader {
         }
     }
 
-    /// Passes the verified batches from `position` on to `visit`, until it returns a value. Skips damage that ends
-    /// at or before the offset `from`.
+    /// Passes the verified batches from `position` on to `visit`, until it returns a value. Skips damage that
+    /// ends at or before the offset `from`.
     pub(crate) fn walk<T>(
         &self,
         view: &View,
@@ -241,8 +241,8 @@ impl LogReader {
         Ok(())
     }
 
-    /// Replaces the known damage of a block by that of `bytes`. Fails if the log's files have changed since `view`
-    /// was taken, because the bytes may then belong to another segment.
+    /// Replaces the known damage of a block by that of `bytes`. Fails if the log's files have changed since
+    /// `view` was taken, because the bytes may then belong to another segment.
     pub(crate) fn note_damage(&self, view: &View, block: &Block, bytes: &[u8]) -> Result<(), Fault> {
         let (segment, start) = (view.handle.base, block.bytes.start);
         let found = block.damage(bytes, &self.epochs()).into_iter().map(|(span, offsets)| Damage {

@@ -1,10 +1,10 @@
 //! Remembers for the next start whether a sync may have failed.
 //!
-//! Linux reports a failed write-back once, and then treats the pages as clean. They can still be read, but no later
-//! sync writes them. So a start after a failed sync must not verify a log from the page cache.
+//! Linux reports a failed write-back once, and then treats the pages as clean. They can still be read, but no
+//! later sync writes them. So a start after a failed sync must not verify a log from the page cache.
 //!
-//! The first byte of the lock file is `1` while a sync is under way. It stays so if the sync fails or the process
-//! dies. The byte needs no sync itself: it matters only as long as the page cache lives.
+//! The first byte of the lock file is `1` while a sync is under way. It stays so if the sync fails or the
+//! process dies. The byte needs no sync itself: it matters only as long as the page cache lives.
 
 use std::{fs::File, os::unix::fs::FileExt, path::Path};
 
@@ -84,8 +84,9 @@ impl Witness {
 
 /// Writes a file's dirty pages and drops all its pages. Later reads then show what the disk has.
 ///
-/// Returns the position from which the file cannot be read, because a failed sync has left it without blocks. Some
-/// versions of ext4 return EIO there instead of zeros. Other read errors may hide synced records, so they do not count.
+/// Returns the position from which the file cannot be read, because a failed sync has left it without blocks.
+/// Some versions of ext4 return EIO there instead of zeros. Other read errors may hide synced records, so
+/// they do not count.
 pub(crate) fn drop_cache(file: &File, path: &Path) -> Result<Option<u64>, Fault> {
     // The first sync may report a failure of the last run. The verification finds its effects.
     file.sync_data().or_else(|_| file.sync_data()).map_err(Fault::io("sync", path))?;

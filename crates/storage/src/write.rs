@@ -116,8 +116,8 @@ pub(crate) fn forget_cached(file: &File, dont_cache: &AtomicBool) {
     }
 }
 
-/// True if a call failed because the kernel, an emulator or the file system does not support `RWF_DONTCACHE`. The
-/// flag is not used again.
+/// True if a call failed because the kernel, an emulator or the file system does not support `RWF_DONTCACHE`.
+/// The flag is not used again.
 fn is_refused(errno: Errno, dont_cache: &AtomicBool) -> bool {
     let refused = matches!(errno, Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS);
     if refused {

@@ -14,7 +14,8 @@ use support::{TestDir, batch, meta, partition, read_all, simple, topic_id};
 const DISK: &str = "OTTLA_STORAGE_FULL_DISK";
 
 /// Runs one test of this file again, with a disk of `megabytes` MB.
-/// The names of the callers end with `_a_small_disk`, so that `scripts/test` can leave them out without user namespaces.
+/// The names of the callers end with `_a_small_disk`, so that `scripts/test` can leave them out without user
+/// namespaces.
 fn on_a_small_disk(test: &str, megabytes: u32) {
     let files = TestDir::new();
     let script = format!("mount -t tmpfs -o size={megabytes}m tmpfs \"$0\" && exec \"$@\"");

@@ -1,6 +1,7 @@
 //! The messages of OpenTelemetry that clients push: `MetricsData` of `opentelemetry/proto/metrics/v1`.
 //!
-//! Only fields that are shown are declared. The decoder skips all others, such as histograms, which Kafka's clients do not send.
+//! Only fields that are shown are declared. The decoder skips all others, such as histograms, which Kafka's
+//! clients do not send.
 
 use prost::Message;
 

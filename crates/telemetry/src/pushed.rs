@@ -16,15 +16,19 @@ use crate::{
     subscriptions::Client,
 };
 
-/// Maximum size in bytes of one client's metrics, in memory and on the page. Further metrics of the client are ignored.
+/// Maximum size in bytes of one client's metrics, in memory and on the page. Further metrics of the client
+/// are ignored.
 const MAX_CLIENT: usize = 1 << 20;
-/// Maximum size in bytes of all clients' metrics, in memory and on the page. Beyond it, the client that was idle longest is forgotten.
+/// Maximum size in bytes of all clients' metrics, in memory and on the page. Beyond it, the client that was
+/// idle longest is forgotten.
 const MAX_TOTAL: usize = 64 << 20;
 /// Estimated memory in bytes of a client, a metric or a sample, besides its texts.
 const OVERHEAD: usize = 100;
-/// Shortest time in milliseconds until the metrics of an idle client expire. It is at least three push intervals.
+/// Shortest time in milliseconds until the metrics of an idle client expire. It is at least three push
+/// intervals.
 const EXPIRY_MS: i64 = 60_000;
-/// Time in milliseconds until the metrics of a closed client expire. Prometheus reads them at least once in this time.
+/// Time in milliseconds until the metrics of a closed client expire. Prometheus reads them at least once in
+/// this time.
 const LAST_EXPIRY_MS: i64 = 120_000;
 /// Maximum number of facts that a client can tell about itself. Further ones are ignored.
 const MAX_ATTRIBUTES: usize = 32;

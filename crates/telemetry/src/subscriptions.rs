@@ -28,7 +28,8 @@ pub struct Client<'a> {
 /// The metrics that a client must push.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// Prefixes of metrics, in Kafka's order. `*` means all metrics. The client pushes nothing if there are none.
+    /// Prefixes of metrics, in Kafka's order. `*` means all metrics. The client pushes nothing if there are
+    /// none.
     pub metrics: Vec<Arc<str>>,
     /// Time between two pushes.
     pub interval_ms: i32,
@@ -48,7 +49,8 @@ pub(crate) struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// Updates the subscriptions if the configuration has changed. Returns their version, which grows with each change.
+    /// Updates the subscriptions if the configuration has changed. Returns their version, which grows with
+    /// each change.
     pub(crate) fn follow(&mut self, configs: &Arc<Configs>) -> u64 {
         if Arc::ptr_eq(&self.seen, configs) {
             return self.version;
@@ -105,7 +107,8 @@ impl Subscriptions {
     }
 }
 
-/// Computes the id of a client's subscriptions as Kafka does. So a client can continue at a broker of the other kind.
+/// Computes the id of a client's subscriptions as Kafka does. So a client can continue at a broker of the
+/// other kind.
 fn subscription_id(metrics: &[Arc<str>], interval_ms: i32, instance: Uuid) -> i32 {
     let text = format!("[{}]{interval_ms}", metrics.join(", "));
     let (high, low) = instance.as_u64_pair();

@@ -178,8 +178,8 @@ fn run(given: &Given) -> Result<(), Exit> {
     })
 }
 
-/// Reads standard input in a thread of its own. Returns lines that are available together, up to `size` bytes. An
-/// error is the last item.
+/// Reads standard input in a thread of its own. Returns lines that are available together, up to `size`
+/// bytes. An error is the last item.
 fn read_lines(size: usize) -> mpsc::Receiver<io::Result<Vec<String>>> {
     // The next lines are read while these are sent.
     let (chunks, received) = mpsc::sync_channel(1);

@@ -80,7 +80,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let files = java::split(given.value("files")?.unwrap_or_default(), ',');
     match files::dump(&files, &settings, console, &mut io::stderr()) {
         Err(fault) if console.is_open() => Err(exception(fault).into()),
-        // The reader has read all it needs.
+        // The pipe was closed, for example by `head`.
         _ => Ok(()),
     }
 }

@@ -168,7 +168,8 @@ fn rule(text: &str) -> Result<Rule, Exception> {
     Ok(Rule { topic, partitions })
 }
 
-/// Asks for the offsets of the selected partitions. They are sorted like texts, as in Kafka: 10 comes before 2.
+/// Asks for the offsets of the selected partitions. They are sorted like texts, as in Kafka: 10 comes before
+/// 2.
 async fn offsets(
     client: &Client,
     rules: &[Rule],

@@ -68,8 +68,8 @@ pub(crate) struct Given {
 }
 
 impl Syntax {
-    /// Parses the arguments. Without arguments, and with `--help`, the result is the usage. Kafka's tools then
-    /// end with 1.
+    /// Parses the arguments. Without arguments, and with `--help`, the result is the usage. Kafka's tools
+    /// then end with 1.
     ///
     /// # Errors
     /// The end of the tool: usage, version, or an argument that is not understood.

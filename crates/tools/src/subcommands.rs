@@ -1,4 +1,5 @@
-//! Command lines with subcommands, with the rules and error texts of argparse4j. Some of Kafka's tools use it.
+//! Command lines with subcommands, with the rules and error texts of argparse4j. Some of Kafka's tools use
+//! it.
 //!
 //! - `--name value`, `--name=value`, `-n value` and `-n=value` are the same.
 //! - A long name can be abbreviated, as long as it stays unique.

@@ -238,8 +238,8 @@ impl Transaction {
         match self.state {
             State::Ongoing if self.timeout_ms == NEVER_MS => None,
             State::Ongoing => Some(self.started_ms.saturating_add(i64::from(self.timeout_ms) + 1)),
-            // If markers are missing, their sender reports when they are written. If none is missing, the log
-            // has refused the completion, and the timer repeats it.
+            // If markers are missing, their sender reports when they are written. So a prepared
+            // transaction needs this timer only if the log has refused its completion.
             _ if self.state.is_prepared() => self.partitions.is_empty().then_some(self.updated_ms),
             _ => Some(self.updated_ms.saturating_add(expiration_ms.into())),
         }

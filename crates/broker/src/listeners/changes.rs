@@ -123,8 +123,8 @@ impl<S: FrameService> Follower<S> {
     }
 }
 
-/// Returns a check for new dynamic values. Placeholders must have values, and every listener must be able to use its
-/// key stores. The addresses of new listeners must be free.
+/// Returns a check for new dynamic values. Placeholders must have values, and every listener must be able to
+/// use its key stores. The addresses of new listeners must be free.
 pub(crate) fn check(security: &Security, configs: &watch::Receiver<Arc<BrokerConfig>>) -> CheckFiles {
     let (security, configs) = (security.clone(), configs.clone());
     Arc::new(move |layers| {
@@ -150,7 +150,8 @@ pub(crate) fn check(security: &Security, configs: &watch::Receiver<Arc<BrokerCon
     })
 }
 
-/// Explains why a new listener could not open. Host names are not checked, because resolving them may take long.
+/// Explains why a new listener could not open. Host names are not checked, because resolving them may take
+/// long.
 fn used_address(current: &BrokerConfig, next: &BrokerConfig) -> Option<String> {
     let is_open = |name: &str| current.listeners.listeners.iter().any(|known| known.endpoint.name == name);
     let new = next.listeners.listeners.iter().map(|listener| &listener.endpoint);

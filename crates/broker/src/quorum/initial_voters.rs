@@ -62,7 +62,8 @@ fn is_own((host, port): &(String, u16), endpoints: &[VoterEndpoint]) -> bool {
 
 /// First records of a new cluster, which formatting has chosen.
 pub(crate) struct FirstRecords {
-    /// Feature levels, limited to those of this release. Unknown features and those with level 0 are left out.
+    /// Feature levels, limited to those of this release. Unknown features and those with level 0 are left
+    /// out.
     pub(crate) features: Vec<(String, i16)>,
     /// The other records, such as users.
     pub(crate) others: Vec<MetadataRecord>,

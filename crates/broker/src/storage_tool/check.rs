@@ -125,7 +125,8 @@ fn verify(log: &Log, bar: &ProgressBar, problems: &mut Vec<String>) {
     }
 }
 
-/// Prints the damaged ranges of one segment, and cuts them out if the operator agrees. Returns true if they are gone.
+/// Prints the damaged ranges of one segment, and cuts them out if the operator agrees. Returns true if they
+/// are gone.
 fn settle(log: &mut Log, ranges: &[Damage], args: &CheckArgs) -> Result<bool> {
     let (name, path) = (log.partition().clone(), log.reader().segment_path(ranges[0].segment));
     for Damage { bytes, offsets, .. } in ranges {

@@ -62,7 +62,8 @@ fn step(quorum: &QuorumView, node_id: NodeId, directory_id: Uuid) -> Option<Step
     }
 }
 
-/// Asks the leader to make this node a voter whenever it is not one. Returns when the quorum's driver has stopped.
+/// Asks the leader to make this node a voter whenever it is not one. Returns when the quorum's driver has
+/// stopped.
 pub async fn join(identity: Identity, quorum: Handle<Controller>, pace: Pace) {
     let connections = identity.connections();
     let status = quorum.status();

@@ -1,8 +1,8 @@
 //! Placeholders in dynamic values of brokers (KIP-421).
 //!
-//! Clients choose these values, so a placeholder must not show them a file or the environment (CVE-2026-112375).
-//! Therefore only passwords and keys may have placeholders. The [`Layers`] keep the text as it was written, and only
-//! the settings of TLS and SASL ask for the secret behind it.
+//! Clients choose these values, so a placeholder must not show them a file or the environment
+//! (CVE-2026-112375). Therefore only passwords and keys may have placeholders. The [`Layers`] keep the text
+//! as it was written, and only the settings of TLS and SASL ask for the secret behind it.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,8 @@ impl Secrets {
         secrets
     }
 
-    /// Returns the secret behind a text, or the reason why there is none. A text without placeholders is its own secret.
+    /// Returns the secret behind a text, or the reason why there is none. A text without placeholders is its
+    /// own secret.
     pub(crate) fn reveal<'a>(&'a self, text: &'a str) -> Result<&'a str, &'a str> {
         match self.by_text.get(text) {
             Some(Ok(secret)) => Ok(&secret.0),

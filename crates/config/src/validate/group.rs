@@ -50,8 +50,8 @@ pub fn validate_group_overrides(overrides: &Overrides, layers: &Layers) -> Resul
     Ok(())
 }
 
-/// Checks a number against the limits for all groups. For `share.session.timeout.ms`, these are the broker keys
-/// `group.share.min.session.timeout.ms` and `group.share.max.session.timeout.ms`.
+/// Checks a number against the limits for all groups. For `share.session.timeout.ms`, these are the broker
+/// keys `group.share.min.session.timeout.ms` and `group.share.max.session.timeout.ms`.
 fn check_limits(name: &str, number: i64, layers: &Layers) -> Result<(), String> {
     let Some((kind, rest)) = name.split_once('.') else { return Ok(()) };
     let rest = rest.strip_prefix("num.").unwrap_or(rest);

@@ -41,9 +41,10 @@ impl<'a> Ballot<'a> {
 
     /// Returns the leader of an automatic election; `None` if the partition must wait for absent replicas.
     ///
-    /// After the timeout, the wait goes on if an absent replica is known to be better. That is so if reported logs
-    /// lack records that they had synced. It is also so if the absent replica is eligible or has led last, because it
-    /// may have committed records alone. The exception is a [common crash](Self::common_crash).
+    /// After the timeout, the wait goes on if an absent replica is known to be better. That is so if reported
+    /// logs lack records that they had synced. It is also so if the absent replica is eligible or has led
+    /// last, because it may have committed records alone. The exception is a [common
+    /// crash](Self::common_crash).
     pub(super) fn winner(&self, timed_out: bool, is_common_crash: bool) -> Option<NodeId> {
         let (node, log) = self.most_complete()?;
         if self.reports().any(|(other, report)| other != node && has_more_after_hole(report, log)) {
@@ -63,8 +64,8 @@ impl<'a> Ballot<'a> {
             .filter(move |node| [isr, elr, last_known_elr].iter().any(|set| set.contains(node)))
     }
 
-    /// Returns the replicas that have failed together, as in a power cut, if the partition waits for some of them.
-    /// They are at least `min_isr`, and at least two. The last known leader comes first.
+    /// Returns the replicas that have failed together, as in a power cut, if the partition waits for some of
+    /// them. They are at least `min_isr`, and at least two. The last known leader comes first.
     ///
     /// `crashed_with` tells whether a replica has crashed at the time when an absent one fell silent.
     pub(super) fn common_crash(
@@ -88,8 +89,8 @@ impl<'a> Ballot<'a> {
         Some([&known[..], &failed].concat())
     }
 
-    /// Returns the best available replica; `None` if none has reported. An unknown log is better than one that
-    /// is known to lack records.
+    /// Returns the best available replica; `None` if none has reported. An unknown log is better than one
+    /// that is known to lack records.
     pub(super) fn best(&self) -> Option<NodeId> {
         let (node, log) = self.most_complete()?;
         self.nodes(Presence::Silent).next().filter(|_| self.is_short(log)).or(Some(node))
@@ -135,8 +136,8 @@ impl<'a> Ballot<'a> {
     }
 }
 
-/// True if the election of `best` would remove more synced records of `log` than it would restore. A follower removes
-/// all records after its hole.
+/// True if the election of `best` would remove more synced records of `log` than it would restore. A follower
+/// removes all records after its hole.
 fn has_more_after_hole(log: &LogReport, best: &LogReport) -> bool {
     let synced = log.loss.filter(|loss| loss.hole.is_some()).map(|loss| loss.synced);
     synced.is_some_and(|synced| synced.saturating_sub(best.end) > best.end.saturating_sub(log.end).max(0))

@@ -10,7 +10,7 @@ use tokio::{
 use super::{PeerError, PeerOptions, PeerSecurity, link::Link};
 use crate::BufferPool;
 
-/// Longest answer to a probe that is read, in bytes. Kafka 4.4 answers with less than 1 KiB.
+/// Longest response to a probe that is read, in bytes. Kafka 4.4 answers with less than 1 KiB.
 const MAX_ANSWER: usize = 64 << 10;
 
 /// Connects to an address to learn whether a process listens there. Sends nothing but the handshake of TLS.
@@ -57,13 +57,13 @@ impl Contact {
         }
     }
 
-    /// Sends a small request and returns when it is answered. An answer shows that the other process is alive
-    /// and serves requests. The request is ApiVersions version 0, which every Kafka broker answers. If the
-    /// other node wants a login, the first call sends the login instead. A caller that drops the future must
-    /// drop the connection, too.
+    /// Sends a small request and returns when it is answered. A response shows that the other process is
+    /// alive and serves requests. The request is ApiVersions version 0, which every Kafka broker answers. If
+    /// the other node wants a login, the first call sends the login instead. A caller that drops the future
+    /// must drop the connection, too.
     ///
     /// # Errors
-    /// [`PeerError`] if there is no answer. After [`PeerError::Refused`], the other node is alive, but does
+    /// [`PeerError`] if there is no response. After [`PeerError::Refused`], the other node is alive, but does
     /// not accept this node's login.
     pub async fn probe(&mut self) -> Result<(), PeerError> {
         if self.needs_login {

@@ -1,4 +1,4 @@
-//! One connection to a peer. Its task writes requests and distributes the answers.
+//! One connection to a peer. Its task writes requests and distributes the responses.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -29,15 +29,15 @@ use crate::{BufferPool, pool::POOLED_MIN};
 
 /// Maximum number of requests that wait to be written. Beyond it, callers wait.
 const QUEUE: usize = 64;
-/// Maximum number of written requests without an answer. Beyond it, no more requests are written.
+/// Maximum number of written requests without a response. Beyond it, no more requests are written.
 const IN_FLIGHT: usize = 1024;
-/// Size in bytes of the read buffer for small answers.
+/// Size in bytes of the read buffer for small responses.
 const READ: usize = 8 << 10;
 /// Kafka's error code `UNSUPPORTED_VERSION`.
 const UNSUPPORTED_VERSION: i16 = 35;
 
-/// Share of a connection's lifetime after which new requests use a new connection. The peer closes the old one
-/// at the end of its lifetime (KIP-368).
+/// Share of a connection's lifetime after which new requests use a new connection. The peer closes the old
+/// one at the end of its lifetime (KIP-368).
 const RENEWAL: f64 = 0.8;
 
 type Answer = Result<Bytes, PeerError>;
@@ -47,7 +47,7 @@ pub(super) struct Encoded {
     pub(super) key: i16,
     frame: Bytes,
     correlation_id: i32,
-    /// True if the header of the answer has tagged fields (KIP-482).
+    /// True if the header of the response has tagged fields (KIP-482).
     answer_has_tags: bool,
 }
 
@@ -57,13 +57,13 @@ struct Outgoing {
     waiting: Waiting,
 }
 
-/// A caller that waits for an answer.
+/// A caller that waits for a response.
 struct Waiting {
     correlation_id: i32,
     reply: oneshot::Sender<Answer>,
 }
 
-/// Written requests without an answer, oldest first.
+/// Written requests without a response, oldest first.
 #[derive(Default)]
 struct InFlight(Mutex<VecDeque<Waiting>>);
 
@@ -78,13 +78,14 @@ pub(super) struct Link {
     renew: Option<Instant>,
     closed: watch::Sender<bool>,
     metrics: Arc<Channel>,
-    /// The connection before this one. The peer would take its end for the end of this node, until a request has
-    /// come over the new connection. So it stays open until the first answer.
+    /// The connection before this one. The peer would take its end for the end of this node, until a request
+    /// has come over the new connection. So it stays open until the first response.
     previous: Mutex<Option<Arc<Self>>>,
 }
 
 impl Link {
-    /// Starts the connection's task, and prepares the connection for requests. `peer` is the peer's host and port.
+    /// Starts the connection's task, and prepares the connection for requests. `peer` is the peer's host and
+    /// port.
     pub(super) async fn open(
         peer: (&str, u16),
         stream: Stream,
@@ -148,7 +149,7 @@ impl Link {
         self.previous.lock().take();
     }
 
-    /// Keeps the connection before this one open until the first answer over this one.
+    /// Keeps the connection before this one open until the first response over this one.
     pub(super) fn replaces(&self, before: Arc<Self>) {
         before.previous.lock().take();
         *self.previous.lock() = Some(before);
@@ -159,13 +160,13 @@ impl Link {
         self.outgoing.closed().await;
     }
 
-    /// Returns the time from which new requests need another connection. `None` if the peer does not limit the
-    /// connection's lifetime.
+    /// Returns the time from which new requests need another connection. `None` if the peer does not limit
+    /// the connection's lifetime.
     pub(super) fn renewal(&self) -> Option<Instant> {
         self.renew
     }
 
-    /// Sends a request that every peer answers, and waits for the answer.
+    /// Sends a request that every peer answers, and waits for the response.
     pub(super) async fn probe(&self, client_id: &str) -> Result<(), PeerError> {
         self.exchange(self.encode(0, client_id, &ApiVersionsRequest::default())?).await.map(drop)
     }
@@ -180,7 +181,7 @@ impl Link {
         (version >= from && ours.contains(&version)).then_some(version)
     }
 
-    /// Sends a request in a version and waits for its answer.
+    /// Sends a request in a version and waits for its response.
     pub(super) async fn ask<R: Request>(
         &self,
         version: i16,
@@ -204,13 +205,13 @@ impl Link {
         Ok(Encoded { key: R::KEY, frame, correlation_id, answer_has_tags })
     }
 
-    /// Decodes the body of an answer. Closes the connection if the body is malformed.
+    /// Decodes the body of a response. Closes the connection if the body is malformed.
     pub(super) fn decode<R: Request>(&self, version: i16, mut body: Bytes) -> Result<R::Response, PeerError> {
         let answer = ottla_protocol::decode_response(R::KEY, version, &mut body);
         Ok(answer.inspect_err(|_| self.close())?)
     }
 
-    /// Sends a request and returns the body of its answer.
+    /// Sends a request and returns the body of its response.
     pub(super) async fn exchange(&self, request: Encoded) -> Result<Bytes, PeerError> {
         let Encoded { frame, correlation_id, answer_has_tags, .. } = request;
         let (reply, answer) = oneshot::channel();
@@ -234,7 +235,7 @@ impl Link {
         let newest = api::by_key(api::API_VERSIONS).map_or(0, api::Api::max_stable);
         let mut answer = self.ask_versions(newest, client_id).await?;
         if answer.error_code == UNSUPPORTED_VERSION {
-            // KIP-511: the answer has version 0 and lists the supported versions.
+            // KIP-511: the response has version 0 and lists the supported versions.
             let theirs = answer.api_keys.iter().find(|one| one.api_key == api::API_VERSIONS);
             let version = theirs.map_or(0, |one| one.max_version).clamp(0, newest);
             answer = self.ask_versions(version, client_id).await?;

@@ -40,7 +40,8 @@ impl Server {
     }
 }
 
-/// Sends the bytes of a client that may not know TLS. Returns the server's data, which is empty without a handshake.
+/// Sends the bytes of a client that may not know TLS. Returns the server's data, which is empty without a
+/// handshake.
 ///
 /// # Errors
 /// The bytes are no TLS handshake.
@@ -53,8 +54,8 @@ pub fn begin(server: &Tls, bytes: &[u8], piece: usize) -> io::Result<Vec<u8>> {
 }
 
 /// Runs a handshake. Then the client sends `data`. Its bytes arrive in pieces of `piece` bytes. `damages` has
-/// positions among all bytes of the client, and masks that change the bytes there. Returns the data that the server has
-/// decrypted.
+/// positions among all bytes of the client, and masks that change the bytes there. Returns the data that the
+/// server has decrypted.
 ///
 /// # Errors
 /// One side refuses the other one.

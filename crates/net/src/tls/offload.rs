@@ -1,7 +1,7 @@
 //! TLS 1.3 after the kernel has taken over the encryption of responses (kTLS, ADR 0023).
 //!
-//! rustls then only derives keys. This module decrypts the client's records with rustls' ciphers, and decides when the
-//! kernel needs a new key. It does no I/O.
+//! rustls then only derives keys. This module decrypts the client's records with rustls' ciphers, and decides
+//! when the kernel needs a new key. It does no I/O.
 
 use rustls::{
     AlertDescription, ConnectionTrafficSecrets, ContentType, Error, ProtocolVersion, Tls13CipherSuite,
@@ -33,7 +33,8 @@ pub(crate) struct Offload {
     update: Vec<u8>,
     /// Number of records since the last one with data.
     without_data: u8,
-    /// Number of bytes that the kernel may still encrypt with its key. 0 if the client has asked for a new key.
+    /// Number of bytes that the kernel may still encrypt with its key. 0 if the client has asked for a new
+    /// key.
     allowance: u64,
 }
 
@@ -53,7 +54,8 @@ impl Offload {
         Ok((offload, secrets.tx))
     }
 
-    /// Decrypts one whole record in place. Returns its data, which can be empty, or `None` at the client's end.
+    /// Decrypts one whole record in place. Returns its data, which can be empty, or `None` at the client's
+    /// end.
     ///
     /// # Errors
     /// The record is damaged, or the client broke the rules of TLS.
@@ -101,8 +103,8 @@ impl Offload {
         Ok(())
     }
 
-    /// Counts bytes that the kernel will encrypt next. Returns a new key if they need one. The kernel must then send
-    /// [`KEY_UPDATE`] with the old key, and use the new one.
+    /// Counts bytes that the kernel will encrypt next. Returns a new key if they need one. The kernel must
+    /// then send [`KEY_UPDATE`] with the old key, and use the new one.
     ///
     /// # Errors
     /// rustls cannot derive a key.
@@ -117,7 +119,8 @@ impl Offload {
     }
 }
 
-/// Returns the number of bytes that a key may encrypt after `records` records. For AES, that is 256 GiB in all.
+/// Returns the number of bytes that a key may encrypt after `records` records. For AES, that is 256 GiB in
+/// all.
 fn allowance(suite: &Tls13CipherSuite, records: u64) -> u64 {
     suite.common.confidentiality_limit.saturating_sub(records).saturating_mul(RECORD_DATA as u64)
 }

@@ -1,7 +1,7 @@
 //! TLS for one client's connection: turns received bytes into the client's data, and data into bytes to send.
 //!
-//! Uses rustls without its own buffers. So an idle connection holds no buffer, and one system call can read or
-//! write many TLS records.
+//! Uses rustls without its own buffers. So an idle connection holds no buffer, and one system call can read
+//! or write many TLS records.
 
 use std::{io, sync::Arc};
 
@@ -42,12 +42,14 @@ pub(crate) struct TlsSession {
     keys: Keys,
     /// Received bytes of an incomplete record.
     received: Vec<u8>,
-    /// Length of the complete records at the start of `received`. They belong to an incomplete message of TLS itself.
+    /// Length of the complete records at the start of `received`. They belong to an incomplete message of TLS
+    /// itself.
     complete: usize,
     decrypted: Decrypted,
     /// Messages of TLS itself that must be sent next.
     outgoing: Vec<u8>,
-    /// True if nothing has arrived since data was encrypted. Otherwise rustls may hold back a key update until the next data.
+    /// True if nothing has arrived since data was encrypted. Otherwise rustls may hold back a key update
+    /// until the next data.
     has_answered: bool,
 }
 
@@ -114,8 +116,9 @@ impl TlsSession {
     /// Writes data to `out`, and keeps the rest. Returns the number of bytes in `out`.
     ///
     /// # Errors
-    /// The client broke the rules of TLS, or its certificate was refused. [`take_outgoing`](Self::take_outgoing)
-    /// then returns a message for the client, unless the kernel encrypts.
+    /// The client broke the rules of TLS, or its certificate was refused.
+    /// [`take_outgoing`](Self::take_outgoing) then returns a message for the client, unless the kernel
+    /// encrypts.
     pub(crate) fn receive(&mut self, input: &mut [u8], out: &mut [u8]) -> io::Result<usize> {
         self.has_answered = false;
         // rustls may overwrite the heads of complete records, so they are counted before.
@@ -130,7 +133,8 @@ impl TlsSession {
         };
         let unused = rest.len();
         let used = used.inspect_err(|_| self.fail())?;
-        // A message of TLS itself can have many records. rustls keeps them in `input` until the message is complete.
+        // A message of TLS itself can have many records. rustls keeps them in `input` until the message is
+        // complete.
         let max = if self.is_handshaking() { HANDSHAKE_MAX } else { RECORD_MAX };
         if input.len() - used > max || (!self.is_handshaking() && self.outgoing.len() > max) {
             self.fail();
@@ -146,8 +150,8 @@ impl TlsSession {
     }
 
     /// Encrypts data into `out`. Returns the number of bytes in `out`. The bytes of
-    /// [`take_outgoing`](Self::take_outgoing) must be sent before, because the client expects the order in which
-    /// they were encrypted.
+    /// [`take_outgoing`](Self::take_outgoing) must be sent before, because the client expects the order in
+    /// which they were encrypted.
     ///
     /// # Errors
     /// The connection cannot send more data.
@@ -166,7 +170,8 @@ impl TlsSession {
         Ok(length)
     }
 
-    /// Returns the message that ends the connection, and those that must be sent before. `None` if the kernel encrypts.
+    /// Returns the message that ends the connection, and those that must be sent before. `None` if the kernel
+    /// encrypts.
     pub(crate) fn close(&mut self) -> Option<Vec<u8>> {
         let Keys::Rustls(connection) = &mut self.keys else { return None };
         let (mut out, mut message) = (std::mem::take(&mut self.outgoing), [0; 2 * OVERHEAD]);
@@ -180,13 +185,15 @@ impl TlsSession {
         }
     }
 
-    /// Returns the cipher suite, if rustls is between two messages and could [`hand_over`](Self::hand_over) its keys now.
+    /// Returns the cipher suite, if rustls is between two messages and could [`hand_over`](Self::hand_over)
+    /// its keys now.
     pub(crate) fn suite_to_hand_over(&self) -> Option<CipherSuite> {
         let is_between = self.has_answered && self.received.is_empty() && self.outgoing.is_empty();
         Some(self.rustls().filter(|_| is_between)?.negotiated_cipher_suite()?.suite())
     }
 
-    /// Leaves the encryption to the kernel, which gets its key by `install`. All encrypted bytes must have been sent.
+    /// Leaves the encryption to the kernel, which gets its key by `install`. All encrypted bytes must have
+    /// been sent.
     ///
     /// # Errors
     /// The keys cannot be moved. The connection is then lost.
@@ -211,7 +218,8 @@ impl TlsSession {
     }
 }
 
-/// Lets rustls process the complete records in `input`. Returns the number of bytes that it does not need any more.
+/// Lets rustls process the complete records in `input`. Returns the number of bytes that it does not need any
+/// more.
 fn process(
     connection: &mut UnbufferedServerConnection,
     input: &mut [u8],
@@ -246,7 +254,8 @@ fn process(
     }
 }
 
-/// Decrypts the complete records in `input` while the kernel encrypts. Returns the number of bytes that are done.
+/// Decrypts the complete records in `input` while the kernel encrypts. Returns the number of bytes that are
+/// done.
 fn open(
     offload: &mut Offload,
     input: &mut [u8],

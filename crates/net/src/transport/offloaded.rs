@@ -45,7 +45,8 @@ impl Encrypted {
 }
 
 impl Transport {
-    /// Gives the kernel a new key before these parts, if the old one is used up or the client has asked for one.
+    /// Gives the kernel a new key before these parts, if the old one is used up or the client has asked for
+    /// one.
     ///
     /// # Errors
     /// The kernel cannot change keys. The connection then ends, and the client opens a new one.

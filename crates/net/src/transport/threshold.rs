@@ -10,7 +10,8 @@ use super::option::set_option;
 
 /// Minimum number of bytes that justifies the system calls for a threshold.
 const WORTHWHILE: usize = 16 << 10;
-/// Maximum threshold in bytes. Clients may send twice as much at the start of a connection, so they can go on.
+/// Maximum threshold in bytes. Clients may send twice as much at the start of a connection, so they can go
+/// on.
 const MAX: usize = 32 << 10;
 
 /// Number of received bytes from which the kernel reports a socket as readable.
@@ -23,8 +24,9 @@ impl Default for Threshold {
 }
 
 impl Threshold {
-    /// Sets the threshold for a reader that needs `missing` more bytes. The kernel reports the end of a connection
-    /// at any threshold. If the receive buffer is too small for it, the kernel reports a full buffer.
+    /// Sets the threshold for a reader that needs `missing` more bytes. The kernel reports the end of a
+    /// connection at any threshold. If the receive buffer is too small for it, the kernel reports a full
+    /// buffer.
     ///
     /// # Errors
     /// The kernel keeps a higher threshold, so the reader could wait forever.

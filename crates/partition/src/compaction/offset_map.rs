@@ -76,8 +76,8 @@ impl OffsetMap {
         self.hasher.clone()
     }
 
-    /// Reads the slots of several keys. The processor fetches them from memory at the same time, so that later
-    /// calls need not wait for each one.
+    /// Reads the slots of several keys. The processor fetches them from memory at the same time, so that
+    /// later calls need not wait for each one.
     pub fn prefetch(&self, keys: impl Iterator<Item = KeyHash>) {
         let read = |all, key: KeyHash| all | self.slots[key.first_slot(self.slots.len())];
         std::hint::black_box(keys.fold(0, read));

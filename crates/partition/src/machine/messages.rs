@@ -71,7 +71,8 @@ pub enum Event {
         /// Log end of the leader.
         leader_end: Offset,
     },
-    /// This follower gives up all its records, and fetches them again. It must not be eligible to lead meanwhile.
+    /// This follower gives up all its records, and fetches them again. It must not be eligible to lead
+    /// meanwhile.
     StartOver,
     /// The log was truncated.
     Truncated {
@@ -103,9 +104,11 @@ pub struct Effects {
     pub assign_epoch: Option<(LeaderEpoch, Offset)>,
     /// Advance the log start to this offset.
     pub advance_log_start: Option<Offset>,
-    /// Store the new value of [`Partition::loss`](crate::Partition::loss) with the log, also before `start_over_at`.
+    /// Store the new value of [`Partition::loss`](crate::Partition::loss) with the log, also before
+    /// `start_over_at`.
     pub store_loss: bool,
-    /// Store this [history](crate::recovery::LogReport::history) with the log. Sync it before [`Event::Lead`].
+    /// Store this [history](crate::recovery::LogReport::history) with the log. Sync it before
+    /// [`Event::Lead`].
     pub store_history: Option<Epochs>,
     /// Propose this in-sync set to the controller.
     pub propose_isr: Option<IsrProposal>,

@@ -117,7 +117,8 @@ impl Partition {
     }
 
     /// True if the controller may know this leader as the only in-sync replica. While a proposal is pending,
-    /// either set may be the valid one. No other replica is then bound to keep the records, so they need a sync.
+    /// either set may be the valid one. No other replica is then bound to keep the records, so they need a
+    /// sync.
     pub fn is_alone(&self) -> bool {
         self.leader().is_some_and(Leader::is_alone)
     }
@@ -153,10 +154,11 @@ impl Partition {
         self.leader().is_some_and(|leader| leader.has_no_news(broker, self.log_end))
     }
 
-    /// True if a follower may clear its log for a batch that begins before the log end and ends at `last_offset`.
+    /// True if a follower may clear its log for a batch that begins before the log end and ends at
+    /// `last_offset`.
     ///
-    /// After DeleteRecords, the leader's log start may be inside a batch, and the leader sends the whole batch.
-    /// The follower takes it if its log is empty, or has only records that the leader has deleted.
+    /// After DeleteRecords, the leader's log start may be inside a batch, and the leader sends the whole
+    /// batch. The follower takes it if its log is empty, or has only records that the leader has deleted.
     pub fn may_start_over(&self, last_offset: Offset, leader_start: Offset) -> bool {
         last_offset >= self.log_end && self.log_start.max(leader_start) >= self.log_end
     }

@@ -68,8 +68,8 @@ impl Partition {
 
     /// Stops all changes of the log, and lets the driver store its history.
     ///
-    /// A new leader commits records of older epochs without a record of its own. A power cut may take them from
-    /// its log. The history then tells them from the newer records of a replaced leader.
+    /// A new leader commits records of older epochs without a record of its own. A power cut may take them
+    /// from its log. The history then tells them from the newer records of a replaced leader.
     pub(super) fn prepare_to_lead(&mut self, next: LeaderEpoch, out: &mut Effects) {
         let leader_epoch = match self.role() {
             Role::Leader(epoch) if epoch + 1 >= next => return,

@@ -72,8 +72,8 @@ impl ProducerState {
         self.last_append
     }
 
-    /// Returns the greatest timestamp of the last batch in this epoch. Without a batch, returns the time of the
-    /// last append.
+    /// Returns the greatest timestamp of the last batch in this epoch. Without a batch, returns the time of
+    /// the last append.
     pub fn last_timestamp(&self) -> Millis {
         self.batches().last().map_or(self.last_append, |batch| batch.timestamp)
     }

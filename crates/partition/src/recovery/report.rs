@@ -27,8 +27,8 @@ pub struct LogReport {
     pub end: Offset,
     /// The last epochs that have records.
     pub epochs: Epochs,
-    /// The epochs of the log when this replica last became leader. The last one is the epoch that it began then.
-    /// Empty if there is no such note.
+    /// The epochs of the log when this replica last became leader. The last one is the epoch that it began
+    /// then. Empty if there is no such note.
     pub history: Epochs,
     /// The records that the log has lost. A hole is at `end`.
     pub loss: Option<Loss>,
@@ -45,8 +45,8 @@ impl LogReport {
         self.epochs.last().map_or(-1, |(epoch, _)| *epoch)
     }
 
-    /// Returns the offset up to which this log has the records of a leader's [`history`](Self::history). Records
-    /// before the first epoch of `history` count as the same.
+    /// Returns the offset up to which this log has the records of a leader's [`history`](Self::history).
+    /// Records before the first epoch of `history` count as the same.
     pub fn shared_end(&self, history: &[(LeaderEpoch, Offset)]) -> Offset {
         let end_in = |epochs: &[(LeaderEpoch, Offset)], epoch, end| {
             let place = epochs.iter().position(|(known, _)| *known == epoch)?;

@@ -15,7 +15,8 @@ enum Step {
     Skip(u8),
     /// The broker restarts from a snapshot.
     Restart,
-    /// All batches but this number are deleted. Then the broker restarts from the snapshot before the log start.
+    /// All batches but this number are deleted. Then the broker restarts from the snapshot before the log
+    /// start.
     Delete(u8),
 }
 

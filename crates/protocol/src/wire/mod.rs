@@ -48,8 +48,8 @@ pub(crate) fn misplaced<T>(tag: u32, version: i16) -> Result<T> {
 
 /// Defines a generated structure with a setter for each field, as the types of kafka-protocol have them.
 ///
-/// `field / with_field: type = default;` is a field, its setter and its default. `+ unknown_tagged_fields` adds
-/// the map that flexible versions need.
+/// `field / with_field: type = default;` is a field, its setter and its default. `+ unknown_tagged_fields`
+/// adds the map that flexible versions need.
 macro_rules! structure {
     ($(#[$about:meta])* $name:ident $(+ $tags:ident)? {
         $($(#[$doc:meta])* $field:ident / $setter:ident: $type:ty = $default:expr;)*

@@ -8,7 +8,8 @@ use super::{Core, epoch_of};
 use crate::{Codec, MAX_BATCH_BYTES, SubmitError};
 
 impl<M: Machine> Core<M> {
-    /// Lets the machine decide a command, and proposes its records. The answer waits until they are committed.
+    /// Lets the machine decide a command, and proposes its records. The answer waits until they are
+    /// committed.
     ///
     /// The records become one entry. Only a divisible command may have several.
     pub(super) fn decide(&mut self, token: Token, command: M::Command, ctx: &mut Ctx<'_>) {
@@ -41,8 +42,8 @@ impl<M: Machine> Core<M> {
         }
     }
 
-    /// Proposes each batch as one entry. Takes the records of all batches but the last one out of `records`, and adds them
-    /// to the state with uncommitted decisions.
+    /// Proposes each batch as one entry. Takes the records of all batches but the last one out of `records`,
+    /// and adds them to the state with uncommitted decisions.
     fn propose(
         &mut self,
         records: &mut Vec<M::Record>,
@@ -67,8 +68,8 @@ impl<M: Machine> Core<M> {
     }
 }
 
-/// Encodes records as few batches of at most [`MAX_BATCH_BYTES`], each with its number of records. Only a batch with a
-/// single record may be larger.
+/// Encodes records as few batches of at most [`MAX_BATCH_BYTES`], each with its number of records. Only a
+/// batch with a single record may be larger.
 pub(super) fn encode<M: Machine>(
     codec: &Codec<M>,
     records: &[M::Record],

@@ -1,7 +1,8 @@
 //! Return of a member whose raft state is new or incomplete (ADR 0025).
 //!
 //! Such a member follows a leader, but it does not campaign, and its confirmations do not count. It asks the
-//! other voters how far they are ([`Survey`]). It has rejoined when its log is as up to date as all of theirs.
+//! other voters how far they are ([`Survey`]). It has rejoined when its log is as up to date as all of
+//! theirs.
 //!
 //! Questions and reports are messages of the types `MsgReadIndex` and `MsgReadIndexResp`. They never reach
 //! raft-rs.

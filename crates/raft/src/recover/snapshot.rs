@@ -16,8 +16,8 @@ pub(super) struct Chosen {
 impl Chosen {
     /// Reads snapshots until one is intact. `raft_end` is the offset at which raft's log ends.
     ///
-    /// The node may have stopped while it installed a leader's snapshot. If a snapshot ends beyond raft's log,
-    /// the installation had only begun, and the snapshot is ignored.
+    /// The node may have stopped while it installed a leader's snapshot. If a snapshot ends beyond raft's
+    /// log, the installation had only begun, and the snapshot is ignored.
     pub(super) fn read(files: &dyn Files, raft_end: Option<Offset>) -> Result<Self, Fault> {
         let mut chosen = Self::default();
         let snapshots = files.snapshots()?.into_iter().rev();

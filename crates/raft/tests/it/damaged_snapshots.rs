@@ -9,8 +9,8 @@ use crate::world::{World, voter};
 /// Number of topics in a new world.
 const TOPICS: usize = 30;
 
-/// Returns a quorum whose members have written two snapshots. With `keeps_all` false, the older one is deleted,
-/// and the metadata log begins at the newer one.
+/// Returns a quorum whose members have written two snapshots. With `keeps_all` false, the older one is
+/// deleted, and the metadata log begins at the newer one.
 fn world(count: NodeId, max_entries: u64, keeps_all: bool) -> World {
     let mut world = World::empty(1);
     (world.max_entries, world.retention_bytes) = (max_entries, if keeps_all { -1 } else { 0 });

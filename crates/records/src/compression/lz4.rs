@@ -21,7 +21,8 @@ const STORED: u32 = 1 << 31;
 /// Size of the blocks that Ottla writes, and its code.
 const BLOCK: usize = 64 << 10;
 const BLOCK_CODE: u8 = 4 << 4;
-/// Default of `compression.lz4.level`. In Kafka it means the fast mode. All other levels, also lower ones, mean high compression.
+/// Default of `compression.lz4.level`. In Kafka it means the fast mode. All other levels, also lower ones,
+/// mean high compression.
 const FAST_LEVEL: i32 = 9;
 
 fn xxh32(bytes: &[u8]) -> u32 {

@@ -49,8 +49,8 @@ fn bad_magic(magic: i8) -> Refusal {
     Refusal::corrupt(format!("Invalid magic found in record: {magic}"))
 }
 
-/// Checks that `records` contain one batch of a format that this version of Produce takes. Returns its size in
-/// bytes. Kafka checks this before the rest of the request.
+/// Checks that `records` contain one batch of a format that this version of Produce takes. Returns its size
+/// in bytes. Kafka checks this before the rest of the request.
 ///
 /// # Errors
 /// The refusal, with the code of the first failed check.

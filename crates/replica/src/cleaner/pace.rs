@@ -19,8 +19,8 @@ struct Plan {
 }
 
 impl Pace {
-    /// Counts `bytes` that were transferred at `now`. Returns how long to wait before the next transfer. A new
-    /// `rate` does not count earlier transfers.
+    /// Counts `bytes` that were transferred at `now`. Returns how long to wait before the next transfer. A
+    /// new `rate` does not count earlier transfers.
     pub(super) fn wait_after(&self, bytes: usize, rate: f64, now: Duration) -> Duration {
         let Ok(time) = Duration::try_from_secs_f64(bytes as f64 / rate.max(1.0)) else {
             return Duration::ZERO;
@@ -40,8 +40,8 @@ const REST: u32 = 3;
 const MAX_REST: Duration = Duration::from_millis(100);
 /// Time without syncs after which no rests are needed.
 const QUIET: Duration = Duration::from_millis(100);
-/// Time without idle moments after which a thread does not rest any more. Producers write more than it can clean
-/// with rests, and the disk would fill.
+/// Time without idle moments after which a thread does not rest any more. Producers write more than it can
+/// clean with rests, and the disk would fill.
 const PATIENCE: Duration = Duration::from_secs(600);
 
 /// Leaves the disk to Produce requests with acks=all for most of the time. A compaction could otherwise
@@ -69,8 +69,8 @@ impl Rest {
         Self { ends: busy_since + PATIENCE, state: Cell::default() }
     }
 
-    /// Returns how long to rest after a transfer that ended at `now`. `syncs` is the number of syncs for Produce
-    /// requests so far. Returns zero if there was none for 100 ms.
+    /// Returns how long to rest after a transfer that ended at `now`. `syncs` is the number of syncs for
+    /// Produce requests so far. Returns zero if there was none for 100 ms.
     pub(super) fn after_transfer(&self, now: Duration, syncs: u64) -> Duration {
         let mut state = self.state.get();
         if state.syncs.replace(syncs).is_some_and(|before| before != syncs) {

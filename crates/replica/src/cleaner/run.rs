@@ -176,8 +176,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Second pass: rewrites the segments of a group that retention has not deleted. Begins the group again if
-    /// retention deletes more of them meanwhile. Returns the new size in bytes.
+    /// Second pass: rewrites the segments of a group that retention has not deleted. Begins the group again
+    /// if retention deletes more of them meanwhile. Returns the new size in bytes.
     fn rewrite_remaining(
         &self,
         mut group: &[SealedSegment],
@@ -224,8 +224,8 @@ impl Run<'_> {
         }
     }
 
-    /// Copies the records of the group that stay to the new segment, which then replaces the group. Returns the
-    /// new size in bytes.
+    /// Copies the records of the group that stay to the new segment, which then replaces the group. Returns
+    /// the new size in bytes.
     fn rewrite(
         &self,
         mut new: SegmentRewrite,
@@ -326,8 +326,8 @@ impl Transfers for Run<'_> {
         usize::try_from(bytes).unwrap_or(0).max(MIN_STEP)
     }
 
-    /// Waits if the transfers exceed `log.cleaner.io.max.bytes.per.second`, or if Produce requests wait for the
-    /// same disk.
+    /// Waits if the transfers exceed `log.cleaner.io.max.bytes.per.second`, or if Produce requests wait for
+    /// the same disk.
     fn transferred(&self, bytes: usize) -> Result<(), End> {
         // The watchdog must notice a hang, even if no client uses this disk.
         self.log.place.dir.activity.note_use();

@@ -1,4 +1,5 @@
-//! Reads records from the other replicas of a partition. Followers answer, too, as they do for consumers (KIP-392).
+//! Reads records from the other replicas of a partition. Followers answer, too, as they do for consumers
+//! (KIP-392).
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -13,8 +14,8 @@ use tokio::runtime::Handle;
 
 use crate::{LeaderLink, Replica, parts::Parts};
 
-/// Tag of the empty field that marks a Fetch request for a repair. The sender needs the permission of followers
-/// instead of the topic's. Kafka's brokers ignore it.
+/// Tag of the empty field that marks a Fetch request for a repair. The sender needs the permission of
+/// followers instead of the topic's. Kafka's brokers ignore it.
 pub const REPAIR_TAG: i32 = 0x4f54;
 
 /// Longest wait for a response. The broker then counts as unavailable for this attempt.

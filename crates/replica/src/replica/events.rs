@@ -17,8 +17,8 @@ impl Replica {
         self.apply(self.lock(), event)
     }
 
-    /// Notes a follower's fetch if this broker still leads in `epoch`. In another epoch, the fetch may be out of
-    /// date. True if the leader proposes another in-sync set.
+    /// Notes a follower's fetch if this broker still leads in `epoch`. In another epoch, the fetch may be out
+    /// of date. True if the leader proposes another in-sync set.
     pub(crate) fn follower_fetched(&self, epoch: LeaderEpoch, fetch: FollowerFetch) -> bool {
         let owned = self.lock();
         let counts =

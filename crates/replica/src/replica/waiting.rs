@@ -75,9 +75,9 @@ impl Replica {
 }
 
 impl LongPoll {
-    /// Counts the bytes that become readable in `replica` after the view `seen`. False if there is news
-    /// already: records, another leader, a removed replica or a failed log dir. Then the caller must read
-    /// again instead of waiting.
+    /// Counts the bytes that become readable in `replica` after the view `seen`. Returns false if the replica
+    /// has changed since `seen`: new records, another leader, its removal or a failed log dir. Then the
+    /// caller must read again instead of waiting.
     #[must_use]
     pub fn watch(&self, replica: &Replica, seen: &View, follower: bool) -> bool {
         let waiters = &replica.waiters;

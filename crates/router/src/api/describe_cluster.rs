@@ -1,7 +1,7 @@
 //! DescribeCluster (60), versions 0–2 (KIP-700, KIP-919).
 //!
-//! Versions: 1 adds the endpoint type, which must be "brokers" on this listener; 2 can include fenced brokers. A controller's
-//! listener lists the controllers: see `controller::describe_cluster`.
+//! Versions: 1 adds the endpoint type, which must be "brokers" on this listener; 2 can include fenced
+//! brokers. A controller's listener lists the controllers: see `controller::describe_cluster`.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -78,7 +78,8 @@ impl Handler for DescribeCluster {
     }
 }
 
-/// Refuses a request for another endpoint type than that of this listener, `known`. Returns `None` if the type matches.
+/// Refuses a request for another endpoint type than that of this listener, `known`. Returns `None` if the
+/// type matches.
 pub(crate) fn refuse(
     request: &DescribeClusterRequest,
     known: i8,

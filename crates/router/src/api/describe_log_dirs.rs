@@ -1,7 +1,8 @@
 //! DescribeLogDirs (35), versions 1–5 (KIP-113, KIP-827, KIP-1066).
 //!
-//! Lists the logs in each of this broker's log dirs, and the unfinished copies of logs that are being moved there. Versions: 3
-//! adds an error for the whole response, 4 the size of the volume, 5 whether the dir is cordoned.
+//! Lists the logs in each of this broker's log dirs, and the unfinished copies of logs that are being moved
+//! there. Versions: 3 adds an error for the whole response, 4 the size of the volume, 5 whether the dir is
+//! cordoned.
 
 use std::{
     collections::{HashMap, HashSet},

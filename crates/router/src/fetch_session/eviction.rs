@@ -4,13 +4,14 @@ use ottla_types::Millis;
 
 use super::{FetchSessions, MAX_BYTES};
 
-/// Age in milliseconds at which a session may be replaced by a larger one. After this time without a request, any session may
-/// replace it.
+/// Age in milliseconds at which a session may be replaced by a larger one. After this time without a request,
+/// any session may replace it.
 pub(super) const EVICTION_MS: i64 = 120_000;
 
 impl FetchSessions {
-    /// Makes room for a session of `size` partitions by Kafka's rules. Removes the longest idle session, if it was idle long
-    /// enough. Otherwise removes a smaller session that is old enough, those of consumers first.
+    /// Makes room for a session of `size` partitions by Kafka's rules. Removes the longest idle session, if
+    /// it was idle long enough. Otherwise removes a smaller session that is old enough, those of consumers
+    /// first.
     pub(super) fn make_room(&mut self, follower: bool, size: usize, now: Millis) -> bool {
         let idle = self.sessions.iter().min_by_key(|(id, session)| (session.last_used, **id));
         let victim = match idle {
@@ -32,8 +33,8 @@ impl FetchSessions {
         true
     }
 
-    /// Removes idle sessions until a new one of this size fits, the largest first. A follower also removes those of consumers.
-    /// Returns false if that is not enough.
+    /// Removes idle sessions until a new one of this size fits, the largest first. A follower also removes
+    /// those of consumers. Returns false if that is not enough.
     pub(super) fn free_memory(&mut self, follower: bool, bytes: usize, now: Millis) -> bool {
         while self.bytes + bytes > MAX_BYTES {
             let removable = self.sessions.iter().filter(|(_, session)| {

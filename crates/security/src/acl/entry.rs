@@ -26,7 +26,8 @@ enum Host {
     Any,
     One(IpAddr),
     Range(AddressRange),
-    /// The text is neither a range nor an address as Java prints addresses. As in Kafka, such an ACL never applies.
+    /// The text is neither a range nor an address as Java prints addresses. As in Kafka, such an ACL never
+    /// applies.
     None,
 }
 
@@ -43,7 +44,8 @@ impl Host {
     }
 }
 
-/// Returns the address as Java's `InetAddress.getHostAddress` does. IPv6 addresses have all their groups: `0:0:0:0:0:0:0:1`.
+/// Returns the address as Java's `InetAddress.getHostAddress` does. IPv6 addresses have all their groups:
+/// `0:0:0:0:0:0:0:1`.
 pub fn java_address(address: &IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => address.to_string(),

@@ -42,11 +42,12 @@ impl Rules {
 
 /// Prefixed patterns, sorted.
 ///
-/// Suppose that `p` is the greatest prefix that is not greater than a name. Every prefix of the name is then a prefix of `p`, or
-/// `p` itself. So one binary search and a walk along `outer` find them all.
+/// Suppose that `p` is the greatest prefix that is not greater than a name. Every prefix of the name is then
+/// a prefix of `p`, or `p` itself. So one binary search and a walk along `outer` find them all.
 #[derive(Debug, Default)]
 struct Prefixes {
-    /// First eight bytes of each pattern as a number. Most searches compare these numbers and then one pattern.
+    /// First eight bytes of each pattern as a number. Most searches compare these numbers and then one
+    /// pattern.
     starts: Vec<u64>,
     patterns: Vec<Prefix>,
 }
@@ -96,7 +97,8 @@ impl Prefixes {
 }
 
 impl Index {
-    /// Creates the index of the ACLs for one resource type. Each comes with its position in the list of all ACLs.
+    /// Creates the index of the ACLs for one resource type. Each comes with its position in the list of all
+    /// ACLs.
     pub(super) fn new<'a>(acls: impl Iterator<Item = (u32, &'a AccessControlEntryRecord)>) -> Self {
         let mut index = Self::default();
         let mut prefixes: BTreeMap<&str, Rules> = BTreeMap::new();

@@ -10,7 +10,8 @@ const EXPIRY_MS: i64 = 3_600_000;
 const SEARCH_MS: i64 = 60_000;
 /// Maximum number of groups. Beyond it, the groups that were used longest ago are deleted.
 pub(super) const MAX_GROUPS: usize = 10_000;
-/// Maximum size in bytes of the names of all groups. Beyond it, the groups that were used longest ago are deleted.
+/// Maximum size in bytes of the names of all groups. Beyond it, the groups that were used longest ago are
+/// deleted.
 const MAX_NAME_BYTES: usize = 8 << 20;
 
 /// The clients that share a quota. An empty user stands for all users, an empty client id for all client ids.
@@ -52,7 +53,8 @@ impl<T: LastUsed> Groups<T> {
         self.held.iter()
     }
 
-    /// Returns the state of a group, which `new` creates at the first use. Also returns true if other groups were deleted.
+    /// Returns the state of a group, which `new` creates at the first use. Also returns true if other groups
+    /// were deleted.
     pub(super) fn get_or_insert(
         &mut self,
         group: Group,

@@ -8,8 +8,9 @@ use super::Group;
 
 /// The values of one quota key, for users, client ids, and pairs of both.
 ///
-/// The first of these levels that has a value applies to a client: the user with the client id, the user with any client id, the
-/// user, any user with the client id, any user with any client id, any user, the client id, any client id.
+/// The first of these levels that has a value applies to a client: the user with the client id, the user with
+/// any client id, the user, any user with the client id, any user with any client id, any user, the client
+/// id, any client id.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Limits {
     users: HashMap<Box<str>, UserLimits>,
@@ -95,7 +96,8 @@ impl Limits {
         self.levels == Levels::default()
     }
 
-    /// Returns the clients that share a quota with this one. As in Kafka, this depends on which levels have any values.
+    /// Returns the clients that share a quota with this one. As in Kafka, this depends on which levels have
+    /// any values.
     #[must_use]
     pub fn group(&self, user: &str, client_id: &str) -> Group {
         let (by_user, by_client) = self.scope(user, client_id);

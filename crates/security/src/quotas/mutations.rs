@@ -1,8 +1,8 @@
 //! Budgets for the creation and deletion of partitions (KIP-599).
 //!
-//! Each group of clients has a bucket of permits, one per partition. The bucket refills at the rate of the quota. A change is
-//! allowed while the bucket is not below zero, and may then take any number of permits. So a single large change is possible, and
-//! the client must wait until the bucket has recovered.
+//! Each group of clients has a bucket of permits, one per partition. The bucket refills at the rate of the
+//! quota. A change is allowed while the bucket is not below zero, and may then take any number of permits. So
+//! a single large change is possible, and the client must wait until the bucket has recovered.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -28,7 +28,8 @@ pub struct Requester {
     pub user: String,
     /// Client id.
     pub client_id: String,
-    /// True if the client knows THROTTLING_QUOTA_EXCEEDED. Changes of other clients are made even above their quota.
+    /// True if the client knows THROTTLING_QUOTA_EXCEEDED. Changes of other clients are made even above their
+    /// quota.
     pub knows_refusals: bool,
 }
 
@@ -54,11 +55,12 @@ impl LastUsed for Bucket {
 }
 
 impl Mutations {
-    /// Takes permits for a change of `partitions` partitions. Returns the time in milliseconds that the client must wait before its
-    /// next change; 0 for none.
+    /// Takes permits for a change of `partitions` partitions. Returns the time in milliseconds that the
+    /// client must wait before its next change; 0 for none.
     ///
     /// # Errors
-    /// The client's budget is used up, and the change must not be made. The error is the time until it is possible.
+    /// The client's budget is used up, and the change must not be made. The error is the time until it is
+    /// possible.
     pub fn charge(
         &mut self,
         records: &Records,

@@ -36,7 +36,8 @@ pub struct Accepted {
     /// Time in milliseconds until the client must authenticate again. 0 if there is no limit, or if the
     /// exchange has not ended.
     pub lifetime_ms: i64,
-    /// The reason why the client's token is invalid. The client must confirm the answer, and then gets a [`Failure`].
+    /// The reason why the client's token is invalid. The client must confirm the answer, and then gets a
+    /// [`Failure`].
     pub problem: Option<TokenProblem>,
 }
 
@@ -218,8 +219,8 @@ impl Authentication {
     }
 }
 
-/// Returns the milliseconds until the client must authenticate again: the smaller of the credential's rest and
-/// `connections.max.reauth.ms`. `None` if neither is limited.
+/// Returns the milliseconds until the client must authenticate again: the smaller of the credential's rest
+/// and `connections.max.reauth.ms`. `None` if neither is limited.
 fn lifetime(identity: &Identity, max_reauth_ms: i64, wall: Millis) -> Option<i64> {
     let credential = identity.expires.map(|expires| expires.since(wall).max(0));
     let configured = Some(max_reauth_ms).filter(|ms| *ms > 0);

@@ -28,7 +28,8 @@ impl Server {
         around: &Surroundings<'_>,
     ) -> Result<Step, Refusal> {
         if let Some(answer) = &self.refused {
-            // Kafka checks another token here. So its clients can try any number of them, without the delay after a failure.
+            // Kafka checks another token here. So its clients can try any number of them, without the delay
+            // after a failure.
             return Err(match message == [SEPARATOR as u8] {
                 true => Refusal::Told(answer.clone()),
                 false => Refusal::Hidden("the client has not confirmed the refusal of its token".into()),

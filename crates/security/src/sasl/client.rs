@@ -53,7 +53,8 @@ impl Client {
         (Self(State::First { hash, password, nonce, bare }), message.into_bytes())
     }
 
-    /// Begins an exchange with a token of an identity provider. Returns the first message for the server, too.
+    /// Begins an exchange with a token of an identity provider. Returns the first message for the server,
+    /// too.
     pub fn with_token(token: &str, extensions: &BTreeMap<String, String>) -> (Self, Vec<u8>) {
         (Self(State::Token), bearer::message(token, extensions))
     }

@@ -7,10 +7,11 @@ use ottla_types::Millis;
 use super::{KeySets, Random, bearer, gssapi, plain, scram};
 use crate::Principal;
 
-/// Maximum size in bytes of a token with a password or its proof. Longer ones are refused before they are parsed,
-/// because the parts of a SCRAM message stay in memory until the client answers.
+/// Maximum size in bytes of a token with a password or its proof. Longer ones are refused before they are
+/// parsed, because the parts of a SCRAM message stay in memory until the client answers.
 const MAX_TOKEN: usize = 4 << 10;
-/// Maximum size in bytes of an OAuth token or a Kerberos ticket. Longer ones are refused before they are parsed.
+/// Maximum size in bytes of an OAuth token or a Kerberos ticket. Longer ones are refused before they are
+/// parsed.
 const MAX_TICKET: usize = 64 << 10;
 
 /// Everything that a decision about a token depends on.
@@ -56,8 +57,8 @@ impl<'a> Surroundings<'a> {
 pub(super) enum Step {
     /// The client must send another token.
     Challenge(Vec<u8>),
-    /// The token of an identity provider is invalid. The client gets this answer and must confirm it. Then the exchange
-    /// fails.
+    /// The token of an identity provider is invalid. The client gets this answer and must confirm it. Then
+    /// the exchange fails.
     Refused(Vec<u8>, TokenProblem),
     /// The client has authenticated.
     Done(Vec<u8>, Identity),

@@ -1,8 +1,8 @@
 //! GSSAPI (RFC 4752): the client proves its identity with a Kerberos ticket.
 //!
-//! The system's Kerberos library does the cryptography, behind the traits [`Kerberos`] and [`SecurityContext`]. This
-//! module has the messages around it. After both sides have proven who they are, they agree that the connection needs
-//! no further protection, because TLS does that.
+//! The system's Kerberos library does the cryptography, behind the traits [`Kerberos`] and
+//! [`SecurityContext`]. This module has the messages around it. After both sides have proven who they are,
+//! they agree that the connection needs no further protection, because TLS does that.
 
 use std::fmt;
 
@@ -25,8 +25,8 @@ pub trait Kerberos: fmt::Debug + Send + Sync {
 
 /// One side of an exchange in the Kerberos library. Errors are messages for the log.
 pub trait SecurityContext: fmt::Debug + Send {
-    /// Passes a token of the other side. Returns the answer, which may be empty. A client begins with an empty
-    /// token.
+    /// Passes a token of the other side. Returns the answer, which may be empty. A client begins with an
+    /// empty token.
     fn step(&mut self, token: &[u8]) -> Result<Vec<u8>, String>;
 
     /// True once both sides have proven who they are.
@@ -95,8 +95,8 @@ impl Server {
     }
 }
 
-/// Checks the last message of the client: the chosen protection, and an authorization id. As Kafka, this server does
-/// not use that id.
+/// Checks the last message of the client: the chosen protection, and an authorization id. As Kafka, this
+/// server does not use that id.
 fn choose(
     mut context: Box<dyn SecurityContext>,
     token: &[u8],
@@ -155,7 +155,8 @@ mod tests {
 
     use super::*;
 
-    /// A library without cryptography. The client's token is its principal, and signed messages begin with `signed `.
+    /// A library without cryptography. The client's token is its principal, and signed messages begin with
+    /// `signed `.
     #[derive(Debug)]
     struct Fake;
 

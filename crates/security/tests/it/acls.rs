@@ -56,7 +56,8 @@ fn decide_slowly(
     }
 }
 
-/// Names over two letters, so that many are prefixes of others. Some differ only after their first eight bytes.
+/// Names over two letters, so that many are prefixes of others. Some differ only after their first eight
+/// bytes.
 fn name() -> impl Strategy<Value = String> {
     prop_oneof![4 => "(abbabba)?[ab]{1,4}", 1 => Just("*".to_owned())]
 }
@@ -105,7 +106,8 @@ proptest! {
             prop_assert_eq!(not_ready.decide(&principal, address, operation, resource).allowed, is_super);
             if expected {
                 let any = authorizer.allows_any(&principal, address, operation, kind);
-                // Permission to describe can follow from another operation, which `allows_any` does not follow.
+                // Permission to describe can follow from another operation, which `allows_any` does not
+                // follow.
                 let is_implied = matches!(operation, Operation::Describe | Operation::DescribeConfigs);
                 prop_assert!(any || is_implied || allows_without_acls, "{} {}", principal, operation);
             }

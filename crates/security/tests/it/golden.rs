@@ -8,8 +8,8 @@
 //! - `joined`: the node gets the cluster's metadata.
 //! - `handshake MECHANISM [v=1]`, `token TEXT`: messages of the client. `|` stands for a zero byte.
 //! - `login MECHANISM NAME PASSWORD`: sends the tokens of our own client, without a handshake.
-//! - `delegate ID OWNER MS`: adds a delegation token, which lasts for this time. `token_login ID`: uses it with
-//!   SCRAM-SHA-256.
+//! - `delegate ID OWNER MS`: adds a delegation token, which lasts for this time. `token_login ID`: uses it
+//!   with SCRAM-SHA-256.
 //! - `bearer NAME SECONDS`: sends an unsigned OAuth token, which lasts for this time.
 //! - `again`: begins to authenticate again. `tick MS`: lets time pass.
 

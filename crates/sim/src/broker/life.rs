@@ -138,7 +138,8 @@ impl Broker {
                 if answer.error_code != 0 {
                     let code = ErrorCode(answer.error_code);
                     env.trace_line(|| format!("heartbeat refused: {}", code.name()));
-                    // A late registration of an earlier process has replaced this one. An operator restarts it.
+                    // A late registration of an earlier process has replaced this one. An operator restarts
+                    // it.
                     if code == ErrorCode::STALE_BROKER_EPOCH {
                         env.note(Note::Stopped);
                     }

@@ -103,7 +103,7 @@ impl Broker {
     }
 
     /// Returns the error for a partition without a local replica, like `absent` in the router's
-    /// `support/topic_ref.rs`.
+    /// `topics/topic_ref.rs`.
     fn why_absent(&self, env: &mut Env<'_>, topic: TopicId) -> ErrorCode {
         if self.image.topic_by_id(topic).is_some() {
             return ErrorCode::NOT_LEADER_OR_FOLLOWER;

@@ -36,8 +36,8 @@ impl Log {
         self.batches.len() < before
     }
 
-    /// Fails a sync. As on Linux, the pages that were not written become clean and stay readable. True if there
-    /// are such pages.
+    /// Fails a sync. As on Linux, the pages that were not written become clean and stay readable. True if
+    /// there are such pages.
     pub(crate) fn fail_sync(&mut self, rng: &mut Rng) -> bool {
         self.dropped.extend(self.dirty.extract_if(.., |_| rng.permille(600)));
         !self.dropped.is_empty()

@@ -19,7 +19,8 @@ pub(super) fn rot(world: &mut World, node: NodeId) {
     }
 }
 
-/// Restores the damaged batches that retention has deleted on other replicas, as an operator does from a backup.
+/// Restores the damaged batches that retention has deleted on other replicas, as an operator does from a
+/// backup.
 pub(crate) fn restore_deleted(world: &mut World) {
     for (tp, log) in world.nodes.values_mut().flat_map(|node| &mut node.disk.logs) {
         log.damage.retain(|last, _| *last >= world.oracle.deleted_before(*tp));

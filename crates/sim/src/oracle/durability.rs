@@ -14,7 +14,8 @@ pub(super) struct Durability {
     copied: BTreeSet<(Offset, LeaderEpoch)>,
     /// All records before this offset are acknowledged.
     acknowledged: Offset,
-    /// Nodes that lost unsynced records or started over, or whose copy a reassignment took from a single replica.
+    /// Nodes that lost unsynced records or started over, or whose copy a reassignment took from a single
+    /// replica.
     hit: BTreeSet<NodeId>,
     /// True if a node lost files.
     has_lost_files: bool,

@@ -1,7 +1,7 @@
 //! The checks of every step. The oracle sees all disks and remembers all promises to clients.
 //!
-//! The oracle judges by its own records, and by what each simulated disk really holds. A note says what a node
-//! did, never whether that was right. The rules are those of `docs/durability.md`:
+//! The oracle judges by its own records, and by what each simulated disk really holds. A note says what a
+//! node did, never whether that was right. The rules are those of `docs/durability.md`:
 //!
 //! - A record is *committed* once a leader's high watermark has passed it.
 //! - An acknowledged record is synced, or a second disk has received it. With `always`, it is synced on all
@@ -11,8 +11,8 @@
 //! - If no in-sync or eligible replica is left, the next leader has all committed records that any replica
 //!   still has. Its log then defines what is committed (see `unclean`).
 //! - An unclean election may lose more, if the topic or the operator allows it.
-//! - Readers get no damaged batch. A damaged replica starts over only while it is not in sync. This counts like
-//!   a power cut of that node.
+//! - Readers get no damaged batch. A damaged replica starts over only while it is not in sync. This counts
+//!   like a power cut of that node.
 //!
 //! A replica may lack records that were deleted on request or by retention (see `deletion`).
 //!

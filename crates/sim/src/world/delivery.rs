@@ -12,7 +12,8 @@ const LATEST_US: u64 = 450_000;
 /// Time in microseconds for which a leader gets no metadata after it has missed a decision.
 const HIDDEN_US: u64 = 2_500_000;
 
-/// True if a message must be dropped. Its sender repeats it only after the limit, when the first one can no longer arrive.
+/// True if a message must be dropped. Its sender repeats it only after the limit, when the first one can no
+/// longer arrive.
 pub(super) fn is_too_late(message: &Message, sent: u64, now: u64) -> bool {
     message.is_ambiguous_when_late() && now > sent + LATEST_US
 }

@@ -3,8 +3,8 @@
 //! A deletion frees space, but it first writes the new log start to the store. So the store must be able to
 //! write on a full disk. A file without content reserves the space, and is removed when the disk is full.
 //!
-//! A start creates files, so a few empty files also reserve inodes. Only a start removes them, because new segments would
-//! take their inodes.
+//! A start creates files, so a few empty files also reserve inodes. Only a start removes them, because new
+//! segments would take their inodes.
 
 use std::{
     fs, io,
@@ -97,7 +97,8 @@ impl Shared {
         space(&self.path)
     }
 
-    /// True if the store may write a producer snapshot of this size. RocksDB needs room for several copies of it.
+    /// True if the store may write a producer snapshot of this size. RocksDB needs room for several copies of
+    /// it.
     pub(crate) fn has_room_for_producers(&self, bytes: usize) -> bool {
         bytes <= SMALL_SNAPSHOT || check_room(&self.path, 4 * bytes as u64).is_ok()
     }

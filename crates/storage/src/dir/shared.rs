@@ -44,9 +44,11 @@ pub(crate) struct Shared {
     pub(crate) verify_interval: std::time::Duration,
     pub(crate) files: Files,
     pub(crate) tail: TailCache<LogReader>,
-    /// True while appends and reads use `RWF_DONTCACHE`. Set to false if the kernel does not support the flag.
+    /// True while appends and reads use `RWF_DONTCACHE`. Set to false if the kernel does not support the
+    /// flag.
     pub(crate) dont_cache: AtomicBool,
-    /// True while compaction writes with `O_DIRECT`. Set to false if the file system does not support the flag.
+    /// True while compaction writes with `O_DIRECT`. Set to false if the file system does not support the
+    /// flag.
     pub(crate) direct: AtomicBool,
     /// Logs that changed since their last checkpoint.
     pub(crate) dirty: Mutex<Vec<Weak<LogReader>>>,
@@ -63,7 +65,8 @@ pub(crate) struct Shared {
     pub(super) previous_broker_epoch: Option<i64>,
     pub(super) logs: Mutex<BTreeMap<TopicPartition, Registered>>,
     pub(super) sealed: Mutex<VecDeque<Arc<Index>>>,
-    /// True if the store may have unsynced log starts, histories or deletions, from this process or from a killed one.
+    /// True if the store may have unsynced log starts, histories or deletions, from this process or from a
+    /// killed one.
     pub(super) unsynced: Mutex<bool>,
     pub(crate) deleter: Deleter,
     /// Counter that makes directory names unique.
@@ -169,8 +172,8 @@ impl Shared {
         self.logs.lock().get(partition).is_some_and(|known| known.reader.strong_count() > 0)
     }
 
-    /// Removes a log from the list, and its entries from the store. Does nothing if a new log of the partition
-    /// uses them.
+    /// Removes a log from the list, and its entries from the store. Does nothing if a new log of the
+    /// partition uses them.
     pub(super) fn forget(&self, reader: &Arc<LogReader>) -> Result<(), Fault> {
         let partition = reader.partition();
         {

@@ -16,7 +16,8 @@ fn options() -> DirOptions {
     DirOptions { tail_bytes: 0, ..DirOptions::default() }
 }
 
-/// Writes one segment with several blocks. Each batch has one record, and follows the last one after `step` offsets.
+/// Writes one segment with several blocks. Each batch has one record, and follows the last one after `step`
+/// offsets.
 fn written(dir: &LogDir, step: Offset) -> (Log, Vec<u8>) {
     let config = LogConfig { index_interval_bytes: 1024, ..LogConfig::default() };
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config)).expect("creates");

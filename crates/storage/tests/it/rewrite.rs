@@ -1,4 +1,5 @@
-//! Replaces sealed segments as a cleaning does: readers go on, and a crash leaves the old or the new segments.
+//! Replaces sealed segments as a cleaning does: readers go on, and a crash leaves the old or the new
+//! segments.
 
 use std::{
     cell::Cell,

@@ -68,8 +68,8 @@ pub(super) async fn describe(
     Ok(())
 }
 
-/// Sets and removes credentials of a user. All keys must be names of mechanisms. The password stays here: the cluster
-/// only gets a hash.
+/// Sets and removes credentials of a user. All keys must be names of mechanisms. The password stays here: the
+/// cluster only gets a hash.
 pub(super) async fn alter(
     client: &Client,
     user: &str,

@@ -210,8 +210,8 @@ struct Subscriber {
     topics: Vec<String>,
 }
 
-/// Assigns the partitions of each topic in ranges, as Kafka's `RangeAssignor`. Static members come first. Then
-/// the order is that of the ids. The first members get one partition more if the numbers are not even.
+/// Assigns the partitions of each topic in ranges, as Kafka's `RangeAssignor`. Static members come first.
+/// Then the order is that of the ids. The first members get one partition more if the numbers are not even.
 fn range(mut members: Vec<Subscriber>, counts: &BTreeMap<&str, usize>) -> Vec<(String, Vec<TopicPartition>)> {
     members.sort_by(|a, b| {
         let key = |one: &Subscriber| (one.instance.is_none(), one.instance.clone(), one.id.clone());

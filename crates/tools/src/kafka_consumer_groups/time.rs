@@ -4,8 +4,8 @@ use time::{Date, Month, PrimitiveDateTime, Time, UtcOffset};
 
 use crate::exception::Exception;
 
-/// Parses `2026-01-31T00:00:00.000` with an optional zone, such as `Z`, `+01` or `+01:30`. Without a zone, the
-/// time is in UTC. Returns milliseconds since 1970.
+/// Parses `2026-01-31T00:00:00.000` with an optional zone, such as `Z`, `+01` or `+01:30`. Without a zone,
+/// the time is in UTC. Returns milliseconds since 1970.
 ///
 /// # Errors
 /// Java's exception for a malformed time.

@@ -68,7 +68,8 @@ fn time_entry(base: i64, entry: &[u8; 12]) -> (i64, i64) {
     (base.wrapping_add(number(&entry[8..])), number(&entry[..8]))
 }
 
-/// Returns the entries before the reserved space, which is zero. Only the first entry may have the base offset.
+/// Returns the entries before the reserved space, which is zero. Only the first entry may have the base
+/// offset.
 fn used(entries: impl Iterator<Item = (i64, i64)>, base: i64) -> impl Iterator<Item = (i64, i64)> {
     entries
         .enumerate()

@@ -1,8 +1,8 @@
-//! Golden scripts for the rules of the transaction coordinator: commands go in, records, answers and markers come
-//! out.
+//! Golden scripts for the rules of the transaction coordinator: commands go in, records, answers and markers
+//! come out.
 //!
-//! The scripts are in `tests/golden/`. `UPDATE_GOLDENFILES=1` writes the actual output into them. A producer is
-//! written as `ID/EPOCH`, a partition as `TOPIC-PARTITION`. Commands:
+//! The scripts are in `tests/golden/`. `UPDATE_GOLDENFILES=1` writes the actual output into them. A producer
+//! is written as `ID/EPOCH`, a partition as `TOPIC-PARTITION`. Commands:
 //!
 //! - `config [max-timeout=] [wait=] [expiration=] [ids=COUNT] [version=]`: must be first.
 //! - `init TOKEN NAME [timeout=] [producer=]`

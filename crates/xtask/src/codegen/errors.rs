@@ -1,4 +1,5 @@
-//! Generates functions that list the error codes in a response, as Kafka counts them in its metric `ErrorsPerSec`.
+//! Generates functions that list the error codes in a response, as Kafka counts them in its metric
+//! `ErrorsPerSec`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -146,8 +146,8 @@ fn truncations(frame: &[u8]) -> impl Iterator<Item = Vec<u8>> + '_ {
     })
 }
 
-/// Returns the distance between the single-byte changes that are sent. `scripts/test fuzz` sets a smaller one.
-/// The number is prime, so that over all requests each position and each kind of change occurs.
+/// Returns the distance between the single-byte changes that are sent. `scripts/test fuzz` sets a smaller
+/// one. The number is prime, so that over all requests each position and each kind of change occurs.
 #[expect(clippy::disallowed_methods, reason = "the long run sets the size of this test")]
 fn stride() -> usize {
     std::env::var("MUTATION_STRIDE").map_or(503, |number| number.parse().expect("a number"))

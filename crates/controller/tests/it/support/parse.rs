@@ -108,7 +108,8 @@ pub(crate) fn parse_command(
     }))
 }
 
-/// Returns the command for `allow PRINCIPAL [type=] [name=] [pattern=] [host=] [operation=]`, with Kafka's codes.
+/// Returns the command for `allow PRINCIPAL [type=] [name=] [pattern=] [host=] [operation=]`, with Kafka's
+/// codes.
 fn create_acl(args: &mut ArgumentConsumer<'_>, permission: i8) -> Result<Command, Box<dyn Error>> {
     let acl = create_acls_request::AclCreation::default()
         .with_resource_type(key(args, "type", 2)?)
@@ -159,8 +160,8 @@ fn scram(args: &mut ArgumentConsumer<'_>) -> Result<Command, Box<dyn Error>> {
     Ok(Command::AlterScramCredentials(request))
 }
 
-/// Parses changes of one entity's quotas: `user:ann client-id:* producer_byte_rate=5 request_percentage=none`. `*` stands for the
-/// default entity, `none` removes a value.
+/// Parses changes of one entity's quotas: `user:ann client-id:* producer_byte_rate=5
+/// request_percentage=none`. `*` stands for the default entity, `none` removes a value.
 fn quota(args: &mut ArgumentConsumer<'_>) -> Result<Command, Box<dyn Error>> {
     use alter_client_quotas_request::{EntityData, EntryData, OpData};
     let validate = key(args, "validate", false)?;
@@ -179,7 +180,8 @@ fn quota(args: &mut ArgumentConsumer<'_>) -> Result<Command, Box<dyn Error>> {
     Ok(Command::AlterClientQuotas(request.with_validate_only(validate)))
 }
 
-/// Parses `CLIENT [RENEWER]... [owner=] [lifetime=] [type=] [length=]`. The names of renewers are filled up to `length`.
+/// Parses `CLIENT [RENEWER]... [owner=] [lifetime=] [type=] [length=]`. The names of renewers are filled up
+/// to `length`.
 fn create_token(args: &mut ArgumentConsumer<'_>) -> Result<Command, Box<dyn Error>> {
     use create_delegation_token_request::CreatableRenewers;
     let client = Principal::user(args.next_pos().unwrap_or("ann"));

@@ -1,4 +1,5 @@
-//! Sessions whose keys have left rustls. rustls' ciphers stand in for the kernel, so the tests run on every machine.
+//! Sessions whose keys have left rustls. rustls' ciphers stand in for the kernel, so the tests run on every
+//! machine.
 
 use std::io::{Read, Write};
 

@@ -1,7 +1,8 @@
 //! Finds out whether the running kernel encrypts, on a connection of this process to itself.
 //!
-//! The results of system calls prove nothing: sandboxes such as gVisor accept options that they do not implement. Responses
-//! would then leave without encryption. So the probe decrypts a record that the kernel has sent.
+//! The results of system calls prove nothing: sandboxes such as gVisor accept options that they do not
+//! implement. Responses would then leave without encryption. So the probe decrypts a record that the kernel
+//! has sent.
 
 use std::{
     io::{self, Read, Write},
@@ -35,8 +36,8 @@ pub(crate) enum Support {
     NewKeys,
 }
 
-/// Returns the kernel's abilities. The first call for a suite tries them, and logs the result. A failure on a client's
-/// connection would be too late, because rustls cannot take its keys back.
+/// Returns the kernel's abilities. The first call for a suite tries them, and logs the result. A failure on a
+/// client's connection would be too late, because rustls cannot take its keys back.
 pub(crate) fn support(suite: CipherSuite) -> Support {
     static KNOWN: [OnceLock<Support>; 3] = [const { OnceLock::new() }; 3];
     let (known, cipher, algorithm) = match suite {

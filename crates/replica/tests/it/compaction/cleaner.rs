@@ -35,8 +35,8 @@ fn soon(done: impl Fn() -> bool) -> bool {
     })
 }
 
-/// Begins a slow cleaning of the topic `a`. Once `is_there` is true, retention keeps only four sealed segments.
-/// No other cleaning can begin afterwards.
+/// Begins a slow cleaning of the topic `a`. Once `is_there` is true, retention keeps only four sealed
+/// segments. No other cleaning can begin afterwards.
 fn delete_during_a_cleaning(node: &Node, manager: &Arc<ReplicaManager>, is_there: impl Fn() -> bool) {
     thread::scope(|scope| {
         scope.spawn(|| manager.compact_logs());

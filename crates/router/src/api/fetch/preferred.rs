@@ -18,10 +18,11 @@ pub(crate) struct Follower {
     pub(crate) caught_up: Millis,
 }
 
-/// Returns the in-sync follower in the consumer's rack that has the most records, and the offset `from` among them.
+/// Returns the in-sync follower in the consumer's rack that has the most records, and the offset `from` among
+/// them.
 ///
-/// Returns `None` if the leader is in that rack, or if there is no such follower. `rack_of` returns the racks of brokers that
-/// the consumer can reach.
+/// Returns `None` if the leader is in that rack, or if there is no such follower. `rack_of` returns the racks
+/// of brokers that the consumer can reach.
 pub(crate) fn choose<'a>(
     rack: &str,
     leader: NodeId,

@@ -52,7 +52,8 @@ enum Material {
 }
 
 impl KeySet {
-    /// Parses a JWKS document. An unusable key is no error (RFC 7517). The refusal of its tokens names the cause.
+    /// Parses a JWKS document. An unusable key is no error (RFC 7517). The refusal of its tokens names the
+    /// cause.
     ///
     /// # Errors
     /// The document is not JSON, or has no list of keys.
@@ -163,8 +164,8 @@ impl Material {
         }
     }
 
-    /// Returns the way to verify signatures of an algorithm. `None` if the key does not fit the algorithm. So no one can
-    /// use a public key as the secret of an HMAC (HS256), or omit the signature (`none`).
+    /// Returns the way to verify signatures of an algorithm. `None` if the key does not fit the algorithm. So
+    /// no one can use a public key as the secret of an HMAC (HS256), or omit the signature (`none`).
     fn verification(&self, algorithm: &str) -> Option<Verification> {
         Some(match (self, algorithm) {
             (Self::Rsa { .. }, "RS256") => Verification::Rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
@@ -186,7 +187,8 @@ impl Material {
 
 /// Returns a number of a key, big-endian and without leading zeros.
 ///
-/// Some providers violate RFC 7518 with leading zeros, padding, line breaks or standard base64. Kafka accepts these.
+/// Some providers violate RFC 7518 with leading zeros, padding, line breaks or standard base64. Kafka accepts
+/// these.
 fn number(key: &Value, name: &str) -> Result<Vec<u8>, String> {
     let text = key[name].as_str().ok_or_else(|| format!("it has no text {name:?}"))?;
     let text = text.replace('+', "-").replace('/', "_").replace(['=', ' ', '\r', '\n'], "");

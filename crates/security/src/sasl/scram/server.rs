@@ -124,8 +124,8 @@ fn of_user(hash: Hash, user: &str, image: &Image, decoy: &Credential) -> Option<
     record.map(|_| known)
 }
 
-/// Returns the credential of a delegation token, and the identity of its owner (KIP-48). The session ends with the
-/// token.
+/// Returns the credential of a delegation token, and the identity of its owner (KIP-48). The session ends
+/// with the token.
 fn of_token(hash: Hash, id: &str, around: &Surroundings<'_>, decoy: &Credential) -> Option<Known> {
     let (secret, record) = (around.token_secret?, around.image.security.tokens.get(id)?);
     if token::has_expired(record, around.wall) {
@@ -137,8 +137,9 @@ fn of_token(hash: Hash, id: &str, around: &Surroundings<'_>, decoy: &Credential)
     Some((credential, Identity { principal, expires: Some(Millis(record.expiration_timestamp)) }))
 }
 
-/// Returns the credential of the user as which this node connects to other nodes, while this node has no metadata
-/// yet. Otherwise new controllers could not authenticate each other, and would never get the metadata.
+/// Returns the credential of the user as which this node connects to other nodes, while this node has no
+/// metadata yet. Otherwise new controllers could not authenticate each other, and would never get the
+/// metadata.
 fn of_node(hash: Hash, user: &str, rules: &SaslRules, image: &Image, decoy: &Credential) -> Option<Known> {
     let is_new = image.feature_level(METADATA_VERSION) == 0;
     let password = rules.users.get(user).filter(|_| is_new)?;
@@ -148,10 +149,10 @@ fn of_node(hash: Hash, user: &str, rules: &SaslRules, image: &Image, decoy: &Cre
 
 /// Returns a credential for a user who does not exist, so that attackers cannot find out who exists.
 ///
-/// Its iterations and the form of its salt are those of an existing credential. The salt must be the same at each
-/// attempt and on all brokers, and no user may predict it. So it depends on the keys of many users, of which a user
-/// knows only one. It also depends on the ids of a broker's log dirs. Only nodes know them, and clients who may list
-/// all users anyway.
+/// Its iterations and the form of its salt are those of an existing credential. The salt must be the same at
+/// each attempt and on all brokers, and no user may predict it. So it depends on the keys of many users, of
+/// which a user knows only one. It also depends on the ids of a broker's log dirs. Only nodes know them, and
+/// clients who may list all users anyway.
 fn decoy(hash: Hash, user: &str, image: &Image) -> Credential {
     let sample = || image.security.scram.values().take(SAMPLE);
     let dirs = image.brokers.values().next().into_iter().flat_map(|broker| &broker.log_dirs);

@@ -56,7 +56,8 @@ impl TestDir {
         self.temporary.path()
     }
 
-    /// Opens the dir. Each read from a file is verified, so that all tests also check the digests of the indexes.
+    /// Opens the dir. Each read from a file is verified, so that all tests also check the digests of the
+    /// indexes.
     pub fn open(&self, options: DirOptions) -> LogDir {
         let options = DirOptions { verify_interval: Duration::ZERO, ..options };
         LogDir::open(self.path(), options, Arc::clone(&self.clock) as Arc<dyn Clock>).expect("opens")
@@ -73,8 +74,8 @@ impl TestDir {
     }
 }
 
-/// Copies a directory's files, but no directories in it. RocksDB replaces files in the background, so the copy begins again
-/// until no file has changed meanwhile.
+/// Copies a directory's files, but no directories in it. RocksDB replaces files in the background, so the
+/// copy begins again until no file has changed meanwhile.
 pub fn copy(from: &Path, to: &Path) {
     let list = || {
         let files = fs::read_dir(from).expect("lists").map(|entry| entry.expect("lists").path());
