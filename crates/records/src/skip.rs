@@ -7,6 +7,9 @@ use crate::{
     varint::{self, MAX_VARLONG},
 };
 
+/// Bytes that each header adds to the decompressed size. Skipping a header takes about as long as these.
+const HEADER_COST: u64 = 32;
+
 /// The small fields of a record, without key, value and headers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
@@ -62,6 +65,7 @@ impl Reader<'_, '_> {
         if usize::try_from(headers).map_or(true, |headers| headers > self.left / 2) {
             return Err(self.fault(RecordFault::HeaderCount));
         }
+        self.stream.spend(u64::from(headers.unsigned_abs()) * HEADER_COST)?;
         for _ in 0..headers {
             if !self.field()? {
                 return Err(self.fault(RecordFault::HeaderKey));

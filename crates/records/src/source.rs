@@ -33,14 +33,24 @@ impl Stream<'_> {
         self.window.compact();
         let before = self.window.bytes().len();
         let more = self.decoder.fill(&mut self.window).map_err(|fault| self.fault(fault))?;
-        let produced = (self.window.bytes().len() - before) as u64;
-        self.allowance =
-            self.allowance.checked_sub(produced).ok_or(BatchError::TooLarge { limit: self.limit })?;
+        self.spend((self.window.bytes().len() - before) as u64)?;
         Ok(more)
     }
 
+    /// Takes bytes from the allowance.
+    pub(crate) fn spend(&mut self, bytes: u64) -> Result<(), BatchError> {
+        self.allowance =
+            self.allowance.checked_sub(bytes).ok_or(BatchError::TooLarge { limit: self.limit })?;
+        Ok(())
+    }
+
     fn fault(&self, fault: DecompressError) -> BatchError {
-        BatchError::Decompress { codec: self.codec, fault }
+        match fault {
+            DecompressError::TooLarge(limit) if limit as u64 == self.limit => {
+                BatchError::TooLarge { limit: self.limit }
+            }
+            fault => BatchError::Decompress { codec: self.codec, fault },
+        }
     }
 }
 
@@ -65,7 +75,7 @@ impl<'a> Cursor<'a> {
         let source = if codec == Codec::None {
             Source::Plain(payload)
         } else {
-            let decoder = Decoder::new(codec, payload);
+            let decoder = Decoder::with_limit(codec, payload, usize::try_from(limit).unwrap_or(usize::MAX));
             Source::Stream(Box::new(Stream {
                 decoder,
                 window: Buffer::take(),

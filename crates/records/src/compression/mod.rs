@@ -92,9 +92,9 @@ impl<'a> Decoder<'a> {
         Self::with_limit(codec, input, usize::MAX)
     }
 
-    /// Begins to decompress `input`. Refuses single blocks or frames that need more than `limit` bytes, before
-    /// they get the memory. The caller must still limit the sum of the chunks.
-    fn with_limit(codec: Codec, input: &'a [u8], limit: usize) -> Self {
+    /// Begins to decompress `input`. Refuses single blocks or frames that need more than `limit` bytes,
+    /// before they get the memory. The caller must still limit the sum of the chunks.
+    pub(crate) fn with_limit(codec: Codec, input: &'a [u8], limit: usize) -> Self {
         Self(match codec {
             Codec::None => Kind::None(input),
             Codec::Gzip => Kind::Gzip(gzip::Decoder::new(input)),

@@ -94,7 +94,7 @@ fn limits_memory_when_zstd_window_is_large() {
     assert!(decompress(Codec::Zstd, cut, 1 << 20).is_err());
     let bomb = frame(27, &vec![0; 65 << 20]);
     let stopped = decompress(Codec::Zstd, &bomb, usize::MAX);
-    assert_eq!(stopped, Err(DecompressError::TooLarge(64 << 20)));
+    assert_eq!(stopped, Err(DecompressError::TooLarge(48 << 20)));
     let stopped = decompress(Codec::Zstd, &bomb, 1 << 20);
     assert_eq!(stopped, Err(DecompressError::TooLarge(1 << 20)), "the caller's limit counts first");
 }

@@ -18,7 +18,7 @@ const KEEP: usize = 4 << 20;
 const WINDOW_MAX: u64 = 1 << WINDOW_LOG_MAX;
 const WINDOW_LOG_MAX: u32 = 23;
 /// Maximum decompressed size of a frame with a larger window, in bytes. Larger frames are refused.
-const PIECE_MAX: usize = 64 << 20;
+const PIECE_MAX: usize = 48 << 20;
 const FRAME_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// libzstd's error code if the output buffer is too small. Functions return it negated.
 const OUTPUT_TOO_SMALL: usize = 70usize.wrapping_neg();

@@ -9,7 +9,8 @@ use crate::error::BatchError;
 pub struct Refusal {
     /// Error code.
     pub code: ErrorCode,
-    /// Description. As in Kafka, clients get it only with invalid records, or if their whole request is refused.
+    /// Description. As in Kafka, clients get it only with invalid records, or if their whole request is
+    /// refused.
     pub message: String,
     /// Invalid records, each with index and message (KIP-467). Empty if the batch as a whole is invalid.
     pub record_errors: Vec<(i32, Option<String>)>,
@@ -69,8 +70,8 @@ pub(crate) struct RecordErrors {
 
 /// Minimum size of a record in bytes.
 const SMALLEST_RECORD: usize = 7;
-/// Number of invalid records that are listed even for small batches. Further records are only counted.
-const ALWAYS_LISTED: usize = 1000;
+/// Number of invalid records that are listed if the batch has two bytes for each. The rest is only counted.
+const USUALLY_LISTED: usize = 1000;
 /// Number of invalid records whose messages are repeated in the message of the partition.
 const IN_MESSAGE: usize = 3;
 
@@ -78,7 +79,8 @@ impl RecordErrors {
     pub(crate) fn new(batch_size: usize) -> Self {
         Self {
             errors: Vec::new(),
-            max_listed: ALWAYS_LISTED + batch_size / SMALLEST_RECORD,
+            // A request can have a thousand tiny batches, which each decompress to a thousand records.
+            max_listed: (USUALLY_LISTED + batch_size / SMALLEST_RECORD).min(batch_size / 2),
             total: 0,
             timestamp: false,
         }

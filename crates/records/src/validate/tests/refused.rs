@@ -249,6 +249,15 @@ fn limits_listed_records_by_batch_size() {
 }
 
 #[test]
+fn lists_few_records_when_the_batch_is_tiny() {
+    let keyless: Vec<_> = (0..1000).map(|_| RawRecord { key: None, ..record(0) }).collect();
+    let batch = raw(&keyless).codec(Codec::Zstd).build();
+    let refusal = refusal_of(&batch, &ProduceRules { compacted: true, ..rules() });
+    assert!(refusal.message.contains("due to 1000 record errors"));
+    assert!((30..200).contains(&refusal.record_errors.len()));
+}
+
+#[test]
 fn refuses_timestamps_outside_limits() {
     let limited = ProduceRules { timestamp_before_max_ms: 1000, timestamp_after_max_ms: 1000, ..rules() };
     let at = |timestamp| RawRecord { timestamp, ..record(0) };
@@ -300,4 +309,24 @@ fn stops_bombs_at_limit() {
         refused_by(TOO_LARGE, &batch, &ProduceRules { max_uncompressed_bytes: 2 << 20, ..rules() });
         assert!(check_produce(&batch, &rules()).is_ok(), "{codec}");
     }
+}
+
+#[test]
+fn counts_headers_when_a_large_record_has_many() {
+    let empty = || Some(&b""[..]);
+    let many = RawRecord { headers: (0..200_000).map(|_| (empty(), empty())).collect(), ..record(0) };
+    let batch = raw(&[many]).codec(Codec::Gzip).build();
+    refused_by(TOO_LARGE, &batch, &ProduceRules { max_uncompressed_bytes: 2 << 20, ..rules() });
+    assert!(check_produce(&batch, &rules()).is_ok());
+}
+
+#[test]
+fn stops_at_the_limit_when_zstd_has_a_large_window() {
+    // A window of 128 MiB, and 500 blocks that each repeat one byte 128 Ki times.
+    let block = |last: u8| [0x02 | last, 0, 0x10, 0];
+    let blocks = (0..500).flat_map(|index| block(u8::from(index == 499)));
+    let frame = [0x28, 0xb5, 0x2f, 0xfd, 0, 17 << 3].into_iter().chain(blocks).collect();
+    let batch = raw(&[record(0)]).codec(Codec::Zstd).payload(frame).build();
+    refused_by(TOO_LARGE, &batch, &ProduceRules { max_uncompressed_bytes: 1 << 20, ..rules() });
+    refused_by(SERVER_ERROR, &batch, &rules());
 }
