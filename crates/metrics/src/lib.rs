@@ -57,6 +57,10 @@ pub struct Metrics {
     pub log_flushes: Arc<Timings>,
     /// Fetch sessions of this broker.
     pub fetch_sessions: Arc<FetchSessionCounts>,
+    /// Large responses that are not sent yet.
+    pub responses: Arc<ResponseCounts>,
+    /// State of the listeners' revocation lists.
+    pub revocation_lists: RevocationState,
     /// Connections to other controllers.
     pub quorum_channel: Arc<Channel>,
 }
@@ -85,6 +89,24 @@ pub struct FetchSessionCounts {
     pub evictions: Counter,
 }
 
+/// Counters of large responses that are not sent yet.
+#[derive(Debug, Default)]
+pub struct ResponseCounts {
+    /// Their bytes in memory.
+    pub bytes: Gauge,
+    /// Connections that were closed, because they did not read them while memory was low.
+    pub closed: Counter,
+}
+
+/// State of the revocation lists of all listeners.
+#[derive(Debug, Default)]
+pub struct RevocationState {
+    /// Time at which the first list expires, in seconds since 1970. 0 if none expires.
+    pub expiry: Gauge,
+    /// Listeners that keep old lists, because their files cannot be used.
+    pub unusable: Gauge,
+}
+
 /// Number and times of frequent events.
 #[derive(Debug, Default)]
 pub struct Timings {
@@ -110,6 +132,11 @@ impl Gauge {
     /// Adds `change`, which may be negative.
     pub fn add(&self, change: i64) {
         self.0.fetch_add(change, Ordering::Relaxed);
+    }
+
+    /// Replaces the number.
+    pub fn set(&self, number: i64) {
+        self.0.store(number, Ordering::Relaxed);
     }
 
     /// Returns the number.

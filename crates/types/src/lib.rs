@@ -5,10 +5,14 @@
 mod clock;
 mod error;
 mod ids;
+mod internal_topics;
 
 pub use clock::{Clock, Millis, SystemClock};
 pub use error::{ApiError, ErrorCode};
 pub use ids::{TopicId, TopicPartition, TopicPartitionId, java_string_hash, partition_for_key, show_id};
+pub use internal_topics::{
+    METADATA_TOPIC, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, is_internal_topic,
+};
 
 /// Node id of a broker or controller (`node.id`).
 pub type NodeId = i32;
@@ -24,6 +28,8 @@ pub type ProducerEpoch = i16;
 /// `i32::MAX`.
 pub type Sequence = i32;
 
+/// Maximum length of a topic name in bytes. No topic has a longer name, but a request may have 32 kB.
+pub const MAX_TOPIC_NAME: usize = 249;
 /// No producer id: the batch is not idempotent.
 pub const NO_PRODUCER_ID: ProducerId = -1;
 /// No leader: the partition is offline.

@@ -29,6 +29,8 @@ pub struct Limits {
     /// The maximum number of structures, strings and byte strings in all arrays of a body together. Numbers
     /// are not counted, because they need no more memory than bytes in the frame.
     pub max_elements: u32,
+    /// The maximum number of numbers in all arrays of a body together.
+    pub max_numbers: u32,
     /// The maximum number of tags in one tag section.
     pub max_tags: u32,
     /// The maximum length of a string in bytes. Strings that are not UTF-8 are measured after U+FFFD was
@@ -45,6 +47,7 @@ impl Limits {
     pub const KAFKA: Self = Self {
         max_array_elements: 1_000_000,
         max_elements: 4_000_000,
+        max_numbers: u32::MAX,
         max_tags: 10_000,
         max_string: i16::MAX as u32,
         max_unknown_tags: 10_000,

@@ -16,6 +16,7 @@ pub(super) struct Walk<'a> {
     flexible: bool,
     limits: &'a Limits,
     elements: u32,
+    numbers: u32,
     unknown_tags: u32,
     corrections: Corrections,
 }
@@ -23,7 +24,7 @@ pub(super) struct Walk<'a> {
 impl<'a> Walk<'a> {
     pub(super) fn new(body: &'a [u8], version: i16, flexible: bool, limits: &'a Limits) -> Self {
         let corrections = Corrections::default();
-        Self { body, at: 0, version, flexible, limits, elements: 0, unknown_tags: 0, corrections }
+        Self { body, at: 0, version, flexible, limits, elements: 0, numbers: 0, unknown_tags: 0, corrections }
     }
 
     /// Returns the number of bytes that were checked so far.
@@ -169,6 +170,10 @@ impl<'a> Walk<'a> {
             return Err(self.fault(Fault::ArrayBeyondBody { count, remaining }));
         }
         if let Kind::Fixed(size) = element {
+            self.numbers = self.numbers.saturating_add(count);
+            if self.numbers > self.limits.max_numbers {
+                return Err(self.fault(Fault::TooManyElements(self.numbers)));
+            }
             return self.skip(count as usize * usize::from(size));
         }
         self.elements = self.elements.saturating_add(count);

@@ -1,0 +1,16 @@
+//! Names of the topics that Kafka keeps for itself.
+
+/// Topic with groups and their offsets.
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// Topic with transactional ids and their transactions.
+pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+/// Topic with the state of share groups.
+pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
+/// Topic of the cluster's metadata log. It is not part of the metadata, so clients do not see it.
+pub const METADATA_TOPIC: &str = "__cluster_metadata";
+
+/// True if only coordinators may write to the topic. Responses mark such a topic as internal.
+#[must_use]
+pub fn is_internal_topic(name: &str) -> bool {
+    matches!(name, OFFSETS_TOPIC | TRANSACTIONS_TOPIC | SHARE_STATE_TOPIC)
+}
