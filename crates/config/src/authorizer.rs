@@ -1,6 +1,6 @@
 //! The typed configuration of the authorizer.
 
-use crate::{broker::Reader, fields::fields, refused::foreign_class, rule::Rule};
+use crate::{fields::fields, reader::Reader, refused::foreign_class, rule::Rule, value::java_trim};
 
 /// Kafka's own authorizer, the only one that this program has.
 const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -30,7 +30,7 @@ fn read_class(from: &mut Reader<'_>) -> bool {
 fn read_super_users(from: &mut Reader<'_>) -> Vec<String> {
     const KEY: &str = "super.users";
     let text = from.layers.text(KEY).unwrap_or_default();
-    let users = text.split(';').map(str::trim).filter(|user| !user.is_empty());
+    let users = text.split(';').map(java_trim).filter(|user| !user.is_empty());
     let (valid, wrong): (Vec<&str>, Vec<&str>) = users.partition(|user| user.contains(':'));
     for user in wrong {
         from.rules.push(Rule::new(

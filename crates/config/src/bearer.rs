@@ -1,13 +1,13 @@
 //! OAUTHBEARER (KIP-255, KIP-768): rules for the tokens of clients, and the token of this node. The keys are
 //! `sasl.oauthbearer.*`.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     jaas::{LoginModule, Secret},
     location::{Location, WebAddress},
+    lookup::Lookup,
     rule::Rule,
-    sasl::Setting,
     tls::{StoreConfig, TlsConfig},
 };
 
@@ -105,6 +105,25 @@ pub struct TokenProvider {
     pub encodes_client: bool,
     /// The time at which a token is replaced.
     pub refresh: TokenRefresh,
+    /// Timeouts of the request.
+    pub timeouts: WebTimeouts,
+    /// First and longest wait after a failed request: `sasl.login.retry.backoff.*`.
+    pub backoff: (Duration, Duration),
+}
+
+/// Timeouts of a request to an identity provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WebTimeouts {
+    /// Longest time for the connection, with its TLS handshake.
+    pub connect: Duration,
+    /// Longest time from the connection to the last byte of the response.
+    pub read: Duration,
+}
+
+impl Default for WebTimeouts {
+    fn default() -> Self {
+        Self { connect: Duration::from_secs(10), read: Duration::from_secs(10) }
+    }
 }
 
 /// `sasl.login.refresh.*`: the time at which this node replaces its token (KIP-255).
@@ -121,7 +140,8 @@ pub struct TokenRefresh {
 }
 
 impl TokenRefresh {
-    /// Returns the milliseconds after which a token is replaced that lasts for `life_ms`. `random` is any random number.
+    /// Returns the milliseconds after which a token is replaced that lasts for `life_ms`. `random` is any
+    /// random number.
     pub fn after_ms(&self, life_ms: i64, random: u64) -> i64 {
         let share = self.factor + self.jitter * (random as f64 / u64::MAX as f64);
         let wanted = (life_ms as f64 * share.clamp(0.0, 1.0)) as i64;
@@ -131,7 +151,7 @@ impl TokenRefresh {
     }
 
     /// Reads the settings. The defaults here are for tools, whose properties have none.
-    fn read(get: Setting<'_>) -> Self {
+    fn read(get: Lookup<'_>) -> Self {
         let number = |name: &str, default: f64| {
             let text = get(&format!("sasl.login.refresh.{name}"));
             text.and_then(|text| text.parse::<f64>().ok()).unwrap_or(default).max(0.0)
@@ -147,7 +167,7 @@ impl TokenRefresh {
 
 impl BearerRules {
     /// Reads the rules of a listener.
-    pub(crate) fn read(place: &str, module: &LoginModule, get: Setting<'_>) -> Result<Self, Rule> {
+    pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, Rule> {
         match class(get, SERVER_HANDLER) {
             None => return Ok(Self::unsigned(module)),
             Some(name) if name == "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler" => {
@@ -220,7 +240,7 @@ impl BearerRules {
 
 impl BearerLogin {
     /// Reads the login of this node or of a tool.
-    pub(crate) fn read(place: &str, module: &LoginModule, get: Setting<'_>) -> Result<Self, Rule> {
+    pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, Rule> {
         let extensions = |prefix: &str| {
             let extension = |(name, value): (&String, &Secret)| {
                 Some((name.strip_prefix(prefix)?.into(), value.0.clone()))
@@ -295,7 +315,7 @@ impl TokenSource {
 }
 
 impl TokenProvider {
-    fn read(place: &str, module: &LoginModule, get: Setting<'_>, address: WebAddress) -> Result<Self, Rule> {
+    fn read(place: &str, module: &LoginModule, get: Lookup<'_>, address: WebAddress) -> Result<Self, Rule> {
         for key in ["sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.private.key.file"] {
             if get(key).is_some() {
                 let problem = format!("{place}: client assertions are not supported yet");
@@ -311,6 +331,11 @@ impl TokenProvider {
                 Rule::new(key, problem, format!("set {key}"))
             })
         };
+        let time =
+            |name: &str| get(&format!("sasl.login.{name}.ms"))?.parse().ok().map(Duration::from_millis);
+        // For Kafka, 0 means no timeout. A provider that hangs would then block all logins.
+        let timeout = |name: &str, usual| time(name).filter(|limit| !limit.is_zero()).unwrap_or(usual);
+        let usual = WebTimeouts::default();
         Ok(Self {
             address,
             tls: provider_tls(module),
@@ -322,12 +347,21 @@ impl TokenProvider {
             scope: either("sasl.oauthbearer.scope", "scope").ok(),
             encodes_client: get("sasl.oauthbearer.header.urlencode").is_some_and(|flag| flag == "true"),
             refresh: TokenRefresh::read(get),
+            timeouts: WebTimeouts {
+                connect: timeout("connect.timeout", usual.connect),
+                read: timeout("read.timeout", usual.read),
+            },
+            // The defaults here are for tools, whose properties have none.
+            backoff: (
+                time("retry.backoff").unwrap_or(Duration::from_millis(100)),
+                time("retry.backoff.max").unwrap_or(Duration::from_secs(10)),
+            ),
         })
     }
 }
 
 /// Returns the name of a class without Kafka's package. `None` if the key is not set.
-fn class(get: Setting<'_>, key: &str) -> Option<String> {
+fn class(get: Lookup<'_>, key: &str) -> Option<String> {
     get(key).map(|name| name.strip_prefix(PACKAGE).map_or(name.clone(), str::to_owned))
 }
 

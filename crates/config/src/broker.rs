@@ -5,34 +5,18 @@ use std::{path::Path, sync::Arc};
 use crate::{
     authorizer::AuthorizerConfig,
     cleaner::CleanerConfig,
+    controller::{ControllerConfig, DelegationTokens},
     cross,
     fields::{FromValue, fields},
     listeners::{Listeners, parse_server},
     placeholders::dynamic::Secrets,
+    reader::Reader,
     rule::Rule,
     sasl::SaslConfig,
     settings::{Layers, Overrides, Settings},
     topic::TopicConfig,
     value::Value,
 };
-
-const SETUP_TIMEOUT: &str = "socket.connection.setup.timeout.ms";
-
-/// The values that a configuration is read from, and the rules that they break.
-pub(crate) struct Reader<'a> {
-    pub(crate) layers: &'a Layers,
-    pub(crate) rules: Vec<Rule>,
-}
-
-impl Reader<'_> {
-    pub(crate) fn value(&self, key: &str) -> Option<Value> {
-        self.layers.value(key)
-    }
-
-    pub(crate) fn has_role(&self, role: &str) -> bool {
-        self.layers.list("process.roles").iter().any(|own| own == role)
-    }
-}
 
 fields! {
     /// The configuration of a process. Fields have the names and units of their keys.
@@ -55,6 +39,10 @@ fields! {
         sasl: SaslConfig = { SaslConfig::read(from) };
         /// `controller.quorum.*` and the metadata log.
         quorum: Quorum = { Quorum::read(from) };
+        /// Periodic work and quotas of the active controller.
+        controller: ControllerConfig = { ControllerConfig::read(from) };
+        /// `delegation.token.*`.
+        tokens: DelegationTokens = { DelegationTokens::read(from) };
         /// Log dirs.
         dirs: Dirs = { Dirs::read(from) };
         /// `log.cleaner.*`.
@@ -106,6 +94,7 @@ fields! {
         election_timeout_ms: i32 = "controller.quorum.election.timeout.ms";
         fetch_timeout_ms: i32 = "controller.quorum.fetch.timeout.ms";
         request_timeout_ms: i32 = "controller.quorum.request.timeout.ms";
+        retry_backoff_ms: u32 = "controller.quorum.retry.backoff.ms";
         fetch_max_bytes: i32 = "controller.quorum.fetch.max.bytes";
         fetch_snapshot_max_bytes: i32 = "controller.quorum.fetch.snapshot.max.bytes";
         auto_join: bool = "controller.quorum.auto.join.enable";
@@ -141,6 +130,7 @@ fields! {
         response_max_bytes: i32 = "replica.fetch.response.max.bytes";
         backoff_ms: i32 = "replica.fetch.backoff.ms";
         socket_timeout_ms: i32 = "replica.socket.timeout.ms";
+        receive_buffer_bytes: i32 = "replica.socket.receive.buffer.bytes";
     }
 }
 
@@ -159,6 +149,8 @@ fields! {
     QuotaWindow(from: Reader<'_>) {
         samples: usize = "quota.window.num";
         sample_seconds: i32 = "quota.window.size.seconds";
+        throttle_time_samples: usize = "metrics.num.samples";
+        throttle_time_sample_ms: i64 = "metrics.sample.window.ms";
     }
 }
 
@@ -250,9 +242,9 @@ fields! {
         };
         request_timeout_ms: u32 = "request.timeout.ms";
         /// `socket.connection.setup.timeout.ms`. `None` if it is not set and the broker chooses.
-        setup_timeout_ms: Option<i64> = {
-            from.layers.set_text(SETUP_TIMEOUT).map(|_| from.layers.number(SETUP_TIMEOUT))
-        };
+        setup_timeout_ms: Option<i64> = { from.number_if_set("socket.connection.setup.timeout.ms") };
+        /// `socket.connection.setup.timeout.max.ms`. `None` if it is not set and the timeout does not grow.
+        setup_timeout_max_ms: Option<i64> = { from.number_if_set("socket.connection.setup.timeout.max.ms") };
     }
 }
 
@@ -298,6 +290,7 @@ fields! {
         commit_timeout_ms: i32 = "offsets.commit.timeout.ms";
         retention_minutes: i32 = "offsets.retention.minutes";
         retention_check_interval_ms: i64 = "offsets.retention.check.interval.ms";
+        topic_compression_codec: i32 = "offsets.topic.compression.codec";
         topic_num_partitions: i32 = "offsets.topic.num.partitions";
         topic_replication_factor: i32 = "offsets.topic.replication.factor";
         topic_segment_bytes: i32 = "offsets.topic.segment.bytes";
@@ -309,6 +302,7 @@ fields! {
     TransactionsConfig(from: Reader<'_>) {
         max_timeout_ms: i32 = "transaction.max.timeout.ms";
         next_transaction_wait_ms: i32 = "add.partitions.to.txn.retry.backoff.max.ms";
+        retry_backoff_ms: u32 = "add.partitions.to.txn.retry.backoff.ms";
         id_expiration_ms: i32 = "transactional.id.expiration.ms";
         partition_verification: bool = "transaction.partition.verification.enable";
         state_log_num_partitions: i32 = "transaction.state.log.num.partitions";
@@ -330,11 +324,17 @@ impl BrokerConfig {
         if from.rules.is_empty() { Ok(config) } else { Err(from.rules) }
     }
 
+    /// Reads a configuration whose keys need not fit together, for tests and the simulation.
+    pub fn unchecked(settings: Settings) -> Self {
+        let layers = Layers::fixed_only(settings);
+        Self::read(&mut Reader { layers: &layers, rules: Vec::new() })
+    }
+
     /// Returns the configuration with new dynamic values (KIP-226). `cluster` has the values for all brokers,
     /// `broker` those for this broker. Returns the same `Arc` if the values have not changed.
     ///
-    /// The values were checked when they were set. See [`start_with`](Self::start_with) for values that do not
-    /// fit. As in Kafka, a listener keeps its address until the next start.
+    /// The values were checked when they were set. See [`start_with`](Self::start_with) for values that do
+    /// not fit. As in Kafka, a listener keeps its address until the next start.
     pub fn reconfigure(self: &Arc<Self>, cluster: &Overrides, broker: &Overrides) -> Arc<Self> {
         if self.layers.cluster == *cluster && self.layers.broker == *broker {
             return Arc::clone(self);
@@ -346,8 +346,8 @@ impl BrokerConfig {
 
     /// Returns the configuration for a start with dynamic values that were set earlier.
     ///
-    /// The file may have changed since. A value that no longer fits its key is ignored. If the listeners or their
-    /// logins break a rule now, they are those of `self`. [`broken`](Self::broken) has the reasons.
+    /// The file may have changed since. A value that no longer fits its key is ignored. If the listeners or
+    /// their logins break a rule now, they are those of `self`. [`broken`](Self::broken) has the reasons.
     ///
     /// Config providers read the secrets behind placeholders now, so callers check permissions first.
     ///
@@ -384,8 +384,7 @@ impl BrokerConfig {
 impl Default for BrokerConfig {
     /// Returns Kafka's defaults for a process without id, roles and listeners.
     fn default() -> Self {
-        let layers = Layers::fixed_only(Settings::default());
-        Self::read(&mut Reader { layers: &layers, rules: Vec::new() })
+        Self::unchecked(Settings::default())
     }
 }
 

@@ -1,6 +1,6 @@
 //! The typed configuration of log compaction.
 
-use crate::{broker::Reader, fields::fields};
+use crate::{fields::fields, reader::Reader};
 
 fields! {
     /// `log.cleaner.*`, except the defaults of topics. Sizes and rates are in bytes.

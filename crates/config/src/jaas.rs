@@ -11,6 +11,9 @@
 
 use std::{collections::BTreeMap, fmt};
 
+/// The key whose value is a login module.
+pub(crate) const JAAS: &str = "sasl.jaas.config";
+
 /// Text that log lines and errors must not show.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(pub String);

@@ -3,10 +3,10 @@
 //! Some properties restrict clients or peers. Ottla obeys such a property, or refuses to start.
 
 use crate::{
+    error::ConfigError,
     jaas::{LoginModule, Secret},
-    load::ConfigError,
     rule::Rule,
-    tls::StoreConfig,
+    tls::{StoreConfig, TlsConfig},
 };
 
 /// Variables from which Kafka's scripts or the JVM take options. Later ones override earlier ones.
@@ -26,12 +26,14 @@ const VARIABLES: &[&str] = &[
 /// Beginnings of options that name a file with more options.
 const OPTION_FILES: &[&str] = &["@", "-XX:VMOptionsFile="];
 
+const CHECK_REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
 const TRUST_STORE: &str = "javax.net.ssl.trustStore";
 const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 const ALLOWED_MODULES: &str = "org.apache.kafka.allowed.login.modules";
 const DISALLOWED_MODULES: &str = "org.apache.kafka.disallowed.login.modules";
 
-/// Beginnings of the names of Java's properties for security. Unknown properties with such a name are refused.
+/// Beginnings of the names of Java's properties for security. Unknown properties with such a name are
+/// refused.
 const GUARDED: &[&str] = &[
     "com.sun.net.ssl.",
     "com.sun.security.",
@@ -50,6 +52,7 @@ const GUARDED: &[&str] = &[
 
 /// Properties that Ottla obeys.
 const OBEYED: &[&str] = &[
+    CHECK_REVOCATION,
     "java.security.auth.login.config",
     "java.security.krb5.conf",
     TRUST_STORE,
@@ -61,7 +64,7 @@ const OBEYED: &[&str] = &[
 
 /// Beginnings of the names of properties that restrict nothing here, with any value.
 const HARMLESS: &[&str] = &[
-    // These only tune the check of revocation, which `checkRevocation` turns on.
+    // These choose where Java gets the state of revocation. Ottla has only the files of its own key.
     "com.sun.security.crl.",
     "com.sun.security.enableCRLDP",
     "com.sun.security.ocsp.",
@@ -85,9 +88,10 @@ const HARMLESS: &[&str] = &[
 
 /// The system properties in the environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Jvm {
+pub struct Jvm {
     /// `javax.net.ssl.trustStore`: the trust store for connections that have none of their own.
-    pub(crate) trust_store: Option<StoreConfig>,
+    trust_store: Option<StoreConfig>,
+    checks_revocation: bool,
     allowed_urls: Option<Vec<String>>,
     allowed_modules: Option<Vec<String>>,
     disallowed_modules: Vec<String>,
@@ -95,7 +99,7 @@ pub(crate) struct Jvm {
 
 impl Jvm {
     /// Reads the properties that Ottla obeys.
-    pub(crate) fn read(environment: &[(String, String)]) -> Self {
+    pub fn read(environment: &[(String, String)]) -> Self {
         let text = |name: &str| property(environment, name).map(str::to_owned);
         let list = |name: &str| {
             property(environment, name).map(|text| text.split(',').map(str::to_owned).collect::<Vec<_>>())
@@ -109,14 +113,31 @@ impl Jvm {
         });
         Self {
             trust_store,
+            checks_revocation: text(CHECK_REVOCATION).is_some_and(|flag| flag.eq_ignore_ascii_case("true")),
             allowed_urls: list(ALLOWED_URLS),
             allowed_modules: list(ALLOWED_MODULES),
             disallowed_modules: list(DISALLOWED_MODULES).unwrap_or_default(),
         }
     }
 
-    /// Refuses the URL of an identity provider if there is a list of allowed URLs without it.
+    /// Returns TLS settings that obey the properties: the default trust store, and the check of revocation.
+    pub fn apply(&self, tls: TlsConfig) -> TlsConfig {
+        let javas = self.trust_store.clone().filter(|_| !tls.trust_store.is_set());
+        let trust_store = javas.unwrap_or(tls.trust_store);
+        TlsConfig { trust_store, demands_revocation_lists: self.checks_revocation, ..tls }
+    }
+
+    /// Refuses the URL of an identity provider if there is a list of allowed URLs without it, or if Java
+    /// would check its certificate for revocation.
     pub(crate) fn check_url(&self, place: &str, key: &'static str, url: &str) -> Result<(), Rule> {
+        if self.checks_revocation && url.to_lowercase().starts_with("https:") {
+            let problem = format!("{place}: Ottla cannot obey -D{CHECK_REVOCATION} for identity providers");
+            return Err(Rule::new(
+                key,
+                problem,
+                "remove that property. ottla.ssl.crl.location works without it",
+            ));
+        }
         let is_listed = |urls: &Vec<String>| urls.iter().any(|allowed| allowed == url || allowed == "*");
         if self.allowed_urls.as_ref().is_none_or(is_listed) {
             return Ok(());
@@ -159,8 +180,8 @@ pub(crate) fn property<'a>(environment: &'a [(String, String)], name: &str) -> O
     named.map(|(_, value)| value).last()
 }
 
-/// Returns an error for each option that restricts something and is not obeyed. Errors have no values, because
-/// these may be passwords.
+/// Returns an error for each option that restricts something and is not obeyed. Errors have no values,
+/// because these may be passwords.
 pub(crate) fn refusals(environment: &[(String, String)]) -> Vec<ConfigError> {
     let refusal = |(variable, option): (&str, &str)| {
         let (shown, problem, remedy) = match OPTION_FILES.iter().find(|begin| option.starts_with(**begin)) {
@@ -190,10 +211,6 @@ fn remedy(name: &str, value: &str) -> Option<&'static str> {
     }
     let is = |words: &[&str]| words.iter().any(|word| value.eq_ignore_ascii_case(word));
     let (is_harmless, remedy) = match name {
-        "com.sun.net.ssl.checkRevocation" => (
-            is(&["false"]),
-            "remove it if you can do without revocation, and deny the users of revoked certificates with ACLs",
-        ),
         "javax.net.ssl.trustStoreType" => {
             (is(&["", "JKS", "JCEKS", "PKCS12"]), "convert the trust store to PKCS12")
         }

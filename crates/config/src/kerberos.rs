@@ -1,6 +1,6 @@
 //! Kerberos (GSSAPI): the keytab of this node, and the rules for user names. The keys are `sasl.kerberos.*`.
 
-use crate::{jaas::LoginModule, rule::Rule, sasl::Setting};
+use crate::{jaas::LoginModule, lookup::Lookup, rule::Rule};
 
 const SERVICE: &str = "sasl.kerberos.service.name";
 const RULES: &str = "sasl.kerberos.principal.to.local.rules";
@@ -43,7 +43,7 @@ impl KerberosIdentity {
 
 impl KerberosRules {
     /// Reads the settings of a listener.
-    pub(crate) fn read(module: &LoginModule, get: Setting<'_>) -> Self {
+    pub(crate) fn read(module: &LoginModule, get: Lookup<'_>) -> Self {
         let rules = get(RULES).unwrap_or("DEFAULT".into());
         let rules = rules.split(',').map(str::trim).filter(|rule| !rule.is_empty()).map(str::to_owned);
         Self { identity: KerberosIdentity::read(module), local_rules: rules.collect() }
@@ -52,7 +52,7 @@ impl KerberosRules {
 
 impl KerberosLogin {
     /// Reads the login of this node or of a tool.
-    pub(crate) fn read(place: &str, module: &LoginModule, get: Setting<'_>) -> Result<Self, Rule> {
+    pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, Rule> {
         let (key, option) = (get(SERVICE), module.option("serviceName").map(str::to_owned));
         if let (Some(key), Some(option)) = (&key, &option)
             && key != option

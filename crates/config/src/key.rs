@@ -140,9 +140,8 @@ pub enum Status {
     Implemented,
     /// The value tunes a part of Kafka that Ottla does not have. The description says why.
     Needless,
-    /// Ottla has a value of its own, which the description states. Ignoring the key is safe.
-    Fixed,
-    /// Ottla cannot obey the key, and ignoring it is unsafe. Only the default and Kafka's own classes are valid.
+    /// Ottla cannot obey the key, and ignoring it is unsafe. Only the default and Kafka's own classes are
+    /// valid.
     Refused,
     /// The value is checked, stored and shown, but has no effect yet. An open issue has its feature.
     Accepted,

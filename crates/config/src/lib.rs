@@ -18,9 +18,11 @@ mod bearer;
 mod broker;
 mod cleaner;
 mod client_metrics;
+mod controller;
 mod cross;
 mod describe;
 pub mod environment;
+mod error;
 mod fields;
 mod jaas;
 mod jvm;
@@ -31,10 +33,13 @@ mod load;
 mod location;
 mod log_levels;
 mod login;
+mod lookup;
+mod mechanism;
 mod pattern;
 mod placeholders;
 pub mod properties;
 mod provider;
+mod reader;
 mod reconfigure;
 mod refused;
 mod rule;
@@ -48,37 +53,44 @@ mod validate;
 mod value;
 
 pub use authorizer::AuthorizerConfig;
-pub use bearer::{BearerLogin, BearerRules, Claim, KeySource, TokenProvider, TokenRefresh, TokenSource};
+pub use bearer::{
+    BearerLogin, BearerRules, Claim, KeySource, TokenProvider, TokenRefresh, TokenSource, WebTimeouts,
+};
 pub use broker::{
     AcksAllFsync, BrokerConfig, ConnectionLimits, Dirs, GroupLimits, NewTopics, OffsetsConfig, Quorum,
     ReplicaFetch, ReplicationThrottle, Sockets, Voter, WriteMode,
 };
 pub use cleaner::CleanerConfig;
 pub use client_metrics::{ClientCondition, ClientProperty, Subscription};
+pub use controller::{ControllerConfig, DelegationTokens};
 pub use describe::{
     ConfigEntry, ConfigSource, ConfigSynonym, describe_broker, describe_broker_default,
     describe_client_metrics, describe_group, describe_topic,
 };
+pub use error::{ConfigError, ConfigErrors};
 pub use jaas::{LoginContexts, LoginModule, Secret, parse_file as parse_login_file};
+pub use jvm::Jvm;
 pub use kerberos::{KerberosIdentity, KerberosLogin, KerberosRules};
 pub use key::{DefaultValue, Importance, Key, Kind, Range, Scope, Status, Update};
 pub use listeners::{Endpoint, Listener, Listeners, SecurityProtocol};
-pub use load::{ConfigError, ConfigErrors, FileText, Inputs, Loaded, load};
+pub use load::{FileText, Inputs, Loaded, load};
 pub use location::{Location, WebAddress};
 pub use log_levels::{LogLevel, LogLevels, ROOT_LOGGER};
 pub use login::{PasswordLogin, SaslLogin};
+pub use lookup::Lookup;
+pub use mechanism::SaslMechanism;
 pub use pattern::Pattern;
 pub use placeholders::ReadFile;
 pub use reconfigure::validate_broker_change;
-pub use refused::check_inherited;
+pub use refused::{check_inherited, is_tiered};
 pub use rule::Rule;
-pub use sasl::{SaslConfig, SaslListener, SaslMechanism, SaslRules, Setting as SaslSetting};
+pub use sasl::{SaslConfig, SaslListener, SaslRules};
 pub use settings::{Layers, Origin, Overrides, Setting, Settings};
 pub use synonyms::{of_broker_key, of_topic_key};
-pub use tls::{ClientAuth, StoreConfig, TlsConfig};
+pub use tls::{ClientAuth, REVOCATION_LISTS, StoreConfig, TlsConfig};
 pub use topic::{ThrottledReplicas, TopicConfig};
 pub use validate::{
     BrokerResource, validate_broker_override, validate_broker_overrides, validate_group_overrides,
     validate_topic_override, validate_topic_overrides,
 };
-pub use value::Value;
+pub use value::{Value, java_trim};

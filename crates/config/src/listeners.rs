@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{broker::Reader, rule::Rule, settings::Layers};
+use crate::{reader::Reader, rule::Rule, settings::Layers};
 
 /// The security protocols of listeners, in the order of their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -233,8 +233,8 @@ fn read_protocols(
     let mut names = controllers.iter().chain(endpoints.iter().map(|endpoint| &endpoint.name));
     let is_secure = names.any(|name| ["SSL", "SASL_PLAINTEXT", "SASL_SSL"].contains(&name.as_str()));
     if layers.set_text(KEY).is_none() && !is_secure {
-        // As in Kafka, the default map makes all listeners of controllers plaintext, unless a listener is named after
-        // a protocol with encryption or authentication.
+        // As in Kafka, the default map makes all listeners of controllers plaintext, unless a listener is
+        // named after a protocol with encryption or authentication.
         let unmapped = controllers.iter().filter(|name| protocols.iter().all(|(known, _)| known != *name));
         let added: Vec<_> = unmapped.map(|name| (name.clone(), SecurityProtocol::Plaintext)).collect();
         protocols.extend(added);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use crate::{
     broker::BrokerConfig,
     environment,
+    error::{ConfigError, ConfigErrors},
     jaas::parse_file,
     jvm::{self, Jvm},
     key::{Key, Kind},
     placeholders::{self, ReadFile, Sources},
     properties,
     provider::{self, Flat},
-    rule::Rule,
     settings::{Layers, Origin, Setting, Settings},
     table,
     value::Value,
@@ -50,85 +50,6 @@ pub struct Loaded {
     pub broker: BrokerConfig,
     /// Warnings about keys without effect and about unsigned tokens, one line each.
     pub warnings: Vec<String>,
-}
-
-/// An error in a configuration.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigError {
-    /// A line of the file is not properties syntax.
-    #[error(
-        "{path}:{line}: \\u must be followed by four hexadecimal digits; write \\\\u for a backslash and a u"
-    )]
-    Escape {
-        /// The file.
-        path: String,
-        /// The line, from 1.
-        line: usize,
-    },
-    /// The login file (`java.security.auth.login.config`) is malformed.
-    #[error("{path}: {problem}; write CONTEXT {{ CLASS required NAME=\"VALUE\"; }};")]
-    LoginFile {
-        /// The file.
-        path: String,
-        /// Description of the first mistake.
-        problem: String,
-    },
-    /// An argument of `--override` is not `key=value`.
-    #[error("--override {0}: expected key=value, for example --override log.dirs=/var/lib/ottla")]
-    Argument(String),
-    /// One value does not fit its key.
-    #[error("{origin}: {key}=\"{value}\": {problem}; {remedy}")]
-    Value {
-        /// The key.
-        key: String,
-        /// The value as it was set. Passwords are hidden.
-        value: String,
-        /// The place where the value was set.
-        origin: Origin,
-        /// Kafka's message.
-        problem: String,
-        /// Advice for the operator.
-        remedy: String,
-    },
-    /// Keys contradict each other, or a required key is missing.
-    #[error("{place}: {problem}; {remedy}", problem = .problem.trim_end_matches('.'))]
-    Rule {
-        /// Origin, name and value of the key to change. Only the name if the key was not set.
-        place: String,
-        /// Kafka's message.
-        problem: String,
-        /// Advice for the operator.
-        remedy: String,
-    },
-}
-
-/// All errors of a configuration, one line each.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
-pub struct ConfigErrors(pub Vec<ConfigError>);
-
-impl ConfigErrors {
-    /// Adds to each broken rule the place where its key was set.
-    pub fn of_rules(rules: Vec<Rule>, settings: &Settings) -> Self {
-        let place = |key: &str| match settings.get(key) {
-            Some(setting) if is_password(key) => format!("{}: {key}=\"[hidden]\"", setting.origin),
-            Some(setting) if key.split('.').next_back() == Some("url") => {
-                format!("{}: {key}=\"{}\"", setting.origin, crate::Location::without_password(&setting.text))
-            }
-            Some(setting) => format!("{}: {key}=\"{}\"", setting.origin, setting.text),
-            None => key.to_owned(),
-        };
-        let error = |rule: Rule| ConfigError::Rule {
-            place: place(rule.key),
-            problem: rule.problem,
-            remedy: rule.remedy,
-        };
-        Self(rules.into_iter().map(error).collect())
-    }
-}
-
-fn is_password(key: &str) -> bool {
-    table::find_broker(key).is_some_and(|key| key.kind == Kind::Password)
 }
 
 /// Loads and checks a configuration.
@@ -195,7 +116,7 @@ fn read_arguments(overrides: &[String], into: &mut Flat) -> Result<(), ConfigErr
         let (key, value) = argument
             .split_once('=')
             .filter(|(key, _)| !key.trim().is_empty())
-            .ok_or_else(|| ConfigErrors(vec![ConfigError::Argument(argument.clone())]))?;
+            .ok_or_else(|| ConfigErrors(vec![ConfigError::Argument(key_part(argument))]))?;
         into.set(key.trim(), value.trim(), Origin::Argument);
     }
     Ok(())
@@ -315,6 +236,12 @@ fn in_unit(key: &Key, text: &str) -> Option<String> {
 
 mod warnings;
 mod zero;
+
+/// Returns the start of an argument that can be a key. The rest may be a password.
+fn key_part(argument: &str) -> String {
+    let key = argument.split(|c: char| !c.is_alphanumeric() && !"._-".contains(c)).next().unwrap_or_default();
+    if key == argument { key.to_owned() } else { format!("{key}...") }
+}
 
 #[cfg(test)]
 mod safety_tests;

@@ -2,10 +2,11 @@
 
 use crate::{
     bearer::BearerLogin,
-    jaas::{LoginModule, Secret, parse_module},
+    jaas::{JAAS, LoginModule, Secret, parse_module},
     kerberos::KerberosLogin,
+    lookup::Lookup,
+    mechanism::{SaslMechanism, known_names},
     rule::Rule,
-    sasl::{JAAS, SaslMechanism, Setting, known_names},
 };
 
 /// Login at other nodes.
@@ -49,12 +50,12 @@ impl SaslLogin {
         }
     }
 
-    /// Reads the login of a client. `get` returns its properties, of which `sasl.mechanism` and `sasl.jaas.config`
-    /// are the most important ones.
+    /// Reads the login of a client. `get` returns its properties, of which `sasl.mechanism` and
+    /// `sasl.jaas.config` are the most important ones.
     ///
     /// # Errors
     /// The setting that cannot be used, and the remedy.
-    pub fn of_client(get: Setting<'_>) -> Result<Self, String> {
+    pub fn of_client(get: Lookup<'_>) -> Result<Self, String> {
         let name = get("sasl.mechanism").unwrap_or("GSSAPI".into());
         let mechanism = SaslMechanism::named(&name).ok_or_else(|| {
             let known = known_names();
@@ -84,7 +85,7 @@ impl SaslLogin {
         mechanism: SaslMechanism,
         place: &str,
         module: &LoginModule,
-        get: Setting<'_>,
+        get: Lookup<'_>,
     ) -> Result<Self, Rule> {
         Ok(match mechanism {
             SaslMechanism::OauthBearer => Self::Bearer(BearerLogin::read(place, module, get)?),

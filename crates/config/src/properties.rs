@@ -1,6 +1,6 @@
 //! The syntax of Java's `.properties` files, as `java.util.Properties.load` reads it.
 
-use std::{borrow::Cow, iter::Peekable, str::Chars};
+use std::{iter::Peekable, str::Chars};
 
 /// A key with its value and line number.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,12 +21,11 @@ pub struct BadEscape {
     pub line: usize,
 }
 
-/// Decodes a file as UTF-8. Invalid UTF-8 is decoded as Latin-1, which is what Java expects.
-pub fn decode(bytes: &[u8]) -> Cow<'_, str> {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Cow::Borrowed(text),
-        Err(_) => Cow::Owned(bytes.iter().map(|byte| char::from(*byte)).collect()),
-    }
+/// Decodes a file as ISO 8859-1, as Kafka does. A letter in UTF-8 becomes several characters.
+///
+/// UTF-8 would change the passwords, user names and paths in a file that Kafka has used.
+pub fn decode(bytes: &[u8]) -> String {
+    bytes.iter().copied().map(char::from).collect()
 }
 
 /// Parses the text of a file. If a key occurs more than once, the last value counts.
@@ -183,8 +182,8 @@ mod tests {
     }
 
     #[test]
-    fn decodes_utf8_and_latin1() {
-        assert_eq!(decode("é".as_bytes()), "é");
+    fn decodes_each_byte_as_one_character() {
+        assert_eq!(decode("é".as_bytes()), "Ã©");
         assert_eq!(decode(b"\xe9"), "é");
     }
 

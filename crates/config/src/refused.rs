@@ -62,8 +62,13 @@ pub(crate) fn rules(layers: &Layers) -> Vec<Rule> {
     layers.set_names().filter_map(rule).collect()
 }
 
-/// Checks the dynamic values that Kafka has left in the metadata, before a broker serves clients. `layers` has
-/// those of the broker. `topics` has the name and the values of each topic.
+/// True if a topic with these values uses tiered storage. Only Kafka's controllers accept such a topic.
+pub fn is_tiered(values: &Overrides) -> bool {
+    values.get("remote.storage.enable").is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+}
+
+/// Checks the dynamic values that Kafka has left in the metadata, before a broker serves clients. `layers`
+/// has those of the broker. `topics` has the name and the values of each topic.
 ///
 /// # Errors
 /// The first value that Ottla can neither obey nor ignore, with the remedy.
@@ -75,8 +80,7 @@ pub fn check_inherited<'a>(
         let (key, problem) = (rule.key, rule.problem.trim_end_matches('.'));
         return Err(format!("The dynamic value of {key} is refused: {problem}. Delete it while Kafka runs"));
     }
-    let is_true = |text: &str| text.trim().eq_ignore_ascii_case("true");
-    match topics.find(|(_, values)| values.get("remote.storage.enable").is_some_and(|text| is_true(text))) {
+    match topics.find(|(_, values)| is_tiered(values)) {
         Some((topic, _)) => Err(format!(
             "Topic {topic} has remote.storage.enable=true. {WITHOUT_TIERING}. \
              Turn tiering off for all topics while Kafka runs"

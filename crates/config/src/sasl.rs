@@ -7,12 +7,13 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     bearer::{BearerRules, KEYS_URL, SERVER_HANDLER, TOKEN_URL, TokenSource},
-    broker::Reader,
-    jaas::{LoginModule, Secret, parse_module},
+    jaas::{JAAS, LoginModule, Secret, parse_module},
     kerberos::KerberosRules,
     listeners::Listeners,
     login::SaslLogin,
+    mechanism::{SaslMechanism, known_names},
     placeholders::dynamic::is_password_option,
+    reader::Reader,
     rule::Rule,
     settings::Layers,
     table,
@@ -20,66 +21,8 @@ use crate::{
 };
 
 const ENABLED: &str = "sasl.enabled.mechanisms";
-pub(crate) const JAAS: &str = "sasl.jaas.config";
 const BETWEEN_BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
 const TO_CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
-
-/// Returns the text of a setting. `None` if it is not set, or empty.
-pub type Setting<'a> = &'a dyn Fn(&str) -> Option<String>;
-
-/// A SASL mechanism.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum SaslMechanism {
-    /// User name and password in plain text (RFC 4616).
-    Plain,
-    /// A proof of the password, with SHA-256 (RFC 5802, RFC 7677).
-    ScramSha256,
-    /// A proof of the password, with SHA-512.
-    ScramSha512,
-    /// A token of an identity provider (RFC 7628).
-    OauthBearer,
-    /// A Kerberos ticket (RFC 4752).
-    Gssapi,
-}
-
-impl SaslMechanism {
-    /// All mechanisms that this version supports.
-    pub const ALL: [Self; 5] =
-        [Self::Plain, Self::ScramSha256, Self::ScramSha512, Self::OauthBearer, Self::Gssapi];
-
-    /// Returns the registered name, such as `SCRAM-SHA-256`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Plain => "PLAIN",
-            Self::ScramSha256 => "SCRAM-SHA-256",
-            Self::ScramSha512 => "SCRAM-SHA-512",
-            Self::OauthBearer => "OAUTHBEARER",
-            Self::Gssapi => "GSSAPI",
-        }
-    }
-
-    /// True if clients have a user name and a password.
-    pub fn has_password(self) -> bool {
-        matches!(self, Self::Plain | Self::ScramSha256 | Self::ScramSha512)
-    }
-
-    /// Returns the mechanism with this name. Upper and lower case differ, as in Kafka.
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
-    }
-
-    /// Returns the Java class whose options have the users and the login.
-    pub(crate) fn login_module(self) -> &'static str {
-        match self {
-            Self::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",
-            Self::ScramSha256 | Self::ScramSha512 => {
-                "org.apache.kafka.common.security.scram.ScramLoginModule"
-            }
-            Self::OauthBearer => "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",
-            Self::Gssapi => "com.sun.security.auth.module.Krb5LoginModule",
-        }
-    }
-}
 
 /// SASL settings of a process.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -113,8 +56,8 @@ impl SaslListener {
 pub struct SaslRules {
     /// The mechanism.
     pub mechanism: SaslMechanism,
-    /// Passwords by user name. PLAIN has all users here. SCRAM only has the user as which this node connects to
-    /// other nodes. This user counts until the node has the cluster's metadata.
+    /// Passwords by user name. PLAIN has all users here. SCRAM only has the user as which this node connects
+    /// to other nodes. This user counts until the node has the cluster's metadata.
     pub users: BTreeMap<String, Secret>,
     /// `connections.max.reauth.ms`: after this time, clients must authenticate again. 0 or less for no limit.
     pub max_reauth_ms: i64,
@@ -125,6 +68,21 @@ pub struct SaslRules {
 }
 
 impl SaslConfig {
+    /// Returns a warning for each listener that accepts unsigned OAuth tokens.
+    pub fn warnings(&self) -> Vec<String> {
+        let is_open = |rules: &SaslRules| rules.bearer.as_ref().is_some_and(|bearer| bearer.keys.is_none());
+        let open = self.listeners.iter().filter(|(_, listener)| listener.mechanisms.iter().any(is_open));
+        let warning = |name: &str| {
+            format!(
+                "listener {name} accepts unsigned OAuth tokens, so everyone can log in as any user. To check \
+                 signatures, set {} to \
+                 org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
+                prefixed(name, SaslMechanism::OauthBearer.name(), SERVER_HANDLER)
+            )
+        };
+        open.map(|(name, _)| warning(name)).collect()
+    }
+
     pub(crate) fn read(from: &mut Reader<'_>) -> Self {
         // The configuration reads the listeners, too, and reports their errors.
         let listeners = Listeners::read(&mut Reader { layers: from.layers, rules: Vec::new() });
@@ -240,10 +198,6 @@ fn supported(listener: &str, name: &str, key: &'static str) -> Result<SaslMechan
             format!("set {setting} to {}", known_names()),
         )
     })
-}
-
-pub(crate) fn known_names() -> String {
-    SaslMechanism::ALL.map(SaslMechanism::name).join(", ")
 }
 
 /// Returns the passwords of an option list with `user_NAME="PASSWORD"`.

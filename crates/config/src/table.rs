@@ -29,7 +29,6 @@ pub use removed::removed;
 macro_rules! keys {
     (@status done) => { crate::key::Status::Implemented };
     (@status needless) => { crate::key::Status::Needless };
-    (@status fixed) => { crate::key::Status::Fixed };
     (@status refused) => { crate::key::Status::Refused };
     (@status accepted) => { crate::key::Status::Accepted };
     (@default required) => { crate::key::DefaultValue::Required };
@@ -182,22 +181,28 @@ mod tests {
 
     #[test]
     fn postpones_only_keys_of_open_features() {
-        let groups = ["group.consumer.", "group.streams.", "group.coordinator.rebalance.protocols"];
-        let share_groups = ["group.share.", "share.coordinator.", "errors.deadletterqueue."];
-        let tiering = ["remote.", "log.remote.", "local.", "log.local.", "follower.fetch.last.tiered."];
-        for key in all().filter(|key| key.status == Status::Accepted) {
-            let mut open = groups.iter().chain(&share_groups).chain(&tiering);
+        // Remove a feature's line when the feature works.
+        let features: [&[&str]; 3] = [
+            &["group.consumer.", "consumer.", "group.streams.", "streams.", "group.coordinator.rebalance."],
+            &["group.share.", "share.", "errors.deadletterqueue."],
+            &["remote.", "log.remote.", "local.", "log.local.", "follower.fetch.last.tiered."],
+        ];
+        let prefixes = features.concat();
+        let postponed = || all().filter(|key| key.status == Status::Accepted).map(|key| key.name);
+        for name in postponed() {
             assert!(
-                key.scope == Scope::Group || open.any(|begin| key.name.starts_with(begin)),
-                "{}",
-                key.name
+                prefixes.iter().any(|prefix| name.starts_with(prefix)),
+                "{name} is of no missing feature"
             );
+        }
+        for prefix in prefixes {
+            assert!(postponed().any(|name| name.starts_with(prefix)), "all keys with {prefix} work now");
         }
     }
 
     #[test]
     fn says_why_a_key_has_no_effect() {
-        for key in all().filter(|key| matches!(key.status, Status::Needless | Status::Fixed)) {
+        for key in all().filter(|key| key.status == Status::Needless) {
             assert!(key.doc.contains(". Ottla"), "{}", key.name);
         }
     }

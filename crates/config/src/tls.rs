@@ -2,6 +2,9 @@
 
 use crate::{SecurityProtocol, key::Scope, settings::Layers, table, value::Value};
 
+/// The key that names the files with revocation lists.
+pub const REVOCATION_LISTS: &str = "ottla.ssl.crl.location";
+
 /// Place and format of a key store or a trust store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreConfig {
@@ -34,7 +37,8 @@ impl StoreConfig {
     fn read(certificates: &str, get: impl Fn(&str) -> Option<String>) -> Self {
         let text = |end| get(end).filter(|text| !text.is_empty());
         let (format, location) = (text("type").unwrap_or("JKS".into()).to_uppercase(), text("location"));
-        // The password of a file may be empty. Without such a file, an empty value means that there is no password.
+        // The password of a file may be empty. Without such a file, an empty value means that there is no
+        // password.
         let password = if location.is_some() && format != "PEM" { get("password") } else { text("password") };
         Self { format, location, password, certificates: text(certificates) }
     }
@@ -63,6 +67,10 @@ pub struct TlsConfig {
     pub key_password: Option<String>,
     /// The store with the trusted certificates.
     pub trust_store: StoreConfig,
+    /// `ottla.ssl.crl.location`: paths of files with revocation lists. Empty if revocation is not checked.
+    pub revocation_lists: Vec<String>,
+    /// True if Java's option `checkRevocation` is on. Settings without revocation lists are refused then.
+    pub demands_revocation_lists: bool,
     /// `ssl.client.auth`.
     pub client_auth: ClientAuth,
     /// `ssl.enabled.protocols`, such as `TLSv1.3`.
@@ -114,13 +122,13 @@ impl TlsConfig {
             Some("requested") => ClientAuth::Requested,
             _ => ClientAuth::None,
         };
-        let own_trust = revealed(StoreConfig::of_trust(whole));
-        let javas_trust = layers.fixed.jvm.trust_store.clone().filter(|_| !own_trust.is_set());
-        Self {
+        layers.fixed.jvm.apply(Self {
             key_store: revealed(StoreConfig::of_keys(whole)),
             key: secret("ssl.keystore.key"),
             key_password: secret("ssl.key.password"),
-            trust_store: javas_trust.unwrap_or(own_trust),
+            trust_store: revealed(StoreConfig::of_trust(whole)),
+            revocation_lists: list(REVOCATION_LISTS),
+            demands_revocation_lists: false,
             client_auth,
             protocols: list("ssl.enabled.protocols"),
             cipher_suites: list("ssl.cipher.suites"),
@@ -129,7 +137,7 @@ impl TlsConfig {
             allow_dn_changes: flag("ssl.allow.dn.changes"),
             allow_san_changes: flag("ssl.allow.san.changes"),
             kernel_may_encrypt: layers.value("ottla.ssl.kernel.enable") == Some(Value::Boolean(true)),
-        }
+        })
     }
 }
 
@@ -154,10 +162,13 @@ mod tests {
             ("listener.name.internal.ssl.keystore.location", "/own"),
             ("listener.name.internal.ssl.endpoint.identification.algorithm", ""),
             ("listener.name.other.ssl.truststore.location", "/other"),
+            ("ottla.ssl.crl.location", "/all"),
+            ("listener.name.internal.ottla.ssl.crl.location", "/root, /issuer"),
         ];
         let tls = config(SecurityProtocol::Ssl, &pairs);
         assert_eq!(tls.key_store.location.as_deref(), Some("/own"));
         assert_eq!(tls.trust_store.location.as_deref(), Some("/trust"));
+        assert_eq!(tls.revocation_lists, ["/root", "/issuer"]);
         assert!(!tls.checks_host_names);
         assert_eq!(tls.protocols, ["TLSv1.2", "TLSv1.3"]);
     }

@@ -37,7 +37,7 @@ fn invalid(key: &Key, value: impl fmt::Display, problem: impl fmt::Display) -> S
 }
 
 /// Trims as Java does, which also removes all control characters below the space.
-pub(crate) fn java_trim(text: &str) -> &str {
+pub fn java_trim(text: &str) -> &str {
     text.trim_matches(|c| c <= ' ')
 }
 

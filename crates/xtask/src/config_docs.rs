@@ -43,11 +43,10 @@ The column **Effect** says if a key works:
 
 - *yes*: the key works as in Kafka.
 - *needless*: the key tunes a part of Kafka that Ottla does not have. Its meaning says why.
-- *fixed*: Ottla has a value of its own, which the meaning states.
 - *refused*: ignoring the key is unsafe. Ottla accepts only the default, or Kafka's own Java class.
 - *not yet*: the key belongs to consumer, Streams or share groups, or to tiered storage. These features are missing.
 
-Keys without an effect are checked, stored and shown. A warning at the start names them. Needless and fixed keys with
+Keys without an effect are checked, stored and shown. A warning at the start names them. Needless keys with
 their default cause no warning.
 
 The column **Change** says if a key can be changed in a running cluster:
@@ -109,7 +108,6 @@ fn row(page: &mut String, key: &Key) {
     let effect = match key.status {
         Status::Implemented => "yes",
         Status::Needless => "needless",
-        Status::Fixed => "fixed",
         Status::Refused => "refused",
         Status::Accepted => "not yet",
     };

@@ -38,7 +38,6 @@ fn with_options(text: &str, options: &str) -> Result<Loaded, String> {
 #[test]
 fn refuses_java_options_that_restrict_something() {
     for option in [
-        "-Dcom.sun.net.ssl.checkRevocation=true",
         "\"-Djdk.tls.disabledAlgorithms=hunter2\"",
         "-Djdk.tls.allowLegacyResumption=false",
         "-Djdk.tls.client.protocols=TLSv1.3",
@@ -63,8 +62,22 @@ fn accepts_java_options_that_restrict_nothing() {
                    -Dcom.sun.management.jmxremote.ssl=true -Djavax.net.ssl.keyStorePassword=a -javaagent:/a.jar \
                    -Djava.security.egd=file:/dev/./urandom -Djdk.tls.client.protocols=TLSv1.2,TLSv1.3 \
                    -Djavax.net.ssl.trustStoreType=pkcs12 -Dorg.apache.kafka.automatic.config.providers=none";
-    let overridden = ("JAVA_TOOL_OPTIONS", "-Dcom.sun.net.ssl.checkRevocation=true");
+    let overridden = ("JAVA_TOOL_OPTIONS", "-Djavax.net.ssl.trustStoreType=PKCS11");
     assert_eq!(start("", &[("KAFKA_OPTS", options), overridden]).unwrap().warnings, Vec::<String>::new());
+}
+
+#[test]
+fn demands_revocation_lists_when_javas_option_is_on() {
+    let option = "-Dcom.sun.net.ssl.checkRevocation";
+    for (value, expected) in [("TRUE", true), ("false", false)] {
+        let layers = with_options("", &format!("{option}={value}")).unwrap().broker.layers;
+        assert_eq!(
+            TlsConfig::of_listener(&layers, "IN", SecurityProtocol::Ssl).demands_revocation_lists,
+            expected
+        );
+    }
+    let refused = with_options(&signed(), &format!("{option}=true")).map(drop).unwrap_err();
+    assert!(refused.contains("checkRevocation for identity providers"), "{refused}");
 }
 
 #[test]
@@ -86,6 +99,21 @@ fn uses_javas_trust_store_when_no_other_is_set() {
     let Some(SaslLogin::Bearer(login)) = sasl.to_brokers.as_deref() else { panic!("no token") };
     let TokenSource::Provider(provider) = &login.source else { panic!("no provider") };
     assert_eq!(provider.tls.trust_store, keys.tls.trust_store);
+}
+
+#[test]
+fn reads_timeouts_and_backoff_of_the_token_endpoint() {
+    let millis = |text: &str| {
+        let sasl = start(&format!("{}{text}", signed()), &[]).unwrap().broker.sasl;
+        let Some(SaslLogin::Bearer(login)) = sasl.to_brokers.as_deref() else { panic!("no token") };
+        let TokenSource::Provider(provider) = &login.source else { panic!("no provider") };
+        let (timeouts, backoff) = (provider.timeouts, provider.backoff);
+        [timeouts.connect, timeouts.read, backoff.0, backoff.1].map(|time| time.as_millis())
+    };
+    assert_eq!(millis("sasl.login.read.timeout.ms=0"), [10_000, 10_000, 100, 10_000]);
+    let all = "sasl.login.connect.timeout.ms=1\nsasl.login.read.timeout.ms=2\n\
+               sasl.login.retry.backoff.ms=3\nsasl.login.retry.backoff.max.ms=4";
+    assert_eq!(millis(all), [1, 2, 3, 4]);
 }
 
 #[test]

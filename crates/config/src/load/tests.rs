@@ -289,6 +289,9 @@ fn names_key_value_place_and_remedy_when_value_is_invalid() {
              write a whole number, at least 1 (default 1)",
         ]
     );
+    assert!(
+        bare(&[], &["ssl.key.password:secret"]).unwrap_err().starts_with("--override ssl.key.password...: ")
+    );
     assert_eq!(
         bare(&[], &["num.partitions"]).unwrap_err(),
         "--override num.partitions: expected key=value, for example --override log.dirs=/var/lib/ottla"

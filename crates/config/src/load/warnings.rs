@@ -1,7 +1,6 @@
 //! Warnings about a valid configuration: keys without an effect, and listeners that are open to everyone.
 
 use crate::{
-    bearer::SERVER_HANDLER,
     broker::BrokerConfig,
     key::{Scope, Status},
     placeholders,
@@ -21,7 +20,7 @@ pub(super) fn all(config: &BrokerConfig) -> Vec<String> {
         let problem = of_prefix(name, config).or_else(|| of_key(name, setting))?;
         Some(format!("{}: {problem}", setting.origin))
     });
-    of_keys.chain(unsigned_tokens(config)).collect()
+    of_keys.chain(config.sasl.warnings()).collect()
 }
 
 /// Finds a prefix that matches no listener. Kafka ignores such a key silently, even `ssl.client.auth`.
@@ -42,7 +41,7 @@ fn of_key(name: &str, setting: &Setting) -> Option<String> {
         return match key.status {
             Status::Implemented | Status::Refused => None,
             Status::Accepted => Some(format!("{name} is known but has no effect yet: {}", key.doc)),
-            Status::Needless | Status::Fixed => (Value::parse(key, &setting.text).ok() != default_of(key))
+            Status::Needless => (Value::parse(key, &setting.text).ok() != default_of(key))
                 .then(|| format!("{name} has no effect: {}", key.doc)),
         };
     }
@@ -52,19 +51,5 @@ fn of_key(name: &str, setting: &Setting) -> Option<String> {
     Some(match table::nearest(Scope::Broker, name) {
         Some(nearest) => format!("unknown key {name}, did you mean {nearest}?"),
         None => format!("unknown key {name} has no effect"),
-    })
-}
-
-fn unsigned_tokens(config: &BrokerConfig) -> impl Iterator<Item = String> {
-    let open = config.sasl.listeners.iter().filter(|(_, listener)| {
-        listener.mechanisms.iter().filter_map(|rules| rules.bearer.as_ref()).any(|rules| rules.keys.is_none())
-    });
-    open.map(|(name, _)| {
-        format!(
-            "listener {name} accepts unsigned OAuth tokens, so everyone can log in as any user. To check signatures, \
-             set listener.name.{}.oauthbearer.{SERVER_HANDLER} to \
-             org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
-            name.to_lowercase()
-        )
     })
 }

@@ -62,8 +62,8 @@ keys! { CLASSIC_GROUPS: Broker;
         "Interval between checks for expired offsets."
     done "offsets.retention.minutes": Int = "10080", AtLeast(1), High, ReadOnly;
         "Time that the offsets of an empty group are kept."
-    fixed "offsets.topic.compression.codec": Int = "0", Any, High, ReadOnly;
-        "Codec number of the batches of __consumer_offsets. Ottla writes them without compression."
+    done "offsets.topic.compression.codec": Int = "0", Between(0, 4), High, ReadOnly;
+        "Codec of the batches of __consumer_offsets: 0 for none, 1 for gzip, 2 for snappy, 3 for lz4, 4 for zstd."
     done "offsets.topic.num.partitions": Int = "50", AtLeast(1), High, ReadOnly;
         "Partitions of __consumer_offsets."
     done "offsets.topic.replication.factor": Short = "3", AtLeast(1), High, ReadOnly;

@@ -48,12 +48,12 @@ keys! { NETWORK: Broker;
         "Maximum number of partitions in a DescribeTopicPartitions response."
     needless "metric.reporters": List = "org.apache.kafka.common.metrics.JmxReporter", Any, Low, ClusterWide;
         "Java classes that report metrics. Ottla shows its metrics over HTTP instead."
-    fixed "metrics.num.samples": Int = "2", AtLeast(1), Low, ReadOnly;
-        "Samples kept to compute a metric. Ottla shows counters, and keeps two samples for throttle times."
+    done "metrics.num.samples": Int = "2", AtLeast(1), Low, ReadOnly;
+        "Samples kept for the metric of the average throttle time."
     needless "metrics.recording.level": String = "INFO", Any, Low, ReadOnly;
         "Lowest level of metrics that are recorded. Ottla records all its metrics."
-    fixed "metrics.sample.window.ms": Long = "30000", AtLeast(1), Low, ReadOnly;
-        "Length of a metrics sample. Ottla shows counters, and uses 30 seconds for throttle times."
+    done "metrics.sample.window.ms": Long = "30000", AtLeast(1), Low, ReadOnly;
+        "Length of a sample of the average throttle time."
     needless "num.io.threads": Int = "8", AtLeast(1), High, ClusterWide;
         "Kafka's threads that handle requests. Ottla has one thread per processor for all connections."
     needless "num.network.threads": Int = "3", AtLeast(1), High, ClusterWide;
@@ -70,8 +70,8 @@ keys! { NETWORK: Broker;
         "Timeout of the broker's own requests."
     done "security.inter.broker.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Medium, ReadOnly;
         "Security protocol of connections between brokers, if inter.broker.listener.name is not set."
-    fixed "socket.connection.setup.timeout.max.ms": Long = "30000", Any, Medium, ReadOnly;
-        "Longest time for an outbound connection to be set up. Ottla gives every attempt the time of socket.connection.setup.timeout.ms."
+    done "socket.connection.setup.timeout.max.ms": Long = "30000", Any, Medium, ReadOnly;
+        "The time to set up a connection doubles after each failure, up to this value. It does not grow unless this key is set."
     done "socket.connection.setup.timeout.ms": Long = "10000", Any, Medium, ReadOnly;
         "Time limit to set up a connection for requests to other nodes, except fetches and raft. If the key is not set, Ottla uses 2 seconds."
     done "socket.listen.backlog.size": Int = "50", AtLeast(1), Medium, ReadOnly;

@@ -20,6 +20,8 @@ keys! { OTTLA: Broker;
         "Reads verify stored bytes, unless this process wrote or verified them within this time; 0 verifies each read from a file."
     done "ottla.log.write.mode": String = "auto", OneOf(&["auto", "buffered", "dontcache"]), Medium, ReadOnly;
         "Write mode of segments: buffered keeps written pages in the page cache, dontcache drops them, auto suits the file system."
+    done "ottla.ssl.crl.location": List = "", Any, Medium, PerBroker;
+        "Files with certificate revocation lists, in PEM or DER. Clients and nodes are refused if a certificate is revoked, or if a CA has no current list."
     done "ottla.ssl.kernel.enable": Boolean = "true", Any, Low, ReadOnly;
         "Lets the kernel encrypt responses to consumers and followers if it can (kTLS), so that Fetch uses sendfile with TLS 1.3."
     done "ottla.tail.cache.bytes": Long = "33554432", AtLeast(0), Medium, ReadOnly;

@@ -42,8 +42,8 @@ keys! { QUORUM: Broker;
         "Time without contact to the leader after which a voter starts an election."
     done "controller.quorum.request.timeout.ms": Int = "2000", AtLeast(0), Medium, ReadOnly;
         "Timeout of the request by which a controller adds itself to the voters."
-    fixed "controller.quorum.retry.backoff.ms": Int = "20", AtLeast(0), Low, ReadOnly;
-        "Wait before a failed quorum request is sent again. Ottla begins with 20 ms."
+    done "controller.quorum.retry.backoff.ms": Int = "20", AtLeast(0), Low, ReadOnly;
+        "First wait before a broker repeats a failed fetch of the metadata log. The wait doubles, up to 500 ms."
     done "controller.quorum.voters": List = "", Any, High, ReadOnly;
         "The controllers of a static quorum, id@host:port."
     done "controller.quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly;
@@ -58,8 +58,8 @@ keys! { QUORUM: Broker;
         "Delay before deleted files of the metadata log are removed. Ottla does not have this aid for Kafka's tests."
     needless "internal.metadata.log.segment.bytes": Int = null, Any, Low, ReadOnly, internal;
         "Segment size of the metadata log, for tests. Ottla does not have this aid for Kafka's tests."
-    fixed "internal.metadata.max.batch.size.in.bytes": Int = "8388608", Any, Low, ReadOnly, internal;
-        "Largest batch of the metadata log. Ottla uses 8 MiB."
+    needless "internal.metadata.max.batch.size.in.bytes": Int = "8388608", Any, Low, ReadOnly, internal;
+        "Largest batch of the metadata log, for tests. Ottla does not have this aid for Kafka's tests."
     done "metadata.log.dir": String = null, Any, High, ReadOnly;
         "Directory of the metadata log; by default, the first of log.dirs."
     done "metadata.log.max.record.bytes.between.snapshots": Long = "20971520", AtLeast(1), High, ReadOnly;
@@ -70,8 +70,8 @@ keys! { QUORUM: Broker;
         "Size at which a segment of the metadata log is sealed."
     done "metadata.log.segment.ms": Long = "604800000", Any, High, ReadOnly;
         "Time after which a segment of the metadata log is sealed."
-    fixed "metadata.max.idle.interval.ms": Int = "500", AtLeast(0), Low, ReadOnly;
-        "Interval between empty records that an idle controller writes. Ottla writes none."
+    done "metadata.max.idle.interval.ms": Int = "500", AtLeast(0), Low, ReadOnly;
+        "Interval between empty metadata records, which keep the age of the last record low. None are written unless this key is set above 0."
     done "metadata.max.retention.bytes": Long = "104857600", Any, High, ReadOnly;
         "Bytes of metadata log and snapshots that are kept."
     done "metadata.max.retention.ms": Long = "604800000", Any, High, ReadOnly;
@@ -80,10 +80,10 @@ keys! { QUORUM: Broker;
         "Id of this process in the cluster."
     done "process.roles": List = required, ListOf(&["broker", "controller"]), High, ReadOnly;
         "Roles of this process: broker, controller or both."
-    fixed "server.max.startup.time.ms": Long = "9223372036854775807", AtLeast(0), Medium, ReadOnly, internal;
-        "Timeout of the start. Ottla limits only the registration: initial.broker.registration.timeout.ms."
-    fixed "unstable.api.versions.enable": Boolean = "false", Any, High, ReadOnly, internal;
-        "Offers request versions that are not final yet. Ottla serves only stable versions."
-    fixed "unstable.feature.versions.enable": Boolean = "false", Any, High, ReadOnly, internal;
-        "Allows feature levels that are not final yet. Ottla has only stable versions."
+    needless "server.max.startup.time.ms": Long = "9223372036854775807", AtLeast(0), Medium, ReadOnly, internal;
+        "Timeout of the start, for tests. Ottla does not have this aid for Kafka's tests."
+    needless "unstable.api.versions.enable": Boolean = "false", Any, High, ReadOnly, internal;
+        "Offers request versions that are not final yet, for tests. Ottla has no such versions."
+    needless "unstable.feature.versions.enable": Boolean = "false", Any, High, ReadOnly, internal;
+        "Allows feature levels that are not final yet, for tests. Ottla has no such levels."
 }

@@ -36,8 +36,8 @@ keys! { REPLICATION: Broker;
         "Minimum number of in-sync replicas for writes with acks=all."
     done "num.partitions": Int = "1", AtLeast(1), Medium, ReadOnly;
         "Partitions of topics that are created automatically or with -1 partitions."
-    fixed "num.replica.alter.log.dirs.threads": Int = null, Any, High, ReadOnly;
-        "Threads that move replicas between log directories. Ottla uses one thread for all moves, because they share one rate."
+    needless "num.replica.alter.log.dirs.threads": Int = null, Any, High, ReadOnly;
+        "Size of Kafka's pool of threads that move replicas between log directories. Ottla has no pool: one thread copies all moving replicas in turns."
     done "num.replica.fetchers": Int = "1", AtLeast(1), High, ClusterWide;
         "Fetcher tasks per leader that this broker follows."
     done "replica.fetch.backoff.ms": Int = "1000", AtLeast(0), Medium, ReadOnly;
@@ -56,8 +56,8 @@ keys! { REPLICATION: Broker;
         "Time after which a follower leaves the in-sync set if it has not caught up."
     done "replica.selector.class": String = null, OneOf(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]), Medium, ReadOnly;
         "Java class that chooses the replica for a consumer. By default, consumers read from the leader; with this class, from a replica in their rack (KIP-392)."
-    fixed "replica.socket.receive.buffer.bytes": Int = "65536", Any, High, ReadOnly;
-        "Receive buffer of a follower's socket. Ottla lets the kernel adapt the size."
+    done "replica.socket.receive.buffer.bytes": Int = "65536", Any, High, ReadOnly;
+        "Receive buffer of a follower's socket. With -1 or the default, the kernel adapts the size."
     done "replica.socket.timeout.ms": Int = "30000", Any, High, ReadOnly;
         "Socket timeout of a follower."
     done "replication.quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly;

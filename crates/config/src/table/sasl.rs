@@ -40,10 +40,10 @@ keys! { SASL: Broker;
         "OAuth: source of the broker's own token. Without a class, the broker creates unsigned tokens, which are for tests."
     refused "sasl.login.class": Class = null, Any, Medium, ReadOnly;
         "Java class that logs in."
-    fixed "sasl.login.connect.timeout.ms": Int = null, Any, Low, ReadOnly;
-        "OAuth: connect timeout to the identity provider. Ottla gives each request 10 seconds in all."
-    fixed "sasl.login.read.timeout.ms": Int = null, Any, Low, ReadOnly;
-        "OAuth: read timeout of the identity provider. Ottla gives each request 10 seconds in all."
+    done "sasl.login.connect.timeout.ms": Int = null, Any, Low, ReadOnly;
+        "OAuth: timeout of the connection to the token endpoint, with its TLS handshake. 10 seconds unless it is set above 0."
+    done "sasl.login.read.timeout.ms": Int = null, Any, Low, ReadOnly;
+        "OAuth: timeout of the token endpoint's response. 10 seconds unless it is set above 0."
     done "sasl.login.refresh.buffer.seconds": Short = "300", Any, Medium, PerBroker;
         "OAuth: minimum time between the refresh of a login and its expiry."
     done "sasl.login.refresh.min.period.seconds": Short = "60", Any, Medium, PerBroker;
@@ -52,10 +52,10 @@ keys! { SASL: Broker;
         "OAuth: share of a login's life after which it is refreshed."
     done "sasl.login.refresh.window.jitter": Double = "0.05", Any, Medium, PerBroker;
         "OAuth: random share of the refresh time."
-    fixed "sasl.login.retry.backoff.max.ms": Long = "10000", Any, Low, ReadOnly;
-        "OAuth: longest wait between login attempts. Ottla waits for one second."
-    fixed "sasl.login.retry.backoff.ms": Long = "100", Any, Low, ReadOnly;
-        "OAuth: first wait between login attempts. Ottla waits for one second."
+    done "sasl.login.retry.backoff.max.ms": Long = "10000", Any, Low, ReadOnly;
+        "OAuth: longest wait after a failed request for a token."
+    done "sasl.login.retry.backoff.ms": Long = "100", Any, Low, ReadOnly;
+        "OAuth: first wait after a failed request for a token. The wait doubles after each failure."
     done "sasl.mechanism.controller.protocol": String = "GSSAPI", Any, High, ReadOnly;
         "SASL mechanism of connections to controllers."
     done "sasl.mechanism.inter.broker.protocol": String = "GSSAPI", Any, Medium, PerBroker;

@@ -8,8 +8,8 @@ use super::keys;
 keys! { TRANSACTIONS: Broker;
     done "add.partitions.to.txn.retry.backoff.max.ms": Int = "100", AtLeast(0), High, ReadOnly;
         "Longest time that new partitions of a transaction wait until the previous transaction is complete."
-    fixed "add.partitions.to.txn.retry.backoff.ms": Int = "20", AtLeast(1), High, ReadOnly;
-        "Wait between Kafka's own retries of AddPartitionsToTxn. Ottla waits for 1 to 20 ms."
+    done "add.partitions.to.txn.retry.backoff.ms": Int = "20", AtLeast(1), High, ReadOnly;
+        "Longest wait between two attempts to add partitions while the previous transaction is not complete. The first wait is 1 ms."
     done "producer.id.expiration.check.interval.ms": Int = "600000", AtLeast(1), Low, ReadOnly, internal;
         "Interval between checks for idle producer ids."
     done "producer.id.expiration.ms": Int = "86400000", AtLeast(1), Low, ClusterWide;
@@ -34,8 +34,8 @@ keys! { TRANSACTIONS: Broker;
         "Replicas of __transaction_state."
     done "transaction.state.log.segment.bytes": Int = "104857600", AtLeast(1), High, ReadOnly;
         "Segment size of __transaction_state."
-    fixed "transaction.two.phase.commit.enable": Boolean = "false", Any, Low, ReadOnly;
-        "Allows transactions that take part in two-phase commit (KIP-939). Ottla has none. Clients need an unstable version of InitProducerId for them."
+    needless "transaction.two.phase.commit.enable": Boolean = "false", Any, Low, ReadOnly;
+        "Allows two-phase commit (KIP-939), which needs the unstable version 6 of InitProducerId. Ottla serves only stable versions, as Kafka does outside of tests."
     done "transactional.id.expiration.ms": Int = "604800000", AtLeast(1), High, ReadOnly;
         "Time after which an idle transactional id is removed."
 }
