@@ -1,5 +1,5 @@
 //! Writes the first inputs for the fuzzers to `corpus`: a body of every request and response in every
-//! version, headers, batches of every codec, logins, handshakes, key stores and settings.
+//! version, headers, batches of every codec, logins, handshakes, chains, key stores and settings.
 
 use std::{fs, path::Path};
 
@@ -79,11 +79,21 @@ fn main() -> std::io::Result<()> {
     // The start of a ClientHello, and two changes of a conversation.
     put("tls", "hello", &[1, 22, 3, 1, 0, 50, 1, 0, 0, 46, 3, 3])?;
     put("tls", "changes", &[4, 0, 9, 1, 2, 0, 0x80])?;
-    let certificates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../net/tests/certificates");
+    let certificates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../pki/tests/certificates");
     for (kind, name) in
         [(0, "server.pem"), (1, "encrypted.pem"), (2, "server.p12"), (2, "server.jks"), (2, "trust.p12")]
     {
         put("stores", name, &[&[kind], &fs::read(certificates.join(name))?[..]].concat())?;
+    }
+    for name in ["der.crl", "version1.crl", "partial.crl"] {
+        put("stores", name, &[&[128], &fs::read(certificates.join("cases").join(name))?[..]].concat())?;
+    }
+    // Each prepared chain without a change, and with one.
+    let chains = fs::read_to_string(certificates.join("cases/chains.pem"))?;
+    for (case, _) in (0..=u8::MAX).zip(chains.lines().filter(|line| line.starts_with("case "))) {
+        put("chain", &format!("case-{case}"), &[case])?;
+        let change: [u8; 6] = std::array::from_fn(|_| random() as u8);
+        put("chain", &format!("changed-{case}"), &[&[case], &change[..]].concat())?;
     }
     let module =
         "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"a\" password='b\\101';";

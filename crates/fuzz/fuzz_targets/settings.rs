@@ -1,11 +1,12 @@
-//! Fuzzes texts and names that decide who a client is. The first byte chooses the kind: login modules, login files, rules
-//! for names, or certificates.
+//! Fuzzes texts and names that decide who a client is. The first byte chooses the kind: login modules, login
+//! files, rules for names, or certificates.
 
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use ottla_config::{SaslLogin, parse_login_file};
-use ottla_security::{CertificateNames, KerberosNames, PrincipalRules, is_authority};
+use ottla_pki::{CertificateNames, is_ca};
+use ottla_security::{KerberosNames, PrincipalRules};
 
 /// Distinguished names of clients.
 const NAMES: [&str; 4] = ["", "CN=ann", "CN=ann\\,b,OU=Users+O=x,C=DE", "O=\u{e4}\u{1f600},CN="];
@@ -34,7 +35,7 @@ fuzz_target!(|data: &[u8]| {
             if let Some(names) = CertificateNames::read(rest) {
                 assert!(names.common_name.is_none() || !names.subject.is_empty());
             }
-            let _ = is_authority(rest);
+            let _ = is_ca(rest);
         }
     }
 });

@@ -1,5 +1,5 @@
-//! Fuzzes key stores and trust stores. The first byte chooses the format: a PEM text, or a file that is PEM, PKCS12 or JKS.
-//! The password is `secret`.
+//! Fuzzes key stores, trust stores and revocation lists. The first byte chooses the format: a PEM text, or a
+//! file that is PEM, PKCS12 or JKS. The password is `secret`. From 128 on, the file has revocation lists.
 
 #![no_main]
 
@@ -16,7 +16,13 @@ fuzz_target!(|data: &[u8]| {
     config.protocols = vec!["TLSv1.3".into()];
     config.key_password = secret();
     let path = temp_dir().join(format!("ottla-fuzz-{}", process::id()));
-    if kind % 3 == 0 {
+    if *kind >= 128 {
+        fs::write(&path, rest).expect("a writable directory");
+        config.revocation_lists = vec![path.to_str().expect("a text").to_owned()];
+        store.format = "PEM".into();
+        store.location =
+            Some(format!("{}/../pki/tests/certificates/cases/good.pem", env!("CARGO_MANIFEST_DIR")));
+    } else if kind % 3 == 0 {
         let text = String::from_utf8_lossy(rest).into_owned();
         store.format = "PEM".into();
         store.certificates = Some(text.clone());

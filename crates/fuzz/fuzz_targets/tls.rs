@@ -1,6 +1,6 @@
-//! Fuzzes TLS connections. If the first byte is odd, the rest arrives instead of a handshake. If it is even, the rest has
-//! changes of a correct conversation: positions of two bytes, and masks. The server must never decrypt other data than the
-//! client's.
+//! Fuzzes TLS connections. If the first byte is odd, the rest arrives instead of a handshake. If it is even,
+//! the rest has changes of a correct conversation: positions of two bytes, and masks. The server must never
+//! decrypt other data than the client's.
 
 #![no_main]
 
@@ -16,7 +16,7 @@ const DATA: &[u8] = &[b'x'; 300];
 fn tls(name: &str) -> Arc<Tls> {
     let store = |name| StoreConfig {
         format: "PEM".into(),
-        location: Some(format!("{}/../net/tests/certificates/{name}", env!("CARGO_MANIFEST_DIR"))),
+        location: Some(format!("{}/../pki/tests/certificates/{name}", env!("CARGO_MANIFEST_DIR"))),
         ..StoreConfig::default()
     };
     let config = TlsConfig {

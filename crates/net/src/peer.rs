@@ -2,7 +2,7 @@
 //!
 //! A [`Peer`] stands for one address. It connects when the first request needs it, and again after the
 //! connection was lost. Each new connection first agrees on versions (ApiVersions). Many requests can be in
-//! flight, and their answers come in order. Answers are checked as strictly as requests of clients.
+//! flight, and their responses come in order. Responses are checked as strictly as requests of clients.
 
 mod contact;
 mod link;
@@ -24,9 +24,8 @@ use tokio::{
 use tracing::debug;
 
 pub use contact::{Contact, contact};
-pub use login::Login;
+pub use login::{Credentials, Login};
 pub use security::PeerSecurity;
-pub(crate) use security::connect;
 
 use crate::BufferPool;
 use link::{Encoded, Link};
@@ -36,7 +35,7 @@ const PRIVATE_KEYS: i16 = 30_000;
 /// Maximum time without any packet from another node. Its operating system answers even if its process is
 /// busy. After this time, the connection counts as lost.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(4);
-/// Maximum bytes of buffers for large answers that one peer keeps for reuse.
+/// Maximum bytes of buffers for large responses that one peer keeps for reuse.
 const KEPT_BUFFERS: usize = 4 << 20;
 
 /// Settings for requests to a peer.
@@ -49,11 +48,15 @@ pub struct PeerOptions {
     pub request_timeout: Duration,
     /// Timeout for connecting and agreeing on versions.
     pub setup_timeout: Duration,
+    /// That timeout doubles after every failure, up to this time. `None` if it does not grow.
+    pub setup_timeout_max: Option<Duration>,
+    /// Size of the socket's receive buffer in bytes. `None` lets the kernel adapt the size.
+    pub receive_buffer: Option<usize>,
     /// First and longest wait before the next attempt to connect. The wait doubles after every failure.
     pub backoff: (Duration, Duration),
-    /// Maximum size of an answer in bytes. A longer one closes the connection.
+    /// Maximum size of a response in bytes. A longer one closes the connection.
     pub max_response_bytes: usize,
-    /// Counts the requests and answers.
+    /// Counts the requests and responses.
     pub metrics: Arc<Channel>,
     /// Protection of the connection.
     pub security: Arc<PeerSecurity>,
@@ -65,6 +68,8 @@ impl Default for PeerOptions {
             client_id: "ottla".into(),
             request_timeout: Duration::from_secs(30),
             setup_timeout: Duration::from_secs(10),
+            setup_timeout_max: None,
+            receive_buffer: None,
             backoff: (Duration::from_millis(50), Duration::from_secs(1)),
             max_response_bytes: 100 << 20,
             metrics: Arc::default(),
@@ -73,20 +78,22 @@ impl Default for PeerOptions {
     }
 }
 
-/// Reason why a request has no answer. The peer may have executed the request, except after
-/// [`Connect`](Self::Connect), [`Refused`](Self::Refused), [`Unsupported`](Self::Unsupported) and [`Encode`](Self::Encode).
+/// Reason why a request has no response. The peer may have executed the request, except after
+/// [`Connect`](Self::Connect), [`Refused`](Self::Refused), [`Unsupported`](Self::Unsupported) and
+/// [`Encode`](Self::Encode).
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
     /// The connection could not be established.
     #[error("cannot connect: {0}")]
     Connect(#[source] io::Error),
-    /// This node could not authenticate. The peer is alive and refused it, or the node has no valid credential.
+    /// This node could not authenticate. The peer is alive and refused it, or the node has no valid
+    /// credential.
     #[error("the authentication failed: {0}")]
     Refused(String),
     /// The connection was lost or closed.
     #[error("the connection was closed")]
     Disconnected,
-    /// The answer did not come in time.
+    /// The response did not come in time.
     #[error("the request timed out")]
     TimedOut,
     /// This node and the peer have no common version of the API.
@@ -95,7 +102,7 @@ pub enum PeerError {
         /// Key of the API.
         api: i16,
     },
-    /// The answer is malformed, too long, or belongs to another request. The connection was closed.
+    /// The response is malformed, too long, or belongs to another request. The connection was closed.
     #[error("the answer is malformed: {0}")]
     Corrupt(#[from] DecodeError),
     /// The request has a field that its version cannot encode. This is a bug in the caller.
@@ -149,13 +156,13 @@ impl Peer {
     }
 
     /// Sends a request in the highest version within `versions` that both sides support. `request` builds the
-    /// request for this version. Returns the version and the answer.
+    /// request for this version. Returns the version and the response.
     ///
     /// After a failed connection, the call waits until the next attempt is due. Dropping the future does not
     /// cancel the request, which may have been sent.
     ///
     /// # Errors
-    /// [`PeerError`] if there is no answer.
+    /// [`PeerError`] if there is no response.
     pub async fn ask<R: Request>(
         &self,
         versions: RangeInclusive<i16>,
@@ -167,7 +174,7 @@ impl Peer {
     /// Same as [`ask`](Self::ask) with another timeout, for large requests.
     ///
     /// # Errors
-    /// [`PeerError`] if there is no answer.
+    /// [`PeerError`] if there is no response.
     pub async fn ask_within<R: Request>(
         &self,
         limit: Duration,
@@ -182,7 +189,8 @@ impl Peer {
         Ok((version, link.decode::<R>(version, body)?))
     }
 
-    // The next two futures are boxed. Otherwise the compiler would repeat their code for each request type and crate.
+    // The next two futures are boxed. Otherwise the compiler would repeat their code for each request type
+    // and crate.
 
     fn link_until(&self, deadline: Instant) -> BoxFuture<'_, Result<Arc<Link>, PeerError>> {
         async move {
@@ -204,7 +212,7 @@ impl Peer {
         async move {
             let key = request.key;
             timeout_at(deadline, link.exchange(request)).await.unwrap_or_else(|_| {
-                // Answers come in order, so the answers to later requests would not come either.
+                // Responses come in order, so the responses to later requests would not come either.
                 debug!("{self:?}: no answer to API key {key} in time");
                 link.close();
                 Err(PeerError::TimedOut)
@@ -234,7 +242,7 @@ impl Peer {
         if let Some(until) = attempts.not_before {
             sleep_until(until).await;
         }
-        match self.connect().await {
+        match self.connect(attempts.failed).await {
             Ok(link) => {
                 *attempts = Attempts::default();
                 let mut current = self.0.link.lock();
@@ -253,12 +261,14 @@ impl Peer {
         }
     }
 
-    async fn connect(&self) -> Result<Arc<Link>, PeerError> {
+    /// Makes a new connection. `failed` counts the failures since the last success.
+    async fn connect(&self, failed: u32) -> Result<Arc<Link>, PeerError> {
         let Inner { host, port, options, pool, .. } = &*self.0;
-        let made = timeout(options.setup_timeout, async {
+        let doubled = options.setup_timeout.saturating_mul(1 << failed.min(16));
+        let limit = options.setup_timeout_max.map_or(options.setup_timeout, |most| doubled.min(most));
+        let made = timeout(limit, async {
             let stream = TcpStream::connect((&**host, *port)).await.map_err(PeerError::Connect)?;
-            stream.set_nodelay(true).map_err(PeerError::Connect)?;
-            set_network_timeout(&stream).map_err(PeerError::Connect)?;
+            set_options(&stream, options).map_err(PeerError::Connect)?;
             let stream = options.security.protect(stream, host).await.map_err(PeerError::Connect)?;
             Link::open((host, *port), stream, options, pool.clone()).await
         });
@@ -275,6 +285,14 @@ impl Peer {
         }
         made
     }
+}
+
+fn set_options(stream: &TcpStream, options: &PeerOptions) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    if let Some(bytes) = options.receive_buffer {
+        sockopt::set_socket_recv_buffer_size(stream, bytes)?;
+    }
+    set_network_timeout(stream)
 }
 
 /// Treats a connection as lost after [`NETWORK_TIMEOUT`] without any packet from the peer. By default, TCP

@@ -1,36 +1,33 @@
 //! TLS: the settings of a listener, and of connections to the same listener on other nodes.
 //!
-//! `stores` reads keys and certificates, and `keys` chooses one for each connection. `trust` decides which certificates of
-//! others are accepted. `session` encrypts and decrypts the bytes of a client's connection. `offload` replaces
-//! rustls in a session when the kernel encrypts. `algorithms` has the signatures that ring lacks.
+//! The crate `pki` makes them from the files that this module reads and watches. `session` encrypts and
+//! decrypts the bytes of a client's connection. `offload` replaces rustls in a session when the kernel
+//! encrypts.
 
-mod algorithms;
 #[cfg(any(test, feature = "conversation"))]
 pub mod conversation;
 mod decrypted;
-mod keys;
+mod files;
 pub(crate) mod offload;
 pub(crate) mod session;
-mod stores;
-mod trust;
-mod version1;
 
-use std::{path::PathBuf, sync::Arc, time::SystemTime};
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
 use arc_swap::ArcSwap;
-use ottla_config::{ClientAuth, TlsConfig};
-use ottla_security::{CertificateNames, PrincipalRules};
-use rustls::{
-    ClientConfig, ServerConfig, SupportedProtocolVersion,
-    crypto::{CryptoProvider, ring},
-    server::WebPkiClientVerifier,
-};
-pub(crate) use stores::read_file;
-use tracing::warn;
+use ottla_config::{ClientAuth, REVOCATION_LISTS, TlsConfig};
+use ottla_pki::{CertificateNames, RevocationLists, Settings, SettingsError};
+use ottla_security::PrincipalRules;
+use rustls::{CertificateError, ClientConfig, ServerConfig};
+use tracing::{info, warn};
 
-use keys::Keys;
-use stores::StoreError;
-use trust::Trust;
+pub use files::read_file;
+use files::{FileState, states};
 
 /// Error in the TLS settings of a listener.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +40,10 @@ pub struct TlsError {
 }
 
 impl TlsError {
+    fn new(listener: &str, problem: SettingsError) -> Self {
+        Self { listener: listener.into(), problem: problem.0 }
+    }
+
     /// Returns the description without the listener.
     pub fn problem(&self) -> &str {
         &self.problem
@@ -57,54 +58,82 @@ pub struct Tls {
     /// True if this process has the listener. Otherwise it only connects to the listener on other nodes.
     accepts: bool,
     current: ArcSwap<Current>,
+    /// True if the last update could not use the files with revocation lists.
+    has_unusable_lists: AtomicBool,
 }
 
-/// Settings that are in use.
+/// Settings that are in use. Each has its own cache of sessions, so no session is resumed after a change.
 #[derive(Debug)]
 struct Current {
-    config: TlsConfig,
-    files: Vec<FileState>,
-    /// Names in this node's certificates.
-    names: Vec<Option<CertificateNames>>,
-    rules: PrincipalRules,
+    stores: Arc<Stores>,
+    lists: Arc<Lists>,
     server: Option<Arc<ServerConfig>>,
     client: Arc<ClientConfig>,
 }
 
-/// Path, size and modification time of a store. A change means that the file must be read again.
-type FileState = (PathBuf, Option<(u64, SystemTime)>);
+/// All settings except the revocation lists, and the files that they were read from.
+#[derive(Debug)]
+struct Stores {
+    files: Vec<FileState>,
+    settings: Settings,
+    rules: PrincipalRules,
+}
+
+/// Revocation lists, and the files that they were read from.
+#[derive(Debug, Default)]
+struct Lists {
+    files: Vec<FileState>,
+    revoked: Arc<RevocationLists>,
+}
 
 impl Tls {
-    /// Reads keys and certificates. `accepts` is true if this process has the listener.
+    /// Reads keys, certificates and revocation lists. `accepts` is true if this process has the listener.
     ///
     /// # Errors
     /// The setting or file that cannot be used.
     pub fn new(listener: &str, config: TlsConfig, accepts: bool) -> Result<Arc<Self>, TlsError> {
-        let listener: Arc<str> = listener.into();
-        let current = Current::read(&listener, config, accepts)?;
-        Ok(Arc::new(Self { listener, accepts, current: ArcSwap::from_pointee(current) }))
+        let error = |problem| TlsError::new(listener, problem);
+        let stores = Stores::read(listener, config).map_err(error)?;
+        let lists = Lists::read(&stores, stores.settings.config()).map_err(error)?;
+        lists.log(listener, &stores, &Lists::default());
+        let current = ArcSwap::from_pointee(Current::new(stores, lists, accepts).map_err(error)?);
+        Ok(Arc::new(Self { listener: listener.into(), accepts, current, has_unusable_lists: false.into() }))
     }
 
     /// Uses changed settings, and files that have changed. Returns false if nothing has changed. Reads files.
     ///
     /// # Errors
-    /// The reason why the new settings cannot be used. The old ones stay in use.
+    /// The reason why the new revocation lists, or the other new settings, cannot be used. Only that part
+    /// keeps its old state.
     pub fn update(&self, config: TlsConfig) -> Result<bool, TlsError> {
-        let now = self.current.load_full();
-        if now.config == config && now.files == files(&config) {
-            return Ok(false);
+        let (now, error) = (self.current.load_full(), |problem| TlsError::new(&self.listener, problem));
+        let new_stores = self.next_stores(&now.stores, config.clone());
+        let stores = new_stores.as_ref().unwrap_or(&now.stores).clone();
+        let is_unchanged = now.lists.files == states(&config.revocation_lists);
+        let new_lists = if is_unchanged { Ok(now.lists.clone()) } else { Lists::read(&stores, &config) };
+        let lists = new_lists.as_ref().unwrap_or(&now.lists).clone();
+        self.has_unusable_lists.store(new_lists.is_err(), Relaxed);
+        let has_new_lists = !Arc::ptr_eq(&lists, &now.lists);
+        if has_new_lists {
+            lists.log(&self.listener, &stores, &now.lists);
         }
-        let next = self.check(config)?;
-        self.current.store(Arc::new(next));
-        Ok(true)
+        let has_changed = has_new_lists || !Arc::ptr_eq(&stores, &now.stores);
+        if has_changed {
+            self.current.store(Arc::new(Current::new(stores, lists, self.accepts).map_err(error)?));
+        }
+        new_lists.and(new_stores).map(|_| has_changed).map_err(error)
     }
 
-    /// Reads new settings, and checks whether they may replace the current ones.
-    fn check(&self, config: TlsConfig) -> Result<Current, TlsError> {
-        let next = Current::read(&self.listener, config, self.accepts)?;
-        let now = self.current.load();
-        compare(&now.names, &next.names, &next.config)
-            .map_err(|problem| TlsError { listener: self.listener.clone(), problem })?;
+    /// Reads changed settings and stores, and checks whether they may replace the current ones.
+    fn next_stores(&self, now: &Arc<Stores>, config: TlsConfig) -> Result<Arc<Stores>, SettingsError> {
+        if *now.settings.config() == config && now.files == Stores::states(&config) {
+            return Ok(now.clone());
+        }
+        let next = Stores::read(&self.listener, config)?;
+        // Stores that pass this check can be combined with any lists.
+        Current::new(next.clone(), Arc::default(), self.accepts)?;
+        compare(&now.settings.names(), &next.settings.names(), next.settings.config())
+            .map_err(SettingsError)?;
         Ok(next)
     }
 
@@ -113,15 +142,41 @@ impl Tls {
     /// # Errors
     /// The reason why they cannot be used.
     pub fn validate(&self, config: TlsConfig) -> Result<(), TlsError> {
-        if self.current.load().config == config {
+        let now = self.current.load_full();
+        if *now.stores.settings.config() == config {
             return Ok(());
         }
-        self.check(config).map(drop)
+        let stores = self.next_stores(&now.stores, config);
+        let lists = stores.and_then(|stores| Lists::read(&stores, stores.settings.config()));
+        lists.map(drop).map_err(|problem| TlsError::new(&self.listener, problem))
+    }
+
+    /// Returns the time at which the first revocation list expires, in seconds since 1970. `None` if none
+    /// expires.
+    pub fn lists_expire(&self) -> Option<u64> {
+        self.current.load().lists.revoked.next_update()
+    }
+
+    /// True if old revocation lists are in use, because the files cannot be used.
+    pub fn has_unusable_lists(&self) -> bool {
+        self.has_unusable_lists.load(Relaxed)
     }
 
     /// Returns the settings for clients that connect now. `None` if this process does not have the listener.
     pub(crate) fn server(&self) -> Option<Arc<ServerConfig>> {
         self.current.load().server.clone()
+    }
+
+    /// True if clients may send certificates.
+    pub(crate) fn asks_for_certificates(&self) -> bool {
+        self.current.load().stores.settings.config().client_auth != ClientAuth::None
+    }
+
+    /// True if there are revocation lists, and `config` has been replaced.
+    pub(crate) fn may_have_revoked_since(&self, config: &Arc<ServerConfig>) -> bool {
+        let now = self.current.load();
+        !now.lists.revoked.is_empty()
+            && !now.server.as_ref().is_some_and(|newest| Arc::ptr_eq(newest, config))
     }
 
     /// Returns the settings for connections to other nodes.
@@ -136,52 +191,68 @@ impl Tls {
     pub(crate) fn user(&self, certificate: &[u8]) -> Result<String, String> {
         let names = CertificateNames::read(certificate).ok_or("the certificate's names are malformed")?;
         let name = names.subject;
-        self.current.load().rules.user(&name).map_err(|why| {
+        self.current.load().stores.rules.user(&name).map_err(|why| {
             format!("Failed to map name for '{name}' based on SSL principal mapping rules. {why}")
         })
     }
 }
 
-impl Current {
-    fn read(listener: &Arc<str>, config: TlsConfig, accepts: bool) -> Result<Self, TlsError> {
-        let error = |problem| TlsError { listener: listener.clone(), problem };
-        Self::try_read(listener, config, accepts).map_err(|problem| error(problem.0))
-    }
-
-    fn try_read(listener: &str, config: TlsConfig, accepts: bool) -> Result<Self, StoreError> {
-        // The state is read before the contents. So a change between the two is noticed later.
-        let files = files(&config);
-        let identities = stores::identities(&config)?;
-        let versions = versions(listener, &config)?;
-        let provider = Arc::new(provider(listener, &config, &versions)?);
-        let rules = PrincipalRules::parse(&config.principal_rules)
-            .map_err(|why| StoreError(format!("ssl.principal.mapping.rules: {why}")))?;
-        let trust = Arc::new(Trust::new(&config, &provider)?);
-        let keys = Keys::new(identities, &provider)?;
-        let server = match (accepts, &keys) {
-            (false, _) => None,
-            (true, Some(keys)) => Some(server(&config, &provider, &versions, &trust, keys.clone())?),
-            (true, None) => {
-                return Err(StoreError(
-                    "SSL needs a certificate. Set ssl.keystore.location, or ssl.keystore.key and \
-                     ssl.keystore.certificate.chain"
-                        .into(),
-                ));
-            }
-        };
-        let names = keys.as_ref().map_or_else(Vec::new, |keys| keys.names());
-        let client = client(&config, &provider, &versions, &trust, keys)?;
-        Ok(Self { config, files, names, rules, server, client })
+/// Returns the cause of a failed handshake. rustls would wrap our own causes in the names of its types.
+pub(crate) fn cause(error: &std::io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(CertificateError::Other(why))) => {
+            format!("invalid peer certificate: {why}")
+        }
+        _ => error.to_string(),
     }
 }
 
-fn files(config: &TlsConfig) -> Vec<FileState> {
-    let paths = [&config.key_store.location, &config.trust_store.location];
-    let state = |path: &String| {
-        let found = std::fs::metadata(path).ok();
-        (path.into(), found.and_then(|found| Some((found.len(), found.modified().ok()?))))
-    };
-    paths.into_iter().flatten().map(state).collect()
+impl Current {
+    fn new(stores: Arc<Stores>, lists: Arc<Lists>, accepts: bool) -> Result<Self, SettingsError> {
+        let server = accepts.then(|| stores.settings.server(&lists.revoked)).transpose()?.map(Arc::new);
+        let client = Arc::new(stores.settings.client(&lists.revoked)?);
+        Ok(Self { stores, lists, server, client })
+    }
+}
+
+impl Stores {
+    fn read(listener: &str, config: TlsConfig) -> Result<Arc<Self>, SettingsError> {
+        // The state is read before the contents. So a change between the two is noticed later.
+        let files = Self::states(&config);
+        let settings = Settings::read(listener, config, &read_file)?;
+        let rules = PrincipalRules::parse(&settings.config().principal_rules)
+            .map_err(|why| SettingsError(format!("ssl.principal.mapping.rules: {why}")))?;
+        Ok(Arc::new(Self { files, settings, rules }))
+    }
+
+    fn states(config: &TlsConfig) -> Vec<FileState> {
+        states(config.key_store.location.iter().chain(&config.trust_store.location))
+    }
+}
+
+impl Lists {
+    fn read(stores: &Stores, config: &TlsConfig) -> Result<Arc<Self>, SettingsError> {
+        let files = states(&config.revocation_lists);
+        Ok(Arc::new(Self { files, revoked: Arc::new(stores.settings.read_lists(config, &read_file)?) }))
+    }
+
+    /// Logs the lists. Warns about CAs that are trusted, or had a list in `old`, and have none now.
+    fn log(&self, listener: &str, stores: &Stores, old: &Self) {
+        if self.revoked.is_empty() {
+            return;
+        }
+        let known: BTreeSet<_> = stores.settings.ca_names().chain(old.revoked.issuers()).collect();
+        let listed: BTreeSet<_> = self.revoked.issuers().collect();
+        for ca in known.difference(&listed) {
+            warn!(
+                "Listener {listener}: the CA {ca} has no list in {REVOCATION_LISTS}, so its certificates are refused. \
+                 Add its current list"
+            );
+        }
+        for list in self.revoked.describe() {
+            info!("Listener {listener} has read the revocation list of {list}");
+        }
+    }
 }
 
 /// Refuses certificates with other names, because clients may refuse them too.
@@ -220,98 +291,9 @@ fn compare(
     Ok(())
 }
 
-/// Returns the cryptography with the configured cipher suites of these versions. rustls chooses a key by the suites that
-/// it shares with the client, also by those of other versions.
-#[expect(deprecated, reason = "ring is faster than the library that rustls recommends (docs/adr/0001)")]
-fn provider(
-    listener: &str,
-    config: &TlsConfig,
-    versions: &[&'static SupportedProtocolVersion],
-) -> Result<CryptoProvider, StoreError> {
-    let mut provider = ring::default_provider();
-    provider.signature_verification_algorithms =
-        algorithms::extend(provider.signature_verification_algorithms);
-    provider.cipher_suites.retain(|suite| versions.contains(&suite.version()));
-    if config.cipher_suites.is_empty() {
-        return Ok(provider);
-    }
-    let name =
-        |suite: &rustls::SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
-    let known: Vec<String> = provider.cipher_suites.iter().map(name).collect();
-    for unknown in config.cipher_suites.iter().filter(|wanted| !known.contains(wanted)) {
-        warn!(
-            "Listener {listener}: ignoring cipher suite {unknown}, which is unknown, not secure, or of a disabled version"
-        );
-    }
-    let all = provider.cipher_suites.clone();
-    let wanted = |wanted: &String| all.iter().find(|suite| name(suite) == *wanted).copied();
-    provider.cipher_suites = config.cipher_suites.iter().filter_map(wanted).collect();
-    if provider.cipher_suites.is_empty() {
-        let problem = "ssl.cipher.suites has no supported cipher suite. Supported are";
-        return Err(StoreError(format!("{problem} {}", known.join(", "))));
-    }
-    Ok(provider)
-}
-
-/// Returns the configured versions of TLS.
-fn versions(
-    listener: &str,
-    config: &TlsConfig,
-) -> Result<Vec<&'static SupportedProtocolVersion>, StoreError> {
-    let mut versions = Vec::new();
-    for name in &config.protocols {
-        match name.as_str() {
-            "TLSv1.3" => versions.push(&rustls::version::TLS13),
-            "TLSv1.2" => versions.push(&rustls::version::TLS12),
-            _ => warn!("Listener {listener}: ignoring protocol {name}, which is unknown or not secure"),
-        }
-    }
-    if versions.is_empty() {
-        return Err(StoreError("ssl.enabled.protocols must contain TLSv1.2 or TLSv1.3".into()));
-    }
-    Ok(versions)
-}
-
-fn server(
-    config: &TlsConfig,
-    provider: &Arc<CryptoProvider>,
-    versions: &[&'static SupportedProtocolVersion],
-    trust: &Arc<Trust>,
-    keys: Arc<Keys>,
-) -> Result<Arc<ServerConfig>, StoreError> {
-    let unusable = |error| StoreError(format!("the TLS settings cannot be used: {error}"));
-    let verifier = match config.client_auth {
-        ClientAuth::None => WebPkiClientVerifier::no_client_auth(),
-        auth => trust.for_clients(auth == ClientAuth::Required)?,
-    };
-    let builder = ServerConfig::builder_with_provider(provider.clone());
-    let builder = builder.with_protocol_versions(versions).map_err(unusable)?;
-    let builder = builder.with_client_cert_verifier(verifier);
-    let mut server = builder.with_cert_resolver(keys);
-    server.enable_secret_extraction = config.kernel_may_encrypt;
-    Ok(Arc::new(server))
-}
-
-fn client(
-    config: &TlsConfig,
-    provider: &Arc<CryptoProvider>,
-    versions: &[&'static SupportedProtocolVersion],
-    trust: &Arc<Trust>,
-    keys: Option<Arc<Keys>>,
-) -> Result<Arc<ClientConfig>, StoreError> {
-    let unusable = |error| StoreError(format!("the TLS settings cannot be used: {error}"));
-    let builder = ClientConfig::builder_with_provider(provider.clone());
-    let builder = builder.with_protocol_versions(versions).map_err(unusable)?;
-    let verifier = trust.for_nodes(config.checks_host_names);
-    let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
-    let config = match keys {
-        Some(keys) => builder.with_client_cert_resolver(keys),
-        None => builder.with_no_client_auth(),
-    };
-    Ok(Arc::new(config))
-}
-
 #[cfg(test)]
 mod attack_tests;
+#[cfg(test)]
+mod revocation_tests;
 #[cfg(test)]
 pub(crate) mod tests;

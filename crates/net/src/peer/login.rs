@@ -3,29 +3,41 @@
 use std::{fmt, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
-use ottla_config::SaslLogin;
+use futures::future::BoxFuture;
+use ottla_config::{KerberosLogin, SaslLogin, TokenSource};
 use ottla_protocol::{
     Request, StrBytes,
     messages::{SaslAuthenticateRequest, SaslHandshakeRequest},
 };
-use ottla_security::sasl::{Client, Random};
-use ottla_types::Clock;
+use ottla_security::sasl::{Client, Random, SecurityContext};
 use parking_lot::Mutex;
 
 use super::{PeerError, link::Link};
-use crate::{kerberos, provider::Tokens};
 
 /// Maximum number of characters of a peer's error message in the log.
 const SHOWN: usize = 200;
+
+/// The source of credentials that other systems issue. The crate `login` has the real one.
+pub trait Credentials: Send + Sync {
+    /// Returns a valid OAuth token. `random` varies the time at which a new token is replaced.
+    ///
+    /// # Errors
+    /// A message for the log.
+    fn token<'a>(&'a self, source: &'a TokenSource, random: u64) -> BoxFuture<'a, Result<String, String>>;
+
+    /// Begins a Kerberos exchange with the node at `host`. May block.
+    ///
+    /// # Errors
+    /// A message for the log.
+    fn ticket(&self, login: &KerberosLogin, host: &str) -> Result<Box<dyn SecurityContext>, String>;
+}
 
 /// This node's login at other nodes.
 pub struct Login {
     /// The current settings. New connections use them.
     settings: ArcSwap<SaslLogin>,
-    clock: Arc<dyn Clock>,
+    credentials: Arc<dyn Credentials>,
     random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
-    /// Tokens of an identity provider.
-    tokens: Tokens,
 }
 
 impl fmt::Debug for Login {
@@ -38,15 +50,10 @@ impl Login {
     /// Creates the login. `random` returns random numbers that nobody can predict.
     pub fn new(
         settings: Arc<SaslLogin>,
-        clock: Arc<dyn Clock>,
+        credentials: Arc<dyn Credentials>,
         random: Box<dyn FnMut() -> u64 + Send>,
     ) -> Self {
-        Self {
-            settings: ArcSwap::new(settings),
-            clock,
-            random: Mutex::new(random),
-            tokens: Tokens::default(),
-        }
+        Self { settings: ArcSwap::new(settings), credentials, random: Mutex::new(random) }
     }
 
     /// Uses another login for new connections.
@@ -99,12 +106,12 @@ impl Login {
             SaslLogin::Password(login) => Ok(Client::with_password(login, &self.random())),
             SaslLogin::Bearer(login) => {
                 let random = self.random.lock()();
-                let token = self.tokens.get(&login.source, &*self.clock, random).await?;
+                let token = self.credentials.token(&login.source, random).await?;
                 Ok(Client::with_token(&token, &login.extensions))
             }
             SaslLogin::Kerberos(login) => {
-                let (login, host) = (login.clone(), host.to_owned());
-                blocking(move || Client::with_ticket(kerberos::connect(&login, &host)?)).await.flatten()
+                let (credentials, login, host) = (self.credentials.clone(), login.clone(), host.to_owned());
+                blocking(move || Client::with_ticket(credentials.ticket(&login, &host)?)).await.flatten()
             }
         }
     }
@@ -116,8 +123,8 @@ impl Login {
     }
 }
 
-/// Runs code that would occupy a worker for too long. SCRAM computes thousands of hashes, and Kerberos asks a server for
-/// tickets.
+/// Runs code that would occupy a worker for too long. SCRAM computes thousands of hashes, and Kerberos asks a
+/// server for tickets.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
     tokio::task::spawn_blocking(work).await.map_err(|_| "this node is stopping".to_owned())
 }

@@ -18,8 +18,8 @@ use crate::Tls;
 /// Maximum number of different problems that are logged until a connection succeeds.
 const LOGGED: usize = 100;
 
-/// Number of bytes that one system call can read. rustls alone reads only 4 KiB, which is slow for followers. Each
-/// connection keeps this buffer, also while it is idle. So a larger one would cost more than it saves.
+/// Number of bytes that one system call can read. rustls alone reads only 4 KiB, which is slow for followers.
+/// Each connection keeps this buffer, also while it is idle. So a larger one would cost more than it saves.
 const READ_BUFFER: usize = 64 << 10;
 
 /// Settings for the protection of connections. They depend on the listener of the other node. The default is
@@ -81,7 +81,7 @@ impl PeerSecurity {
 }
 
 /// Performs the TLS handshake with a server.
-pub(crate) async fn connect<S>(tls: &Tls, stream: S, host: &str) -> io::Result<TlsStream<BufReader<S>>>
+async fn connect<S>(tls: &Tls, stream: S, host: &str) -> io::Result<TlsStream<BufReader<S>>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {

@@ -1,9 +1,9 @@
-//! Requests to a simulated peer: pipelining, lost connections, timeouts and hostile answers.
+//! Requests to a simulated peer: pipelining, lost connections, timeouts and hostile responses.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{BufMut, BytesMut};
-use ottla_config::{PasswordLogin, SaslLogin, SaslMechanism};
+use ottla_config::{KerberosLogin, PasswordLogin, SaslLogin, SaslMechanism, TokenSource};
 use ottla_protocol::{
     api, encode_response, header,
     messages::{
@@ -11,7 +11,7 @@ use ottla_protocol::{
         SaslHandshakeResponse, api_versions_response::ApiVersion,
     },
 };
-use ottla_types::SystemClock;
+use ottla_security::sasl::SecurityContext;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpSocket},
@@ -139,7 +139,7 @@ async fn fails_waiting_requests_and_reconnects_after_a_close() {
     })
     .await;
     heartbeat(&peer).await.expect("the first is answered");
-    // The second request gets no answer, and the third makes the peer close the connection.
+    // The second request gets no response, and the third makes the peer close the connection.
     let (second, third) = tokio::join!(heartbeat(&peer), heartbeat(&peer));
     assert!(matches!((second, third), (Err(PeerError::Disconnected), Err(PeerError::Disconnected))));
     heartbeat(&peer).await.expect("a new connection");
@@ -156,7 +156,7 @@ async fn closes_the_connection_after_a_timeout() {
         assert!(matches!(heartbeat(&peer).await, Err(PeerError::TimedOut)));
     }
     assert_eq!(count.load(Ordering::SeqCst), 2);
-    // A longer timeout permits a late answer.
+    // A longer timeout permits a late response.
     let (peer, _) = self::peer(options, || {
         Box::new(|_, version, id| {
             std::thread::sleep(Duration::from_millis(300));
@@ -204,10 +204,31 @@ async fn waits_longer_after_each_failed_connection() {
     heartbeat(&peer).await.expect("connects and is answered");
 }
 
+#[tokio::test]
+async fn sets_the_receive_buffer_when_it_has_a_size() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let stream = TcpStream::connect(listener.local_addr().expect("has an address")).await.expect("connects");
+    set_options(&stream, &PeerOptions { receive_buffer: Some(20_000), ..options() }).expect("valid options");
+    // Linux doubles the size, for its own bookkeeping.
+    assert_eq!(sockopt::socket_recv_buffer_size(&stream), Ok(40_000));
+}
+
+struct OnlyPasswords;
+
+impl Credentials for OnlyPasswords {
+    fn token<'a>(&'a self, _: &'a TokenSource, _: u64) -> BoxFuture<'a, Result<String, String>> {
+        Box::pin(async { Err("no token".to_owned()) })
+    }
+
+    fn ticket(&self, _: &KerberosLogin, _: &str) -> Result<Box<dyn SecurityContext>, String> {
+        Err("no ticket".to_owned())
+    }
+}
+
 /// Returns options with a login.
 fn login() -> PeerOptions {
     let settings = SaslLogin::Password(PasswordLogin::new(SaslMechanism::Plain, "ann", "secret"));
-    let login = Login::new(Arc::new(settings), Arc::new(SystemClock::new()), Box::new(|| 1));
+    let login = Login::new(Arc::new(settings), Arc::new(OnlyPasswords), Box::new(|| 1));
     PeerOptions { security: Arc::new(PeerSecurity::new(None, Some(login))), ..options() }
 }
 
@@ -268,7 +289,7 @@ fn framed(body: &[u8]) -> Vec<u8> {
     frame.to_vec()
 }
 
-/// After any malformed answer, the request must fail and the connection must not be used again.
+/// After any malformed response, the request must fail and the connection must not be used again.
 #[tokio::test]
 async fn rejects_malformed_answers() {
     let too_long = |_: i32| ((1u32 << 20) + 1).to_be_bytes().to_vec();
@@ -294,7 +315,7 @@ async fn rejects_a_huge_array_before_reserving_memory() {
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.expect("a connection");
         let (_, _, id) = request(&mut stream).await.expect("ApiVersions");
-        // The answer has no error, and announces 900,000 APIs without any bytes.
+        // The response has no error, and announces 900,000 APIs without any bytes.
         let body = [&id.to_be_bytes()[..], &[0, 0], &[0xa1, 0xf7, 0x36], &[0; 8]].concat();
         stream.write_all(&framed(&body)).await.expect("sent");
         stream.read_u8().await

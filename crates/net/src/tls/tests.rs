@@ -1,15 +1,16 @@
-//! TLS over real sockets: key stores, trust, client certificates, new settings, and clients that break the rules.
+//! TLS over real sockets: key stores, trust, client certificates, new settings, and clients that break the
+//! rules.
 
-use ottla_config::StoreConfig;
-use rustls::pki_types::{ServerName, UnixTime};
+use ottla_config::{ClientAuth, StoreConfig};
+use rustls::pki_types::ServerName;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::*;
 use crate::tests::*;
 
-fn path(name: &str) -> String {
-    format!("{}/tests/certificates/{name}", env!("CARGO_MANIFEST_DIR"))
+pub(super) fn path(name: &str) -> String {
+    format!("{}/../pki/tests/certificates/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
 pub(super) fn store(format: &str, name: &str, password: Option<&str>) -> StoreConfig {
@@ -85,7 +86,8 @@ async fn receives_and_sends_frames_of_every_size() {
     }
 }
 
-/// With kTLS, the kernel encrypts after the first file. `compat-tests/tests/tls/test_kernel_tls.py` has such a kernel.
+/// With kTLS, the kernel encrypts after the first file. `compat-tests/tests/tls/test_kernel_tls.py` has such
+/// a kernel.
 #[tokio::test]
 async fn serves_further_requests_after_a_file() {
     let world = start(config("server.pem")).await;
@@ -134,7 +136,7 @@ async fn accepts_certificates_of_x509_version_1() {
     for protocol in ["TLSv1.2", "TLSv1.3"] {
         let client = TlsConfig { protocols: vec![protocol.into()], ..config("version1.pem") };
         // The common name is the only host name of such a certificate.
-        let mut client = connect(&world, client, "version1").await.expect("signed by the authority");
+        let mut client = connect(&world, client, "version1").await.expect("signed by the CA");
         echoes(&mut client, b"1").await;
     }
     assert_eq!(
@@ -144,7 +146,7 @@ async fn accepts_certificates_of_x509_version_1() {
     connect(&world, config("client.pem"), "localhost").await.expect_err("another host");
 
     let stranger = TlsConfig { trust_store: store("PEM", "friend.pem", None), ..config("friend.pem") };
-    connect(&world, stranger.clone(), "version1").await.expect_err("an unknown authority");
+    connect(&world, stranger.clone(), "version1").await.expect_err("an unknown CA");
     let world = start(TlsConfig { client_auth: ClientAuth::Required, ..stranger }).await;
     let trusting = TlsConfig {
         checks_host_names: false,
@@ -157,23 +159,46 @@ async fn accepts_certificates_of_x509_version_1() {
     assert!(world.service.certified.lock().is_empty());
 }
 
-#[test]
-fn refuses_old_certificates_that_are_damaged_or_expired() {
-    let settings = config("version1.pem");
-    let provider = Arc::new(provider("SECURE", &settings, &[&rustls::version::TLS13]).expect("the default"));
-    let clients =
-        Arc::new(Trust::new(&settings, &provider).expect("a trust store")).for_clients(true).expect("roots");
-    let identities = stores::identities(&settings).expect("a file");
-    let valid = &identities[0].chain[0];
-    let at = |year: u64| UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 31_557_600));
-    clients.verify_client_cert(valid, &[], at(2050)).expect("signed by the authority");
-    for year in [2000, 2200] {
-        clients.verify_client_cert(valid, &[], at(year)).expect_err("not valid at that time");
+#[tokio::test]
+async fn server_shows_the_certificate_that_fits_the_client() {
+    let both = store("PKCS12", "both.p12", Some("secret"));
+    let (rsa, ec) = ("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256");
+    let (all, old, new) = (&["TLSv1.2", "TLSv1.3"][..], &["TLSv1.2"][..], &["TLSv1.3"][..]);
+    for (enabled, offered, suites, expected) in [
+        (all, old, &[rsa][..], "CN=rsa"),
+        (all, old, &[ec], "CN=ec"),
+        (all, new, &[], "CN=ec"),
+        (old, all, &["TLS_AES_128_GCM_SHA256", rsa], "CN=rsa"),
+    ] {
+        let with = |protocols: &[&str], suites: &[&str]| {
+            let own = |names: &[&str]| names.iter().copied().map(Into::into).collect();
+            let (key_store, trust_store) = (both.clone(), both.clone());
+            TlsConfig {
+                protocols: own(protocols),
+                cipher_suites: own(suites),
+                key_store,
+                trust_store,
+                ..config("server.pem")
+            }
+        };
+        let world = start(with(enabled, &[])).await;
+        let client = connect(&world, with(offered, suites), "localhost").await.expect(expected);
+        let shown = client.get_ref().1.peer_certificates().expect("a certificate");
+        assert_eq!(CertificateNames::read(&shown[0]).expect("names").subject, expected);
     }
-    for byte in 0..valid.len() {
-        let mut damaged = valid.to_vec();
-        damaged[byte] ^= 1;
-        clients.verify_client_cert(&damaged.into(), &[], at(2050)).expect_err("damaged");
+}
+
+#[tokio::test]
+async fn connects_when_both_sides_have_an_unusual_chain() {
+    for family in ["ca-flag", "policy", "sha512", "p521", "pss"] {
+        let trust_store = store("PEM", &format!("chains/{family}-ca.pem"), None);
+        let own = config(&format!("chains/{family}.pem"));
+        let settings = TlsConfig { trust_store, client_auth: ClientAuth::Required, ..own };
+        let world = start(settings.clone()).await;
+        for protocol in ["TLSv1.2", "TLSv1.3"] {
+            let client = TlsConfig { protocols: vec![protocol.into()], ..settings.clone() };
+            echoes(&mut connect(&world, client, "localhost").await.expect(family), b"1").await;
+        }
     }
 }
 
@@ -265,7 +290,7 @@ async fn refuses_signatures_of_trusted_leaf_certificates() {
     let trust_store = store("PEM", "friend.pem", None);
     let trusting = |name| TlsConfig { trust_store: trust_store.clone(), ..config(name) };
     let server = TlsConfig { client_auth: ClientAuth::Required, ..trusting("server.pem") };
-    let world = start(server.clone()).await;
+    let world = start(server).await;
     let mut client = connect(&world, config("friend.pem"), "localhost").await.expect("trusted");
     echoes(&mut client, b"1").await;
     if let Ok(mut client) = connect(&world, config("impostor.pem"), "localhost").await {
@@ -274,11 +299,6 @@ async fn refuses_signatures_of_trusted_leaf_certificates() {
     assert_eq!(world.service.certified.lock().len(), 1);
     let world = start(config("impostor.pem")).await;
     connect(&world, trusting("client.pem"), "localhost").await.expect_err("an unknown certificate");
-
-    // Java's clients send their certificate only if the server names it or its issuer.
-    let provider = Arc::new(provider("SECURE", &server, &[&rustls::version::TLS13]).expect("the default"));
-    let trust = Arc::new(Trust::new(&server, &provider).expect("a trust store"));
-    assert_eq!(trust.for_clients(true).expect("a certificate").root_hint_subjects().len(), 1);
 }
 
 #[tokio::test]

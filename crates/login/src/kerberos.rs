@@ -1,0 +1,87 @@
+//! Kerberos tickets for GSSAPI. The system's library does the cryptography, and talks to the Kerberos servers
+//! (`docs/adr/0021-kerberos-library.md`).
+//!
+//! As with every program that uses this library, the variables `KRB5_CONFIG`, `KRB5_KTNAME` and `KRB5CCNAME`
+//! name its files. They count if the login module has no keytab.
+
+mod library;
+
+use ottla_config::{KerberosIdentity, KerberosLogin};
+use ottla_security::sasl::{Kerberos, SecurityContext};
+
+pub use library::use_config_file;
+use library::{Context, Credential, Library, NameType};
+
+/// Returns the system's Kerberos library. Loads it with the first call.
+///
+/// # Errors
+/// The library is missing. The message names the package.
+pub fn library() -> Result<&'static dyn Kerberos, String> {
+    Library::load().map(|library| library as &dyn Kerberos)
+}
+
+impl Kerberos for Library {
+    fn accept(&self, identity: &KerberosIdentity) -> Result<Box<dyn SecurityContext>, String> {
+        let store: Vec<_> = identity.keytab.iter().map(|path| ("keytab", path.clone())).collect();
+        Ok(Box::new(Context::new(credential(identity, false, &store)?, None)))
+    }
+}
+
+/// Begins an exchange with the service of a node.
+///
+/// # Errors
+/// A message for the log. The library is missing, or this process has no ticket and no keytab.
+pub(crate) fn connect(login: &KerberosLogin, host: &str) -> Result<Box<dyn SecurityContext>, String> {
+    let KerberosIdentity { keytab, principal } = &login.identity;
+    // The library gets tickets with the keytab, and keeps them in the memory of this process.
+    let tickets = format!("MEMORY:ottla {}", principal.as_deref().unwrap_or_default());
+    let store = keytab.iter().flat_map(|path| [("client_keytab", path.clone()), ("ccache", tickets.clone())]);
+    let credential = credential(&login.identity, true, &store.collect::<Vec<_>>())?;
+    let service = Library::load()?.name(&format!("{}@{host}", login.service), NameType::Service)?;
+    Ok(Box::new(Context::new(credential, Some(service))))
+}
+
+fn credential(
+    identity: &KerberosIdentity,
+    connects: bool,
+    store: &[(&str, String)],
+) -> Result<Credential, String> {
+    let found = Credential::acquire(Library::load()?, identity.principal.as_deref(), connects, store);
+    found.map_err(|why| match &identity.keytab {
+        Some(path) => format!("the keytab {path} cannot be used: {why}"),
+        None => format!("the system has no Kerberos credentials for this process: {why}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sets_no_config_file_when_threads_run() {
+        let (end, ended) = std::sync::mpsc::channel::<()>();
+        let thread = std::thread::spawn(move || ended.recv());
+        assert!(use_config_file("/none").is_err());
+        drop(end);
+        assert!(thread.join().expect("it ends").is_err());
+    }
+
+    /// Systems without the library are possible. Then the error must name the package.
+    #[test]
+    fn explains_missing_libraries_and_keytabs() {
+        let identity = KerberosIdentity { keytab: Some("/none".into()), principal: Some("kafka/a@B".into()) };
+        let login = KerberosLogin { identity: identity.clone(), service: "kafka".into() };
+        let wrong = match library() {
+            Ok(library) => {
+                let accepted = library.accept(&identity).and_then(|mut context| context.step(b"no token"));
+                assert!(accepted.is_err());
+                connect(&login, "localhost").and_then(|mut context| context.step(b"")).expect_err("no keytab")
+            }
+            Err(missing) => {
+                assert!(missing.contains("libgssapi-krb5-2"), "{missing}");
+                return;
+            }
+        };
+        assert!(wrong.contains("the keytab /none cannot be used"), "{wrong}");
+    }
+}

@@ -1,0 +1,42 @@
+//! The parts of SASL that need other systems: Kerberos, and identity providers for OAuth.
+//!
+//! [`kerberos`] and [`signing_keys`] serve the logins of clients. [`SystemCredentials`] serves this process's
+//! own logins at other nodes. The crate `security` has the messages and rules of SASL.
+
+mod http;
+pub mod kerberos;
+mod oauth;
+
+use std::sync::Arc;
+
+use futures::{FutureExt, future::BoxFuture};
+use ottla_config::{KerberosLogin, TokenSource};
+use ottla_net::peer::Credentials;
+use ottla_security::sasl::SecurityContext;
+use ottla_types::Clock;
+
+use oauth::Tokens;
+pub use oauth::signing_keys;
+
+/// Gets tokens from identity providers, and tickets from the system's Kerberos library.
+pub struct SystemCredentials {
+    clock: Arc<dyn Clock>,
+    tokens: Tokens,
+}
+
+impl SystemCredentials {
+    /// Creates the source for one login. It keeps the last token of that login.
+    pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
+        Arc::new(Self { clock, tokens: Tokens::default() })
+    }
+}
+
+impl Credentials for SystemCredentials {
+    fn token<'a>(&'a self, source: &'a TokenSource, random: u64) -> BoxFuture<'a, Result<String, String>> {
+        self.tokens.get(source, &*self.clock, random).boxed()
+    }
+
+    fn ticket(&self, login: &KerberosLogin, host: &str) -> Result<Box<dyn SecurityContext>, String> {
+        kerberos::connect(login, host)
+    }
+}

@@ -1,0 +1,277 @@
+//! Identity providers for OAUTHBEARER (KIP-768): the keys that sign tokens, and this node's own tokens.
+
+use std::time::Duration;
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use ottla_config::{KeySource, Location, TokenProvider, TokenSource, WebTimeouts};
+use ottla_net::read_file;
+use ottla_security::sasl::{KeySet, token_expiry, token_in_response, unsigned_token};
+use ottla_types::{Clock, Millis};
+use tokio::{sync::Mutex, time::Instant};
+
+use crate::http::{self, Form};
+
+/// Reads the keys that sign the tokens of clients.
+///
+/// # Errors
+/// A message for the log.
+pub async fn signing_keys(source: &KeySource) -> Result<KeySet, String> {
+    let text = match &source.location {
+        Location::File(path) => file(path).await?,
+        Location::Web(address) => http::request(address, &source.tls, WebTimeouts::default(), None).await?,
+    };
+    KeySet::parse(&text)
+}
+
+async fn file(path: &str) -> Result<Vec<u8>, String> {
+    let path = path.to_owned();
+    let read = tokio::task::spawn_blocking(move || read_file(&path)).await.map_err(|e| e.to_string())?;
+    read.map_err(|e| format!("cannot read the file: {e}"))
+}
+
+/// The tokens with which this node authenticates to others.
+#[derive(Debug, Default)]
+pub(crate) struct Tokens {
+    /// An identity provider, and the result of the last request to it. The lock is held during a request, so
+    /// that only one is made.
+    last: Mutex<(Option<Box<TokenProvider>>, Last)>,
+}
+
+#[derive(Default)]
+enum Last {
+    #[default]
+    None,
+    /// A token, and the time from which a new one is needed.
+    Token(String, Millis),
+    /// The reason, the time of the failure, and the wait before the next request.
+    Failed(String, Instant, Duration),
+}
+
+impl std::fmt::Debug for Last {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // Logs must not contain tokens.
+        f.write_str("Last")
+    }
+}
+
+impl Tokens {
+    /// Returns a valid token. `random` varies the time at which a new token is replaced.
+    ///
+    /// # Errors
+    /// A message for the log.
+    pub(crate) async fn get(
+        &self,
+        source: &TokenSource,
+        clock: &dyn Clock,
+        random: u64,
+    ) -> Result<String, String> {
+        let provider = match source {
+            TokenSource::Unsigned(claims, seconds) => {
+                return Ok(unsigned_token(claims, clock.wall(), *seconds));
+            }
+            TokenSource::File(path) => {
+                let place = |why| format!("the token file {path}: {why}");
+                let text = String::from_utf8(file(path).await.map_err(place)?);
+                return text.map(|text| text.trim().to_owned()).map_err(|e| place(e.to_string()));
+            }
+            TokenSource::Provider(provider) => provider,
+        };
+        let mut state = self.last.lock().await;
+        let (known, last) = &mut *state;
+        // The configuration may name another provider now.
+        if known.as_ref() != Some(provider) {
+            (*known, *last) = (Some(provider.clone()), Last::None);
+        }
+        let wall = clock.wall();
+        let (first, longest) = provider.backoff;
+        let wait = match last {
+            Last::Token(token, renew) if wall < *renew => return Ok(token.clone()),
+            Last::Failed(why, at, wait) if at.elapsed() < *wait => return Err(why.clone()),
+            Last::Failed(_, _, wait) => wait.saturating_mul(2),
+            _ => first,
+        };
+        match fetch(provider).await {
+            Ok(token) => {
+                let life = token_expiry(&token).map_or(0, |expires| expires.since(wall).max(0));
+                *last = Last::Token(token.clone(), wall.plus(provider.refresh.after_ms(life, random)));
+                Ok(token)
+            }
+            Err(why) => {
+                let why =
+                    format!("the identity provider {} has issued no token: {why}", provider.address.host);
+                *last = Last::Failed(why.clone(), Instant::now(), wait.min(longest));
+                Err(why)
+            }
+        }
+    }
+}
+
+/// Requests a token for the credentials of this client.
+async fn fetch(provider: &TokenProvider) -> Result<String, String> {
+    let (id, secret) = (provider.client_id.clone(), provider.client_secret.0.clone());
+    let (id, secret) = if provider.encodes_client { (encode(&id), encode(&secret)) } else { (id, secret) };
+    let authorization = format!("Basic {}", BASE64_STANDARD.encode(format!("{id}:{secret}")));
+    let scope = provider.scope.as_ref().map_or(String::new(), |scope| format!("&scope={}", encode(scope)));
+    let body = format!("grant_type=client_credentials{scope}");
+    let form = Form { authorization: &authorization, body: &body };
+    let response = http::request(&provider.address, &provider.tls, provider.timeouts, Some(form)).await?;
+    token_in_response(&response)
+}
+
+/// Encodes a text for a URL or a form.
+fn encode(text: &str) -> String {
+    let encode = |byte: u8| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'*' | b'-' | b'.' | b'_' => char::from(byte).to_string(),
+        b' ' => "+".into(),
+        _ => format!("%{byte:02X}"),
+    };
+    text.bytes().map(encode).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_config::{Secret, TlsConfig, TokenRefresh, WebAddress};
+    use ottla_types::SystemClock;
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::TcpListener,
+        sync::mpsc,
+    };
+
+    use super::*;
+
+    /// Starts a server that gives each connection the next answer. Returns its address, and the requests.
+    async fn serve(answers: Vec<String>) -> (WebAddress, mpsc::Receiver<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let port = listener.local_addr().expect("an address").port();
+        let (requests, received) = mpsc::channel(10);
+        tokio::spawn(async move {
+            for answer in answers {
+                let (mut stream, _) = listener.accept().await.expect("a connection");
+                let mut request = vec![0; 4096];
+                let length = stream.read(&mut request).await.expect("a request");
+                request.truncate(length);
+                requests.send(String::from_utf8(request).expect("text")).await.expect("a receiver");
+                stream.write_all(answer.as_bytes()).await.expect("sent");
+            }
+        });
+        (
+            WebAddress { is_encrypted: false, host: "127.0.0.1".into(), port, path: "/token?a=b".into() },
+            received,
+        )
+    }
+
+    fn ok(body: &str) -> String {
+        format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+    }
+
+    fn source(address: WebAddress) -> TokenSource {
+        TokenSource::Provider(Box::new(TokenProvider {
+            address,
+            tls: TlsConfig::default(),
+            client_id: "me".into(),
+            client_secret: Secret("a b".into()),
+            scope: Some("read write".into()),
+            encodes_client: true,
+            refresh: TokenRefresh { factor: 0.8, ..TokenRefresh::default() },
+            timeouts: WebTimeouts::default(),
+            backoff: (Duration::from_secs(3600), Duration::from_secs(3600)),
+        }))
+    }
+
+    #[tokio::test]
+    async fn keeps_a_token_for_most_of_its_life() {
+        let clock = SystemClock::new();
+        let token = |name: &str, seconds| {
+            let claims = [("sub".to_owned(), ottla_config::Claim::Text(name.into()))];
+            unsigned_token(&claims.into(), clock.wall(), seconds)
+        };
+        let (short, long) = (token("a", 0), token("b", 1000));
+        let answers = [&short, &long].map(|token| ok(&format!("{{\"access_token\":\"{token}\"}}")));
+        let (address, mut requests) = serve(answers.into()).await;
+        let (tokens, source) = (Tokens::default(), source(address.clone()));
+        for expected in [&short, &long, &long] {
+            assert_eq!(tokens.get(&source, &clock, 0).await.as_ref(), Ok(expected));
+        }
+        let request = requests.recv().await.expect("a request");
+        assert!(request.starts_with("POST /token?a=b HTTP/1.1\r\n"), "{request}");
+        assert!(request.contains(&format!("Host: 127.0.0.1:{}\r\n", address.port)), "{request}");
+        let client = BASE64_STANDARD.encode("me:a+b");
+        assert!(request.contains(&format!("Authorization: Basic {client}\r\n")), "{request}");
+        assert!(request.ends_with("\r\n\r\ngrant_type=client_credentials&scope=read+write"), "{request}");
+    }
+
+    #[tokio::test]
+    async fn remembers_a_failure_for_a_while() {
+        let (address, _requests) =
+            serve(vec!["HTTP/1.1 401 No\r\nContent-Length: 5\r\n\r\nwrong".into(), ok("{}")]).await;
+        let (tokens, source) = (Tokens::default(), source(address));
+        for _ in 0..2 {
+            let why = tokens.get(&source, &SystemClock::new(), 0).await.expect_err("no token");
+            assert!(why.ends_with("has issued no token: it answered with status 401: wrong"), "{why}");
+        }
+    }
+
+    #[tokio::test]
+    async fn doubles_the_wait_when_the_provider_fails_again() {
+        let (address, _requests) = serve(vec![ok("{}"); 3]).await;
+        let TokenSource::Provider(mut provider) = source(address) else { panic!("no provider") };
+        provider.backoff = (Duration::from_millis(2), Duration::from_millis(5));
+        let (tokens, source) = (Tokens::default(), TokenSource::Provider(provider));
+        for expected in [2, 4, 5] {
+            tokens.get(&source, &SystemClock::new(), 0).await.expect_err("no token");
+            let Last::Failed(_, _, wait) = tokens.last.lock().await.1 else { panic!("no failure") };
+            assert_eq!(wait.as_millis(), expected);
+            tokio::time::sleep(wait).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn gives_up_when_a_timeout_of_the_provider_ends() {
+        let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let port = silent.local_addr().expect("an address").port();
+        let (short, long) = (Duration::from_millis(1), Duration::from_secs(3600));
+        // With TLS, the connection includes a handshake that never ends.
+        for (is_encrypted, timeouts, expected) in [
+            (false, WebTimeouts { connect: long, read: short }, "it does not answer in time"),
+            (true, WebTimeouts { connect: short, read: long }, "cannot connect in time"),
+        ] {
+            let address = WebAddress { is_encrypted, host: "127.0.0.1".into(), port, path: "/".into() };
+            let TokenSource::Provider(mut provider) = source(address) else { panic!("no provider") };
+            (provider.timeouts, provider.tls.protocols) = (timeouts, vec!["TLSv1.3".into()]);
+            let fetched = tokio::time::timeout(Duration::from_secs(9), fetch(&provider)).await;
+            assert_eq!(fetched.expect("ends before the default timeout"), Err(expected.to_owned()));
+        }
+    }
+
+    #[tokio::test]
+    async fn hides_password_when_the_provider_redirects() {
+        let moved =
+            "HTTP/1.1 302 Found\r\nLocation: https://me:secret@new/token\r\nContent-Length: 0\r\n\r\n";
+        let (address, _requests) = serve(vec![moved.into()]).await;
+        let why =
+            Tokens::default().get(&source(address), &SystemClock::new(), 0).await.expect_err("no token");
+        assert!(why.ends_with("has moved to https://[hidden]@new/token. Set this URL"), "{why}");
+    }
+
+    #[tokio::test]
+    async fn reads_keys_and_tokens_from_files() {
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let path = home.path().join("token").to_string_lossy().into_owned();
+        std::fs::write(&path, "a.b.c\n").expect("written");
+        let (source, clock) = (TokenSource::File(path.clone()), SystemClock::new());
+        assert_eq!(Tokens::default().get(&source, &clock, 0).await.as_deref(), Ok("a.b.c"));
+        std::fs::write(&path, r#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}"#).expect("written");
+        let url = format!("file://{path}");
+        let mut source = KeySource {
+            url,
+            location: Location::File(path),
+            tls: TlsConfig::default(),
+            refresh_ms: 1,
+            backoff_ms: (1, 1),
+        };
+        assert_ne!(signing_keys(&source).await, Ok(KeySet::default()));
+        source.location = Location::File(home.path().to_string_lossy().into_owned());
+        assert!(signing_keys(&source).await.is_err(), "a directory");
+    }
+}

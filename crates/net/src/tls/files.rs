@@ -1,0 +1,39 @@
+//! Reads files with keys, certificates and revocation lists, and notices their changes.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read},
+    time::SystemTime,
+};
+
+/// Maximum size of a file in bytes. The certificates that browsers trust take a quarter of a megabyte. Larger
+/// files are refused.
+const MAX_BYTES: u64 = 8 << 20;
+
+/// Path, size and modification time of a file. A change means that the file must be read again.
+pub(super) type FileState = (String, Option<(u64, SystemTime)>);
+
+/// Returns the present state of each file.
+pub(super) fn states<'a>(paths: impl IntoIterator<Item = &'a String>) -> Vec<FileState> {
+    let state = |path: &String| {
+        let found = fs::metadata(path).ok();
+        (path.clone(), found.and_then(|found| Some((found.len(), found.modified().ok()?))))
+    };
+    paths.into_iter().map(state).collect()
+}
+
+/// Reads a file with keys, certificates or tokens.
+///
+/// # Errors
+/// The file cannot be read, has more than 8 MiB, or is no regular file. Devices and pipes can be endless.
+pub fn read_file(path: &str) -> io::Result<Vec<u8>> {
+    if !fs::metadata(path)?.is_file() {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"));
+    }
+    let mut bytes = Vec::new();
+    File::open(path)?.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_BYTES {
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, "it is larger than 8 MiB"));
+    }
+    Ok(bytes)
+}

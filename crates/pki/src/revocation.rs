@@ -1,0 +1,219 @@
+//! Certificate revocation lists (RFC 5280, section 5).
+//!
+//! webpki's own check does not fit. It sees neither old versions nor trusted certificates, takes only the
+//! first list with a CA's name, and verifies the list's signature in each handshake.
+
+use std::{collections::HashSet, sync::OnceLock};
+
+use ottla_config::{REVOCATION_LISTS, TlsConfig};
+use rustls::{CertificateError, Error, crypto::WebPkiSupportedAlgorithms, pki_types::UnixTime};
+use x509_cert::{
+    certificate::TbsCertificate,
+    crl::TbsCertList,
+    der::{
+        AnyRef, Decode, Encode, Tag, Tagged,
+        oid::db::rfc5280::{ID_CE_DELTA_CRL_INDICATOR, ID_CE_ISSUING_DISTRIBUTION_POINT},
+    },
+    name::Name,
+    time::Time,
+};
+
+use crate::{
+    Files, SettingsError,
+    certificate::{distinguished_name, parse},
+    signed::{PublicKey, Signed},
+    stores::sections,
+    trust::{Trust, refusal},
+};
+
+/// Maximum number of characters of a CA's name in an error. The rest is left out.
+const SHOWN: usize = 200;
+
+const DAMAGED: &str = "is damaged, or it has no revocation list in the format PEM or DER";
+
+/// The revocation lists of a listener. Without any list, revocation is not checked.
+#[derive(Debug, Default)]
+pub struct RevocationLists(Vec<List>);
+
+#[derive(Debug)]
+struct List {
+    issuer: Name,
+    /// Serial numbers of the revoked certificates.
+    serials: HashSet<Vec<u8>>,
+    /// The list expires at this time.
+    next_update: Option<Time>,
+    signed: Signed,
+    /// A key that has verified the signature. The keys of intermediate CAs are known only in a handshake.
+    signer: OnceLock<Vec<u8>>,
+}
+
+impl RevocationLists {
+    /// Reads all configured files. A list with the name of a trusted CA must have its signature.
+    pub(crate) fn read(config: &TlsConfig, trust: &Trust, files: Files<'_>) -> Result<Self, SettingsError> {
+        if config.demands_revocation_lists && config.revocation_lists.is_empty() {
+            return Err(SettingsError(format!(
+                "-Dcom.sun.net.ssl.checkRevocation=true demands revocation lists, and Ottla reads them only from \
+                 files. Set {REVOCATION_LISTS}"
+            )));
+        }
+        let mut all = Vec::new();
+        for path in &config.revocation_lists {
+            let unusable =
+                |why: &str| SettingsError(format!("{path} {why}. Correct the file, or {REVOCATION_LISTS}"));
+            let remark = if path.contains("://") { " (Ottla downloads no lists)" } else { "" };
+            let bytes = files(path).map_err(|why| unusable(&format!("cannot be read{remark}: {why}")))?;
+            for list in split(bytes).ok_or_else(|| unusable(DAMAGED))? {
+                let list = List::read(&list).map_err(unusable)?;
+                let keys = trust.keys_of(&list.issuer);
+                if !keys.is_empty() && !keys.iter().any(|key| list.is_by(key, &trust.algorithms)) {
+                    let ca = shown(&list.issuer);
+                    return Err(unusable(&format!(
+                        "has a list of {ca} whose signature is wrong or not supported"
+                    )));
+                }
+                all.push(list);
+            }
+        }
+        Ok(Self(all))
+    }
+
+    /// True if revocation is not checked.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the time at which the first list expires, in seconds since 1970. `None` if none expires.
+    pub fn next_update(&self) -> Option<u64> {
+        self.0.iter().filter_map(|list| list.next_update).map(seconds).min()
+    }
+
+    /// Returns the names of the CAs that have a list.
+    pub fn issuers(&self) -> impl Iterator<Item = String> {
+        self.0.iter().map(|list| shown(&list.issuer))
+    }
+
+    /// Returns a description of each list, for the log.
+    pub fn describe(&self) -> Vec<String> {
+        let describe = |list: &List| {
+            let expiry = list.next_update.map_or("never".to_owned(), |time| time.to_string());
+            format!("{}: {} revoked, expiry {expiry}", shown(&list.issuer), list.serials.len())
+        };
+        self.0.iter().map(describe).collect()
+    }
+
+    /// Checks that no certificate on a path is revoked, and that each CA has a current list. The path begins
+    /// with the peer's certificate, and ends with a trusted one.
+    pub(crate) fn check(
+        &self,
+        path: &[&[u8]],
+        algorithms: &WebPkiSupportedAlgorithms,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        if self.is_empty() {
+            return Ok(());
+        }
+        for (position, certificate) in path.iter().enumerate() {
+            let certificate = parse(certificate)?;
+            let certificate = certificate.tbs_certificate();
+            let mut lists: Vec<_> =
+                self.0.iter().filter(|list| list.issuer == *certificate.issuer()).collect();
+            if let Some(issuer) = path.get(position + 1) {
+                let key = PublicKey::of(issuer).ok_or(CertificateError::BadEncoding)?;
+                lists.retain(|list| list.is_by(&key, algorithms));
+                check_serial(certificate, &lists)?;
+                check_current(certificate.issuer(), &lists, now)?;
+            } else if certificate.issuer() != certificate.subject() {
+                // A trusted certificate needs no list, because its CA may be unknown. But a list can revoke
+                // it.
+                check_serial(certificate, &lists)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl List {
+    /// Reads a list in DER encoding. The error says what is wrong with its file.
+    fn read(whole: &[u8]) -> Result<Self, &'static str> {
+        let signed = Signed::read(whole).ok_or(DAMAGED)?;
+        let list = decode(&signed.bytes).ok_or(DAMAGED)?;
+        let entries = list.revoked_certificates.unwrap_or_default();
+        let of_entries = entries.iter().filter_map(|entry| entry.crl_entry_extensions.as_ref());
+        let partial = [ID_CE_DELTA_CRL_INDICATOR, ID_CE_ISSUING_DISTRIBUTION_POINT];
+        let mut extensions = list.crl_extensions.iter().chain(of_entries).flatten();
+        // Such a list may lack revoked certificates of its CA.
+        if extensions.any(|one| one.critical || partial.contains(&one.extn_id)) {
+            return Err(
+                "has a delta list, an issuingDistributionPoint or a critical extension, which are not supported",
+            );
+        }
+        let serials = entries.iter().map(|entry| entry.serial_number.as_bytes().to_vec()).collect();
+        Ok(Self {
+            issuer: list.issuer,
+            serials,
+            next_update: list.next_update,
+            signed,
+            signer: OnceLock::new(),
+        })
+    }
+
+    /// True if the owner of the key has signed the list.
+    fn is_by(&self, key: &PublicKey, algorithms: &WebPkiSupportedAlgorithms) -> bool {
+        if let Some(signer) = self.signer.get() {
+            return *signer == key.info;
+        }
+        let is_signer = self.signed.is_by(key, algorithms);
+        if is_signer {
+            self.signer.get_or_init(|| key.info.clone());
+        }
+        is_signer
+    }
+}
+
+/// Returns the lists of a file, each in DER encoding. `None` if it has none, or a malformed one.
+fn split(file: Vec<u8>) -> Option<Vec<Vec<u8>>> {
+    // The lengths in DER are no valid UTF-8.
+    let Ok(text) = str::from_utf8(&file) else { return Some(vec![file]) };
+    sections(text, "X509 CRL").collect::<Option<Vec<_>>>().filter(|lists| !lists.is_empty())
+}
+
+/// Decodes the signed part of a list. Version 1 has no field for its version, but the library demands one.
+fn decode(signed: &[u8]) -> Option<TbsCertList> {
+    let mut fields = Vec::<AnyRef<'_>>::from_der(signed).ok()?;
+    if fields.first()?.tag() != Tag::Integer {
+        fields.insert(0, AnyRef::new(Tag::Integer, &[0]).ok()?);
+    }
+    TbsCertList::from_der(&fields.to_der().ok()?).ok()
+}
+
+fn check_serial(certificate: &TbsCertificate, lists: &[&List]) -> Result<(), Error> {
+    let serial = certificate.serial_number();
+    if lists.iter().any(|list| list.serials.contains(serial.as_bytes())) {
+        let (owner, ca) = (shown(certificate.subject()), shown(certificate.issuer()));
+        // OpenSSL's index has serial numbers without colons.
+        let serial = serial.to_string().replace(':', "");
+        return Err(refusal(&format!(
+            "the certificate of {owner} (serial {serial}) is revoked by the CA {ca}"
+        )));
+    }
+    Ok(())
+}
+
+fn check_current(ca: &Name, lists: &[&List], now: UnixTime) -> Result<(), Error> {
+    if lists.iter().any(|list| list.next_update.is_none_or(|time| now.as_secs() < seconds(time))) {
+        return Ok(());
+    }
+    let problem = if lists.is_empty() { "has signed no revocation list" } else { "has only an expired list" };
+    Err(refusal(&format!("the CA {} {problem} in {REVOCATION_LISTS}. Add its current list", shown(ca))))
+}
+
+fn seconds(time: Time) -> u64 {
+    time.to_unix_duration().as_secs()
+}
+
+pub(crate) fn shown(name: &Name) -> String {
+    distinguished_name(name).chars().take(SHOWN).collect()
+}
+
+#[cfg(test)]
+mod tests;

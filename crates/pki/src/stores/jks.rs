@@ -1,0 +1,127 @@
+//! Java's old formats of key stores: JKS, and JCEKS with another encryption of keys. No maintained library
+//! reads them.
+
+use rustls::pki_types::CertificateDer;
+use sha1::{Digest, Sha1};
+
+use super::encrypted;
+
+/// First bytes of a JKS file.
+pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+/// First bytes of a JCEKS file.
+pub(super) const JCEKS_MAGIC: [u8; 4] = [0xce; 4];
+/// Length of a SHA-1 hash in bytes.
+const HASH: usize = 20;
+
+/// The entries of a store.
+#[derive(Default)]
+pub(super) struct JavaStore {
+    pub(super) keys: Vec<KeyEntry>,
+    pub(super) trusted: Vec<CertificateDer<'static>>,
+    /// True if the entries are incomplete. A secret key is a serialized Java object, whose end only Java
+    /// finds.
+    pub(super) has_secret_key: bool,
+}
+
+/// An encrypted private key and its certificates.
+pub(super) struct KeyEntry {
+    encrypted: Vec<u8>,
+    is_jceks: bool,
+    pub(super) chain: Vec<CertificateDer<'static>>,
+}
+
+impl JavaStore {
+    /// Reads a whole file. `None` if it is damaged.
+    pub(super) fn read(mut bytes: &[u8]) -> Option<Self> {
+        let from = &mut bytes;
+        let (magic, version, count) = (take(from, 4)?, number(from)?, number(from)?);
+        let is_jceks = magic == JCEKS_MAGIC;
+        if !(is_jceks || magic == MAGIC) || !matches!(version, 1 | 2) {
+            return None;
+        }
+        let mut store = Self::default();
+        for _ in 0..count {
+            let kind = number(from)?;
+            let _alias = text(from)?;
+            let _created = take(from, 8)?;
+            match kind {
+                1 => {
+                    let encrypted = data(from)?.to_vec();
+                    let chain =
+                        (0..number(from)?).map(|_| certificate(from, version)).collect::<Option<_>>()?;
+                    store.keys.push(KeyEntry { encrypted, is_jceks, chain });
+                }
+                2 => store.trusted.push(certificate(from, version)?),
+                3 if is_jceks => return Some(Self { has_secret_key: true, ..store }),
+                _ => return None,
+            }
+        }
+        Some(store)
+    }
+}
+
+impl KeyEntry {
+    /// Returns the key in the format PKCS #8. `None` if the password is wrong.
+    pub(super) fn decrypt(&self, password: &str) -> Option<Vec<u8>> {
+        if self.is_jceks {
+            return encrypted::decrypt(&self.encrypted, password).ok();
+        }
+        // The key is in a sequence: the name of this algorithm, and a string of bytes.
+        let mut sequence = element(&mut &*self.encrypted, 0x30)?;
+        element(&mut sequence, 0x30)?;
+        let mut protected = element(&mut sequence, 0x04)?;
+        let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        let hash = |more: &[u8]| Sha1::new().chain_update(&password).chain_update(more).finalize();
+        let salt = take(&mut protected, HASH)?;
+        let length = protected.len().checked_sub(HASH)?;
+        let encrypted = take(&mut protected, length)?;
+        let mut mask = hash(salt);
+        let mut key = Vec::with_capacity(encrypted.len());
+        for part in encrypted.chunks(HASH) {
+            key.extend(part.iter().zip(&mask).map(|(byte, mask)| byte ^ mask));
+            mask = hash(&mask);
+        }
+        (hash(&key)[..] == *protected).then_some(key)
+    }
+}
+
+fn take<'a>(from: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
+    let (taken, rest) = from.split_at_checked(length)?;
+    *from = rest;
+    Some(taken)
+}
+
+fn number(from: &mut &[u8]) -> Option<u32> {
+    take(from, 4)?.try_into().ok().map(u32::from_be_bytes)
+}
+
+fn data<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = number(from)?;
+    take(from, length as usize)
+}
+
+fn text<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = take(from, 2)?.try_into().ok().map(u16::from_be_bytes)?;
+    take(from, length.into())
+}
+
+fn certificate(from: &mut &[u8], version: u32) -> Option<CertificateDer<'static>> {
+    if version == 2 {
+        let _kind = text(from)?;
+    }
+    data(from).map(|bytes| bytes.to_vec().into())
+}
+
+/// Returns the contents of a DER element, if it has this tag.
+fn element<'a>(from: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
+    let head = take(from, 2)?;
+    let length = match head[1] {
+        short @ 0..0x80 => short.into(),
+        long => {
+            let bytes = take(from, usize::from(long & 0x7f)).filter(|bytes| bytes.len() <= 4)?;
+            bytes.iter().fold(0, |length, byte| (length << 8) | usize::from(*byte))
+        }
+    };
+    let contents = take(from, length)?;
+    (head[0] == tag).then_some(contents)
+}

@@ -1,0 +1,102 @@
+//! Settings and certificates for the tests. Each directory in `tests/certificates` has a script `create`.
+
+use std::{fs, io, path::Path, sync::Arc, time::Duration};
+
+use ottla_config::{ClientAuth, StoreConfig, TlsConfig};
+use rustls::{
+    crypto::CryptoProvider,
+    pki_types::{CertificateDer, ServerName, UnixTime},
+};
+
+use crate::{RevocationLists, Settings, settings, stores::pem_certificates};
+
+/// Reads a file below `tests/certificates`.
+pub(crate) fn read_file(name: &str) -> io::Result<Vec<u8>> {
+    fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/certificates").join(name))
+}
+
+fn read_text(name: &str) -> String {
+    String::from_utf8(read_file(name).expect(name)).expect("a text")
+}
+
+/// Returns the certificates in a PEM file.
+pub(crate) fn certificates(name: &str) -> Vec<CertificateDer<'static>> {
+    pem_certificates(&read_text(name), name).expect("certificates")
+}
+
+pub(crate) fn store(format: &str, name: &str, password: Option<&str>) -> StoreConfig {
+    let (location, password) = (Some(name.into()), password.map(Into::into));
+    StoreConfig { format: format.into(), location, password, certificates: None }
+}
+
+/// Returns settings with a PEM file as key store.
+pub(crate) fn config(name: &str) -> TlsConfig {
+    TlsConfig {
+        key_store: store("PEM", name, None),
+        trust_store: store("PEM", "ca.pem", None),
+        protocols: vec!["TLSv1.2".into(), "TLSv1.3".into()],
+        client_auth: ClientAuth::Required,
+        checks_host_names: true,
+        ..TlsConfig::default()
+    }
+}
+
+pub(crate) fn usable(config: TlsConfig) -> Settings {
+    Settings::read("SECURE", config, &read_file).expect("usable settings")
+}
+
+/// Returns settings with a PEM file as trust store.
+pub(crate) fn trusting(name: &str) -> Settings {
+    usable(TlsConfig { trust_store: store("PEM", name, None), ..config("server.pem") })
+}
+
+pub(crate) fn provider() -> CryptoProvider {
+    settings::provider("SECURE", &TlsConfig::default(), &[&rustls::version::TLS13]).expect("the default")
+}
+
+pub(crate) fn in_year(year: u64) -> UnixTime {
+    UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 31_557_600))
+}
+
+/// Returns the results for a chain: as that of a client, and as that of the node at `host`.
+pub(crate) fn verify_at(
+    settings: &Settings,
+    lists: &Arc<RevocationLists>,
+    chain: &[CertificateDer<'_>],
+    host: &str,
+    year: u64,
+) -> [Result<(), String>; 2] {
+    let (now, host) = (in_year(year), ServerName::try_from(host).expect("a host"));
+    let client =
+        settings.client_verifier(lists).expect("roots").verify_client_cert(&chain[0], &chain[1..], now);
+    let node = settings.node_verifier(lists).verify_server_cert(&chain[0], &chain[1..], &host, &[], now);
+    [client.map(drop), node.map(drop)].map(|result| result.map_err(|error| error.to_string()))
+}
+
+#[track_caller]
+pub(crate) fn assert_refused(result: &Result<(), String>, cause: &str) {
+    assert!(result.as_ref().is_err_and(|why| why.contains(cause)), "{cause}: {result:?}");
+}
+
+/// A chain of `cases/chains.pem`.
+pub(crate) struct Prepared {
+    pub(crate) name: String,
+    /// `accepted` or a part of the cause, as the chain of a client and as that of the node `localhost`.
+    pub(crate) results: [String; 2],
+    pub(crate) chain: Vec<CertificateDer<'static>>,
+}
+
+pub(crate) fn prepared() -> Vec<Prepared> {
+    let read = |text: &str| {
+        let head: Vec<_> = text.lines().next().expect("a head").split(" | ").collect();
+        let chain = pem_certificates(text, head[0]).expect("certificates");
+        Prepared { name: head[0].into(), results: [head[1].into(), head[2].into()], chain }
+    };
+    let text = format!("\n{}", read_text("cases/chains.pem"));
+    text.split("\ncase ").skip(1).map(read).collect()
+}
+
+/// Returns the prepared chain with this name.
+pub(crate) fn prepared_chain(name: &str) -> Vec<CertificateDer<'static>> {
+    prepared().into_iter().find(|one| one.name == name).expect(name).chain
+}

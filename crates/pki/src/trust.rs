@@ -1,0 +1,143 @@
+//! Decides which certificates of clients and of other nodes are accepted.
+//!
+//! rustls checks certificates more strictly than Java. Clusters that work with Kafka must also work here.
+//! ADR 0028 lists each leniency.
+//!
+//! A certificate takes one of three ways: it is in the trust store, it has an old version (`version1`), or
+//! webpki finds its path (`chain`). All three end in [`Trust::check_path`].
+
+use std::sync::OnceLock;
+
+use rustls::{
+    Error,
+    crypto::WebPkiSupportedAlgorithms,
+    pki_types::{CertificateDer, TrustAnchor, UnixTime},
+};
+use x509_cert::name::Name;
+
+use self::{adapted::Adapted, causes::Subjects, constraints::Constraints};
+pub(crate) use self::{
+    causes::refusal,
+    verifiers::{Clients, Servers},
+};
+use crate::{
+    RevocationLists,
+    certificate::{is_ca, parse},
+    old_certificate::OldCertificate,
+    revocation::shown,
+    signed::PublicKey,
+};
+
+mod adapted;
+mod causes;
+mod chain;
+mod constraints;
+mod handshake;
+mod signatures;
+mod verifiers;
+mod version1;
+
+/// Maximum number of certificates that a peer may send, as in Java. A longer chain is refused.
+const MAX_CHAIN: usize = 10;
+
+/// The trusted certificates.
+#[derive(Debug)]
+pub(crate) struct Trust {
+    /// All trusted certificates.
+    certificates: Vec<CertificateDer<'static>>,
+    /// The trusted certificates that may sign others. webpki does not check whether they may.
+    cas: Vec<CertificateDer<'static>>,
+    /// The same CAs in the same order, for webpki. It does not see their constraints on URIs and email
+    /// addresses.
+    anchors: Vec<TrustAnchor<'static>>,
+    /// Names of all trusted certificates. Only the explanation of a refusal needs them.
+    subjects: OnceLock<Subjects>,
+    pub(crate) algorithms: WebPkiSupportedAlgorithms,
+}
+
+/// The side of the connection that shows a certificate.
+#[derive(Clone, Copy)]
+enum Owner {
+    Client,
+    Server,
+}
+
+/// The certificates that a peer shows, and the time at which it does.
+struct Chain<'a> {
+    owner: Owner,
+    own: &'a CertificateDer<'a>,
+    others: &'a [CertificateDer<'a>],
+    now: UnixTime,
+}
+
+impl Trust {
+    pub(crate) fn new(
+        certificates: Vec<CertificateDer<'static>>,
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> Self {
+        let with_anchor = |ca: &CertificateDer<'static>| {
+            let copy = Adapted::issuer(ca).copy;
+            let anchor = webpki::anchor_from_trusted_cert(&copy).ok()?;
+            Some((ca.clone(), anchor.to_owned()))
+        };
+        let (cas, anchors) = certificates.iter().filter(|known| is_ca(known)).filter_map(with_anchor).unzip();
+        Self { certificates, cas, anchors, subjects: OnceLock::new(), algorithms }
+    }
+
+    /// Returns the keys of the trusted CAs with this name.
+    pub(crate) fn keys_of(&self, name: &Name) -> Vec<PublicKey> {
+        let named =
+            self.cas.iter().filter(|ca| parse(ca).is_ok_and(|ca| ca.tbs_certificate().subject() == name));
+        named.filter_map(|ca| PublicKey::of(ca)).collect()
+    }
+
+    /// Returns the names of the trusted CAs, for the log.
+    pub(crate) fn ca_names(&self) -> impl Iterator<Item = String> {
+        self.cas.iter().filter_map(|ca| Some(shown(parse(ca).ok()?.tbs_certificate().subject())))
+    }
+
+    /// True if the certificate itself is in the trust store.
+    fn has(&self, certificate: &[u8]) -> bool {
+        self.certificates.iter().any(|known| **known == *certificate)
+    }
+
+    /// Checks that a certificate is trusted itself, or leads to a trusted CA. Returns the constraints of its
+    /// CAs.
+    fn verify(&self, chain: &Chain<'_>, lists: &RevocationLists) -> Result<Constraints, Error> {
+        let own: &[u8] = chain.own;
+        check_length(chain.others)?;
+        if self.has(own) {
+            return self.check_path(&[own], lists, chain.now);
+        }
+        match OldCertificate::read(own) {
+            Some(old) => self.check_path(&[own, version1::signer(&old, self, chain.now)?], lists, chain.now),
+            None => chain::verify(chain, self, lists),
+        }
+    }
+
+    /// Checks names and revocation on a path whose signatures are verified. The path begins with the peer's
+    /// certificate, and ends with a trusted one.
+    fn check_path(
+        &self,
+        path: &[&[u8]],
+        lists: &RevocationLists,
+        now: UnixTime,
+    ) -> Result<Constraints, Error> {
+        let constraints = Constraints::check(path)?;
+        lists.check(path, &self.algorithms, now)?;
+        Ok(constraints)
+    }
+}
+
+/// Refuses a chain with too many certificates. The search for a path reads each of them many times.
+fn check_length(others: &[CertificateDer<'_>]) -> Result<(), Error> {
+    if others.len() < MAX_CHAIN {
+        return Ok(());
+    }
+    Err(refusal(&format!("its chain has more than {MAX_CHAIN} certificates. Remove unused CAs from it")))
+}
+
+#[cfg(test)]
+mod attack_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,170 @@
+//! Lets webpki find the path from a certificate to a trusted CA.
+//!
+//! rustls' own functions ignore the key usage of issuers, and cannot be told which purposes Java accepts.
+
+use std::{cell::Cell, ptr};
+
+use rustls::{
+    CertificateError, Error,
+    pki_types::{CertificateDer, SignatureVerificationAlgorithm, alg_id},
+};
+use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter, VerifiedPath};
+
+use super::{
+    Chain, Owner, Trust,
+    adapted::{Adapted, has_twins},
+    causes::{MAY_NOT_SIGN, explain, refusal},
+    constraints::Constraints,
+    signatures::{Budget, Limited},
+};
+use crate::{
+    RevocationLists,
+    certificate::is_ca,
+    certificate_usage::{check_client_usage, may_sign_handshakes},
+    signed::PublicKey,
+};
+
+/// The extended key usages `serverAuth` and `anyExtendedKeyUsage`.
+const FOR_SERVERS: [KeyPurposeId<'static>; 2] =
+    [KeyPurposeId::new(&[0x2b, 6, 1, 5, 5, 7, 3, 1]), KeyPurposeId::new(&[0x55, 0x1d, 0x25, 0])];
+
+/// Smallest size of an encoded RSA key of 2048 bits, in bytes. ring refuses the signatures of shorter keys.
+const MIN_RSA_KEY_BYTES: usize = 268;
+
+/// webpki calls this for each certificate that it adds to a path.
+impl ExtendedKeyUsageValidator for &Search<'_> {
+    fn validate(&self, purposes: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
+        if !self.budget.step() {
+            return Err(webpki::Error::MaximumPathBuildCallsExceeded);
+        }
+        let purposes = purposes.collect::<Result<Vec<_>, _>>()?;
+        match self.chain.owner {
+            // Java checks only the client's own certificate. `verify` does that.
+            Owner::Client => Ok(()),
+            // Servers are often checked with the system's CAs. Those rely on this limit for their
+            // intermediates.
+            Owner::Server if purposes.is_empty() || purposes.iter().any(|one| FOR_SERVERS.contains(one)) => {
+                Ok(())
+            }
+            Owner::Server => {
+                Err(webpki::Error::RequiredEkuNotFoundContext(webpki::RequiredEkuNotFoundContext {
+                    required: webpki::KeyUsage::server_auth(),
+                    present: Vec::new(),
+                }))
+            }
+        }
+    }
+}
+
+/// Checks that a peer's certificate is valid, fits its owner, and leads to a trusted CA. Returns the
+/// constraints of its CAs.
+pub(super) fn verify(
+    chain: &Chain<'_>,
+    trust: &Trust,
+    lists: &RevocationLists,
+) -> Result<Constraints, Error> {
+    let search = Search { chain, trust, lists, budget: Budget::default() };
+    let constraints =
+        search.run(chain.own, chain.others, None).or_else(|refused| search.run_adapted(refused))?;
+    // The handshake would fail later, with an error that hides the cause.
+    if PublicKey::of(chain.own).is_some_and(|key| is_short(&key)) {
+        return Err(refusal("its RSA key has fewer than 2048 bits. Create a longer key"));
+    }
+    if matches!(chain.owner, Owner::Client) {
+        check_client_usage(chain.own).map_err(refusal)?;
+    }
+    Ok(constraints)
+}
+
+/// The search for the path of one chain.
+struct Search<'a> {
+    chain: &'a Chain<'a>,
+    trust: &'a Trust,
+    lists: &'a RevocationLists,
+    budget: Budget,
+}
+
+impl Search<'_> {
+    /// Searches again with adapted copies, if the chain has something that only Java accepts.
+    ///
+    /// The kind of the first refusal does not tell that. webpki reports only one error of all paths that it
+    /// tried.
+    fn run_adapted(&self, refused: Error) -> Result<Constraints, Error> {
+        let Self { chain, trust, .. } = *self;
+        let issuers = chain.others.iter().map(|other| Adapted::issuer(other));
+        let all: Vec<_> = [Adapted::own(chain.own)].into_iter().chain(issuers).collect();
+        if !all.iter().any(Adapted::is_changed) {
+            return Err(refused);
+        }
+        if has_twins(&all) {
+            return Err(explain(webpki::Error::InvalidSignatureForPublicKey, chain, trust));
+        }
+        let others: Vec<_> = all[1..].iter().map(|one| CertificateDer::from(&*one.copy)).collect();
+        let constraints = self.run(&all[0].copy, &others, Some(&all[..]))?;
+        if all[0].hides_ca && !may_sign_handshakes(chain.own) {
+            return Err(refusal(
+                "it has CA:TRUE, and its key usage lacks digitalSignature. Issue it with that usage",
+            ));
+        }
+        Ok(constraints)
+    }
+
+    /// Lets webpki find and check a path. `own` and `others` are the certificates of the chain, or their
+    /// `copies`.
+    fn run(
+        &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        copies: Option<&[Adapted<'_>]>,
+    ) -> Result<Constraints, Error> {
+        let (chain, trust, budget) = (self.chain, self.trust, &self.budget);
+        let limited: Vec<_> =
+            trust.algorithms.all.iter().map(|one| Limited { algorithm: *one, budget, copies }).collect();
+        let algorithms: Vec<_> =
+            limited.iter().map(|one| one as &dyn SignatureVerificationAlgorithm).collect();
+        // webpki's errors have no room for our causes. So this keeps the result for the last path that it
+        // offered.
+        let last = Cell::new(None);
+        let accept = |path: &VerifiedPath<'_>| {
+            let result = self.check(path, others);
+            let verdict = if result.is_ok() { Ok(()) } else { Err(webpki::Error::UnknownIssuer) };
+            last.set(Some(result));
+            verdict
+        };
+        let parsed = EndEntityCert::try_from(own).map_err(|error| explain(error, chain, trust))?;
+        let now = chain.now;
+        let found =
+            parsed.verify_for_usage(&algorithms, &trust.anchors, others, now, self, None, Some(&accept));
+        match (found.err(), last.take()) {
+            (None, Some(Ok(constraints))) => Ok(constraints),
+            (_, Some(Err(refused))) => Err(refused),
+            _ if budget.is_exhausted() => Err(refusal(
+                "its chain needs too many checks. Remove unused CAs from the chain and the trust store",
+            )),
+            (error, _) => Err(explain(error.unwrap_or(webpki::Error::UnknownIssuer), chain, trust)),
+        }
+    }
+
+    /// Makes the checks that webpki lacks, on the original certificates of a path. webpki has got `others`.
+    fn check(&self, path: &VerifiedPath<'_>, others: &[CertificateDer<'_>]) -> Result<Constraints, Error> {
+        let Self { chain, trust, lists, .. } = *self;
+        let own: &[u8] = chain.own;
+        let mut originals = vec![own];
+        for issuer in path.intermediate_certificates() {
+            let position = others.iter().position(|other| **other == *issuer.der());
+            let original: &[u8] = &chain.others[position.ok_or(CertificateError::UnknownIssuer)?];
+            if !is_ca(original) {
+                return Err(refusal(MAY_NOT_SIGN));
+            }
+            originals.push(original);
+        }
+        let position = trust.anchors.iter().position(|anchor| ptr::eq(anchor, path.anchor()));
+        let root: &[u8] = &trust.cas[position.ok_or(CertificateError::UnknownIssuer)?];
+        originals.push(root);
+        trust.check_path(&originals, lists, chain.now)
+    }
+}
+
+fn is_short(key: &PublicKey) -> bool {
+    key.algorithm == *alg_id::RSA_ENCRYPTION && key.bits.len() < MIN_RSA_KEY_BYTES
+}
