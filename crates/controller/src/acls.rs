@@ -1,5 +1,7 @@
 //! Creation and deletion of ACLs (KIP-140, KIP-290, KIP-801).
 
+mod search;
+
 use std::collections::HashSet;
 
 use ottla_metadata::AclFilter;
@@ -65,38 +67,23 @@ impl DecisionBuilder<'_, '_> {
 
     /// Deletes the ACLs that the filters accept. If there are too many, deletes none.
     pub(crate) fn delete_acls(&mut self, request: &DeleteAclsRequest) -> DeleteAclsResponse {
-        let mut removed: HashSet<Uuid> = HashSet::new();
-        let mut results = Vec::with_capacity(request.filters.len());
-        for wire in &request.filters {
-            let filter = AclFilter::from(wire);
-            let unknown = if filter.has_unknown_pattern() {
-                Some("Unknown patternFilter.")
-            } else if filter.has_unknown_entry() {
-                Some("Unknown entryFilter.")
-            } else {
-                None
-            };
-            if let Some(problem) = unknown {
-                results.push(failed(&ApiError::new(ErrorCode::INVALID_REQUEST, problem)));
-                continue;
+        let filters: Vec<AclFilter<'_>> = request.filters.iter().map(AclFilter::from).collect();
+        let found = match search::find(&self.image().security.acls, &filters) {
+            Ok(found) => found,
+            Err(error) => {
+                return DeleteAclsResponse::default()
+                    .with_filter_results(vec![failed(&error); filters.len()]);
             }
-            let accepted = self.image().security.acls.values().filter(|acl| filter.accepts(acl));
-            let accepted: Vec<&AccessControlEntryRecord> = accepted.collect();
-            removed.extend(accepted.iter().map(|acl| acl.id));
-            if removed.len() > MAX_RECORDS {
-                let all = request.filters.iter().map(|_| failed(&too_many()));
-                return DeleteAclsResponse::default().with_filter_results(all.collect());
-            }
-            let matching = accepted.into_iter().map(matching).collect();
-            let result = DeleteAclsFilterResult::default().with_error_message(None);
-            results.push(result.with_matching_acls(matching));
-        }
-        let mut removed: Vec<Uuid> = removed.into_iter().collect();
-        removed.sort_unstable();
-        for id in removed {
+        };
+        for id in found.ids {
             self.add(RemoveAccessControlEntryRecord::default().with_id(id));
         }
-        DeleteAclsResponse::default().with_filter_results(results)
+        let results =
+            filters.iter().zip(found.by_filter).map(|(filter, acls)| match filter_problem(filter) {
+                Some(problem) => failed(&ApiError::new(ErrorCode::INVALID_REQUEST, problem)),
+                None => DeleteAclsFilterResult::default().with_error_message(None).with_matching_acls(acls),
+            });
+        DeleteAclsResponse::default().with_filter_results(results.collect())
     }
 
     fn new_acl_id(&mut self) -> Uuid {
@@ -107,6 +94,14 @@ impl DecisionBuilder<'_, '_> {
             }
         }
     }
+}
+
+/// Returns Kafka's message about a filter with an unknown code.
+fn filter_problem(filter: &AclFilter<'_>) -> Option<&'static str> {
+    if filter.has_unknown_pattern() {
+        return Some("Unknown patternFilter.");
+    }
+    filter.has_unknown_entry().then_some("Unknown entryFilter.")
 }
 
 fn too_many() -> ApiError {

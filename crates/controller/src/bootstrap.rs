@@ -17,6 +17,7 @@ impl DecisionBuilder<'_, '_> {
     pub(crate) fn activate(&mut self) {
         self.plan_balance(false);
         self.plan_leaderless(false);
+        self.plan_no_op();
         if self.image().open_transaction.is_some() {
             let reason = Some(text("failover"));
             self.add(AbortTransactionRecord { reason, ..Default::default() });

@@ -45,6 +45,8 @@ pub enum Command {
     ElectLeaderless,
     /// Elects the most complete log where brokers have reported their logs. Sent by the controller itself.
     Recover,
+    /// Writes an empty record. Sent by the controller itself, periodically.
+    WriteNoOp,
     /// Registers a broker that starts.
     RegisterBroker(BrokerRegistrationRequest),
     /// Removes a broker from the cluster, on an operator's request.
@@ -91,8 +93,8 @@ pub enum Command {
     AlterScramCredentials(AlterUserScramCredentialsRequest),
     /// Changes the quotas of users, clients and addresses (KIP-546).
     AlterClientQuotas(AlterClientQuotasRequest),
-    /// Carries out a command of a client whose quota limits the creation and deletion of partitions (KIP-599).
-    /// The answer has the throttle time.
+    /// Carries out a command of a client whose quota limits the creation and deletion of partitions
+    /// (KIP-599). The answer has the throttle time.
     Metered(Requester, Box<Self>),
     /// Creates a delegation token for a client (KIP-48).
     CreateToken(CreateDelegationTokenRequest, Principal),
@@ -105,11 +107,11 @@ pub enum Command {
 }
 
 impl Command {
-    /// True if a new controller may find only the first records of the command. Only commands about brokers and leaders
-    /// are divisible: they change each partition on its own, and their senders repeat them.
+    /// True if a new controller may find only the first records of the command. Only commands about brokers
+    /// and leaders are divisible: they change each partition on its own, and their senders repeat them.
     ///
-    /// The number of these records depends on the cluster's partitions. The records of other commands come from a
-    /// client's request, and Kafka refuses that request if they are too large.
+    /// The number of these records depends on the cluster's partitions. The records of other commands come
+    /// from a client's request, and Kafka refuses that request if they are too large.
     pub(crate) fn is_divisible(&self) -> bool {
         matches!(
             self,

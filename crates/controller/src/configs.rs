@@ -3,7 +3,10 @@
 
 mod client_metrics;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+};
 
 use ottla_config::{
     BrokerResource, Kind, Layers, Scope, table, validate_broker_overrides, validate_group_overrides,
@@ -33,6 +36,21 @@ const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 /// Maximum length of a value in bytes. Longer values are refused with INVALID_CONFIG, as in Kafka.
 const MAX_VALUE_LENGTH: usize = 32_767;
+/// Maximum bytes of a broker id with its leading zeros. Longer ones are refused, because records repeat them.
+const MAX_ID_LENGTH: usize = 100;
+
+/// The state that the checks of all resources of a request share.
+struct Checks {
+    layers: Layers,
+    /// Number of patterns that were compiled.
+    patterns: usize,
+}
+
+impl Checks {
+    fn new(state: &State) -> Self {
+        Self { layers: state.layers(), patterns: 0 }
+    }
+}
 
 impl DecisionBuilder<'_, '_> {
     /// Changes single keys of resources. Each resource succeeds or fails on its own.
@@ -40,7 +58,7 @@ impl DecisionBuilder<'_, '_> {
         &mut self,
         request: &IncrementalAlterConfigsRequest,
     ) -> IncrementalAlterConfigsResponse {
-        let layers = self.state.layers();
+        let mut checks = Checks::new(self.state);
         let mut times: BTreeMap<(i8, &str), usize> = BTreeMap::new();
         for resource in &request.resources {
             *times.entry((resource.resource_type, resource.resource_name.as_str())).or_default() += 1;
@@ -48,7 +66,7 @@ impl DecisionBuilder<'_, '_> {
         let mut response = IncrementalAlterConfigsResponse::default();
         for resource in &request.resources {
             let twice = times[&(resource.resource_type, resource.resource_name.as_str())] > 1;
-            let altered = if twice { Err(named_twice()) } else { alter(self.state, resource, &layers) };
+            let altered = if twice { Err(named_twice()) } else { alter(self.state, resource, &mut checks) };
             let (code, message) = self.add_changes(altered, request.validate_only);
             response.responses.push(
                 AlterConfigsResourceResponse::default()
@@ -63,7 +81,7 @@ impl DecisionBuilder<'_, '_> {
 
     /// Replaces the configuration of resources. Keys that the request omits return to their defaults.
     pub(crate) fn alter_configs(&mut self, request: &AlterConfigsRequest) -> AlterConfigsResponse {
-        let layers = self.state.layers();
+        let mut checks = Checks::new(self.state);
         let mut times: BTreeMap<(i8, &str), usize> = BTreeMap::new();
         for resource in &request.resources {
             *times.entry((resource.resource_type, resource.resource_name.as_str())).or_default() += 1;
@@ -71,7 +89,7 @@ impl DecisionBuilder<'_, '_> {
         let mut response = AlterConfigsResponse::default();
         for resource in &request.resources {
             let twice = times[&(resource.resource_type, resource.resource_name.as_str())] > 1;
-            let altered = if twice { Err(named_twice()) } else { replace(self.state, resource, &layers) };
+            let altered = if twice { Err(named_twice()) } else { replace(self.state, resource, &mut checks) };
             let (code, message) = self.add_changes(altered, request.validate_only);
             response.responses.push(
                 alter_configs_response::AlterConfigsResourceResponse::default()
@@ -108,7 +126,9 @@ impl DecisionBuilder<'_, '_> {
     }
 }
 
-fn named_twice() -> ApiError {
+/// Returns the error for a resource that a request to change configurations names twice.
+#[must_use]
+pub fn named_twice() -> ApiError {
     invalid_request("Each resource must appear at most once.")
 }
 
@@ -133,7 +153,7 @@ fn resource(kind: i8, name: &str) -> Result<(Scope, ConfigResource), ApiError> {
 }
 
 /// Returns the records that change single keys of a resource.
-fn alter(state: &State, wanted: &AlterConfigsResource, layers: &Layers) -> Result<Vec<Fact>, ApiError> {
+fn alter(state: &State, wanted: &AlterConfigsResource, checks: &mut Checks) -> Result<Vec<Fact>, ApiError> {
     check_config_operations(wanted)?;
     let (scope, resource) = resource(wanted.resource_type, &wanted.resource_name)?;
     let current = state.image.configs.get(&resource);
@@ -146,14 +166,14 @@ fn alter(state: &State, wanted: &AlterConfigsResource, layers: &Layers) -> Resul
         let written = after.as_deref() != before || *config.name == *MIN_ISR;
         changes.push(Setting { name: config.name.clone(), value: after, written });
     }
-    set(state, scope, &resource, changes, layers)
+    set(state, scope, &resource, &changes, checks)
 }
 
 /// Returns the records that replace a resource's configuration.
 fn replace(
     state: &State,
     wanted: &alter_configs_request::AlterConfigsResource,
-    layers: &Layers,
+    checks: &mut Checks,
 ) -> Result<Vec<Fact>, ApiError> {
     let names = wanted.configs.iter().map(|config| config.name.as_str());
     check_distinct(names.clone().collect())?;
@@ -168,9 +188,10 @@ fn replace(
         let written = before != Some(value.as_str()) || resource.kind == ResourceType::BROKER;
         changes.push(Setting { name: config.name.clone(), value: Some(value), written });
     }
-    let gone = current.keys().filter(|name| names.clone().all(|named| named != &***name));
+    let names: HashSet<&str> = names.collect();
+    let gone = current.keys().filter(|name| !names.contains(&***name));
     changes.extend(gone.map(|name| Setting { name: text(name), value: None, written: true }));
-    set(state, scope, &resource, changes, layers)
+    set(state, scope, &resource, &changes, checks)
 }
 
 /// A key and its new value; `None` removes the key.
@@ -186,11 +207,10 @@ fn set(
     state: &State,
     scope: Scope,
     resource: &ConfigResource,
-    settings: Vec<Setting>,
-    layers: &Layers,
+    settings: &[Setting],
+    checks: &mut Checks,
 ) -> Result<Vec<Fact>, ApiError> {
     let mut changed = ConfigValues::clone(state.image.configs.get(resource));
-    let mut facts = Vec::new();
     let mut min_isr_changed = false;
     for setting in settings {
         if setting.value.as_ref().is_some_and(|value| value.len() > MAX_VALUE_LENGTH) {
@@ -203,18 +223,19 @@ fn set(
             check_min_isr(state, resource, setting.value.is_none())?;
             min_isr_changed = true;
         }
-        if setting.written {
-            facts.push(state.fact(record(resource, &setting.name, setting.value.as_deref())));
-        }
         let name: Arc<str> = setting.name.as_str().into();
-        match setting.value {
+        match setting.value.as_deref() {
             Some(value) => drop(changed.insert(name, value.into())),
             None => drop(changed.remove(&name)),
         }
     }
     check_name(resource)?;
-    check_values(scope, resource, &changed, layers)?;
+    check_values(scope, resource, &changed, checks)?;
     check_exists(state, resource)?;
+    // Each record repeats the resource's name. So the checks come first: they limit names and keys.
+    let written = settings.iter().filter(|setting| setting.written);
+    let fact = |setting: &Setting| state.fact(record(resource, &setting.name, setting.value.as_deref()));
+    let mut facts: Vec<Fact> = written.map(fact).collect();
     if min_isr_changed && state.elr_enabled() {
         // An empty topic name means all topics.
         let topic_name = text(&resource.name);
@@ -230,8 +251,7 @@ fn set(
 /// Only the eligible replicas and the last known leader can lead these partitions again. Without a leader, no
 /// new records are committed, so these replicas still have all committed records.
 fn restore_elr<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = Fact> + 'a {
-    let mut topics: Vec<_> =
-        state.image.topics.iter().filter(|topic| name.is_empty() || *topic.name == *name).collect();
+    let mut topics = state.image.topics.one_or_all(name);
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     topics.into_iter().flat_map(move |topic| {
         let stranded = topic.iter().filter(|(_, partition)| {
@@ -312,7 +332,8 @@ fn check_name(resource: &ConfigResource) -> Result<(), ApiError> {
 }
 
 fn broker_id(name: &str) -> Result<i32, ApiError> {
-    name.parse().map_err(|_| invalid_request("Unable to parse broker name as a base 10 number."))
+    let id = name.parse().ok().filter(|_| name.len() <= MAX_ID_LENGTH);
+    id.ok_or_else(|| invalid_request("Unable to parse broker name as a base 10 number."))
 }
 
 fn check_exists(state: &State, resource: &ConfigResource) -> Result<(), ApiError> {
@@ -379,19 +400,35 @@ pub fn apply_config_operation(
         return Err(invalid_config(format!("Can't {what} to key {name} because its type is not LIST.")));
     }
     let base = before.or_else(|| key.and_then(|key| key.default_text())).unwrap_or_default();
-    let mut parts: Vec<&str> = base.split(',').filter(|part| !part.is_empty()).collect();
-    for part in value.split(',').filter(|part| !part.is_empty()) {
-        if what == "SUBTRACT" {
-            // Removes only the first of equal items, as in Kafka.
-            if let Some(first) = parts.iter().position(|known| *known == part) {
-                parts.remove(first);
-            }
-        } else if !parts.contains(&part) {
-            parts.push(part);
+    // Kafka records the result as the resource's own value, even if it equals the default.
+    Ok(Some(if config.config_operation == APPEND { appended(base, value) } else { subtracted(base, value) }))
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').filter(|item| !item.is_empty())
+}
+
+/// Adds the items that a list lacks.
+fn appended(list: &str, more: &str) -> String {
+    let mut known: HashSet<&str> = items(list).collect();
+    let all: Vec<&str> = items(list).chain(items(more).filter(|item| known.insert(*item))).collect();
+    all.join(",")
+}
+
+/// Removes items from a list. Each removes only the first of equal items, as in Kafka.
+fn subtracted(list: &str, gone: &str) -> String {
+    let mut times: BTreeMap<&str, usize> = BTreeMap::new();
+    for item in items(gone) {
+        *times.entry(item).or_default() += 1;
+    }
+    let mut left = Vec::new();
+    for item in items(list) {
+        match times.get_mut(item) {
+            Some(count) if *count > 0 => *count -= 1,
+            _ => left.push(item),
         }
     }
-    // Kafka records the result as the resource's own value, even if it equals the default.
-    Ok(Some(parts.join(",")))
+    left.join(",")
 }
 
 /// Checks all values of a resource together, because some limit each other.
@@ -399,8 +436,9 @@ fn check_values(
     scope: Scope,
     resource: &ConfigResource,
     values: &ConfigValues,
-    layers: &Layers,
+    checks: &mut Checks,
 ) -> Result<(), ApiError> {
+    let Checks { layers, patterns } = checks;
     match scope {
         Scope::Topic => validate_topic_overrides(values, layers).map_err(invalid_config),
         Scope::Broker => {
@@ -408,7 +446,7 @@ fn check_values(
             validate_broker_overrides(values, which).map_err(invalid_request)
         }
         Scope::Group => validate_group_overrides(values, layers).map_err(invalid_config),
-        _ => client_metrics::check(values),
+        _ => client_metrics::check(values, patterns),
     }
 }
 
@@ -419,5 +457,16 @@ fn record(resource: &ConfigResource, name: &StrBytes, value: Option<&str>) -> Co
         name: name.clone(),
         value: value.map(text),
         ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_lists_as_kafka_does_when_items_repeat() {
+        assert_eq!(appended("a,,b,a", "c,b,c,,d"), "a,b,a,c,d");
+        assert_eq!(subtracted("a,b,a,c,a", "a,x,,a,c"), "b,a");
     }
 }

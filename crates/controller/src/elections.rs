@@ -156,16 +156,16 @@ impl DecisionBuilder<'_, '_> {
 
     /// Schedules the next check of preferred leaders.
     pub(crate) fn plan_balance(&mut self, now: bool) {
-        let layers = self.state.layers();
-        if layers.flag("auto.leader.rebalance.enable") {
-            let seconds = layers.number("leader.imbalance.check.interval.seconds");
+        let config = &self.state.settings.config.controller;
+        if config.auto_leader_rebalance {
+            let seconds = config.imbalance_check_interval_seconds;
             self.set_timer(Timer::Balance, now, seconds.saturating_mul(1000));
         }
     }
 
     /// Schedules the next check of leaderless partitions.
     pub(crate) fn plan_leaderless(&mut self, now: bool) {
-        let interval = self.state.layers().number("unclean.leader.election.interval.ms");
+        let interval = self.state.settings.config.controller.unclean_election_interval_ms;
         self.set_timer(Timer::Leaderless, now, interval);
     }
 

@@ -1,7 +1,7 @@
 //! UpdateFeatures: raises finalized levels, and lowers them where no metadata is lost (KIP-584, KIP-778,
 //! KIP-1022).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_metadata::{ConfigResource, Fact, FeatureRange, ResourceType, feature};
 use ottla_protocol::{
@@ -33,13 +33,15 @@ impl DecisionBuilder<'_, '_> {
         let mut proposed: BTreeMap<&str, i16> = self.state.image.features.iter().collect();
         let updates = request.feature_updates.iter();
         proposed.extend(updates.map(|update| (update.feature.as_str(), update.max_version_level)));
-        let mut facts = Vec::new();
+        let (mut facts, mut checked) = (Vec::new(), BTreeSet::new());
         for update in &request.feature_updates {
             let level = update.max_version_level;
             let is_raft = *update.feature == *feature::KRAFT_VERSION;
-            let refused = if is_raft {
-                let change = (level, update.upgrade_type);
-                self.update_kraft_version(change, kraft_version, request.validate_only)
+            let refused = if !checked.insert((update.feature.as_str(), level, update.upgrade_type)) {
+                // A check looks at all nodes, so a repeated update does not get another one.
+                Ok(())
+            } else if is_raft {
+                self.update_kraft_version(level, update.upgrade_type, kraft_version, request.validate_only)
             } else {
                 self.update_feature(&update.feature, level, update.upgrade_type, &proposed)
             };
@@ -103,7 +105,8 @@ impl DecisionBuilder<'_, '_> {
     /// Checks a change of `kraft.version`. Raft makes the change; the level can only go up.
     fn update_kraft_version(
         &self,
-        (level, upgrade_type): (i16, i8),
+        level: i16,
+        upgrade_type: i8,
         current: i16,
         validate_only: bool,
     ) -> Result<(), ApiError> {
@@ -171,8 +174,8 @@ impl DecisionBuilder<'_, '_> {
     /// Returns an error text for a static voter that has not registered. The supported features of such a
     /// voter are unknown.
     fn not_registered(&self) -> Option<String> {
-        let voters = self.state.layers().list("controller.quorum.voters");
-        let mut ids = voters.iter().filter_map(|voter| voter.split_once('@')?.0.trim().parse::<i32>().ok());
+        let voters = &self.state.settings.config.quorum.voters;
+        let mut ids = voters.iter().map(|voter| voter.id);
         let own = self.state.settings.node_id;
         let unknown = ids.find(|id| *id != own && !self.image().controllers.contains_key(id))?;
         Some(format!("controller {unknown} has not registered, and may not support this feature"))
@@ -193,9 +196,8 @@ impl DecisionBuilder<'_, '_> {
         };
         let mut facts = Vec::new();
         if !configs.broker_default().contains_key(MIN_ISR) {
-            let fixed = self.state.settings.config.clone();
-            let layers = ottla_config::Layers::new(fixed, BTreeMap::new(), BTreeMap::new());
-            facts.push(record("", Some(layers.int(MIN_ISR).to_string())));
+            let fixed = self.state.settings.config.topic_defaults.min_insync_replicas;
+            facts.push(record("", Some(fixed.to_string())));
         }
         let of_one =
             |resource: &ConfigResource| resource.kind == ResourceType::BROKER && !resource.name.is_empty();

@@ -40,6 +40,7 @@ mod directories;
 mod elections;
 mod features;
 mod leadership;
+mod no_op;
 mod partitions;
 mod placement;
 mod producer_ids;
@@ -63,7 +64,7 @@ use partitions::ChangedPartitions;
 
 pub use brokers::{SoftState, check_features, registration_refusal};
 pub use command::{Answer, Command};
-pub use configs::{apply_config_operation, check_config_operations};
+pub use configs::{apply_config_operation, check_config_operations, named_twice};
 pub use placement::{PlacementSpec, UsableBroker, place};
 pub use producer_ids::BLOCK_LEN as PRODUCER_ID_BLOCK_LEN;
 pub use reassign::list_reassignments;
@@ -236,6 +237,10 @@ impl DecisionBuilder<'_, '_> {
                 self.recover();
                 return None;
             }
+            Command::WriteNoOp => {
+                self.write_no_op();
+                return None;
+            }
             Command::RemoveExpiredTokens => {
                 self.remove_expired_tokens();
                 return None;
@@ -293,7 +298,8 @@ impl DecisionBuilder<'_, '_> {
     }
 }
 
-/// Returns the first 500 bytes of a topic name, for an error. A response may repeat the error for each partition.
+/// Returns the first 500 bytes of a topic name, for an error. A response may repeat the error for each
+/// partition.
 fn quoted(name: &str) -> &str {
     &name[..name.floor_char_boundary(500)]
 }

@@ -49,7 +49,7 @@ impl State {
     pub(crate) fn layers(&self) -> Layers {
         let configs = &self.image.configs;
         Layers::new(
-            self.settings.config.clone(),
+            self.settings.config.layers.fixed.clone(),
             configs.broker_default().as_ref().clone(),
             configs.broker(self.settings.node_id).as_ref().clone(),
         )

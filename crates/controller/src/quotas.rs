@@ -3,6 +3,7 @@
 use core::net::IpAddr;
 use std::collections::{BTreeMap, HashSet};
 
+use ottla_metadata::QuotaEntity;
 use ottla_protocol::{
     messages::{
         AlterClientQuotasRequest, AlterClientQuotasResponse,
@@ -17,6 +18,8 @@ use crate::{Answer, Command, DecisionBuilder, text};
 
 /// Maximum number of values that one request may change, as in Kafka.
 const MAX_RECORDS: usize = 10_000;
+/// Maximum bytes of a client id that select its quota. The rest is ignored, because each topic hashes the id.
+const MAX_CLIENT_ID: usize = 1000;
 
 /// Names of a quota's entity by type. `None` stands for the default entity of the type.
 type Entity<'a> = BTreeMap<&'a str, Option<&'a str>>;
@@ -39,10 +42,10 @@ enum Number {
 
 impl DecisionBuilder<'_, '_> {
     /// Carries out a command for a client, whose quota pays for new and deleted partitions.
-    pub(crate) fn carry_out_metered(&mut self, client: Requester, command: Command) -> Option<Answer> {
-        let layers = self.state.layers();
-        let samples = usize::try_from(layers.int("controller.quota.window.num")).unwrap_or(1);
-        let window = Window::new(samples, layers.int("controller.quota.window.size.seconds"));
+    pub(crate) fn carry_out_metered(&mut self, mut client: Requester, command: Command) -> Option<Answer> {
+        client.client_id.truncate(client.client_id.floor_char_boundary(MAX_CLIENT_ID));
+        let config = &self.state.settings.config.controller;
+        let window = Window::new(config.quota_samples, config.quota_sample_seconds);
         self.payer = Some(Payer { client, window, throttle_ms: 0 });
         let mut answer = self.carry_out(command)?;
         let throttle_ms = self.payer.take().map_or(0, |payer| payer.throttle_ms);
@@ -115,15 +118,18 @@ impl DecisionBuilder<'_, '_> {
     ) -> Result<Vec<ClientQuotaRecord>, ApiError> {
         check_entity(entity)?;
         let key = entity.iter().map(|(kind, name)| ((*kind).to_owned(), name.map(str::to_owned)));
-        let mut key = (key.collect(), String::new());
+        let key: QuotaEntity = key.collect();
+        let stored = self.image().security.quotas.range((key.clone(), String::new())..);
+        let stored = stored.take_while(|((of, _), _)| *of == key);
+        let stored: BTreeMap<&str, f64> =
+            stored.map(|((_, name), quota)| (name.as_str(), quota.value)).collect();
         let parts = entity.iter().map(|(kind, name)| {
             EntityData::default().with_entity_type(text(kind)).with_entity_name(name.map(text))
         });
         let record = ClientQuotaRecord::default().with_entity(parts.collect());
         let mut records = Vec::new();
         for change in &wanted.ops {
-            key.1 = change.key.to_string();
-            let current = self.image().security.quotas.get(&key).map(|known| known.value);
+            let current = stored.get(change.key.as_str()).copied();
             let record = record.clone().with_key(text(&change.key));
             if change.remove {
                 records.extend(current.map(|_| record.with_remove(true)));
@@ -148,7 +154,7 @@ fn in_java_order<'a>(entity: &Entity<'a>) -> Vec<(&'a str, Option<&'a str>)> {
     // The map grows when it is more than three quarters full.
     let slots = if entity.len() * 4 > size * 3 { size * 2 } else { size };
     let mut parts: Vec<_> = entity.iter().map(|(kind, name)| (*kind, *name)).collect();
-    parts.sort_by_key(|(kind, _)| {
+    parts.sort_by_cached_key(|(kind, _)| {
         let hash = java_string_hash(kind).cast_unsigned();
         (hash ^ (hash >> 16)) as usize % slots
     });

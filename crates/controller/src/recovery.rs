@@ -1,5 +1,5 @@
-//! Unclean recovery: elects the most complete log if no available replica is known to have all committed records
-//! (KIP-966, docs/adr/0024).
+//! Unclean recovery: elects the most complete log if no available replica is known to have all committed
+//! records (KIP-966, docs/adr/0024).
 //!
 //! Brokers report their logs without a leader in each heartbeat. So the reports are soft state, and a new
 //! controller has them after one heartbeat interval.
@@ -20,9 +20,6 @@ use crate::{
     elections::MAX_ELECTIONS_PER_DECISION,
     partitions::{dir_online, topics_with},
 };
-
-/// Configuration key of the longest wait for absent replicas.
-const TIMEOUT: &str = "ottla.unclean.recovery.timeout.ms";
 
 /// Reports of one broker. `None` for a broker that cannot report, such as Kafka.
 type Reports = Option<BTreeMap<TopicPartitionId, LogReport>>;
@@ -114,7 +111,7 @@ impl DecisionBuilder<'_, '_> {
     /// Elects leaders in all partitions that need not wait any longer for reports.
     pub(crate) fn recover(&mut self) {
         let (state, now) = (self.state, self.ctx.now);
-        let timeout_ms = state.layers().number(TIMEOUT);
+        let timeout_ms = state.settings.config.controller.unclean_recovery_timeout_ms;
         let leaderless = |partition: &Partition| !partition.has_leader() && partition.replicas.len() > 1;
         let before = std::mem::take(&mut self.soft.recovery.waiting);
         for topic in topics_with(&state.image, &leaderless) {
@@ -147,7 +144,8 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
-    /// Returns the best of the available replicas, for an operator's unclean election. `None` without reports.
+    /// Returns the best of the available replicas, for an operator's unclean election. `None` without
+    /// reports.
     pub(crate) fn best_replica(&self, topic: &Topic, index: i32) -> Option<NodeId> {
         let id = TopicPartitionId { topic: topic.id, partition: index };
         self.ballot(id, &*self.partition(topic, index)?).best()

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_config::BrokerConfig;
 use ottla_metadata::{FeatureRange, feature};
 use ottla_protocol::persisted::metadata::MetadataRecord;
 use ottla_types::NodeId;
@@ -29,7 +30,7 @@ pub struct Settings {
     pub bootstrap_records: Vec<MetadataRecord>,
     /// Static configuration of this node: defaults of topics, and the base that dynamic values are checked
     /// against.
-    pub config: Arc<ottla_config::Settings>,
+    pub config: Arc<BrokerConfig>,
 }
 
 /// Returns the feature ranges that this version supports, in Kafka's order. Raft handles `kraft.version`.

@@ -21,8 +21,7 @@ impl State {
     /// # Errors
     /// The cluster has no delegation tokens.
     fn token_secret(&self) -> Result<String, ErrorCode> {
-        // Only the configuration file can set this key.
-        let secret = self.settings.config.text("delegation.token.secret.key").filter(|text| !text.is_empty());
+        let secret = self.settings.config.tokens.secret_text();
         let secret = secret.ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)?;
         if self.level() < levels::DELEGATION_TOKENS {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
@@ -57,11 +56,11 @@ impl DecisionBuilder<'_, '_> {
         if !token::has_room(&owner, self.state.image.security.tokens.values()) {
             return response.with_error_code(ErrorCode::POLICY_VIOLATION.0);
         }
-        let (layers, now) = (self.state.layers(), self.ctx.wall);
-        let longest = layers.number("delegation.token.max.lifetime.ms");
+        let (config, now) = (&self.state.settings.config.tokens, self.ctx.wall);
+        let longest = config.max_lifetime_ms;
         let wanted = Some(request.max_lifetime_ms).filter(|ms| *ms > 0);
         let max = now.plus(wanted.map_or(longest, |ms| ms.min(longest)));
-        let expires = max.min(now.plus(layers.number("delegation.token.expiry.time.ms")));
+        let expires = max.min(now.plus(config.expiry_time_ms));
         let id = show_id(self.new_id());
         let hmac = token::hmac(&secret, &id);
         if let Some(index) = &mut self.soft.tokens {
@@ -94,7 +93,7 @@ impl DecisionBuilder<'_, '_> {
         client: &Principal,
     ) -> RenewDelegationTokenResponse {
         let response = RenewDelegationTokenResponse::default();
-        let longest = self.state.layers().number("delegation.token.expiry.time.ms");
+        let longest = self.state.settings.config.tokens.expiry_time_ms;
         let wanted = Some(request.renew_period_ms).filter(|ms| *ms > 0);
         let found = self.find_token(&request.hmac).and_then(|token| {
             self.check_not_expired(&token)?;
@@ -135,7 +134,8 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
-    /// Removes the tokens that have expired, and schedules the next time. Does nothing if the cluster has no tokens.
+    /// Removes the tokens that have expired, and schedules the next time. Does nothing if the cluster has no
+    /// tokens.
     pub(crate) fn remove_expired_tokens(&mut self) {
         if self.state.token_secret() == Err(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED) {
             return;
@@ -145,7 +145,7 @@ impl DecisionBuilder<'_, '_> {
         let expired: Vec<_> = expired.cloned().collect();
         let interval = match expired.len() == REMOVED_AT_ONCE {
             true => 0,
-            false => self.state.layers().number("delegation.token.expiry.check.interval.ms"),
+            false => self.state.settings.config.tokens.expiry_check_interval_ms,
         };
         expired.into_iter().for_each(|token| self.remove_token(token));
         self.soft.timers.set(Timer::ExpiredTokens, self.ctx.now.plus(interval));

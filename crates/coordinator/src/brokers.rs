@@ -66,7 +66,8 @@ impl ClusterBrokers {
     fn ask<R>(
         &self,
         connections: &Connections<NodeId>,
-        (image, broker): (&Image, NodeId),
+        image: &Image,
+        broker: NodeId,
         versions: RangeInclusive<i16>,
         request: R,
     ) -> BoxFuture<'static, Option<R::Response>>
@@ -98,7 +99,7 @@ impl Brokers for ClusterBrokers {
         if broker == self.node_id {
             return (self.own_markers)(request);
         }
-        self.ask(&self.marker_connections, (image, broker), 1..=2, request)
+        self.ask(&self.marker_connections, image, broker, 1..=2, request)
     }
 
     fn add_partitions(
@@ -107,7 +108,7 @@ impl Brokers for ClusterBrokers {
         broker: NodeId,
         request: AddPartitionsToTxnRequest,
     ) -> BoxFuture<'static, Option<AddPartitionsToTxnResponse>> {
-        self.ask(&self.connections, (image, broker), 4..=5, request)
+        self.ask(&self.connections, image, broker, 4..=5, request)
     }
 }
 

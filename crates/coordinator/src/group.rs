@@ -5,9 +5,9 @@ use std::{convert::Infallible, sync::Arc};
 use ottla_groups::{Answer, Command, DeletedTopic, Groups, GroupsConfig, ListGroups, ListedGroup, Record};
 use ottla_metadata::{Image, TopicsDelta};
 use ottla_metrics::Counter;
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, OFFSETS_TOPIC};
 
-use crate::{Coordinators, Kind, OFFSETS_TOPIC, driver::Driver};
+use crate::{Coordinators, Kind, driver::Driver};
 
 impl Kind for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;

@@ -1,9 +1,6 @@
 //! Settings of the internal topics that coordinators run on.
 
-/// Name of the topic with groups and their offsets.
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// Name of the topic with transactional ids and their transactions.
-pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+use ottla_types::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
 /// Settings of an internal topic, which is created when a client first looks for a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -34,7 +34,7 @@ pub use brokers::{Brokers, ClusterBrokers, OwnMarkers};
 pub use coordinators::Coordinators;
 pub use driver::{Outcome, Pending};
 pub use group::{GroupCounts, Listing};
-pub use internal_topic::{InternalTopic, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+pub use internal_topic::InternalTopic;
 pub use kind::Kind;
 pub use log::{BatchIterator, Durable, TopicLog};
 pub use markers::MarkerSender;

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_metadata::Image;
 use ottla_records::{Batch, BatchError};
+use ottla_replica::Marker;
 use ottla_types::ErrorCode;
 
 use crate::{Kind, TopicLog, driver::Driver};
@@ -85,8 +86,8 @@ fn load_batch<C: Kind>(core: &mut C, batch: &Batch) -> Result<usize, BatchError>
     let mut loaded = 0;
     while let Some(record) = records.try_next()? {
         if batch.header.is_control() {
-            if let Some(committed) = record.key.and_then(end_of_transaction) {
-                core.load_marker(batch.header.producer_id, committed);
+            if let Some(marker) = record.key.and_then(Marker::from_key) {
+                core.load_marker(batch.header.producer_id, marker == Marker::Commit);
             }
         } else if let Err(error) = core.load(record.key.unwrap_or_default(), record.value, producer) {
             tracing::error!(offset = record.offset, %error, "a record of {} is skipped", C::TOPIC);
@@ -94,15 +95,4 @@ fn load_batch<C: Kind>(core: &mut C, batch: &Batch) -> Result<usize, BatchError>
         loaded += 1;
     }
     Ok(loaded)
-}
-
-/// Reads the key of a control record: version (i16), type (i16: 0 aborts, 1 commits).
-///
-/// Returns true for a commit, false for an abort, `None` for other control records.
-fn end_of_transaction(key: &[u8]) -> Option<bool> {
-    match key.get(2..4)? {
-        [0, 0] => Some(false),
-        [0, 1] => Some(true),
-        _ => None,
-    }
 }

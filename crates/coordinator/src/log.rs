@@ -4,7 +4,7 @@ use std::{ops::Range, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use ottla_records::Batch;
+use ottla_records::{Batch, Codec};
 use ottla_replica::Origin;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
@@ -44,6 +44,11 @@ pub trait TopicLog: Send + Sync + 'static {
 
     /// Returns how long a request waits until its records are durable. After that time, the request fails.
     fn commit_timeout(&self) -> Duration;
+
+    /// Returns the codec for new batches.
+    fn codec(&self) -> Codec {
+        Codec::None
+    }
 
     /// Returns log start and log end of a partition.
     ///

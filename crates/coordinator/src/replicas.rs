@@ -3,6 +3,7 @@
 use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use ottla_records::Codec;
 use ottla_replica::{AppendOptions, DiskState, Origin, Replica, ReplicaManager, Ticket};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
@@ -13,6 +14,7 @@ pub struct ReplicasLog {
     replicas: Arc<ReplicaManager>,
     topic: &'static str,
     commit_timeout: Duration,
+    codec: Codec,
 }
 
 impl ReplicasLog {
@@ -20,7 +22,13 @@ impl ReplicasLog {
     /// `COORDINATOR_NOT_AVAILABLE`.
     #[must_use]
     pub fn new(replicas: Arc<ReplicaManager>, topic: &'static str, commit_timeout: Duration) -> Self {
-        Self { replicas, topic, commit_timeout }
+        Self { replicas, topic, commit_timeout, codec: Codec::None }
+    }
+
+    /// Compresses new batches with this codec.
+    #[must_use]
+    pub fn compressing(self, codec: Codec) -> Self {
+        Self { codec, ..self }
     }
 
     fn replica(&self, partition: i32) -> Result<Arc<Replica>, ErrorCode> {
@@ -44,7 +52,7 @@ impl TopicLog for ReplicasLog {
     }
 
     fn settled(&self, partition: i32, epoch: LeaderEpoch) -> Result<Option<Durable>, ErrorCode> {
-        Ok(durable(self.replicas.settle(&self.replica(partition)?, epoch)?))
+        Ok(durable(self.replica(partition)?.settle(epoch)?))
     }
 
     fn disk_state(&self, partition: i32) -> DiskState {
@@ -54,6 +62,10 @@ impl TopicLog for ReplicasLog {
 
     fn commit_timeout(&self) -> Duration {
         self.commit_timeout
+    }
+
+    fn codec(&self) -> Codec {
+        self.codec
     }
 
     fn bounds(&self, partition: i32) -> Result<Range<Offset>, ErrorCode> {

@@ -14,17 +14,14 @@ use ottla_transactions::{
     Answer, Command, ListTransactions, ListedTransaction, Markers, Producer, ProducerIds, Transactions,
     TransactionsConfig,
 };
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_types::{ErrorCode, TRANSACTIONS_TOPIC, TopicPartition};
 use tokio::time::{Instant, sleep};
 
-use crate::{Brokers, Coordinators, Kind, MarkerSender, TRANSACTIONS_TOPIC, driver::Driver};
+use crate::{Brokers, Coordinators, Kind, MarkerSender, driver::Driver};
 
 /// First wait before partitions are added again, while the previous transaction is not complete. The wait
-/// doubles after every attempt.
+/// doubles after every attempt, up to `add.partitions.to.txn.retry.backoff.ms`. Kafka always waits that long.
 const RETRY: Duration = Duration::from_millis(1);
-/// Longest wait between two attempts. Kafka always waits for this time
-/// (`add.partitions.to.txn.retry.backoff.ms`).
-const MAX_RETRY: Duration = Duration::from_millis(20);
 
 /// The parts that all transaction coordinators of this broker share.
 pub struct TransactionParts {
@@ -84,6 +81,7 @@ impl Coordinators<Transactions> {
     ) -> Vec<ErrorCode> {
         let wait_ms = self.world.parts.config.next_transaction_wait_ms;
         let until = Instant::now() + Duration::from_millis(wait_ms.max(0).unsigned_abs().into());
+        let longest = Duration::from_millis(self.world.parts.config.retry_backoff_ms.into());
         let mut retry = RETRY;
         loop {
             let errors = self.join_now(producer.clone(), partitions.clone(), adds).await;
@@ -92,7 +90,7 @@ impl Coordinators<Transactions> {
                 return errors;
             }
             sleep(retry.min(left)).await;
-            retry = (2 * retry).min(MAX_RETRY);
+            retry = (2 * retry).min(longest);
         }
     }
 
@@ -158,15 +156,14 @@ impl Coordinators<Transactions> {
 
 fn to_wire(producer: &Producer, partitions: &[TopicPartition], adds: bool) -> AddPartitionsToTxnRequest {
     let mut topics: Vec<AddPartitionsToTxnTopic> = Vec::new();
+    let mut places = HashMap::new();
     for TopicPartition { topic, partition } in partitions {
-        match topics.iter_mut().find(|known| **known.name == **topic) {
-            Some(known) => known.partitions.push(*partition),
-            None => topics.push(
-                AddPartitionsToTxnTopic::default()
-                    .with_name(TopicName(StrBytes::from_string(topic.to_string())))
-                    .with_partitions(vec![*partition]),
-            ),
+        let place = *places.entry(topic).or_insert(topics.len());
+        if place == topics.len() {
+            let name = TopicName(StrBytes::from_string(topic.to_string()));
+            topics.push(AddPartitionsToTxnTopic::default().with_name(name));
         }
+        topics[place].partitions.push(*partition);
     }
     let transaction = AddPartitionsToTxnTransaction::default()
         .with_transactional_id(TransactionalId(StrBytes::from_string(producer.transactional_id.to_string())))

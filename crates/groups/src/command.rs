@@ -3,7 +3,7 @@
 //! Strings and bytes of a command stay in the group after the request. The caller must copy them out of the
 //! network buffer.
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use bytes::Bytes;
 use ottla_machine::Marker;
@@ -259,8 +259,19 @@ pub struct DeletedTopic {
 /// `ListGroups` (16): filters for groups, ignoring case. An empty filter accepts all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListGroups {
-    /// Names of states (KIP-518).
-    pub states: Vec<Arc<str>>,
-    /// Names of types (KIP-848).
-    pub types: Vec<Arc<str>>,
+    /// Names of states in lower case (KIP-518). All shards share the set.
+    pub(crate) states: Arc<HashSet<String>>,
+    /// Names of types in lower case (KIP-848).
+    pub(crate) types: Arc<HashSet<String>>,
+}
+
+impl ListGroups {
+    /// Returns the filter for these names of states and of types.
+    #[must_use]
+    pub fn new<'a>(states: impl Iterator<Item = &'a str>, types: impl Iterator<Item = &'a str>) -> Self {
+        Self {
+            states: Arc::new(states.map(str::to_ascii_lowercase).collect()),
+            types: Arc::new(types.map(str::to_ascii_lowercase).collect()),
+        }
+    }
 }

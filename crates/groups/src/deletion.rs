@@ -1,10 +1,13 @@
 //! Deletes groups and offsets: by request (KIP-229, KIP-496), and offsets of deleted topics.
 
-use std::sync::Arc;
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, TopicId};
 
-use crate::{DeletedTopic, OffsetDeleteTopic, Record, State, expiry, groups::Group, turn::Turn};
+use crate::{OffsetDeleteTopic, Record, State, expiry, groups::Group, turn::Turn};
 
 impl Group {
     /// Deletes the group and all its offsets. Returns `NON_EMPTY_GROUP` if the group has members.
@@ -38,13 +41,15 @@ impl Group {
         }
         let before = turn.records.len();
         let mut errors = Vec::with_capacity(topics.len());
+        // A repeated partition gets one tombstone, so that a small request cannot fill the log.
+        let mut seen = HashSet::new();
         for topic in topics {
             if self.classic.is_subscribed_to(&topic.name) {
                 errors.push(ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC);
                 continue;
             }
             for partition in &topic.partitions {
-                if self.offsets.has(&topic.name, *partition) {
+                if self.offsets.has(&topic.name, *partition) && seen.insert((&topic.name, *partition)) {
                     self.delete_offset(turn, &topic.name, *partition);
                 }
             }
@@ -54,12 +59,14 @@ impl Group {
         Ok(errors)
     }
 
-    /// Deletes the offsets of deleted topics. An offset for a newer topic of the same name stays.
-    pub(crate) fn delete_topics(&self, turn: &mut Turn<'_, '_>, topics: &[DeletedTopic]) {
+    /// Deletes the offsets of deleted topics. An offset for a newer topic of the same name stays. `ids` has
+    /// the deleted topics by name.
+    pub(crate) fn delete_topics(&self, turn: &mut Turn<'_, '_>, ids: &HashMap<&str, TopicId>) {
         let before = turn.records.len();
-        for topic in topics {
-            for partition in self.offsets.of_topic(&topic.name, topic.id) {
-                self.delete_offset(turn, &topic.name, partition);
+        for topic in self.offsets.topic_names() {
+            let Some(id) = ids.get(&**topic) else { continue };
+            for partition in self.offsets.of_topic(topic, *id) {
+                self.delete_offset(turn, topic, partition);
             }
         }
         self.check_soon_if_deleted(turn, before);

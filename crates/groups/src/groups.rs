@@ -301,7 +301,7 @@ impl Groups {
             None => Err(ErrorCode::ILLEGAL_GENERATION),
         };
         let mut turn = turn(&self.config, &mut self.timers, &mut self.notes, ctx);
-        let (error, topics) = match valid {
+        let (error, topics) = match valid.and_then(|()| offsets::check_size(commit)) {
             Err(error) => (error, Vec::new()),
             Ok(()) => {
                 if let Some(group) = self.groups.get(&commit.group_id)
@@ -376,8 +376,9 @@ impl Groups {
         let mut turn = turn(&self.config, &mut self.timers, &mut self.notes, ctx);
         let mut groups: Vec<&Group> = self.groups.values().collect();
         groups.sort_by(|a, b| a.classic.id.cmp(&b.classic.id));
+        let ids: HashMap<&str, _> = topics.iter().map(|topic| (&*topic.name, topic.id)).collect();
         for group in groups {
-            group.delete_topics(&mut turn, topics);
+            group.delete_topics(&mut turn, &ids);
         }
         turn.answer(from, Answer::Done(ErrorCode::NONE));
         finish(turn)

@@ -1,7 +1,7 @@
 //! Committed offsets of one group.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
@@ -12,12 +12,17 @@ use crate::{
     turn::Turn,
 };
 
+/// Length in bytes above which a group id is long.
+const LONG_ID: usize = 255;
+/// Maximum bytes of a long group id in all records of one commit. Beyond it, the commit is refused.
+const MAX_ID_BYTES: usize = 1 << 20;
+
 /// Committed offsets by topic and partition, and the partitions with offsets in open transactions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OffsetTable {
     topics: BTreeMap<Arc<str>, BTreeMap<i32, CommittedOffset>>,
     /// Number of open transactions by partition (KIP-447).
-    unstable: HashMap<(Arc<str>, i32), usize>,
+    unstable: BTreeMap<(Arc<str>, i32), usize>,
 }
 
 impl OffsetTable {
@@ -75,13 +80,18 @@ impl OffsetTable {
         committed.chain(self.unstable.keys().cloned()).collect()
     }
 
+    /// Returns all topics with a committed offset, or with one in an open transaction.
+    pub(crate) fn topic_names(&self) -> BTreeSet<&Arc<str>> {
+        self.topics.keys().chain(self.unstable.keys().map(|(topic, _)| topic)).collect()
+    }
+
     /// Returns the partitions of a topic that have a committed offset, or one in an open transaction.
-    pub(crate) fn of_topic(&self, topic: &str, id: TopicId) -> BTreeSet<i32> {
+    pub(crate) fn of_topic(&self, topic: &Arc<str>, id: TopicId) -> BTreeSet<i32> {
         let committed = self.topics.get(topic).into_iter().flatten();
         let committed =
             committed.filter(|(_, value)| is_of_topic(value.topic_id, id)).map(|(index, _)| *index);
-        let unstable = self.unstable.keys().filter(|(name, _)| **name == *topic).map(|(_, index)| *index);
-        committed.chain(unstable).collect()
+        let unstable = self.unstable.range((topic.clone(), i32::MIN)..=(topic.clone(), i32::MAX));
+        committed.chain(unstable.map(|((_, index), _)| *index)).collect()
     }
 
     /// Returns the requested offsets in the order of the request. A partition without an offset gets -1 and
@@ -140,6 +150,16 @@ impl OffsetTable {
 /// a deleted topic with the same name does not count (KIP-516).
 fn is_of_topic(committed: TopicId, asked: TopicId) -> bool {
     committed.is_zero() || asked.is_zero() || committed == asked
+}
+
+/// Checks the size of a commit's records, because each one repeats the group id.
+///
+/// # Errors
+/// `UNKNOWN_SERVER_ERROR`. Kafka has this code for every commit that does not fit into one batch.
+pub(crate) fn check_size(commit: &OffsetCommit) -> Result<(), ErrorCode> {
+    let (length, records) = (commit.group_id.len(), commit.topics.iter().map(|topic| topic.partitions.len()));
+    let fits = length <= LONG_ID || length.saturating_mul(records.sum()) <= MAX_ID_BYTES;
+    if fits { Ok(()) } else { Err(ErrorCode::UNKNOWN_SERVER_ERROR) }
 }
 
 /// Adds the records of a commit. Returns an error code for each partition.

@@ -1,5 +1,7 @@
 //! DescribeGroups and ListGroups.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 
 use crate::{
@@ -35,8 +37,8 @@ impl ClassicGroup {
 
 /// Returns the groups that pass the filters, sorted by id.
 pub(crate) fn list<'a>(groups: impl Iterator<Item = &'a Group>, filter: &ListGroups) -> Vec<ListedGroup> {
-    let matches = |wanted: &[std::sync::Arc<str>], name: &str| {
-        wanted.is_empty() || wanted.iter().any(|wanted| wanted.eq_ignore_ascii_case(name))
+    let matches = |wanted: &HashSet<String>, name: &str| {
+        wanted.is_empty() || wanted.contains(&name.to_ascii_lowercase())
     };
     if !matches(&filter.types, CLASSIC) {
         return Vec::new();

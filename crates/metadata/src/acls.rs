@@ -51,7 +51,12 @@ macro_rules! filter_from {
 
 filter_from!(DescribeAclsRequest, DeleteAclsFilter);
 
-impl AclFilter<'_> {
+impl<'a> AclFilter<'a> {
+    /// Returns the resource name, principal and host of all accepted ACLs. Each is `None` if it may differ.
+    pub fn exact_texts(&self) -> [Option<&'a str>; 3] {
+        [self.resource_name.filter(|_| self.pattern_type != MATCH), self.principal, self.host]
+    }
+
     /// True if the resource type or the pattern type is not known.
     pub fn has_unknown_pattern(&self) -> bool {
         !(ANY..=7).contains(&self.resource_type) || !(ANY..=PREFIXED).contains(&self.pattern_type)

@@ -138,8 +138,8 @@ impl Image {
     fn clear_elr(&mut self, name: &str) {
         let affected: Vec<TopicId> = self
             .topics
-            .iter()
-            .filter(|topic| name.is_empty() || &*topic.name == name)
+            .one_or_all(name)
+            .into_iter()
             .filter(|topic| {
                 topic.partitions.iter().any(|p| !p.elr.is_empty() || !p.last_known_elr.is_empty())
             })

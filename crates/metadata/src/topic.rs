@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_types::TopicId;
+use ottla_types::{MAX_TOPIC_NAME, TopicId};
 
 use crate::{Partition, shards::Shards};
 
@@ -45,7 +45,13 @@ pub struct Topics {
 impl Topics {
     /// Finds a topic by name.
     pub fn by_name(&self, name: &str) -> Option<&Arc<Topic>> {
-        self.by_name.get(name)
+        // Callers may ask once per partition of a request, so a huge name must not be hashed.
+        if name.len() > MAX_TOPIC_NAME { None } else { self.by_name.get(name) }
+    }
+
+    /// Returns the topic with this name, or all topics if the name is empty.
+    pub fn one_or_all(&self, name: &str) -> Vec<&Arc<Topic>> {
+        if name.is_empty() { self.iter().collect() } else { self.by_name(name).into_iter().collect() }
     }
 
     /// Finds a topic by id.

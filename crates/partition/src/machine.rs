@@ -142,13 +142,14 @@ impl Partition {
         (led_by_others && last.is_none_or(|last| last < start)).then_some(epoch)
     }
 
-    /// Records that `batch` of `origin` was appended. `end` is present if the batch ends a transaction. `wall`
-    /// is the wall clock.
+    /// Records that `batch` of `origin` was appended. `end` is present if the batch ends a transaction.
+    /// `wall` is the wall clock.
     pub fn appended(
         &mut self,
         (now, wall): (Millis, Millis),
         batch: &BatchInfo,
-        (origin, end): (Origin, Option<TransactionEnd>),
+        origin: Origin,
+        end: Option<TransactionEnd>,
         out: &mut Effects,
     ) {
         assert!(batch.base_offset >= self.log_end, "a batch must not begin before the log end");
@@ -181,7 +182,7 @@ impl Partition {
     ) {
         assert!(matches!(self.state, State::Follower { .. }), "only followers append batches of a leader");
         self.epochs.assign(epoch, batch.base_offset);
-        self.appended((Millis(0), wall), batch, (Origin::Replication, end), out);
+        self.appended((Millis(0), wall), batch, Origin::Replication, end, out);
     }
 
     /// Handles an event that has no method of its own.
@@ -259,7 +260,7 @@ impl Partition {
                     State::Leader(leader) if leader.leader_epoch + 1 == leader_epoch => Some(&*leader),
                     _ => None,
                 };
-                let leader = Leader::new(self.node, term, self.log_end, previous, (now, lag));
+                let leader = Leader::new(self.node, term, self.log_end, previous, now, lag);
                 self.state = State::Leader(leader);
                 if self.epochs.assign(leader_epoch, self.log_end) {
                     out.assign_epoch = Some((leader_epoch, self.log_end));

@@ -207,7 +207,8 @@ impl Leader {
         term: LeaderTerm,
         term_start: Offset,
         previous: Option<&Self>,
-        (now, lag_max_ms): (Millis, i64),
+        now: Millis,
+        lag_max_ms: i64,
     ) -> Self {
         let known = |broker| previous?.remotes.iter().find(|remote| remote.broker == broker);
         let others = term.replicas.iter().copied().filter(|broker| *broker != node);
@@ -250,7 +251,8 @@ impl Leader {
             }
         }
         if is_newer {
-            // The controller has removed these replicas, so the high watermark need not wait for their return.
+            // The controller has removed these replicas, so the high watermark need not wait for their
+            // return.
             let has_left = |remote: &&mut RemoteReplica| {
                 self.isr.contains(&remote.broker) && !term.isr.contains(&remote.broker)
             };

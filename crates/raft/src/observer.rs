@@ -10,8 +10,7 @@ use ottla_protocol::messages::{
     fetch_request::{FetchPartition, FetchTopic, ReplicaState},
     fetch_snapshot_request::{PartitionSnapshot, SnapshotId as WireSnapshotId, TopicSnapshot},
 };
-use ottla_storage::METADATA_TOPIC;
-use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicId};
+use ottla_types::{ErrorCode, LeaderEpoch, METADATA_TOPIC, NodeId, Offset, TopicId};
 use uuid::Uuid;
 
 use crate::SnapshotId;

@@ -1,5 +1,5 @@
-//! Recovery after a stop or crash: reads the newest intact checkpoint, then the metadata log, then the entries
-//! that only raft's log has.
+//! Recovery after a stop or crash: reads the newest intact checkpoint, then the metadata log, then the
+//! entries that only raft's log has.
 //!
 //! If these do not fit together, a member with other voters gives up raft's state and rejoins (ADR 0025). A
 //! single voter continues from the metadata log, if that log is complete (ADR 0009).
@@ -51,9 +51,9 @@ pub(crate) fn recover<M: Machine>(
     let raft_end = raft_end.filter(|end| !is_longer(&*log, *end));
     let raft = old.as_ref().ok().filter(|_| raft_end.is_some());
     let mut chosen = Chosen::read(&*files, raft_end)?;
-    let mut replayed = Replayed::begin(codec, (initial, options.initial_voters.membership()), &mut chosen)?;
+    let mut replayed = Replayed::begin(codec, initial, options.initial_voters.membership(), &mut chosen)?;
     let raft_start = raft.map(|raft| raft.cut().offset);
-    let mut damage = replayed.read_log(codec, (&mut *log, &*files), &chosen, raft_start)?;
+    let mut damage = replayed.read_log(codec, &mut *log, &*files, &chosen, raft_start)?;
     let raft = raft.filter(|raft| !is_outdated(raft, &replayed));
     let mut progress = None;
     if let Some(raft) = raft.filter(|_| damage.is_none()) {
@@ -97,8 +97,8 @@ pub(crate) fn recover<M: Machine>(
     Ok(Recovered { replayed, store, log, files, applied, compaction_points })
 }
 
-/// True if the metadata log has records after `raft_end`. Every batch is in raft's log first, so Kafka has written
-/// these records, or the store has lost writes.
+/// True if the metadata log has records after `raft_end`. Every batch is in raft's log first, so Kafka has
+/// written these records, or the store has lost writes.
 fn is_longer(log: &dyn MetadataLog, raft_end: Offset) -> bool {
     if log.end() <= raft_end {
         return false;
@@ -122,8 +122,8 @@ fn is_outdated<S>(raft: &RaftStore, replayed: &Replayed<S>) -> bool {
     u64::try_from(replayed.epoch).is_ok_and(|epoch| epoch > raft.hard_state().term)
 }
 
-/// Returns the end offset of the metadata log after all entries of raft's log are applied. `None` if entries are
-/// missing in between.
+/// Returns the end offset of the metadata log after all entries of raft's log are applied. `None` if entries
+/// are missing in between.
 fn end_of(raft: &RaftStore) -> Result<Option<Offset>, Fault> {
     let cut = raft.cut();
     let (mut index, mut end) = (cut.index, cut.offset);

@@ -3,8 +3,8 @@
 use std::sync::{Arc, atomic::AtomicBool};
 
 use ottla_records::{Batch, Stamped};
-use ottla_storage::{Collect, Loader, Log, LogConfig, LogDir, METADATA_TOPIC, ReadError};
-use ottla_types::{Offset, TopicId, TopicPartition};
+use ottla_storage::{Collect, Loader, Log, LogConfig, LogDir, ReadError};
+use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
 use crate::{Fault, MetadataLog, disk::wait_for_room};
 
@@ -39,7 +39,8 @@ impl SegmentLog {
         self.log.reader()
     }
 
-    /// Returns a flag to set when the node stops. Appends to a full disk then fail instead of waiting for room.
+    /// Returns a flag to set when the node stops. Appends to a full disk then fail instead of waiting for
+    /// room.
     pub fn stopping(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.stopping)
     }

@@ -1,6 +1,7 @@
 //! Access control lists (KIP-11): which principal may do which operation on which resource.
 
 mod authorizer;
+mod completeness;
 mod entry;
 mod index;
 mod operation;
@@ -8,6 +9,7 @@ mod range;
 mod resource;
 
 pub use authorizer::{Authorizer, AuthorizerOptions, Verdict};
+pub use completeness::Completeness;
 pub use entry::java_address;
 pub use operation::{Operation, Operations};
 pub use range::AddressRange;

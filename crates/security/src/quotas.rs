@@ -1,13 +1,15 @@
-//! Quotas of clients (KIP-13, KIP-55, KIP-124, KIP-599): how much each client may use, and how long a client above its quota
-//! must wait.
+//! Quotas of clients (KIP-13, KIP-55, KIP-124, KIP-599): how much each client may use, and how long a client
+//! above its quota must wait.
 //!
 //! | Module | Rules |
 //! |---|---|
 //! | `limits` | which of the configured quotas applies to a client |
 //! | `usage` | what the clients of a quota have used, and the resulting throttle time |
+//! | `fetch` | the size of a consumer's response, and when it has no records |
 //! | `groups` | a bounded map of clients that share a quota |
 //! | `mutations` | budgets for the creation and deletion of partitions |
 
+mod fetch;
 mod groups;
 mod limits;
 mod mutations;
@@ -21,6 +23,7 @@ use std::sync::{
 use ottla_protocol::persisted::metadata::ClientQuotaRecord;
 use ottla_types::Millis;
 
+pub use fetch::FetchCharge;
 pub use groups::Group;
 use groups::Groups;
 pub use limits::Limits;
@@ -85,7 +88,10 @@ impl Window {
 #[derive(Debug, Default)]
 pub struct Quotas {
     window: Window,
-    /// 0 while there are no quotas. Otherwise, changes whenever clients must call [`client`](Self::client) again.
+    /// `metrics.num.samples` and `metrics.sample.window.ms`.
+    throttle_window: Window,
+    /// 0 while there are no quotas. Otherwise, changes whenever clients must call [`client`](Self::client)
+    /// again.
     generation: AtomicU64,
     books: Mutex<Books>,
 }
@@ -124,10 +130,10 @@ impl ClientQuotas {
 }
 
 impl Quotas {
-    /// Creates the state without any quota.
+    /// Creates the state without any quota. Throttle times are averaged over `throttle_window`.
     #[must_use]
-    pub fn new(window: Window) -> Self {
-        Self { window, ..Self::default() }
+    pub fn new(window: Window, throttle_window: Window) -> Self {
+        Self { window, throttle_window, ..Self::default() }
     }
 
     /// Returns 0 if there are no quotas. Otherwise, returns a number that changes when clients must call
@@ -171,7 +177,9 @@ impl Quotas {
             let group = book.limits.group(user, client_id);
             // Clients without a limit need no place in the map.
             let limit = book.limits.of_group(&group)?;
-            let new = || Arc::new(Usage::new(self.window, Some(limit), now));
+            let new = || {
+                Arc::new(Usage::new(self.window, Some(limit), now).with_throttle_window(self.throttle_window))
+            };
             let (usage, forgot) = book.groups.get_or_insert(group, now, new);
             has_forgotten |= forgot;
             Some(usage.clone())

@@ -12,9 +12,9 @@
 //! recovery of logs, and recovery elections. The drivers of this crate (`replica`, `broker`, `quorum`, `log`)
 //! replace the threads, sockets and files around them. The leader's side of fetch sessions is a stand-in.
 //!
-//! Disks have segments and a page cache. They lose unsynced files out of order, fail syncs, lose synced files,
-//! or are replaced. All nodes may lose power at once. `variant.rs` chooses among these for each run. The disk of
-//! a controller only loses unsynced data, or is replaced.
+//! Disks have segments and a page cache. They lose unsynced files out of order, fail syncs, lose synced
+//! files, or are replaced. All nodes may lose power at once. `variant.rs` chooses among these for each run.
+//! The disk of a controller only loses unsynced data, or is replaced.
 //!
 //! Disks of partitions also damage batches, hang and fill. The real rules of repair then run (ADR 0027).
 //!
@@ -42,10 +42,11 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use ottla_types::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+
 pub use fault::Fault;
 pub use oracle::Violation;
 
-use broker::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use client::{Auditor, Client, Copier, Deleter, INPUT, Member, OUTPUT, Operator, Producer, Wanted, Watcher};
 use world::World;
 

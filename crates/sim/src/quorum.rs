@@ -178,7 +178,7 @@ fn settings(env: &Env<'_>) -> Arc<Settings> {
         broker_session_timeout_ms: SESSION_MS,
         bootstrap: bootstrap_features(),
         bootstrap_records: Vec::new(),
-        config: Arc::new(config),
+        config: Arc::new(ottla_config::BrokerConfig::unchecked(config)),
     })
 }
 

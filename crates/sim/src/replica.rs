@@ -257,7 +257,7 @@ impl Replica {
                 let (facts, end) = (batch.facts, batch.end());
                 log.append(batch);
                 let mut effects = Effects::default();
-                self.partition.appended((env.now, env.wall), &facts, (origin, end), &mut effects);
+                self.partition.appended((env.now, env.wall), &facts, origin, end, &mut effects);
                 self.publish(env, log, &effects, done);
                 self.wait(env, log, facts.last_offset + 1, ticket(base_offset), done);
                 Ok(base_offset)

@@ -9,14 +9,13 @@ use std::{
     },
 };
 
-use ottla_types::{Clock, TopicId};
+use ottla_types::{Clock, METADATA_TOPIC, TopicId};
 use parking_lot::Mutex;
 
 pub use self::checkpointing::CheckpointReport;
 use self::shared::CleanedFile;
 pub(crate) use self::shared::Shared;
 use crate::{
-    METADATA_TOPIC,
     config::DirOptions,
     damaged,
     delete::Deleter,
@@ -113,7 +112,8 @@ impl LogDir {
         self.shared.space()
     }
 
-    /// Writes and syncs one byte. The call takes as long as the disk hangs. Errors show in other operations, too.
+    /// Writes and syncs one byte. The call takes as long as the disk hangs. Errors show in other operations,
+    /// too.
     pub fn probe(&self) {
         self.shared.witness.probe();
     }
@@ -228,8 +228,8 @@ impl LogDir {
         self.shared.tail.pin(bytes)
     }
 
-    /// Restores the marker of the last clean shutdown. Call this if the broker does not start after all, and has
-    /// loaded no partition yet. Otherwise the next start would run a recovery.
+    /// Restores the marker of the last clean shutdown. Call this if the broker does not start after all, and
+    /// has loaded no partition yet. Otherwise the next start would run a recovery.
     ///
     /// # Errors
     /// [`Fault`] if the disk or the store fails.
@@ -266,8 +266,8 @@ impl LogDir {
     }
 }
 
-/// True for directories and for links to them. A link to nowhere counts, too: its log may be on a disk that is
-/// not mounted, and must not be replaced by an empty one.
+/// True for directories and for links to them. A link to nowhere counts, too: its log may be on a disk that
+/// is not mounted, and must not be replaced by an empty one.
 fn is_dir(entry: &fs::DirEntry) -> bool {
     match entry.file_type() {
         Ok(kind) if kind.is_symlink() => !fs::metadata(entry.path()).is_ok_and(|target| !target.is_dir()),

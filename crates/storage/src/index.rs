@@ -22,7 +22,8 @@ pub(crate) const CHUNK: usize = 128;
 /// Size of a stored entry in bytes.
 const WIDTH: usize = 20;
 
-/// Maximum distance between two entries in bytes, whatever `index.interval.bytes` is. Reads verify whole blocks.
+/// Maximum distance between two entries in bytes, whatever `index.interval.bytes` is. Reads verify whole
+/// blocks.
 const MAX_INTERVAL: u32 = 1 << 20;
 
 /// Location of a batch.
@@ -200,7 +201,7 @@ impl Index {
 
     /// Decodes an index from its chunks in order. Returns `None` unless they hold exactly `len` ascending
     /// entries.
-    pub(crate) fn from_chunks((interval, end): (u32, End), len: usize, chunks: &[u8]) -> Option<Self> {
+    pub(crate) fn from_chunks(interval: u32, end: End, len: usize, chunks: &[u8]) -> Option<Self> {
         let entries = read_entries(Reader(chunks), len)?;
         let is_inside = entries.last().is_none_or(|last| u64::from(last.position) < end.position);
         is_inside.then_some(Self { entries, interval, generation: 0, end })
@@ -222,7 +223,7 @@ impl Index {
         let interval = reader.u32()?;
         let len = reader.count(WIDTH)?;
         let end = End::read(&mut reader)?;
-        Self::from_chunks((interval, end), len, reader.0)
+        Self::from_chunks(interval, end, len, reader.0)
     }
 }
 
@@ -299,8 +300,8 @@ mod tests {
         let index = filled(300);
         assert_eq!(Index::from_bytes(&index.to_bytes()), Some(index.clone()));
         let chunks: Vec<u8> = (0..3).flat_map(|chunk| index.chunk_bytes(chunk)).collect();
-        assert_eq!(Index::from_chunks((index.interval(), index.end()), 300, &chunks), Some(index.clone()));
-        assert_eq!(Index::from_chunks((index.interval(), index.end()), 299, &chunks), None);
+        assert_eq!(Index::from_chunks(index.interval(), index.end(), 300, &chunks), Some(index.clone()));
+        assert_eq!(Index::from_chunks(index.interval(), index.end(), 299, &chunks), None);
         let mut bytes = index.to_bytes();
         bytes[25..29].copy_from_slice(&u32::MAX.to_le_bytes());
         assert_eq!(Index::from_bytes(&bytes), None);

@@ -82,6 +82,3 @@ pub use sealed::{Piece, SealedSegment};
 pub use store::{Changes, Family, Pair, Store};
 pub use transfers::Transfers;
 pub use verify::Damage;
-
-/// Topic of the cluster's metadata log. Open it with [`LogDir::open_log`]; [`LogDir::load`] skips it.
-pub const METADATA_TOPIC: &str = "__cluster_metadata";

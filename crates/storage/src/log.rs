@@ -27,10 +27,11 @@ impl Log {
         shared: &Arc<Shared>,
         partition: &TopicPartition,
         topic_id: TopicId,
-        (state, future): (State, Option<String>),
+        state: State,
+        future: Option<String>,
         config: Arc<LogConfig>,
     ) -> Self {
-        let reader = Arc::new(LogReader::new(shared, partition, topic_id, (RwLock::new(state), future)));
+        let reader = Arc::new(LogReader::new(shared, partition, topic_id, RwLock::new(state), future));
         shared.register(&reader);
         Self { reader, config, cached: Cached::default(), loss: None }
     }

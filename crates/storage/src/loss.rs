@@ -1,7 +1,7 @@
 //! Stores that a log has lost records, and finds logs whose directories are gone.
 //!
-//! A new checkpoint describes the damaged log as it is. So the loss has an entry of its own, which stays until the
-//! log's owner has the records again.
+//! A new checkpoint describes the damaged log as it is. So the loss has an entry of its own, which stays
+//! until the log's owner has the records again.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -9,10 +9,9 @@ use std::{
 };
 
 use ottla_partition::recovery::Loss;
-use ottla_types::{Offset, TopicId, TopicPartition};
+use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
 use crate::{
-    METADATA_TOPIC,
     checkpoint::Checkpoint,
     codec::Reader,
     dir::{LogDir, Shared},
@@ -138,8 +137,8 @@ pub(crate) fn missing(shared: &Shared, present: &HashSet<&TopicPartition>) -> Re
 }
 
 impl LogDir {
-    /// Deletes the store's entries of a missing log, so that later starts do not report it. Does nothing if the
-    /// partition has a new log in this dir.
+    /// Deletes the store's entries of a missing log, so that later starts do not report it. Does nothing if
+    /// the partition has a new log in this dir.
     ///
     /// # Errors
     /// [`Fault`] if the store fails.

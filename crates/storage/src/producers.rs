@@ -21,12 +21,14 @@ use crate::{
 const LATEST: u8 = 0;
 const SYNCED: u8 = 1;
 
-/// Passes the snapshot to the owner, then the batches that came after it. Batches from `quiet_from` on concern no
-/// producer, and are not read a second time. `has_damage` is true if the start has seen a damaged batch.
+/// Passes the snapshot to the owner, then the batches that came after it. Batches from `quiet_from` on
+/// concern no producer, and are not read a second time. `has_damage` is true if the start has seen a damaged
+/// batch.
 pub(crate) fn restore(
     reader: &LogReader,
     known: Option<&Checkpoint>,
-    (quiet_from, has_damage): (Offset, bool),
+    quiet_from: Offset,
+    has_damage: bool,
     loader: &mut dyn PartitionLoader,
 ) -> Result<(), Fault> {
     let (log_start, log_end) = (reader.log_start(), reader.log_end());
@@ -35,8 +37,9 @@ pub(crate) fn restore(
         None => Snapshots::default(),
     };
     if log_start > 0 && snapshots.latest.as_ref().is_none_or(|(offset, _)| *offset <= log_start) {
-        // A snapshot before the log start is useless: batches between the two may be deleted. A snapshot at the log start can
-        // have open transactions. As in Kafka, a start forgets them, because none of their records is left.
+        // A snapshot before the log start is useless: batches between the two may be deleted. A snapshot at
+        // the log start can have open transactions. As in Kafka, a start forgets them, because none of their
+        // records is left.
         let start = checkpoint::read_log_start(&reader.shared.store, reader.partition(), reader.topic_id())?;
         let latest = start.filter(|(offset, _)| *offset == log_start);
         snapshots = Snapshots { latest, version: 1, ..Snapshots::default() };
@@ -103,7 +106,7 @@ fn replay_verified(
         let start = reader.start_for(view, offsets.start)?.map_or(0, |(position, _)| position);
         reader.walk(view, (start, SKIP_ALL), |scanner, at, header| {
             if header.base_offset < offsets.end && header.next_offset() > offsets.start {
-                seen |= pass(reader, (scanner, view, at), header, loader)?;
+                seen |= pass(reader, scanner, view, at, header, loader)?;
             }
             Ok((header.next_offset() >= offsets.end).then_some(()))
         })?;
@@ -119,7 +122,9 @@ fn overlaps(view: &View, offsets: &Range<Offset>) -> bool {
 /// Passes a batch to the loader. Returns true if it came from a producer with an id.
 fn pass(
     reader: &LogReader,
-    (scanner, view, at): (&mut Scanner<'_>, &View, u64),
+    scanner: &mut Scanner<'_>,
+    view: &View,
+    at: u64,
     header: BatchHeader,
     loader: &mut dyn PartitionLoader,
 ) -> Result<bool, Fault> {
@@ -128,7 +133,8 @@ fn pass(
     Ok(header.has_producer_id())
 }
 
-/// Passes every batch in `offsets` to the loader. Returns true if one of them came from a producer with an id.
+/// Passes every batch in `offsets` to the loader. Returns true if one of them came from a producer with an
+/// id.
 fn replay(
     reader: &LogReader,
     offsets: Range<Offset>,
@@ -150,7 +156,7 @@ fn replay(
                 );
             }
             if header.next_offset() > from {
-                seen |= pass(reader, (&mut scanner, &view, at), header, loader)?;
+                seen |= pass(reader, &mut scanner, &view, at, header, loader)?;
             }
             at += header.size_in_bytes() as u64;
         }

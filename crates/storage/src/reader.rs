@@ -68,7 +68,8 @@ impl LogReader {
         shared: &Arc<Shared>,
         partition: &TopicPartition,
         topic_id: TopicId,
-        (state, future): (RwLock<State>, Option<String>),
+        state: RwLock<State>,
+        future: Option<String>,
     ) -> Self {
         Self {
             shared: Arc::clone(shared),
@@ -210,7 +211,8 @@ impl LogReader {
     }
 
     /// Marks the log as removed after its directory was renamed. All batches then count as synced, so that no
-    /// caller waits for a sync. Returns the files that readers have not finished with, with their base offsets.
+    /// caller waits for a sync. Returns the files that readers have not finished with, with their base
+    /// offsets.
     pub(crate) fn remove(&self) -> OpenFiles {
         self.removed.store(true, Ordering::Release);
         let mut state = self.state.write();

@@ -9,11 +9,10 @@ use std::{
 
 use ottla_partition::recovery::{self, Expected, Judgement, Loss, judge};
 
-use ottla_types::{Offset, TopicPartition};
+use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
 use rustix::fs::{Advice, fadvise};
 
 use crate::{
-    METADATA_TOPIC,
     checkpoint::{Checkpoint, SegmentRecord, UNVERIFIED},
     config::LogConfig,
     dir::Shared,
@@ -75,7 +74,8 @@ struct CheckStart {
 impl<'a> Rebuild<'a> {
     pub(crate) fn new(
         shared: &'a Shared,
-        (partition, dir): (&'a TopicPartition, &'a Path),
+        partition: &'a TopicPartition,
+        dir: &'a Path,
         config: &'a LogConfig,
         checkpoint: Option<&'a Checkpoint>,
     ) -> Self {
@@ -123,14 +123,15 @@ impl<'a> Rebuild<'a> {
         if keep < found.len() {
             // Another segment is the active one now.
             let report = self.report;
-            *self = Self::new(self.shared, (self.partition, self.dir), self.config, self.checkpoint);
+            *self = Self::new(self.shared, self.partition, self.dir, self.config, self.checkpoint);
             self.verify(listing)?;
             (self.report, self.stale) = (LoadReport { recovered: 1, ..report }, true);
         }
         Ok(loss)
     }
 
-    /// Adds the segments, oldest first. Removes files that were deleted before, and takes them out of `listing`.
+    /// Adds the segments, oldest first. Removes files that were deleted before, and takes them out of
+    /// `listing`.
     fn verify(&mut self, listing: &mut Listing) -> Result<Vec<recovery::Segment>, Fault> {
         // Segments before the checkpoint's first one were deleted. A power cut has restored their files.
         let first = self.checkpoint.map_or(Offset::MIN, |checkpoint| checkpoint.segments[0].base);
@@ -150,8 +151,8 @@ impl<'a> Rebuild<'a> {
         Ok(found)
     }
 
-    /// True if compaction was about to replace a segment, and the segment before now has its offsets. A power cut
-    /// can keep the new segment's name and still restore an old one.
+    /// True if compaction was about to replace a segment, and the segment before now has its offsets. A power
+    /// cut can keep the new segment's name and still restore an old one.
     fn is_replaced(&self, base: Offset) -> bool {
         let sealed = self.checkpoint.and_then(|checkpoint| checkpoint.segments.split_last());
         let is_marked = |segment: &SegmentRecord| segment.base == base && segment.size == UNVERIFIED;
@@ -292,7 +293,7 @@ impl<'a> Rebuild<'a> {
         })?;
         let end = checkpoint.index_end.filter(|end| end.position == record.size);
         Ok(end.and_then(|end| {
-            Index::from_chunks((checkpoint.index_interval, end), checkpoint.index_entries, &chunks)
+            Index::from_chunks(checkpoint.index_interval, end, checkpoint.index_entries, &chunks)
         }))
     }
 

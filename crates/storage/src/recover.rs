@@ -12,11 +12,10 @@ use std::{
 };
 
 use ottla_partition::recovery::{Expected, Gaps};
-use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
+use ottla_types::{LeaderEpoch, METADATA_TOPIC, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::{
-    METADATA_TOPIC,
     checkpoint::{self, Checkpoint},
     dir::Shared,
     epochs,
@@ -158,8 +157,8 @@ pub(crate) fn read_topic_id(shared: &Shared, place: &Place) -> Result<Option<Top
     Err(Fault::Damaged { path, what: what.into() })
 }
 
-/// Writes `partition.metadata` again if its `text` is a shortened or slightly changed one for the checkpoint's topic.
-/// Returns that topic's id then.
+/// Writes `partition.metadata` again if its `text` is a shortened or slightly changed one for the
+/// checkpoint's topic. Returns that topic's id then.
 fn mend_topic_id(dir: &Path, text: &str, checkpoint: Option<&Checkpoint>) -> Result<Option<TopicId>, Fault> {
     let Some(id) = checkpoint.map(|known| known.topic_id).filter(|id| !id.is_zero()) else { return Ok(None) };
     let (path, expected) = (dir.join(names::PARTITION_METADATA), text::partition_metadata_text(id));
@@ -197,16 +196,16 @@ pub(crate) fn load_one(
     let start = stored_log_start(shared, partition, topic_id, checkpoint.as_ref())?;
     let expected = match &checkpoint {
         Some(checkpoint) => expected_by(checkpoint, partition, &listing, start),
-        None => expected_by_texts(shared, (partition, &dir), &listing, start, nameless.as_ref())?,
+        None => expected_by_texts(shared, partition, &dir, &listing, start, nameless.as_ref())?,
     };
-    let mut rebuild = Rebuild::new(shared, (partition, &dir), &config, checkpoint.as_ref());
+    let mut rebuild = Rebuild::new(shared, partition, &dir, &config, checkpoint.as_ref());
     let loss = rebuild.run(&mut listing, &expected)?.filter(|_| &*partition.topic != METADATA_TOPIC);
-    let (mut report, verified) = (rebuild.report, (rebuild.quiet_from, rebuild.has_damage));
+    let (mut report, quiet_from, has_damage) = (rebuild.report, rebuild.quiet_from, rebuild.has_damage);
     let changed = report.recovered > 0;
     let (last_of, stale) = (std::mem::take(&mut rebuild.last_of), rebuild.stale || loss.is_some());
     let mut state = rebuild.into_state(&listing);
     let stale = checkpoint.as_ref().filter(|known| stale || state.log_end < known.log_end);
-    restore_log_start(shared, (partition, &dir), start, &mut state)?;
+    restore_log_start(shared, partition, &dir, start, &mut state)?;
     let epochs_file = listing.has_epochs.then(|| dir.join(names::EPOCHS));
     restore_epochs(shared, epochs_file.as_deref(), checkpoint.as_ref(), &last_of, &mut state)?;
     if stored.is_some() && checkpoint.is_none() {
@@ -217,10 +216,10 @@ pub(crate) fn load_one(
         names::remove_kafka_leftovers(&dir, state.log_end)?;
     }
     state.snapshots = Snapshots::default();
-    let mut log = Log::new(shared, partition, topic_id, (state, place.future.clone()), config);
+    let mut log = Log::new(shared, partition, topic_id, state, place.future.clone(), config);
     // The loss is stored first, because a new checkpoint hides it.
     log.note_loss(loss).or_else(Fault::unless_temporary)?;
-    producers::restore(&log.reader(), checkpoint.as_ref(), verified, &mut *loader)?;
+    producers::restore(&log.reader(), checkpoint.as_ref(), quiet_from, has_damage, &mut *loader)?;
     if let Some(stale) = stale {
         // Replace the stale checkpoint now, not at the next regular one. A start in between could mistake new
         // batches at the same offsets for the lost ones.
@@ -244,7 +243,8 @@ pub(crate) fn load_one(
     Ok(report)
 }
 
-/// Returns the checkpoint of a log in the store. `None` if there is none, or if Kafka has used the log dir since.
+/// Returns the checkpoint of a log in the store. `None` if there is none, or if Kafka has used the log dir
+/// since.
 fn stored_checkpoint(shared: &Shared, partition: &TopicPartition) -> Result<Option<Vec<u8>>, Fault> {
     if shared.start.ours() {
         shared.store.get(Family::Index, &names::checkpoint_key(partition))
@@ -279,7 +279,8 @@ fn expected_by(
 /// `nameless` is the checkpoint of a log that has lost its topic id.
 fn expected_by_texts(
     shared: &Shared,
-    (partition, dir): (&TopicPartition, &Path),
+    partition: &TopicPartition,
+    dir: &Path,
     listing: &Listing,
     start: Offset,
     nameless: Option<&Checkpoint>,
@@ -303,8 +304,8 @@ fn expected_by_texts(
     Ok(Expected { start: start.max(first), synced: synced.unwrap_or(0), gaps })
 }
 
-/// Returns the log start according to `leader-epoch-checkpoint`, whose first entry moves with it. A log without
-/// this file is younger than the first checkpoint, and begins at 0.
+/// Returns the log start according to `leader-epoch-checkpoint`, whose first entry moves with it. A log
+/// without this file is younger than the first checkpoint, and begins at 0.
 fn start_of_epochs(dir: &Path, listing: &Listing) -> Result<Option<Offset>, Fault> {
     if !listing.has_epochs {
         return Ok(Some(0));
@@ -329,7 +330,8 @@ fn stored_log_start(
 /// Sets the log start, and empties a log that ends before it.
 fn restore_log_start(
     shared: &Shared,
-    (partition, dir): (&TopicPartition, &Path),
+    partition: &TopicPartition,
+    dir: &Path,
     stored: Offset,
     state: &mut State,
 ) -> Result<(), Fault> {

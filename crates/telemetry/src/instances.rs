@@ -12,8 +12,8 @@ use crate::{
     subscriptions::{Client, Subscriptions, Wanted},
 };
 
-/// Maximum number of clients. Beyond it, the client that was idle longest is forgotten. Its next request is then accepted as if
-/// the client were new.
+/// Maximum number of clients. Beyond it, the client that was idle longest is forgotten. Its next request is
+/// then accepted as if the client were new.
 const MAX_INSTANCES: usize = 16_384;
 /// Shortest time in milliseconds until an idle client is forgotten. It is at least three push intervals.
 const EXPIRY_MS: i64 = 60_000;
@@ -80,7 +80,8 @@ impl Instances {
         id: Uuid,
         client: &Client<'_>,
         push: &Push<'_>,
-        (configs, max_bytes): (&Arc<Configs>, usize),
+        configs: &Arc<Configs>,
+        max_bytes: usize,
         now: Millis,
     ) -> Result<i32, ErrorCode> {
         if RESERVED.contains(&id) {

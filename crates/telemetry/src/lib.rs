@@ -1,7 +1,7 @@
 //! Metrics that clients push to the broker (KIP-714).
 //!
-//! Operators create client metrics subscriptions. Clients ask for the metrics that the subscriptions want from them, and push
-//! these metrics in regular intervals.
+//! Operators create client metrics subscriptions. Clients ask for the metrics that the subscriptions want
+//! from them, and push these metrics in regular intervals.
 //!
 //! | Module | Task |
 //! |---|---|
@@ -64,8 +64,8 @@ pub struct Counts {
 }
 
 impl Telemetry {
-    /// Creates the state without any client. `max_bytes` is `telemetry.max.bytes`. `random` returns random numbers for the ids of
-    /// clients.
+    /// Creates the state without any client. `max_bytes` is `telemetry.max.bytes`. `random` returns random
+    /// numbers for the ids of clients.
     #[must_use]
     pub fn new(max_bytes: usize, random: Box<dyn FnMut() -> u64 + Send>) -> Arc<Self> {
         let instances = Mutex::new(Instances::new(random));
@@ -78,7 +78,8 @@ impl Telemetry {
         self.max_bytes
     }
 
-    /// Returns the id of a client and the metrics that it must push. `instance` is nil in the client's first request.
+    /// Returns the id of a client and the metrics that it must push. `instance` is nil in the client's first
+    /// request.
     ///
     /// # Errors
     /// `THROTTLING_QUOTA_EXCEEDED` if the client asks again before the interval is over.
@@ -99,7 +100,8 @@ impl Telemetry {
     /// - `THROTTLING_QUOTA_EXCEEDED`: the interval is not over.
     /// - `UNKNOWN_SUBSCRIPTION_ID`: the subscriptions have changed.
     /// - `UNSUPPORTED_COMPRESSION_TYPE`, `TELEMETRY_TOO_LARGE`
-    /// - `INVALID_RECORD`: the metrics cannot be decompressed or decoded. The client then stops to push metrics.
+    /// - `INVALID_RECORD`: the metrics cannot be decompressed or decoded. The client then stops to push
+    ///   metrics.
     pub fn push(
         &self,
         instance: Uuid,
@@ -108,8 +110,7 @@ impl Telemetry {
         configs: &Arc<Configs>,
         now: Millis,
     ) -> Result<(), ErrorCode> {
-        let interval_ms =
-            self.instances.lock().push(instance, client, push, (configs, self.max_bytes), now)?;
+        let interval_ms = self.instances.lock().push(instance, client, push, configs, self.max_bytes, now)?;
         if push.metrics.is_empty() {
             return Ok(());
         }

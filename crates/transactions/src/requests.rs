@@ -56,7 +56,8 @@ impl Transactions {
         from: Token,
         producer: Producer,
         partitions: Vec<TopicPartition>,
-        (client_version, waits): (i16, bool),
+        client_version: i16,
+        waits: bool,
     ) -> Decided {
         let id = producer.transactional_id.clone();
         let added = self
@@ -236,8 +237,8 @@ impl Transactions {
         }
     }
 
-    /// Returns the time of the next timeout or expiry, on the monotonic clock. Only the expiry of an id follows
-    /// the wall clock.
+    /// Returns the time of the next timeout or expiry, on the monotonic clock. Only the expiry of an id
+    /// follows the wall clock.
     fn due_at(&self, ctx: &Ctx<'_>, id: &str, transaction: &Transaction) -> Option<Millis> {
         let due_ms = transaction.due_ms(self.config.id_expiration_ms)?;
         match transaction.state {

@@ -22,13 +22,20 @@ pub struct TransactionsConfig {
     /// `add.partitions.to.txn.retry.backoff.max.ms`: longest time that partitions wait until the previous
     /// transaction of their client is complete.
     pub next_transaction_wait_ms: i32,
+    /// `add.partitions.to.txn.retry.backoff.ms`: longest wait between two attempts within that time.
+    pub retry_backoff_ms: u32,
     /// `transactional.id.expiration.ms`: a transactional id without a change for this time is deleted.
     pub id_expiration_ms: i32,
 }
 
 impl Default for TransactionsConfig {
     fn default() -> Self {
-        Self { max_timeout_ms: 900_000, next_transaction_wait_ms: 100, id_expiration_ms: 604_800_000 }
+        Self {
+            max_timeout_ms: 900_000,
+            next_transaction_wait_ms: 100,
+            retry_backoff_ms: 20,
+            id_expiration_ms: 604_800_000,
+        }
     }
 }
 
@@ -57,8 +64,8 @@ pub struct Transactions {
     /// Time of the next timeout or expiry of each transactional id. A timer may fire too early, but not too
     /// late.
     pub(crate) timers: TimerQueue<Arc<str>>,
-    /// Time at which the last transaction of each id times out, on the monotonic clock. Steps of the wall clock
-    /// do not move it.
+    /// Time at which the last transaction of each id times out, on the monotonic clock. Steps of the wall
+    /// clock do not move it.
     pub(crate) timeouts: HashMap<Arc<str>, Millis>,
     /// Markers of transactions that were prepared. The driver takes them when the record is durable.
     markers: Vec<Markers>,
@@ -110,7 +117,7 @@ impl Core for Transactions {
         match command {
             Command::InitProducerId(init) => self.init_producer_id(ctx, from, &init),
             Command::AddPartitions { producer, partitions, client_version, waits } => {
-                self.add_partitions(ctx, from, producer, partitions, (client_version, waits))
+                self.add_partitions(ctx, from, producer, partitions, client_version, waits)
             }
             Command::VerifyPartitions { producer, partitions } => {
                 Decision::answer(from, Answer::Partitions(self.verify_partitions(&producer, &partitions)))

@@ -1,4 +1,5 @@
-//! Soft state of the active controller: broker sessions, timers and budgets of clients. A new controller starts without it.
+//! Soft state of the active controller: broker sessions, timers and budgets of clients. A new controller
+//! starts without it.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +33,8 @@ pub(crate) enum Timer {
     Recover,
     /// Next removal of expired delegation tokens.
     ExpiredTokens,
+    /// Next empty record.
+    NoOp,
 }
 
 /// Soft state: broker sessions, timers and budgets of clients.
@@ -89,6 +92,7 @@ impl SoftState {
                 Timer::Leaderless => commands.push(Command::ElectLeaderless),
                 Timer::Recover => commands.push(Command::Recover),
                 Timer::ExpiredTokens => commands.push(Command::RemoveExpiredTokens),
+                Timer::NoOp => commands.push(Command::WriteNoOp),
             }
         }
         commands

@@ -4,15 +4,17 @@ use std::ops::RangeInclusive;
 
 use ottla_config::{ClientCondition, Scope, Value, table};
 use ottla_metadata::ConfigValues;
-use ottla_types::ApiError;
+use ottla_types::{ApiError, ErrorCode};
 
 use super::{invalid_config, invalid_request};
 
 /// Valid values of `interval.ms`.
 const INTERVAL_MS: RangeInclusive<i64> = 100..=3_600_000;
+/// Maximum number of patterns in the subscriptions of one request. Further subscriptions are refused.
+const MAX_PATTERNS: usize = 24;
 
-/// Checks the values of a subscription.
-pub(super) fn check(values: &ConfigValues) -> Result<(), ApiError> {
+/// Checks the values of a subscription. `compiled` counts the patterns of the whole request.
+pub(super) fn check(values: &ConfigValues, compiled: &mut usize) -> Result<(), ApiError> {
     let find = |name: &str| table::find(Scope::ClientMetrics, name);
     if let Some(name) = values.keys().find(|name| find(name).is_none()) {
         return Err(invalid_request(format!("Unknown client metrics configuration: {name}")));
@@ -26,6 +28,13 @@ pub(super) fn check(values: &ConfigValues) -> Result<(), ApiError> {
                 )));
             }
             Some(Value::List(patterns)) if **name == *"match" => {
+                if *compiled + patterns.len() > MAX_PATTERNS {
+                    let why = format!(
+                        "The changed subscriptions must not have more than {MAX_PATTERNS} patterns in total."
+                    );
+                    return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, why));
+                }
+                *compiled += patterns.len();
                 if let Some(pattern) =
                     patterns.iter().find(|pattern| ClientCondition::parse(pattern).is_none())
                 {

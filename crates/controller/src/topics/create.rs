@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_config::{Layers, Overrides, describe_topic, validate_topic_overrides};
+use ottla_config::{ConfigSource, Layers, Overrides, describe_topic, validate_topic_overrides};
 use ottla_metadata::{ConfigValues, Fact, ResourceType};
 use ottla_protocol::{
     messages::{
@@ -15,7 +15,7 @@ use ottla_protocol::{
     },
     persisted::metadata::{ClearElrRecord, ConfigRecord, TopicRecord},
 };
-use ottla_types::{ApiError, ErrorCode, NodeId, TopicId};
+use ottla_types::{ApiError, ErrorCode, METADATA_TOPIC, NodeId, TopicId};
 
 use super::{
     MAX_PARTITIONS_PER_REQUEST, duplicate_name,
@@ -23,9 +23,6 @@ use super::{
     without_duplicates,
 };
 use crate::{DecisionBuilder, PlacementSpec, bootstrap::MIN_ISR, text};
-
-/// Name of the metadata log. Clients may not create a topic with this name.
-const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Configuration key and value.
 type Config = (Arc<str>, Arc<str>);
@@ -49,10 +46,10 @@ impl DecisionBuilder<'_, '_> {
                 request.topics.iter().map(|topic| refused(&topic.name, error.clone())).collect();
             return response;
         }
-        let colliding_topics = self.colliding_topics(&topics);
+        let (colliding_topics, defaults) = (self.colliding_topics(&topics), defaults(&layers));
         response.topics.extend(duplicates.into_iter().map(|name| refused(name, duplicate_name())));
         for topic in topics {
-            match self.plan(topic, &layers, &colliding_topics) {
+            match self.plan(topic, &layers, &defaults, &colliding_topics) {
                 Ok(planned) => {
                     if !request.validate_only {
                         self.facts.extend(planned.facts);
@@ -84,6 +81,7 @@ impl DecisionBuilder<'_, '_> {
         &mut self,
         topic: &CreatableTopic,
         layers: &Layers,
+        defaults: &[CreatableTopicConfigs],
         colliding_topics: &HashMap<String, Arc<str>>,
     ) -> Result<Planned, ApiError> {
         let name = topic.name.as_str();
@@ -123,7 +121,7 @@ impl DecisionBuilder<'_, '_> {
             .with_topic_id(id.0)
             .with_num_partitions(i32::try_from(count).expect("limited per request"))
             .with_replication_factor(i16::try_from(factor).expect("at most one per broker"))
-            .with_configs(Some(described(&overrides, layers)));
+            .with_configs(Some(described(&overrides, defaults)));
         Ok(Planned { facts, result })
     }
 
@@ -248,17 +246,33 @@ fn configs(topic: &CreatableTopic, layers: &Layers) -> Result<Vec<Config>, ApiEr
 
 /// Returns the topic's whole configuration for the response (KIP-525). Unlike DescribeConfigs, the response
 /// repeats the values of the request as they were written.
-fn described(overrides: &Overrides, layers: &Layers) -> Vec<CreatableTopicConfigs> {
+fn described(overrides: &Overrides, defaults: &[CreatableTopicConfigs]) -> Vec<CreatableTopicConfigs> {
+    let mut entries = defaults.to_vec();
+    for (name, value) in overrides {
+        let own = CreatableTopicConfigs::default()
+            .with_name(text(name))
+            .with_value(Some(text(value)))
+            .with_config_source(ConfigSource::DynamicTopic as i8);
+        match entries.binary_search_by(|entry| entry.name.as_str().cmp(own.name.as_str())) {
+            Ok(at) => entries[at] = own,
+            // An internal key is only shown if it is set.
+            Err(at) => entries.insert(at, own),
+        }
+    }
+    entries
+}
+
+/// Returns the configuration of a topic without own values, ordered by name. New topics share it.
+fn defaults(layers: &Layers) -> Vec<CreatableTopicConfigs> {
     let entry = |entry: ottla_config::ConfigEntry| {
-        let written = overrides.get(entry.name.as_str()).map(|value| &**value);
         CreatableTopicConfigs::default()
             .with_name(text(&entry.name))
-            .with_value(written.or(entry.value.as_deref()).map(text))
+            .with_value(entry.value.as_deref().map(text))
             .with_read_only(entry.read_only)
             .with_config_source(entry.source as i8)
             .with_is_sensitive(entry.is_sensitive)
     };
-    describe_topic(overrides, layers).into_iter().map(entry).collect()
+    describe_topic(&Overrides::new(), layers).into_iter().map(entry).collect()
 }
 
 /// True if the topics have more partitions than one request may create. Kafka then refuses every entry of the

@@ -1,8 +1,6 @@
 //! Rules for topic names.
 
-/// Maximum length in UTF-16 units, as in Kafka. Directory names of partitions add a suffix and must remain
-/// valid file names.
-const MAX_LENGTH: usize = 249;
+use ottla_types::MAX_TOPIC_NAME;
 
 /// Checks a topic name.
 ///
@@ -14,8 +12,12 @@ pub fn check_topic_name(name: &str) -> Result<(), String> {
         "the empty string is not allowed".to_owned()
     } else if name == "." || name == ".." {
         format!("'{name}' is not allowed")
-    } else if name.encode_utf16().count() > MAX_LENGTH {
-        format!("the length of '{}' is longer than the max allowed length {MAX_LENGTH}", crate::quoted(name))
+    } else if name.encode_utf16().nth(MAX_TOPIC_NAME).is_some() {
+        // Kafka counts UTF-16 units.
+        format!(
+            "the length of '{}' is longer than the max allowed length {MAX_TOPIC_NAME}",
+            crate::quoted(name)
+        )
     } else if !name.chars().all(legal) {
         format!("'{name}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'")
     } else {

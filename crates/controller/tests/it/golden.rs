@@ -160,8 +160,8 @@ impl Runner {
         ))
     }
 
-    /// Reads `log=END` and `lost=SYNCED`: a report about each partition without a leader. A heartbeat without `log`
-    /// is one of Kafka.
+    /// Reads `log=END` and `lost=SYNCED`: a report about each partition without a leader. A heartbeat without
+    /// `log` is one of Kafka.
     fn reports(&self, args: &mut ArgumentConsumer<'_>) -> Result<Option<Bytes>, Box<dyn Error>> {
         let (Some(end), lost) = (key(args, "log")?, key::<i64>(args, "lost")?) else { return Ok(None) };
         let loss = lost.map(|synced| Loss { synced, hole: None });
@@ -356,11 +356,11 @@ impl goldenscript::Runner for Runner {
             "configured" => {
                 // Sets keys as if the node had been started with them.
                 let mut settings = Settings::clone(&self.state.settings);
-                let mut config = ottla_config::Settings::clone(&settings.config);
+                let mut config = ottla_config::Settings::clone(&settings.config.layers.fixed);
                 while let Some((name, value)) = args.next_key() {
                     config.set(name, value, ottla_config::Origin::Argument);
                 }
-                settings.config = Arc::new(config);
+                settings.config = Arc::new(ottla_config::BrokerConfig::unchecked(config));
                 self.state.settings = Arc::new(settings);
                 return Ok(out);
             }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ottla_machine::{Marker, Refusal, Transactional};
-use ottla_records::{BatchBuilder, NO_SEQUENCE, Producer};
+use ottla_records::{BatchBuilder, Codec, NO_SEQUENCE, Producer};
 use ottla_replica::Origin;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis};
 
@@ -25,11 +25,10 @@ impl<C: Kind> Driver<C> {
     ) -> (Result<(), Refusal>, Option<Option<Durable>>) {
         let (mut accepted, mut last) = (0, None);
         while accepted < records.len() {
-            let appended = encode::<C>(&records[accepted..], self.world.clock.wall()).and_then(
-                |(origin, batch, count)| {
-                    Ok((self.world.log.append(self.partition, epoch, origin, batch)?, count))
-                },
-            );
+            let encoded = encode::<C>(&records[accepted..], self.world.log.codec(), self.world.clock.wall());
+            let appended = encoded.and_then(|(origin, batch, count)| {
+                Ok((self.world.log.append(self.partition, epoch, origin, batch)?, count))
+            });
             match appended {
                 Ok((durable, count)) => {
                     accepted += count;
@@ -56,13 +55,19 @@ impl<C: Kind> Driver<C> {
 
 /// Encodes one batch from the start of `records`. Returns the batch and its number of records, at least one.
 /// These records belong to the same transaction, or to none.
-fn encode<C: Kind>(records: &[C::Record], wall: Millis) -> Result<(Origin, Bytes, usize), ErrorCode> {
-    let (mut builder, mut origin) = (BatchBuilder::new(0), Origin::Coordinator);
+fn encode<C: Kind>(
+    records: &[C::Record],
+    codec: Codec,
+    wall: Millis,
+) -> Result<(Origin, Bytes, usize), ErrorCode> {
+    let (mut builder, mut origin) = (BatchBuilder::new(0).compression(codec, None), Origin::Coordinator);
     let transaction = C::transaction(&records[0]);
     if let Some(Transactional { producer_id: id, producer_epoch: epoch, marker }) = transaction {
         let producer = Producer { id, epoch, base_sequence: NO_SEQUENCE };
         builder = builder.producer(producer).transactional(true).control(marker.is_some());
         if let Some(Marker { coordinator_epoch, transaction_version, .. }) = marker {
+            // Markers are never compressed.
+            builder = builder.compression(Codec::None, None);
             origin = Origin::Marker { coordinator_epoch, transaction_version };
         }
     }

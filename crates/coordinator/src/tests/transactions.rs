@@ -20,13 +20,13 @@ use ottla_transactions::{
     Answer, Command, InitProducerId, ListTransactions, Producer, ProducerIds, State, Transactions,
     TransactionsConfig,
 };
-use ottla_types::{NodeId, TopicPartition};
+use ottla_types::{NodeId, TRANSACTIONS_TOPIC, TopicPartition};
 
 use super::{
     whole::{partition, topic, with},
     *,
 };
-use crate::{Brokers, Coordinators, MarkerSender, TRANSACTIONS_TOPIC, TransactionParts};
+use crate::{Brokers, Coordinators, MarkerSender, TransactionParts};
 
 const STATE_ID: TopicId = TopicId::METADATA;
 
@@ -124,12 +124,20 @@ fn join_result(request: &AddPartitionsToTxnRequest, error: ErrorCode) -> AddPart
 }
 
 fn start(log: &Arc<MemoryLog>, brokers: &Arc<TestBrokers>) -> Arc<Coordinators<Transactions>> {
+    start_with(TransactionsConfig::default(), log, brokers)
+}
+
+fn start_with(
+    config: TransactionsConfig,
+    log: &Arc<MemoryLog>,
+    brokers: &Arc<TestBrokers>,
+) -> Arc<Coordinators<Transactions>> {
     let runtime = tokio::runtime::Handle::current();
     let producer_ids = Arc::new(ProducerIds::default());
     producer_ids.refill(0..1000);
     let clock = Arc::new(TestClock(tokio::time::Instant::now()));
     let parts = TransactionParts {
-        config: TransactionsConfig::default(),
+        config,
         producer_ids,
         markers: MarkerSender::start(brokers.clone(), clock.clone(), &runtime),
         brokers: brokers.clone(),
@@ -311,6 +319,20 @@ async fn retries_while_the_previous_transaction_is_not_complete() {
     assert_eq!(join(vec![ErrorCode::NONE, concurrent], false).await, [concurrent; 2], "only verifies");
     assert_eq!(join(vec![concurrent; 1_000], true).await, [concurrent; 2]);
     assert!(brokers.joined.lock().len() > 900, "waits longer after every attempt");
+}
+
+#[tokio::test(start_paused = true)]
+async fn retries_more_often_when_the_backoff_is_short() {
+    for (retry_backoff_ms, expected) in [(20, 8..12), (2, 30..60)] {
+        let brokers = Arc::new(TestBrokers::default());
+        let config = TransactionsConfig { retry_backoff_ms, ..TransactionsConfig::default() };
+        let coordinators = start_with(config, &MemoryLog::new(), &brokers);
+        coordinators.apply_image(&with(&image(), vec![partition(STATE_ID, 0, 2, 1)]));
+        *brokers.joined.lock() = vec![ErrorCode::CONCURRENT_TRANSACTIONS; 1_000];
+        coordinators.join(producer(0), partitions(), true).await;
+        let attempts = 1_000 - brokers.joined.lock().len();
+        assert!(expected.contains(&attempts), "{attempts} attempts with {retry_backoff_ms} ms");
+    }
 }
 
 /// The feature level decides about the format of records.

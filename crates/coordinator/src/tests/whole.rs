@@ -5,9 +5,10 @@ use ottla_protocol::{
     StrBytes,
     persisted::metadata::{MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord},
 };
+use ottla_types::OFFSETS_TOPIC;
 
 use super::*;
-use crate::{Coordinators, OFFSETS_TOPIC};
+use crate::Coordinators;
 
 const OFFSETS_ID: TopicId = TopicId::METADATA;
 

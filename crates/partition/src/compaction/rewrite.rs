@@ -194,8 +194,8 @@ impl Cleaning {
         self.cleaned = Transactions::new(self.facts.aborted.clone());
     }
 
-    /// Keeps all later tombstones and markers. Records that they refer to may still exist: in a segment that the
-    /// cleaning skips, or on a replica that is not in sync.
+    /// Keeps all later tombstones and markers. Records that they refer to may still exist: in a segment that
+    /// the cleaning skips, or on a replica that is not in sync.
     pub fn keep_deletions(&mut self) {
         self.keeps_deletions = true;
     }
@@ -281,17 +281,12 @@ impl Cleaning {
         if header.records_count == 0 {
             return Ok(true);
         }
-        let mut kind = None;
+        let mut first_key: Option<[u8; 4]> = None;
         let note = |record: &RecordView<'_>| {
-            // The key of a control record has a version and a type, with two bytes each.
-            kind = kind.or(record.key.and_then(|key| key.get(2..4)?.try_into().ok()).map(i16::from_be_bytes));
+            first_key = first_key.or(record.key.and_then(|key| key.first_chunk::<4>().copied()));
         };
         self.filter.choose(header, payload, self.facts.record_limit, note, |_| u64::MAX)?;
-        let marker = match kind {
-            Some(0) => Marker::Abort,
-            Some(1) => Marker::Commit,
-            _ => return Ok(false),
-        };
+        let Some(marker) = first_key.and_then(|key| Marker::from_key(&key)) else { return Ok(false) };
         Ok(self.cleaned.is_obsolete(header.producer_id, header.last_offset(), marker))
     }
 }

@@ -153,6 +153,17 @@ fn locates_the_leaders_log_when_out_of_range() {
     assert_eq!(fetch(&mut core, 2).forgotten, [key(1)]);
 }
 
+/// A follower that skipped these records would hide them as a leader.
+#[test]
+fn keeps_its_position_when_records_are_tiered() {
+    let mut core = core(1);
+    fetch(&mut core, 0);
+    core.answered(Millis(0), ErrorCode::NONE, 7);
+    core.check(&key(0), ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, Millis(0));
+    assert!(matches!(core.next(Millis(0)), Step::Wait(Some(_))));
+    assert_eq!(named(&fetch(&mut core, 5_000)), [(0, 10)]);
+}
+
 #[test]
 fn interrupts_polls_for_new_partitions_with_pauses() {
     let mut core = core(1);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use ottla_types::{Offset, ProducerId};
 
-/// Maximum number of ended transactions above the high watermark. Beyond it, the oldest ones count as one, so the last
-/// stable offset waits for all of them. A start that reads a whole log has that many.
+/// Maximum number of ended transactions above the high watermark. Beyond it, the oldest ones count as one, so
+/// the last stable offset waits for all of them. A start that reads a whole log has that many.
 const MAX_UNREPLICATED: usize = 1024;
 
 /// The outcome of a transaction, as in the key of its control record.
@@ -15,6 +15,19 @@ pub enum Marker {
     Abort,
     /// The transaction was committed.
     Commit,
+}
+
+impl Marker {
+    /// Reads the key of a control record: a version (`i16`), then a type (`i16`). The version is ignored.
+    /// Returns `None` for other types of control records, and for a key that is too short.
+    #[must_use]
+    pub fn from_key(key: &[u8]) -> Option<Self> {
+        match key {
+            [_, _, 0, 0, ..] => Some(Self::Abort),
+            [_, _, 0, 1, ..] => Some(Self::Commit),
+            _ => None,
+        }
+    }
 }
 
 /// The end of a transaction, from its control record.
@@ -35,8 +48,8 @@ pub struct AbortedTransaction {
     pub first_offset: Offset,
     /// Offset of its marker.
     pub last_offset: Offset,
-    /// Last stable offset after the marker was written. Transactions that end later have no records below this
-    /// offset. So a Fetch that ends here or earlier can stop its search for aborted transactions.
+    /// Last stable offset after the marker was written. Transactions that end later have no records below
+    /// this offset. So a Fetch that ends here or earlier can stop its search for aborted transactions.
     pub last_stable_offset: Offset,
 }
 
@@ -113,5 +126,20 @@ impl Transactions {
             })
             .filter(move |ended| ended.first_offset < upper_bound)
             .copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Marker;
+
+    #[test]
+    fn reads_marker_only_when_key_has_its_type() {
+        assert_eq!(Marker::from_key(&[0, 0, 0, 0]), Some(Marker::Abort));
+        assert_eq!(Marker::from_key(&[0, 0, 0, 1]), Some(Marker::Commit));
+        assert_eq!(Marker::from_key(&[0, 7, 0, 1, 9]), Some(Marker::Commit), "a later version");
+        assert_eq!(Marker::from_key(&[0, 0, 0, 2]), None);
+        assert_eq!(Marker::from_key(&[0, 0, 1, 0]), None);
+        assert_eq!(Marker::from_key(&[0, 0, 0]), None);
     }
 }

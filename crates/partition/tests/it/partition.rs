@@ -88,7 +88,7 @@ impl Node {
                 facts.last_offset += base_offset;
                 let mut effects = Effects::default();
                 let times = (self.now, self.now);
-                self.partition.appended(times, &facts, (Origin::ClientFromZero, None), &mut effects);
+                self.partition.appended(times, &facts, Origin::ClientFromZero, None, &mut effects);
                 format!("at {base_offset} epoch {leader_epoch}{}", show(&effects))
             }
             Ok(duplicate) => format!("{duplicate:?}"),
@@ -198,7 +198,7 @@ impl Runner for Node {
                 let transaction_version = args.take_key("version").map_or(Ok(0), str::parse)?;
                 let origin = Origin::Marker { coordinator_epoch: 0, transaction_version };
                 let mut effects = Effects::default();
-                self.partition.appended((self.now, self.now), &facts, (origin, Some(end)), &mut effects);
+                self.partition.appended((self.now, self.now), &facts, origin, Some(end), &mut effects);
                 out = show(&effects);
             }
             "verify" => {

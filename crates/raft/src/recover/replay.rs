@@ -32,7 +32,8 @@ impl<S> Replayed<S> {
     /// Starts with the chosen snapshot, or else with `initial` and `quorum`.
     pub(super) fn begin<M: Machine<State = S>>(
         codec: &Codec<M>,
-        (mut state, mut quorum): (S, Membership),
+        mut state: S,
+        mut quorum: Membership,
         chosen: &mut Chosen,
     ) -> Result<Self, Fault> {
         let snapshot = chosen.intact.as_ref().map(|(id, _)| *id);
@@ -50,7 +51,8 @@ impl<S> Replayed<S> {
     pub(super) fn read_log<M: Machine<State = S>>(
         &mut self,
         codec: &Codec<M>,
-        (log, files): (&mut dyn MetadataLog, &dyn Files),
+        log: &mut dyn MetadataLog,
+        files: &dyn Files,
         chosen: &Chosen,
         raft_start: Option<Offset>,
     ) -> Result<Option<Fault>, Fault> {

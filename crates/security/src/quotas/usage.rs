@@ -10,9 +10,6 @@ use ottla_types::Millis;
 
 use super::{Window, groups::LastUsed};
 
-/// Window of the average throttle time: Kafka's `metrics.num.samples` and `metrics.sample.window.ms`.
-const THROTTLE_WINDOW: Window = Window { samples: 2, sample_ms: 30_000 };
-
 /// The use of one quota by the clients that share it.
 #[derive(Debug)]
 pub struct Usage {
@@ -41,11 +38,17 @@ impl Usage {
             last_used: AtomicI64::new(now.0),
             measured: Mutex::new(Measured {
                 amounts: Samples::new(window.samples, window.sample_ms),
-                throttled: [(); 2].map(|()| Samples::new(THROTTLE_WINDOW.samples, THROTTLE_WINDOW.sample_ms)),
+                throttled: [(); 2].map(|()| Samples::new(window.samples, window.sample_ms)),
             }),
         };
         usage.set_limit(limit);
         usage
+    }
+
+    /// Averages the throttle times over another window than the use.
+    pub(super) fn with_throttle_window(self, window: Window) -> Self {
+        self.lock().throttled = [(); 2].map(|()| Samples::new(window.samples, window.sample_ms));
+        self
     }
 
     /// Replaces the limit per second. It also applies to what was used before.
@@ -62,7 +65,8 @@ impl Usage {
         f64::from_bits(self.limit.load(Ordering::Relaxed))
     }
 
-    /// Adds an amount, and returns the time in milliseconds that the client must wait. 0 if it is within its quota.
+    /// Adds an amount, and returns the time in milliseconds that the client must wait. 0 if it is within its
+    /// quota.
     pub fn charge(&self, now: Millis, amount: f64) -> i32 {
         let mut measured = self.lock();
         measured.amounts.add(now.0, amount);

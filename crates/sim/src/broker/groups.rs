@@ -3,16 +3,13 @@
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc};
 
 use ottla_groups::{Answer, Groups, GroupsConfig};
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, OFFSETS_TOPIC};
 
 use super::{
     Broker,
     coordinator::{Kind, Led, ShardId},
 };
 use crate::{disk::Disk, env::Env, message::Message};
-
-/// The topic of the group coordinators.
-pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 impl Kind for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;

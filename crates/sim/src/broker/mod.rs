@@ -35,16 +35,10 @@ use crate::{
 
 pub(crate) use coordinator::{ShardId, coordinator_of};
 pub(crate) use deletion::RETENTION_BYTES;
-pub(crate) use groups::OFFSETS_TOPIC;
 pub(crate) use hosting::UNCLEAN_ELECTION;
 pub(crate) use life::{CLUSTER, Life, text};
-pub(crate) use transactions::{MarkerResult, TRANSACTIONS_TOPIC};
+pub(crate) use transactions::MarkerResult;
 pub(crate) use writes::Write;
-
-/// True for topics that only coordinators write to.
-pub(crate) fn is_internal(topic: &str) -> bool {
-    [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&topic)
-}
 
 /// Longest time to wait for a response.
 pub(crate) const REQUEST_TIMEOUT_MS: i64 = 500;
@@ -241,7 +235,8 @@ impl Broker {
         self.follow_up(env, disk);
     }
 
-    /// Stores the high watermarks, and scrubs. Less often, syncs rolled segments and stores the recovery points.
+    /// Stores the high watermarks, and scrubs. Less often, syncs rolled segments and stores the recovery
+    /// points.
     fn checkpoint(&self, env: &mut Env<'_>, disk: &mut Disk) {
         let (flushes, stores) = (env.rng.permille(200), env.rng.permille(300));
         for (tp, replica) in &self.replicas {

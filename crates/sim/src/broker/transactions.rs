@@ -10,7 +10,7 @@ use ottla_transactions::{
     Answer, Command, MarkerQueue, Markers, Next, ProducerIds, Record, State, Transactions,
     TransactionsConfig, Unwritten,
 };
-use ottla_types::{ErrorCode, Millis, NodeId, ProducerId, TopicPartition};
+use ottla_types::{ErrorCode, Millis, NodeId, ProducerId, TRANSACTIONS_TOPIC, TopicPartition};
 
 use super::{
     Broker, REQUEST_TIMEOUT_MS,
@@ -24,8 +24,6 @@ use crate::{
     message::Message,
 };
 
-/// The topic of the transaction coordinators.
-pub(crate) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 /// Number of producer ids that a broker gets at its start. The controller's allocation is not simulated.
 const PRODUCER_IDS: i64 = 1_000_000;
 

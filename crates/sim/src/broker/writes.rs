@@ -5,12 +5,15 @@
 use ottla_groups::{Command as GroupCommand, Groups, OffsetCommit};
 use ottla_machine::Marker;
 use ottla_transactions::{Answer, Command, Markers, Producer, Unwritten};
-use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, ProducerId, TopicPartition, TopicPartitionId};
+use ottla_types::{
+    ErrorCode, LeaderEpoch, Millis, NodeId, OFFSETS_TOPIC, ProducerId, TRANSACTIONS_TOPIC, TopicPartition,
+    TopicPartitionId,
+};
 
 use super::{
-    Broker, OFFSETS_TOPIC, REQUEST_TIMEOUT_MS,
+    Broker, REQUEST_TIMEOUT_MS,
     coordinator::{ShardId, coordinator_of, marker_batch},
-    transactions::{MarkerResult, TRANSACTIONS_TOPIC},
+    transactions::MarkerResult,
 };
 use crate::{
     Fault,

@@ -9,11 +9,14 @@ use std::{collections::BTreeMap, sync::Arc};
 use ottla_groups::{self as groups, CommitPartition, CommitTopic, FetchTopic, OffsetCommit, OffsetFetch};
 use ottla_metadata::feature;
 use ottla_transactions::{Answer, Command, InitProducerId, Producer};
-use ottla_types::{ErrorCode, Millis, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId};
+use ottla_types::{
+    ErrorCode, Millis, NodeId, OFFSETS_TOPIC, Offset, TRANSACTIONS_TOPIC, TopicId, TopicPartition,
+    TopicPartitionId,
+};
 
 use super::{CLIENT_TIMEOUT_MS, Cluster, Known};
 use crate::{
-    broker::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, Write, coordinator_of},
+    broker::{Write, coordinator_of},
     env::{Addr, Env, Note},
     log::{Batch, Payload, unplaced},
     message::{FetchPartition, Message, Reader},

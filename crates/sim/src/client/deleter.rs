@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ottla_types::{ErrorCode, Millis, Offset, TopicPartitionId};
+use ottla_types::{ErrorCode, Millis, Offset, TopicPartitionId, is_internal_topic};
 
 use super::{CLIENT_TIMEOUT_MS, Cluster, Known};
-use crate::{broker::is_internal, env::Env, message::Message};
+use crate::{env::Env, message::Message};
 
 #[derive(Debug)]
 pub(crate) struct Deleter {
@@ -53,7 +53,7 @@ impl Deleter {
         }
         let pause = env.rng.between(50, 600);
         self.next = env.now.plus(pause);
-        let topics = self.cluster.image.topics.iter().filter(|topic| !is_internal(&topic.name));
+        let topics = self.cluster.image.topics.iter().filter(|topic| !is_internal_topic(&topic.name));
         let partitions = topics.flat_map(|topic| {
             topic.iter().map(|(partition, _)| TopicPartitionId { topic: topic.id, partition })
         });

@@ -7,11 +7,10 @@ use ottla_groups::{
     Answer, Command, CommitPartition, CommitTopic, FetchTopic, Heartbeat, JoinGroup, LeaveGroup,
     LeavingMember, OffsetCommit, OffsetFetch, Protocol, SyncGroup,
 };
-use ottla_types::{ErrorCode, Millis, Offset, TopicId, TopicPartitionId, partition_for_key};
+use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC, Offset, TopicId, TopicPartitionId, partition_for_key};
 
 use super::{CLIENT_TIMEOUT_MS, Cluster, Known};
 use crate::{
-    broker::OFFSETS_TOPIC,
     env::{Addr, Env, Note},
     message::{FetchPartition, FetchedPartition, Message, Reader},
 };

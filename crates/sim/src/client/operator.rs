@@ -17,12 +17,12 @@ use ottla_protocol::messages::{
     update_features_request::FeatureUpdateKey,
 };
 use ottla_raft::VoterChange;
-use ottla_types::{ErrorCode, Millis, NodeId};
+use ottla_types::{ErrorCode, Millis, NodeId, is_internal_topic};
 use uuid::Uuid;
 
 use super::{CLIENT_TIMEOUT_MS, Known as World};
 use crate::{
-    broker::{RETENTION_BYTES, UNCLEAN_ELECTION, is_internal, text},
+    broker::{RETENTION_BYTES, UNCLEAN_ELECTION, text},
     env::{Env, Note},
     message::Message,
     quorum::{FOUNDERS, voter},
@@ -185,10 +185,10 @@ impl Operator {
         }
         let at = env.rng.index(self.topics.len());
         let Known { name, partitions, .. } = self.topics.get(at)?.clone();
-        if self.variant.deletes && !is_internal(&name) && env.rng.permille(150) {
+        if self.variant.deletes && !is_internal_topic(&name) && env.rng.permille(150) {
             return Some(self.delete(env, at));
         }
-        if self.variant.deletes_records && !is_internal(&name) && env.rng.permille(250) {
+        if self.variant.deletes_records && !is_internal_topic(&name) && env.rng.permille(250) {
             return Some(configure(&name, RETENTION_BYTES, &env.rng.between(-1, 30).to_string()));
         }
         if self.variant.unclean.contains(&&*name) && env.rng.permille(250) {
@@ -199,7 +199,7 @@ impl Operator {
                 let min_isr = env.rng.between(1, 2).to_string();
                 configure(&name, "min.insync.replicas", &min_isr)
             }
-            2 if !is_internal(&name) && partitions < 5 => {
+            2 if !is_internal_topic(&name) && partitions < 5 => {
                 self.topics[at].partitions += 1;
                 let topic = CreatePartitionsTopic::default()
                     .with_name(TopicName(text(&name)))

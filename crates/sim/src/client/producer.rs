@@ -6,11 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use ottla_types::{ErrorCode, Millis, TopicPartitionId};
+use ottla_types::{ErrorCode, Millis, TopicPartitionId, is_internal_topic};
 
 use super::{CLIENT_TIMEOUT_MS, Cluster, Known, OUTPUT};
 use crate::{
-    broker::is_internal,
     env::{Addr, Env, Note},
     log::{Batch, Payload, unplaced},
     message::Message,
@@ -151,7 +150,7 @@ impl Producer {
         let mut tps: Vec<TopicPartitionId> = image
             .topics
             .iter()
-            .filter(|topic| !is_internal(&topic.name) && &*topic.name != OUTPUT)
+            .filter(|topic| !is_internal_topic(&topic.name) && &*topic.name != OUTPUT)
             .flat_map(|topic| {
                 topic.iter().map(|(partition, _)| TopicPartitionId { topic: topic.id, partition })
             })

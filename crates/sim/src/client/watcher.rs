@@ -1,13 +1,14 @@
-//! A monitor of a group's lag. It requests the committed offsets at a fixed pace, without waiting for answers.
+//! A monitor of a group's lag. It requests the committed offsets at a fixed pace, without waiting for
+//! answers.
 
 use std::sync::Arc;
 
 use ottla_groups::{Answer, Command, FetchTopic, OffsetFetch};
-use ottla_types::{ErrorCode, Millis, TopicId};
+use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC, TopicId};
 
 use super::{Cluster, Known};
 use crate::{
-    broker::{OFFSETS_TOPIC, coordinator_of},
+    broker::coordinator_of,
     env::{Addr, Env, Note},
     message::Message,
 };

@@ -3,13 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_groups::Record;
-use ottla_types::{NodeId, TopicPartitionId, partition_for_key};
+use ottla_types::{NodeId, OFFSETS_TOPIC, TopicPartitionId, partition_for_key};
 
 use super::{Oracle, Violation, wrong};
-use crate::{
-    broker::OFFSETS_TOPIC,
-    log::{Batch, Payload},
-};
+use crate::log::{Batch, Payload};
 
 /// Group, topic, partition.
 pub(super) type Key = (Arc<str>, Arc<str>, i32);

@@ -4,11 +4,10 @@
 use std::collections::BTreeMap;
 
 use ottla_metadata::LeaderRecoveryState;
-use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
+use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, durability::Durability, unclean::Unclean, wrong};
 use crate::{
-    broker::OFFSETS_TOPIC,
     env::Addr,
     log::{Batch, Entry, Log},
 };

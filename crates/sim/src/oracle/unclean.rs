@@ -12,11 +12,11 @@ use std::collections::BTreeSet;
 
 use ottla_metadata::{Fact, Image, Partition, directory};
 use ottla_protocol::persisted::metadata::MetadataRecord;
-use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
+use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, partition::History, wrong};
 use crate::{
-    broker::{OFFSETS_TOPIC, UNCLEAN_ELECTION},
+    broker::UNCLEAN_ELECTION,
     log::{Entry, Log},
 };
 
@@ -76,8 +76,8 @@ impl History {
         !self.unclean.awaited.is_empty()
     }
 
-    /// Returns the offset of the first committed record that `log` lacks, or the end of the committed records.
-    /// Deleted records do not count.
+    /// Returns the offset of the first committed record that `log` lacks, or the end of the committed
+    /// records. Deleted records do not count.
     fn kept_by(&self, log: Option<&Log>) -> Offset {
         self.lacks(log, 0, Offset::MAX).unwrap_or(Offset::MAX).max(self.deleted).min(self.end())
     }

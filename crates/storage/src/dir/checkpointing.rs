@@ -2,15 +2,16 @@
 
 use std::sync::{Arc, Weak};
 
-use ottla_types::{Offset, TopicPartition};
+use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
 
 use super::{
     LogDir,
     shared::{CleanedFile, Line, Registered, Shared},
 };
-use crate::{METADATA_TOPIC, checkpoint, fault::Fault, names, reader::LogReader, text};
+use crate::{checkpoint, fault::Fault, names, reader::LogReader, text};
 
-/// Size in bytes from which a batch of changes is written. RocksDB must be able to store a batch in the reserve.
+/// Size in bytes from which a batch of changes is written. RocksDB must be able to store a batch in the
+/// reserve.
 const STEP: usize = 1 << 20;
 
 /// Amount of data that a checkpoint wrote.
@@ -30,9 +31,10 @@ impl LogDir {
         self.shared.dirty.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Writes the changes of all logs to the store, in batches of 1 MiB: recovery points, new index entries and
-    /// producer snapshots. Unchanged logs cost nothing. After a crash, a start verifies only the batches
-    /// behind these recovery points. Logs with many producers keep their old checkpoints while the disk is full.
+    /// Writes the changes of all logs to the store, in batches of 1 MiB: recovery points, new index entries
+    /// and producer snapshots. Unchanged logs cost nothing. After a crash, a start verifies only the batches
+    /// behind these recovery points. Logs with many producers keep their old checkpoints while the disk is
+    /// full.
     ///
     /// # Errors
     /// [`Fault`] if the store fails or a `leader-epoch-checkpoint` cannot be written. The next checkpoint
@@ -67,8 +69,8 @@ impl LogDir {
             }
             for (reader, written) in described {
                 checkpoint::written(reader, written);
-                // Continue after a failure: the other logs are no longer marked as dirty, so their files must be
-                // written now.
+                // Continue after a failure: the other logs are no longer marked as dirty, so their files must
+                // be written now.
                 done = done.and(checkpoint::write_epochs(reader).inspect_err(|_| reader.mark_dirty()));
             }
         }
@@ -76,7 +78,8 @@ impl LogDir {
     }
 
     /// Syncs the changes of [`Log::advance_log_start`](crate::Log::advance_log_start) and
-    /// [`Log::set_history`](crate::Log::set_history). One sync serves all logs. Costs nothing without such changes.
+    /// [`Log::set_history`](crate::Log::set_history). One sync serves all logs. Costs nothing without such
+    /// changes.
     ///
     /// # Errors
     /// [`Fault`] if the store fails.

@@ -113,7 +113,7 @@ impl LogDir {
             let _ = fs::remove_dir(path);
         })?;
         let state = State::empty(0, self.shared.clock.wall().0);
-        let log = Log::new(&self.shared, partition, topic_id, (state, future), config);
+        let log = Log::new(&self.shared, partition, topic_id, state, future, config);
         log.reader().mark_dirty();
         Ok(log)
     }
@@ -158,8 +158,8 @@ impl LogDir {
     }
 
     /// Syncs a log, renames its directory and syncs the new name. A copy in another dir can then replace the
-    /// log. Returns the new path. The next start deletes a directory with this name. The log counts as removed
-    /// until [`put_back`](Self::put_back).
+    /// log. Returns the new path. The next start deletes a directory with this name. The log counts as
+    /// removed until [`put_back`](Self::put_back).
     ///
     /// # Errors
     /// [`Fault`] if the disk fails. The directory then keeps its old name, unless reverting the rename fails

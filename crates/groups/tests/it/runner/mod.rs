@@ -158,10 +158,13 @@ impl Conversation {
             std::iter::from_fn(|| args.next_pos().map(str::to_owned)).collect::<Vec<String>>()
         };
         Ok(match name {
-            "list" => Command::ListGroups(ListGroups {
-                states: list(args.take_key("states")).iter().map(|name| name.as_str().into()).collect(),
-                types: list(args.take_key("types")).iter().map(|name| name.as_str().into()).collect(),
-            }),
+            "list" => {
+                let (states, types) = (list(args.take_key("states")), list(args.take_key("types")));
+                Command::ListGroups(ListGroups::new(
+                    states.iter().map(String::as_str),
+                    types.iter().map(String::as_str),
+                ))
+            }
             "delete-topics" => {
                 let id = topic_id(number(args, "id", 0u128)?);
                 let deleted = |topic: &String| DeletedTopic { name: topic.as_str().into(), id };

@@ -10,16 +10,16 @@ use ottla_metadata::Image;
 use super::{Credential, Hash};
 use crate::token;
 
-/// Maximum number of credentials for each token in the metadata: one for each mechanism. Beyond it, those of removed
-/// tokens are dropped.
+/// Maximum number of credentials for each token in the metadata: one for each mechanism. Beyond it, those of
+/// removed tokens are dropped.
 const PER_TOKEN: usize = 2;
 
-/// The credentials of the delegation tokens that clients have used. Each costs thousands of hashes, so logins with the
-/// same token share it.
+/// The credentials of the delegation tokens that clients have used. Each costs thousands of hashes, so logins
+/// with the same token share it.
 #[derive(Debug)]
 pub struct TokenCredentials {
     all: Mutex<BTreeMap<(String, i8), Arc<Credential>>>,
-    aside: fn(&mut dyn FnMut()),
+    block_in_place: fn(&mut dyn FnMut()),
 }
 
 impl Default for TokenCredentials {
@@ -29,12 +29,14 @@ impl Default for TokenCredentials {
 }
 
 impl TokenCredentials {
-    /// `aside` runs a calculation that takes milliseconds. Other clients should not have to wait for it.
-    pub fn new(aside: fn(&mut dyn FnMut())) -> Self {
-        Self { all: Mutex::default(), aside }
+    /// `block_in_place` runs a calculation that takes milliseconds. Other clients should not have to wait for
+    /// it.
+    pub fn new(block_in_place: fn(&mut dyn FnMut())) -> Self {
+        Self { all: Mutex::default(), block_in_place }
     }
 
-    /// Returns the credential of a token with the salt and the iterations of `form`. All calls must have the same secret.
+    /// Returns the credential of a token with the salt and the iterations of `form`. All calls must have the
+    /// same secret.
     pub(super) fn get(
         &self,
         hash: Hash,
@@ -48,7 +50,7 @@ impl TokenCredentials {
             return known.clone();
         }
         let (password, mut credential) = (token::password(secret, id), None);
-        (self.aside)(&mut || {
+        (self.block_in_place)(&mut || {
             credential = Some(Credential::of_password(hash, &password, &form.salt, form.iterations));
         });
         let credential = Arc::new(credential.expect("the calculation has run"));
@@ -100,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_only_the_calculation_aside() {
+    fn moves_only_the_calculation_off_the_worker() {
         thread_local!(static RUNS: Cell<u32> = const { Cell::new(0) });
         let image = image(&["a"]);
         let credentials = TokenCredentials::new(|work| {

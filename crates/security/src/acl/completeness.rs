@@ -1,0 +1,95 @@
+//! Decides when the ACLs of a metadata image are complete, so that the authorizer may use them.
+//!
+//! A restarted controller uses the ACLs in its own log, so that a quorum can restart without super users.
+//! A new controller must catch up first. Otherwise it would take the start of the log for a cluster without
+//! ACLs.
+
+use ottla_metadata::{Image, feature::METADATA_VERSION};
+
+/// Level of `metadata.version` from which controllers register (3.7-IV0, KIP-919).
+const CONTROLLER_REGISTRATION: i16 = 15;
+
+/// Tracks whether a node's images have all ACLs since its start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Completeness {
+    /// `None` before the first image.
+    knows_acls: Option<bool>,
+}
+
+impl Completeness {
+    /// Notes the next image. `is_registered` is true if the image has the controller registration of this
+    /// start. That record follows all records that were committed before the start.
+    pub fn observe(&mut self, image: &Image, is_registered: bool) {
+        let level = image.feature_level(METADATA_VERSION);
+        // Old versions have no registrations. So their first record must be enough.
+        let is_old = (1..CONTROLLER_REGISTRATION).contains(&level);
+        self.knows_acls = Some(self.knows_acls.unwrap_or(level > 0) || is_old || is_registered);
+    }
+
+    /// Notes that the latest image has all records that were committed before this start.
+    pub fn caught_up(&mut self) {
+        self.knows_acls = Some(true);
+    }
+
+    /// True if the authorizer may use the ACLs of the latest image.
+    #[must_use]
+    pub fn is_complete(&self, image: &Image) -> bool {
+        // The first leader of a cluster has caught up before it writes the first records.
+        self.knows_acls == Some(true) && image.feature_level(METADATA_VERSION) > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::Fact;
+    use ottla_protocol::persisted::metadata::FeatureLevelRecord;
+
+    use super::*;
+
+    /// Returns an image with this `metadata.version`. Level 0 stands for an empty log.
+    fn image(level: i16) -> Image {
+        let mut image = Image::new();
+        if level > 0 {
+            let version = FeatureLevelRecord::default().with_name(METADATA_VERSION.into());
+            image.apply(&Fact::at_level(version.with_feature_level(level), i16::MAX));
+        }
+        image
+    }
+
+    /// Returns the decision after each image. A step has its level, and whether this start is registered.
+    fn decisions<const N: usize>(steps: [(i16, bool); N]) -> [bool; N] {
+        let mut completeness = Completeness::default();
+        steps.map(|(level, is_registered)| {
+            let image = image(level);
+            completeness.observe(&image, is_registered);
+            completeness.is_complete(&image)
+        })
+    }
+
+    #[test]
+    fn waits_for_registration_when_log_was_empty() {
+        let steps = [(0, false), (25, false), (25, true), (25, false)];
+        assert_eq!(decisions(steps), [false, false, true, true]);
+    }
+
+    #[test]
+    fn uses_own_log_when_node_restarts() {
+        assert_eq!(decisions([(25, false)]), [true]);
+    }
+
+    #[test]
+    fn needs_no_registration_when_version_has_none() {
+        assert_eq!(decisions([(0, false), (CONTROLLER_REGISTRATION - 1, false)]), [false, true]);
+        assert_eq!(decisions([(0, false), (CONTROLLER_REGISTRATION, false)]), [false, false]);
+    }
+
+    #[test]
+    fn waits_for_first_record_when_first_leader_has_caught_up() {
+        let mut completeness = Completeness::default();
+        completeness.observe(&image(0), false);
+        completeness.caught_up();
+        assert!(!completeness.is_complete(&image(0)));
+        completeness.observe(&image(25), false);
+        assert!(completeness.is_complete(&image(25)));
+    }
+}

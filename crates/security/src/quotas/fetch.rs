@@ -1,0 +1,78 @@
+//! Quotas of consumers: how large a Fetch response may be, and when it is sent without records.
+
+use ottla_types::Millis;
+
+use super::{ClientQuotas, Kind};
+
+/// The result of counting a Fetch response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FetchCharge {
+    /// The quota that causes the throttle time.
+    pub kind: Kind,
+    /// Time in milliseconds that the client must wait. 0 if the client is within its quotas.
+    pub throttle_ms: i32,
+    /// True if the client gets no records. Their bytes are not counted then.
+    pub is_refused: bool,
+}
+
+impl ClientQuotas {
+    /// Returns the maximum bytes of records for a consumer. That is the rest of its quota, because a larger
+    /// response would not be sent. At least 1, so that a consumer at the end of a log still waits.
+    #[must_use]
+    pub fn fetch_max_bytes(&self, now: Millis) -> usize {
+        // The conversion saturates.
+        self.of(Kind::Fetch).map_or(usize::MAX, |usage| usage.left(now).max(1.0) as usize)
+    }
+
+    /// Counts the bytes of a consumer's Fetch response. `for_time` is the throttle time in milliseconds that
+    /// the client's request quota causes.
+    ///
+    /// A single batch can be larger than the quota allows. A client within its quota gets that batch, and
+    /// then waits longer. Otherwise the client could never read on.
+    #[must_use]
+    pub fn charge_fetch(&self, now: Millis, bytes: usize, for_time: i32) -> FetchCharge {
+        let (usage, bytes) = (self.of(Kind::Fetch), bytes as f64);
+        let is_exception = usage.is_some_and(|usage| bytes > usage.largest() && usage.throttle_ms(now) == 0);
+        let for_bytes = usage.map_or(0, |usage| usage.charge(now, bytes));
+        let (kind, throttle_ms) =
+            if for_bytes > for_time { (Kind::Fetch, for_bytes) } else { (Kind::Request, for_time) };
+        let is_refused = throttle_ms > 0 && !(is_exception && for_time == 0);
+        if let Some(usage) = usage.filter(|_| is_refused) {
+            usage.add(now, -bytes);
+        }
+        FetchCharge { kind, throttle_ms, is_refused }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::quotas::{Quotas, limits::tests::quota};
+
+    const NOW: Millis = Millis(1_000_000);
+
+    /// Returns a client that may fetch 100 bytes in the window.
+    fn client() -> ClientQuotas {
+        let quotas = Quotas::default();
+        quotas.update([quota(Some("ann"), None, Kind::Fetch.key(), 10.0)].iter());
+        quotas.client("ann", "c", NOW)
+    }
+
+    #[test]
+    fn sends_large_batch_only_when_client_is_within_quota() {
+        let client = client();
+        let charge = |throttle_ms, is_refused| FetchCharge { kind: Kind::Fetch, throttle_ms, is_refused };
+        assert_eq!(client.charge_fetch(NOW, 200, 0), charge(10_000, false));
+        assert_eq!(client.charge_fetch(NOW, 200, 0), charge(30_000, true));
+        assert_eq!(client.fetch_max_bytes(NOW), 1);
+    }
+
+    #[test]
+    fn counts_no_bytes_when_request_quota_is_exceeded() {
+        let client = client();
+        let refused = |kind, throttle_ms| FetchCharge { kind, throttle_ms, is_refused: true };
+        assert_eq!(client.charge_fetch(NOW, 50, 300), refused(Kind::Request, 300));
+        assert_eq!(client.charge_fetch(NOW, 200, 300), refused(Kind::Fetch, 10_000));
+        assert_eq!(client.fetch_max_bytes(NOW), 100);
+    }
+}
