@@ -58,6 +58,15 @@ groups:
         expr: ottla_replica_losses_total > 0 and time() - process_start_time_seconds < 3600
         annotations:
           summary: "{{ $value }} replicas on {{ $labels.instance }} had lost records when it started. Check the disk"
+      - alert: RevocationListExpires
+        expr: ottla_ssl_crl_remaining_seconds < 21600
+        annotations:
+          summary: "A revocation list of {{ $labels.instance }} expires within six hours, or has expired. Its CA's clients are refused then"
+      - alert: RevocationListUnusable
+        expr: ottla_ssl_crl_unusable > 0
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} keeps old revocation lists, because a new file is unusable. Its log names the file"
       - alert: ConsumerGroupLags
         expr: sum by (job, consumergroup, topic) (kafka_consumergroup_lag) > 100000
         for: 10m
@@ -73,3 +82,7 @@ groups:
         for: 10m
         annotations:
           summary: "The worker threads of {{ $labels.instance }} are hardly ever idle"
+      - alert: SlowReadersClosed
+        expr: increase(ottla_slow_readers_closed_total[10m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} was short of memory for responses, and closed clients that did not read. Its log names them"

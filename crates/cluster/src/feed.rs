@@ -40,8 +40,8 @@ use store::Store;
 /// Versions of Fetch for observers. Older ones do not return the leader's address.
 const FETCH: std::ops::RangeInclusive<i16> = 16..=18;
 const FETCH_SNAPSHOT: std::ops::RangeInclusive<i16> = 0..=1;
-/// First and longest wait before the next request after a failure. The wait doubles after every failure.
-const RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+/// The wait after a failed request doubles up to this time. A longer first wait stays as it is.
+const MAX_RETRY: Duration = Duration::from_millis(500);
 
 /// Maximum size of the buffers that are kept for later large answers, in bytes. Further buffers are freed.
 const KEPT_BUFFERS: usize = 4 << 20;
@@ -86,14 +86,15 @@ impl Feed {
     }
 }
 
-/// Starts to fetch. `log` is the local copy of the metadata log, in the log dir with the id `directory`. The feed's thread calls `publish` with every new image.
-/// `security` protects the connections to controllers.
+/// Starts to fetch. `log` is the local copy of the metadata log, in the log dir with the id `directory`. The
+/// feed's thread calls `publish` with every new image. `security` protects the connections to controllers.
 ///
 /// # Errors
 /// The local log cannot be read, or the thread cannot be started.
 pub fn start(
     config: &BrokerConfig,
-    (directory, log): (Uuid, SegmentLog),
+    directory: Uuid,
+    log: SegmentLog,
     cluster_id: &Arc<str>,
     publish: Publish,
     metrics: &Metrics,
@@ -129,6 +130,7 @@ pub fn start(
         max_response_bytes: 64 << 20,
         metrics: metrics.quorum_channel.clone(),
         security,
+        ..PeerOptions::default()
     };
     let connections = Connections::new(options, KEPT_BUFFERS);
     let (stop, stopping) = watch::channel(false);
@@ -136,7 +138,8 @@ pub fn start(
     let (version, kraft_version) = watch::channel(0);
     let (fault, fault_receiver) = watch::channel(None);
     let (logged, followed) = (None, false);
-    let runner = Runner { observer, store, publish, connections, leader, version, logged, followed };
+    let retry = Duration::from_millis(quorum.retry_backoff_ms.into());
+    let runner = Runner { observer, store, publish, connections, retry, leader, version, logged, followed };
     let runtime = tokio::runtime::Handle::current();
     let thread = std::thread::Builder::new().name("metadata-feed".into()).spawn(move || {
         if let Err(problem) = runtime.block_on(runner.run(stopping)) {
@@ -153,6 +156,8 @@ struct Runner {
     store: Store,
     publish: Publish,
     connections: Connections<Address>,
+    /// First wait after a failed request: `controller.quorum.retry.backoff.ms`.
+    retry: Duration,
     leader: watch::Sender<Option<ControllerAddress>>,
     /// The quorum's `kraft.version`.
     version: watch::Sender<i16>,
@@ -188,8 +193,8 @@ impl Runner {
                 failures = 0;
                 continue;
             }
+            let wait = self.retry.saturating_mul(1 << failures.min(16)).min(MAX_RETRY).max(self.retry);
             failures = failures.saturating_add(1);
-            let wait = RETRY.0.saturating_mul(1 << failures.min(8)).min(RETRY.1);
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
                 _ = stopping.wait_for(|stop| *stop) => break,

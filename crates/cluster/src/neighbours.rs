@@ -38,8 +38,8 @@ const RETRY: Duration = Duration::from_millis(200);
 /// Longest time that requests wait for the answer to a probe. A killed process closes its connections within
 /// this time.
 const PROBE: Duration = Duration::from_millis(10);
-/// Time between probes of a broker that answered too late or refused the login. Requests do not wait for these probes. After an
-/// answer in time, requests wait for probes of this broker again.
+/// Time between probes of a broker that answered too late or refused the login. Requests do not wait for
+/// these probes. After an answer in time, requests wait for probes of this broker again.
 const SLOW_PROBE: Duration = Duration::from_secs(1);
 /// Maximum duration of a short connection. The broker may have refused such a connection, for example because
 /// of a limit on connections. After three short connections, the next attempt waits.
@@ -53,7 +53,8 @@ impl Neighbours {
     /// `security` protects the connections to it.
     pub fn watch(
         node_id: NodeId,
-        (listener, security): (&str, Arc<PeerSecurity>),
+        listener: &str,
+        security: Arc<PeerSecurity>,
         image: &Arc<ImageCell>,
         losses: &Arc<Losses>,
     ) -> Self {
@@ -130,8 +131,8 @@ impl Watcher {
     fn watch_broker(&self, broker: &BrokerRegistration) -> Option<Watched> {
         let at = broker.listener(&self.listener)?.clone();
         let connected = Arc::new(AtomicBool::new(false));
-        let to = (at.clone(), self.security.clone());
-        let watching = keep_connected((broker.id, broker.epoch), to, connected.clone(), self.losses.clone());
+        let (start, security) = ((broker.id, broker.epoch), self.security.clone());
+        let watching = keep_connected(start, at.clone(), security, connected.clone(), self.losses.clone());
         let task = tokio::spawn(watching).abort_handle();
         Some(Watched { epoch: broker.epoch, at, stopping: broker.in_controlled_shutdown, connected, task })
     }
@@ -140,7 +141,8 @@ impl Watcher {
 /// Keeps a connection to a broker and reports to `losses` when it is lost.
 async fn keep_connected(
     start: (NodeId, i64),
-    (at, security): (Endpoint, Arc<PeerSecurity>),
+    at: Endpoint,
+    security: Arc<PeerSecurity>,
     connected: Arc<AtomicBool>,
     losses: Arc<Losses>,
 ) {
@@ -317,7 +319,7 @@ mod tests {
     fn watch(port: u16) -> (Arc<ImageCell>, Arc<Losses>, Neighbours) {
         let cell = Arc::new(ImageCell::new(image(port, false)));
         let losses = Arc::new(Losses::new(cell.clone()));
-        let watching = Neighbours::watch(1, ("PLAINTEXT", Arc::default()), &cell, &losses);
+        let watching = Neighbours::watch(1, "PLAINTEXT", Arc::default(), &cell, &losses);
         (cell, losses, watching)
     }
 

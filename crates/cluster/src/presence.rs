@@ -231,8 +231,8 @@ impl<S: FrameService> FrameService for Watched<S> {
         self.service.pause(&session.session)
     }
 
-    fn blocks(&self, session: &Self::Session) -> bool {
-        self.service.blocks(&session.session)
+    fn work(&self, session: &Self::Session, frame: &Bytes) -> ottla_net::Work {
+        self.service.work(&session.session, frame)
     }
 
     fn call(&self, session: &mut Self::Session, frame: Bytes) -> Outcome {

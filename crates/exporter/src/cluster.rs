@@ -42,8 +42,8 @@ pub(crate) fn write_controller(text: &mut Text, image: &Image, quorum: &Status, 
     .value(metrics.unclean_elections.get());
 }
 
-/// Writes the state of the metadata quorum, under the names of Strimzi and of jmx_exporter's example. `voter` is this
-/// node's id if it is a controller.
+/// Writes the state of the metadata quorum, under the names of Strimzi and of jmx_exporter's example. `voter`
+/// is this node's id if it is a controller.
 pub(crate) fn write_quorum(text: &mut Text, quorum: &Status, voter: Option<NodeId>) {
     let vote = quorum.leader.filter(|leader| Some(*leader) == voter);
     let state = match (quorum.leader, voter) {
@@ -90,6 +90,17 @@ pub(crate) fn write_channel(text: &mut Text, channel: &Channel) {
 pub(crate) fn write_forwarding(text: &mut Text, metrics: &Metrics) {
     text.counter("ottla_metadata_catch_up_timeouts_total", "Changes answered before this node applied them")
         .value(metrics.catch_up_timeouts.get());
+}
+
+/// Writes the use of the memory budget for responses (ADR 0029).
+pub(crate) fn write_responses(text: &mut Text, metrics: &Metrics) {
+    text.gauge("ottla_unsent_response_bytes", "Memory of large responses that are not sent yet")
+        .value(metrics.responses.bytes.get());
+    text.counter(
+        "ottla_slow_readers_closed_total",
+        "Connections closed, because their responses stayed unsent",
+    )
+    .value(metrics.responses.closed.get());
 }
 
 /// Rates of the metadata quorum.

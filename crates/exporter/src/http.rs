@@ -1,23 +1,22 @@
 //! A small HTTP server without a library. Each connection serves one GET request. Sizes and times are
 //! limited.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    sync::{Semaphore, mpsc, oneshot},
     time::{sleep, timeout},
 };
 use tracing::warn;
 
 use crate::{Detail, Exporter};
 
-/// Maximum number of connections at a time, without those that receive metrics. Further clients wait in the listen
-/// queue.
-const MAX_CONNECTIONS: usize = 64;
-/// Maximum number of clients that receive metrics at a time. Further ones get an error. Health pages do not count,
-/// so that slow clients cannot make a healthy node look dead.
+/// Maximum number of connections that have not sent their request yet. Beyond it, the oldest one is closed.
+const MAX_WAITING: usize = 128;
+/// Maximum number of clients that receive metrics at a time. Further ones get an error. Health pages do not
+/// count, so that slow clients cannot make a healthy node look dead.
 const MAX_SCRAPES: usize = 64;
 /// Maximum size of a request in bytes. Longer ones get no answer.
 const MAX_REQUEST: usize = 8 << 10;
@@ -34,16 +33,22 @@ const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Accepts connections until the runtime ends.
 pub(crate) async fn serve(listener: TcpListener, exporter: Arc<Exporter>) {
-    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    // Dropping a sender closes its connection.
+    let mut waiting: VecDeque<oneshot::Sender<()>> = VecDeque::new();
     let scrapes = Arc::new(Semaphore::new(MAX_SCRAPES));
     loop {
-        let place = places.clone().acquire_owned().await.expect("the semaphore is never closed");
         match listener.accept().await {
             Ok((stream, _)) => {
+                waiting.retain(|sender| !sender.is_closed());
+                if waiting.len() == MAX_WAITING {
+                    waiting.pop_front();
+                }
+                let (sender, evicted) = oneshot::channel();
+                waiting.push_back(sender);
                 let (exporter, scrapes) = (exporter.clone(), scrapes.clone());
                 tokio::spawn(async move {
                     // An error means that the client has closed its connection.
-                    let _ = answer(stream, place, scrapes, &exporter).await;
+                    let _ = answer(stream, evicted, scrapes, &exporter).await;
                 });
             }
             Err(e) => {
@@ -54,23 +59,21 @@ pub(crate) async fn serve(listener: TcpListener, exporter: Arc<Exporter>) {
     }
 }
 
-/// Answers one request. `place` limits the connections, and `scrapes` those that receive metrics.
+/// Answers one request. `evicted` ends the wait for it. `scrapes` limits the clients that read metrics.
 async fn answer(
     mut stream: TcpStream,
-    mut place: OwnedSemaphorePermit,
+    evicted: oneshot::Receiver<()>,
     scrapes: Arc<Semaphore>,
     exporter: &Arc<Exporter>,
 ) -> io::Result<()> {
-    let request = timeout(REQUEST_TIMEOUT, read(&mut stream)).await??;
+    let request = tokio::select! {
+        biased;
+        request = timeout(REQUEST_TIMEOUT, read(&mut stream)) => request??,
+        _ = evicted => return Ok(()),
+    };
     let wants_metrics = request.split(' ').nth(1).is_some_and(|target| target.starts_with("/metrics"));
-    let mut is_refused = false;
-    if wants_metrics {
-        match scrapes.try_acquire_owned() {
-            // The next client gets the place of this connection.
-            Ok(scrape) => place = scrape,
-            Err(_) => is_refused = true,
-        }
-    }
+    let place = wants_metrics.then(|| scrapes.try_acquire_owned());
+    let is_refused = matches!(place, Some(Err(_)));
     let respond = async {
         let (status, content, mut body) = if is_refused {
             ("503 Service Unavailable", TEXT, short("Too many clients read metrics. Try again later.\n"))
@@ -224,6 +227,28 @@ mod tests {
             read = health.read_to_string(&mut answer) => read.expect("an answer"),
         };
         assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
+        server.abort();
+    }
+
+    #[tokio::test]
+    async fn answers_health_when_many_connections_are_idle() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("bound");
+        let server = tokio::spawn(serve(listener, exporter()));
+        let mut idle = Vec::new();
+        for _ in 0..MAX_WAITING {
+            idle.push(TcpStream::connect(address).await.expect("connects"));
+        }
+        let health = async |mut client: TcpStream| {
+            client.write_all(b"GET /health/live HTTP/1.1\r\n\r\n").await.expect("sends");
+            let mut answer = String::new();
+            client.read_to_string(&mut answer).await.expect("an answer");
+            assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
+        };
+        health(TcpStream::connect(address).await.expect("connects")).await;
+        // This connection is still open, so the first answer has not waited for timeouts.
+        health(idle.pop().expect("a connection")).await;
+        assert!(idle[0].read_u8().await.is_err(), "the oldest connection is closed");
         server.abort();
     }
 

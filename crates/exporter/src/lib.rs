@@ -7,6 +7,7 @@
 //! | Module | Metrics |
 //! |---|---|
 //! | `requests` | requests by API, connections |
+//! | `tls` | revocation lists |
 //! | `topics` | traffic by topic |
 //! | `partitions` | logs, replicas, in-sync sets |
 //! | `groups` | consumer groups and their lag |
@@ -28,6 +29,7 @@ mod partitions;
 mod process;
 mod quotas;
 mod requests;
+mod tls;
 mod topics;
 
 use std::{
@@ -56,10 +58,12 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-/// Number of rate updates between two rotations of the histograms. So quantiles cover the last 2.5 to 5 minutes.
+/// Number of rate updates between two rotations of the histograms. So quantiles cover the last 2.5 to 5
+/// minutes.
 const ROTATE_AFTER: u32 = 30;
 
-/// Number of rate updates between two rotations of averages and maxima. So they cover the last 30 to 60 seconds, as in Kafka.
+/// Number of rate updates between two rotations of averages and maxima. So they cover the last 30 to 60
+/// seconds, as in Kafka.
 const ROTATE_RECENT_AFTER: u32 = 6;
 
 /// Maximum number of pages of metrics that are written at a time. Further requests wait.
@@ -278,6 +282,7 @@ impl Exporter {
         ];
         requests::write_connections(&mut text, admissions.into_iter().flatten());
         requests::write_software(&mut text, &metrics.software);
+        tls::write(&mut text, &metrics.revocation_lists, &**clock);
         logs::write_flushes(&mut text, &metrics.log_flushes);
         if let Some(controller) = self.controller.get() {
             let quorum = controller.quorum.borrow().clone();
@@ -300,6 +305,7 @@ impl Exporter {
         }
         cluster::write_channel(&mut text, &metrics.quorum_channel);
         cluster::write_forwarding(&mut text, metrics);
+        cluster::write_responses(&mut text, metrics);
         cluster::write_features(&mut text, &image);
         if let Some(broker) = self.broker.get() {
             let state = self.state.load(Ordering::Relaxed);

@@ -7,14 +7,20 @@ use std::{
     time::Duration,
 };
 
-use parking_lot::{Mutex, MutexGuard};
-use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use tokio::{
+    runtime::{Builder, Handle, Runtime, RuntimeFlavor},
+    time::Instant,
+};
 
 /// Longest time that a worker waits for a lock before it hands its tasks to another thread.
 const SHORT_WAIT: Duration = Duration::from_millis(2);
 
 /// Time between two questions whether the wait for a lock must end.
 const LONG_WAIT: Duration = Duration::from_millis(50);
+
+/// Time after which a task lets the other tasks of its worker run.
+const TIME_SLICE: Duration = Duration::from_millis(4);
 
 /// Maximum number of threads beside the workers. Each connection that waits for a hung disk needs one.
 const MAX_THREADS: usize = 8192;
@@ -35,7 +41,7 @@ pub fn runtime(builder: &mut Builder) -> std::io::Result<Runtime> {
     Ok(runtime)
 }
 
-/// Runs `work`, which uses a disk. If all other workers use disks too, runs it in [`aside`].
+/// Runs `work`, which uses a disk. If all other workers use disks too, runs it in [`block_in_place`].
 pub fn on_disk<R>(work: impl FnOnce() -> R) -> R {
     struct Taken;
     impl Drop for Taken {
@@ -46,13 +52,13 @@ pub fn on_disk<R>(work: impl FnOnce() -> R) -> R {
     let take = |spare: isize| (spare > 0).then_some(spare - 1);
     match SPARE.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).map(|_| Taken) {
         Ok(_taken) => work(),
-        Err(_) => aside(work),
+        Err(_) => block_in_place(work),
     }
 }
 
-/// Takes a lock whose holder may wait for a disk. A long wait runs in [`aside`].
+/// Takes a lock whose holder may wait for a disk. A long wait runs in [`block_in_place`].
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.try_lock_for(SHORT_WAIT).unwrap_or_else(|| aside(|| mutex.lock()))
+    mutex.try_lock_for(SHORT_WAIT).unwrap_or_else(|| block_in_place(|| mutex.lock()))
 }
 
 /// Same as [`lock`], but returns `None` once `gives_up` returns true during a wait.
@@ -65,24 +71,108 @@ pub fn lock_unless<T>(mutex: &Mutex<T>, gives_up: impl Fn() -> bool) -> Option<M
         }
         None
     };
-    mutex.try_lock_for(SHORT_WAIT).or_else(|| aside(wait))
+    mutex.try_lock_for(SHORT_WAIT).or_else(|| block_in_place(wait))
 }
 
 /// Runs `work` on this thread, while another thread takes over this thread's other tasks. Otherwise long work
 /// would delay their sockets and timers.
-pub fn aside<R>(work: impl FnOnce() -> R) -> R {
+pub fn block_in_place<R>(work: impl FnOnce() -> R) -> R {
     let several =
         Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
     if several { tokio::task::block_in_place(work) } else { work() }
 }
 
+/// Same as [`block_in_place`] if the work `is_long`. Otherwise the worker does it.
+pub fn block_in_place_if<R>(is_long: bool, work: impl FnOnce() -> R) -> R {
+    if is_long { block_in_place(work) } else { work() }
+}
+
+/// Limits the threads that do one kind of computation beside the workers. Without a limit, each connection
+/// could take a share of the processors from the workers, and its own memory.
+#[derive(Default)]
+pub struct Computations {
+    running: Mutex<usize>,
+    ended: Condvar,
+}
+
+impl Computations {
+    /// Creates a limit of one computation per worker.
+    #[must_use]
+    pub const fn new() -> Self {
+        Self { running: Mutex::new(0), ended: Condvar::new() }
+    }
+
+    /// Runs `work` in [`block_in_place`], when it is its turn. It must wait for no disk and no lock.
+    pub fn run<R>(&self, work: impl FnOnce() -> R) -> R {
+        struct Running<'a>(&'a Computations);
+        impl Drop for Running<'_> {
+            fn drop(&mut self) {
+                *self.0.running.lock() -= 1;
+                self.0.ended.notify_one();
+            }
+        }
+        let most = Handle::try_current().map_or(usize::MAX, |runtime| runtime.metrics().num_workers());
+        block_in_place(|| {
+            let mut running = self.running.lock();
+            self.ended.wait_while(&mut running, |running| *running >= most);
+            *running += 1;
+            drop(running);
+            let _running = Running(self);
+            work()
+        })
+    }
+}
+
+/// Limits the time for which a loop of short steps keeps a worker.
+pub struct TimeSlice {
+    ends: Instant,
+}
+
+impl TimeSlice {
+    /// Begins a slice of a few milliseconds.
+    #[must_use]
+    pub fn begin() -> Self {
+        Self { ends: Instant::now() + TIME_SLICE }
+    }
+
+    /// Calls `step` for each item. After the end of the slice, the remaining ones run in [`block_in_place`].
+    ///
+    /// One call covers them all. After a short call, this thread would take its tasks back before they have
+    /// run.
+    pub fn for_each<T>(&self, items: impl IntoIterator<Item = T>, mut step: impl FnMut(T)) {
+        let mut items = items.into_iter();
+        while let Some(item) = items.next() {
+            if self.is_over() {
+                return block_in_place(|| std::iter::once(item).chain(items).for_each(step));
+            }
+            step(item);
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        Instant::now() >= self.ends
+    }
+
+    /// Adds time in which the task has not used its worker.
+    pub(crate) fn extend(&mut self, waited: Duration) {
+        self.ends += waited;
+    }
+
+    /// Lets other tasks run if the slice is over, and begins the next one.
+    pub(crate) async fn yield_if_over(&mut self) {
+        if self.is_over() {
+            tokio::task::yield_now().await;
+            *self = Self::begin();
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
 
     use tokio::sync::oneshot;
 
-    use super::aside;
+    use super::*;
 
     /// The runtime has one worker, so only another thread can run the second task.
     #[test]
@@ -96,7 +186,7 @@ mod tests {
             answer.send(()).expect("the work waits");
         });
         let working = runtime.spawn(async move {
-            aside(|| {
+            block_in_place(|| {
                 started.send(()).expect("the other task waits");
                 answered.recv_timeout(Duration::from_secs(60))
             })
@@ -104,9 +194,40 @@ mod tests {
         runtime.block_on(working).expect("no panic").expect("the other task ran");
     }
 
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn runs_one_computation_per_worker() {
+        static LIMIT: Computations = Computations::new();
+        static RUNNING: AtomicIsize = AtomicIsize::new(0);
+        let compute = || {
+            let others = RUNNING.fetch_add(1, Ordering::SeqCst);
+            std::thread::sleep(Duration::from_millis(5));
+            RUNNING.fetch_sub(1, Ordering::SeqCst);
+            others
+        };
+        let tasks: Vec<_> = (0..20).map(|_| tokio::spawn(async move { LIMIT.run(compute) })).collect();
+        for task in tasks {
+            assert!(task.await.expect("no panic") < 2);
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn lets_other_tasks_run_when_the_slice_is_over() {
+        let working = tokio::spawn(async {
+            let (other, mut seen) = (tokio::spawn(async {}), Vec::new());
+            TimeSlice::begin().for_each(0..60_000, |item| {
+                if !other.is_finished() {
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+                seen.push(item);
+            });
+            other.is_finished() && seen.into_iter().eq(0..60_000)
+        });
+        assert!(working.await.expect("no panic"));
+    }
+
     #[tokio::test]
     async fn works_without_a_runtime_of_several_threads() {
-        assert_eq!(aside(|| 7), 7);
-        assert_eq!(std::thread::spawn(|| aside(|| 7)).join().expect("no panic"), 7);
+        assert_eq!(block_in_place(|| 7), 7);
+        assert_eq!(std::thread::spawn(|| block_in_place(|| 7)).join().expect("no panic"), 7);
     }
 }

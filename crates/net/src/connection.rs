@@ -1,34 +1,37 @@
-//! Serves one connection: reads requests, passes them to the service, and sends the answers in order. An idle
-//! connection is one small future without buffers.
+//! Serves one connection: reads requests, passes them to the service, and sends the responses in order. An
+//! idle connection is one small future without buffers.
 
 use std::{
     collections::VecDeque,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use futures::{FutureExt, StreamExt, future::ready, stream::FuturesOrdered};
+use futures::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, ready},
+    stream::FuturesOrdered,
+};
 use tokio::{
-    sync::watch,
+    sync::{OwnedSemaphorePermit, watch},
     time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 
 use crate::{
-    FrameService, Next, Outcome,
+    Frame, FrameService, Next, Outcome, Work,
+    blocking::TimeSlice,
     end::End,
     frame_reader::{Arrived, FrameReader, SLOW_AFTER},
-    outbox::{Answer, Answers, Outbox, Ready, send_ready},
-    shared::{Shared, drain_begins},
+    outbox::{Answer, Answers, Outbox, Queued, send_ready},
+    response_memory::Kind,
+    shared::{Shared, Turn, drain_begins},
     transport::Transport,
 };
 
-/// Maximum bytes of finished answers queued behind an unfinished one, per connection. Above this, no more
+/// Maximum bytes of finished responses queued behind an unfinished one, per connection. Above this, no more
 /// requests are read from the connection.
 const READY_MAX: usize = 8 << 20;
-/// Minimum share of the memory budget, in bytes, that a request keeps while it waits for its answer.
+/// Minimum share of the memory budget, in bytes, that a request keeps while it waits for its response.
 const HELD_MIN: usize = 1 << 10;
 /// Interval for checking that a client is still connected while nothing is read from it.
 pub(crate) const LEFT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -67,7 +70,8 @@ pub(crate) async fn serve<S: FrameService>(
     }
 }
 
-/// Waits as long as the client must wait because of its quota, at most until the idle limit. Holds no buffer meanwhile.
+/// Waits as long as the client must wait because of its quota, at most until the idle limit. Holds no buffer
+/// meanwhile.
 async fn pause<S: FrameService>(
     shared: &Shared<S>,
     transport: &Transport,
@@ -99,10 +103,14 @@ struct ActiveConnection<'a, S> {
     arrived: VecDeque<Arrived>,
     answers: Answers,
     /// True if the next request must wait until the last of `answers` is sent. Has no meaning while there are
-    /// no answers.
+    /// no responses.
     held: bool,
-    /// Total bytes of the finished answers. Created with the first unfinished answer.
-    ready: Option<Arc<AtomicUsize>>,
+    /// The finished ones of `answers`. Created with the first unfinished response.
+    queued: Option<Arc<Queued>>,
+    /// Time since which the first of `answers` is awaited.
+    awaited: Instant,
+    /// Time that this connection may still use its thread.
+    slice: TimeSlice,
     /// Time of the last progress in either direction.
     active: Instant,
     /// End of the connection, unless the client authenticates before.
@@ -122,7 +130,9 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
             arrived: VecDeque::new(),
             answers: FuturesOrdered::new(),
             held: false,
-            ready: None,
+            queued: None,
+            awaited: Instant::now(),
+            slice: TimeSlice::begin(),
             active: Instant::now(),
             login_ends,
             closing: false,
@@ -146,8 +156,11 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
             if self.answers.is_empty() && (self.closing || is_idle) {
                 return if self.closing { Err(End::Refused) } else { Ok(()) };
             }
+            self.slice.yield_if_over().await;
             let limit = self.time_limit(session);
+            let began = Instant::now();
             read_now = within(limit, self.wait(session, draining)).await?;
+            self.slice.extend(began.elapsed());
         }
     }
 
@@ -167,7 +180,7 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
         if self.answers.is_empty() {
             return Ok(read.await?);
         }
-        // Continue to send answers. They free memory that the next request may wait for.
+        // Continue to send responses. They free memory that the next request may wait for.
         tokio::pin!(read);
         loop {
             tokio::select! {
@@ -179,7 +192,8 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
         }
     }
 
-    /// True if one more request may be served. If no answer is pending, always true, except for a client above its quota.
+    /// True if one more request may be served. If no response is pending, always true, except for a client
+    /// above its quota.
     fn has_room(&mut self, session: &S::Session) -> bool {
         // Requests that arrived before a shutdown are served without a pause.
         self.paused = if self.closing { None } else { self.shared.service.pause(session) }
@@ -187,55 +201,44 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
         if self.paused.is_some() || (self.held && !self.answers.is_empty()) {
             return false;
         }
-        let ready = self.ready.as_ref().map_or(0, |ready| ready.load(Ordering::Relaxed));
-        self.answers.len() < self.shared.limits.in_flight_max.max(1) && ready < READY_MAX
+        let ready = self.queued.as_ref().map_or(0, |queued| queued.bytes.load(Ordering::Relaxed));
+        let adds_to_shortage = self.holds(Kind::Encoded) && self.shared.responses.is_full(Kind::Encoded);
+        self.answers.len() < self.shared.limits.in_flight_max.max(1) && ready < READY_MAX && !adds_to_shortage
     }
 
-    /// Serves the requests that have arrived, as long as there is room for their answers.
+    /// True if finished responses wait for earlier ones, and count against this budget.
+    fn holds(&self, kind: Kind) -> bool {
+        self.queued.as_ref().is_some_and(|queued| queued.counted[kind as usize].load(Ordering::Relaxed) > 0)
+    }
+
+    /// Serves the requests that have arrived, as long as there is room for their responses.
     async fn dispatch(&mut self, session: &mut S::Session) -> Result<(), End> {
         let mut outbox = Outbox::default();
         while self.has_room(session) {
-            let Some(Arrived { frame, mut permit }) = self.arrived.pop_front() else { break };
-            let (frame, last) = match self.shared.call(session, frame).await {
-                Outcome::Now(frame) => (Some(frame), false),
-                Outcome::Silent => (None, false),
-                Outcome::Close => (None, true),
-                Outcome::Last(answer) => {
-                    let answer = answer.map(|frame| Answer { frame, last: true, permit, ready: None });
-                    self.answers.push_back(answer.boxed());
-                    self.closing = true;
-                    self.arrived.clear();
-                    break;
-                }
-                Outcome::Later { answer, holds, next } => {
-                    self.held = next == Next::WhenAnswered;
-                    let spare =
-                        holds.map_or(0, |bytes| permit.num_permits().saturating_sub(bytes.max(HELD_MIN)));
-                    drop(permit.split(spare));
-                    let all = self.ready.get_or_insert_default().clone();
-                    let answer = answer.map(|frame| {
-                        let ready = Ready::count(frame.as_ref(), all);
-                        let last = frame.is_none();
-                        Answer { frame, last, permit, ready: Some(ready) }
-                    });
-                    self.answers.push_back(answer.boxed());
-                    continue;
-                }
-            };
-            if self.answers.is_empty() {
-                outbox.push(Answer { frame, last, permit, ready: None });
+            let Some(Arrived { frame, permit }) = self.arrived.pop_front() else { break };
+            let work = self.shared.service.work(session, &frame);
+            if work == Work::Long && !self.answers.is_empty() {
+                self.arrived.push_front(Arrived { frame, permit });
+                self.held = true;
+                break;
+            }
+            let mut turn = Turn::Free;
+            if work != Work::Quick {
+                std::mem::take(&mut outbox).send(self.shared, self.transport).await?;
+                // Boxed, so that the futures of all other connections stay small.
+                turn = Box::pin(self.turn(work)).await?;
+            }
+            let outcome = self.shared.call(session, frame, work);
+            drop(turn);
+            if let Some(answer) = self.queue(outcome, permit) {
+                outbox.push(answer);
                 if outbox.is_full() {
                     std::mem::take(&mut outbox).send(self.shared, self.transport).await?;
                 }
                 self.active = Instant::now();
-            } else {
-                let counted = Ready::count(frame.as_ref(), self.ready.get_or_insert_default().clone());
-                let answer = Answer { frame, last, permit, ready: Some(counted) };
-                self.answers.push_back(ready(answer).boxed());
             }
-            if last {
-                self.closing = true;
-                self.arrived.clear();
+            if !self.arrived.is_empty() {
+                self.slice.yield_if_over().await;
             }
         }
         outbox.send(self.shared, self.transport).await?;
@@ -245,7 +248,83 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
         Ok(())
     }
 
-    /// Waits for an answer or for more requests. Returns true if there is something to read.
+    /// Waits until a call may begin, and sends earlier responses meanwhile. A long request is dropped if its
+    /// client has left. Others still run, because a client with `acks=0` may have left on purpose.
+    async fn turn(&mut self, work: Work) -> Result<Turn, End> {
+        let transport = self.transport;
+        let left = || async {
+            loop {
+                sleep(LEFT_CHECK_INTERVAL).await;
+                if transport.has_left() {
+                    return End::Peer;
+                }
+            }
+        };
+        loop {
+            // A write gives up the place in the line. Otherwise a slow reader could keep a turn unused.
+            let answer = tokio::select! {
+                biased;
+                turn = self.shared.turn(work) => return Ok(turn),
+                Some(answer) = self.answers.next() => answer,
+                end = left(), if work == Work::Long => return Err(end),
+            };
+            send_ready(self.shared, transport, &mut self.answers, answer).await?;
+            self.awaited = Instant::now();
+        }
+    }
+
+    /// Adds the response to a request to `answers`, or returns it if it can be sent now.
+    fn queue(&mut self, outcome: Outcome, mut permit: OwnedSemaphorePermit) -> Option<Answer> {
+        if matches!(outcome, Outcome::Close | Outcome::Last(_)) {
+            self.closing = true;
+            self.arrived.clear();
+        }
+        let (frame, last) = match outcome {
+            Outcome::Now(frame) => (Some(frame), false),
+            Outcome::Silent => (None, false),
+            Outcome::Close => (None, true),
+            Outcome::Last(answer) => {
+                self.queue_later(answer, true, permit);
+                return None;
+            }
+            Outcome::Later { answer, holds, next } => {
+                self.held = next == Next::WhenAnswered;
+                let spare = holds.map_or(0, |bytes| permit.num_permits().saturating_sub(bytes.max(HELD_MIN)));
+                drop(permit.split(spare));
+                self.queue_later(answer, false, permit);
+                return None;
+            }
+        };
+        let queued = self.queued.as_ref().filter(|_| !self.answers.is_empty()).cloned();
+        let answer = Answer::new(frame, last, permit, &self.shared.responses, queued);
+        if self.answers.is_empty() {
+            return Some(answer);
+        }
+        self.answers.push_back(ready(answer).boxed());
+        None
+    }
+
+    /// Adds an unfinished response. The connection ends after it if `last` is true, or if it resolves to
+    /// `None`.
+    fn queue_later(
+        &mut self,
+        answer: BoxFuture<'static, Option<Frame>>,
+        last: bool,
+        permit: OwnedSemaphorePermit,
+    ) {
+        if self.answers.is_empty() {
+            self.awaited = Instant::now();
+        }
+        let (responses, queued) =
+            (self.shared.responses.clone(), self.queued.get_or_insert_default().clone());
+        let answer = answer.map(move |frame| {
+            let last = last || frame.is_none();
+            Answer::new(frame, last, permit, &responses, Some(queued))
+        });
+        self.answers.push_back(answer.boxed());
+    }
+
+    /// Waits for a response or for more requests. Returns true if there is something to read.
     async fn wait(
         &mut self,
         session: &mut S::Session,
@@ -256,6 +335,8 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
         let may_read = !self.closing && self.arrived.is_empty() && has_room;
         // One timer serves both limits for an unfinished frame: the speed limit and the idle limit.
         let unfinished = may_read && !self.reader.is_empty();
+        // A later response may finish at any time, and must then wait for the first one.
+        let several = self.answers.len() > 1;
         let since = Instant::now();
         let (check, expiry) = (since + SLOW_AFTER, self.active + idle);
         let check = match may_read {
@@ -280,13 +361,14 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
                 }
                 send_ready(self.shared, self.transport, &mut self.answers, answer).await?;
                 self.active = Instant::now();
+                self.awaited = self.active;
                 return Ok(false);
             }
             readable = self.transport.readable(missing), if may_read => {
                 readable?;
                 true
             }
-            () = sleep_until(check), if unfinished || !may_read => false,
+            () = sleep_until(check), if unfinished || !may_read || several => false,
             () = drain_begins(draining), if !self.closing => {
                 self.closing = true;
                 let is_idle = self.answers.is_empty() && self.arrived.is_empty();
@@ -298,8 +380,15 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
             return Err(End::Peer);
         }
         let now = Instant::now();
+        let is_overdue = |kind: Kind| {
+            now >= self.awaited + kind.unsent_max() && self.holds(kind) && self.shared.responses.is_full(kind)
+        };
+        if Kind::ALL.into_iter().any(is_overdue) {
+            return Err(self.shared.responses.close());
+        }
         let is_paused = self.paused.is_some_and(|end| end > now);
-        // The next requests of this client may have arrived with the last one, and would hold their memory for the whole pause.
+        // The next requests of this client may have arrived with the last one, and would hold their memory
+        // for the whole pause.
         if is_paused && self.answers.is_empty() && self.shared.memory.is_scarce() {
             return Err(End::Stalled);
         }

@@ -16,6 +16,8 @@ pub(crate) enum End {
     Refused,
     /// A request arrived too slowly while memory was low.
     Stalled,
+    /// Responses stayed unsent for too long while memory was low.
+    Unread,
     /// The client did not finish the TLS handshake in time.
     Silent,
     /// The client did not authenticate in time.
@@ -54,6 +56,10 @@ impl End {
             Self::Stalled => {
                 debug!("Connection with {peer} closed: memory is low, and its request arrives too slowly");
             }
+            Self::Unread => info!(
+                "Closing connection with {peer}: memory for responses is low, and the client does not take its \
+                 responses. If the client is healthy, raise queued.max.request.bytes"
+            ),
             Self::Silent => debug!("Connection with {peer} closed: no TLS handshake in time"),
             Self::Unauthenticated => {
                 info!("Failed authentication with {peer}: the client has not authenticated in time");

@@ -2,11 +2,11 @@
 //! back-pressure.
 //!
 //! The listening side does not know which APIs exist. It checks a frame's length before it reserves memory,
-//! and passes each frame to a [`FrameService`]. Many requests of one connection can be in flight. Answers are
-//! sent in the order of the requests. A request can make the next one wait for its answer ([`Next`]). An idle
-//! connection owns no buffer.
+//! and passes each frame to a [`FrameService`]. Many requests of one connection can be in flight. Responses
+//! are sent in the order of the requests. A request can make the next one wait for its response ([`Next`]).
+//! An idle connection owns no buffer.
 //!
-//! [`peer`] sends requests to other nodes. [`signing_keys`] and [`kerberos`] serve SASL.
+//! [`peer`] sends requests to other nodes. [`Tls`] has the current keys and certificates of a listener.
 
 mod accept_rate;
 mod admission;
@@ -15,20 +15,18 @@ mod connection;
 mod end;
 mod frame;
 mod frame_reader;
-pub mod kerberos;
 mod listener;
 mod memory;
 mod outbox;
 mod pacing;
 pub mod peer;
 mod pool;
-mod provider;
+mod response_memory;
 mod server;
 mod service;
 mod shared;
 mod tls;
 mod transport;
-mod web;
 
 pub use accept_rate::AcceptRates;
 pub use admission::{Admission, ConnectionCount, ConnectionLimits};
@@ -36,13 +34,12 @@ pub use frame::{Frame, Part};
 pub use listener::{Bound, ListenError, Listener, bind};
 pub use ottla_config::SecurityProtocol;
 pub use pool::BufferPool;
-pub use provider::signing_keys;
 pub use server::Server;
-pub use service::{ConnectionInfo, FrameService, Limits, Next, Outcome};
+pub use service::{ConnectionInfo, FrameService, Limits, Next, Outcome, Work};
 
 #[cfg(any(test, feature = "conversation"))]
 pub use tls::conversation;
-pub use tls::{Tls, TlsError};
+pub use tls::{Tls, TlsError, read_file};
 
 #[cfg(test)]
 mod attack_tests;
@@ -52,3 +49,5 @@ mod held_tests;
 mod pause_tests;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod work_tests;

@@ -22,8 +22,8 @@ use crate::{
     transport::Transport,
 };
 
-/// Maximum number of refused connections that a listener keeps open for their throttle time. Further ones are closed at once. They do
-/// not count in the limits of connections, so that one address cannot use these up.
+/// Maximum number of refused connections that a listener keeps open for their throttle time. Further ones are
+/// closed at once. They do not count in the limits of connections, so that one address cannot use these up.
 const MAX_REFUSED: usize = 100;
 
 /// Address and protocol of a listener.
@@ -262,17 +262,22 @@ async fn handshake<S>(
 ) -> Result<(Transport, ConnectionInfo), End> {
     let config = tls.server().ok_or_else(|| End::Handshake("the listener has no certificate".into()))?;
     let mut draining = shared.draining.clone();
+    let turns = tls.asks_for_certificates().then_some(&*shared.turns.handshakes);
+    let accept = Transport::accept(stream, config.clone(), &shared.memory, turns);
     let accepted = tokio::select! {
-        accepted = timeout(shared.limits.handshake, Transport::accept(stream, config, &shared.memory)) => accepted,
+        accepted = timeout(shared.limits.handshake, accept) => accepted,
         () = drain_begins(&mut draining) => return Err(End::Drained),
     };
     let (transport, certificate) = match accepted {
         Err(_) => return Err(End::Silent),
         // Health checks connect and leave without a word.
         Ok(Err(e)) if e.kind() == io::ErrorKind::UnexpectedEof => return Err(End::Peer),
-        Ok(Err(e)) => return Err(End::Handshake(e.to_string())),
+        Ok(Err(e)) => return Err(End::Handshake(crate::tls::cause(&e))),
         Ok(Ok(accepted)) => accepted,
     };
+    if certificate.is_some() && tls.may_have_revoked_since(&config) {
+        return Err(End::Handshake("the revocation lists may have changed during the handshake".into()));
+    }
     // With SASL, clients prove their identity later.
     if let Some(certificate) = certificate.filter(|_| !info.protocol.sasl()) {
         let user = tls.user(&certificate).map_err(End::Handshake)?;

@@ -1,4 +1,4 @@
-//! Sends answers in order, and several in one write.
+//! Sends responses in order, and several in one write.
 
 use std::{
     sync::{
@@ -8,54 +8,63 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesOrdered};
+use futures::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, OptionFuture},
+    stream::FuturesOrdered,
+};
 use smallvec::SmallVec;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
     Frame,
     end::End,
+    response_memory::{Counted, Kind, ResponseMemory},
     shared::Shared,
     transport::{Transport, WriteLimits},
 };
 
-/// Size in bytes at which collected answers are written. The answers to one read then cost one system call
-/// and wake the client once.
+/// Size in bytes at which collected responses are written. The responses to one read then cost one system
+/// call and wake the client once.
 const GATHERED: usize = 64 << 10;
-/// Longest time that a client may leave answers unread while memory is low.
+/// Longest time that a client may leave responses unread while memory is low.
 const UNREAD_SCARCE: Duration = Duration::from_secs(10);
 
-/// An answer, with the resources that are released after it was sent.
+/// A response, with the resources that are released after it was sent.
 pub(crate) struct Answer {
-    pub(crate) frame: Option<Frame>,
-    /// True if the connection ends after this answer.
-    pub(crate) last: bool,
-    pub(crate) permit: OwnedSemaphorePermit,
-    pub(crate) ready: Option<Ready>,
+    frame: Option<Frame>,
+    /// True if the connection ends after this response.
+    last: bool,
+    /// True if it ends because there was no memory for the response.
+    is_dropped: bool,
+    permit: OwnedSemaphorePermit,
+    ready: Ready,
 }
 
-/// Answers that are sent in one write, in their order.
+/// Responses that are sent in one write, in their order.
 #[derive(Default)]
 pub(crate) struct Outbox {
     frame: Frame,
     bytes: usize,
     last: bool,
+    has_dropped: bool,
     /// Resources that are released after the write.
-    held: SmallVec<[(OwnedSemaphorePermit, Option<Ready>); 4]>,
+    held: SmallVec<[(OwnedSemaphorePermit, Ready); 4]>,
 }
 
 impl Outbox {
     pub(crate) fn push(&mut self, answer: Answer) {
-        let Answer { frame, last, permit, ready } = answer;
+        let Answer { frame, last, is_dropped, permit, ready } = answer;
         if let Some(frame) = frame {
             self.bytes += frame.len();
             self.frame.0.extend(frame.0);
         }
         self.last |= last;
+        self.has_dropped |= is_dropped;
         self.held.push((permit, ready));
     }
 
-    /// True if the answers should be written before others are added.
+    /// True if the responses should be written before others are added.
     pub(crate) fn is_full(&self) -> bool {
         self.last || self.bytes >= GATHERED
     }
@@ -64,16 +73,25 @@ impl Outbox {
         if !self.frame.is_empty() {
             let limits =
                 WriteLimits { idle: shared.limits.idle, scarce: UNREAD_SCARCE, memory: &shared.memory };
-            transport.write(self.frame, limits).await?;
+            let counted = self.held.iter().filter_map(|(_, ready)| ready.counted.as_ref());
+            let largest = counted.max_by_key(|counted| counted.bytes).map(|counted| counted.kind);
+            tokio::select! {
+                biased;
+                written = transport.write(self.frame, limits) => written?,
+                Some(end) = OptionFuture::from(largest.map(|kind| shared.responses.overdue(kind))) => return Err(end),
+            }
+        }
+        if self.has_dropped {
+            return Err(shared.responses.close());
         }
         if self.last { Err(End::Refused) } else { Ok(()) }
     }
 }
 
-/// Answers of one connection in the order of its requests.
+/// Responses of one connection in the order of its requests.
 pub(crate) type Answers = FuturesOrdered<BoxFuture<'static, Answer>>;
 
-/// Sends an answer, and all following ones that are ready.
+/// Sends a response, and all following ones that are ready.
 pub(crate) async fn send_ready<S>(
     shared: &Shared<S>,
     transport: &Transport,
@@ -82,7 +100,7 @@ pub(crate) async fn send_ready<S>(
 ) -> Result<(), End> {
     let mut outbox = Outbox::default();
     outbox.push(first);
-    // The caller polls the answers again before it waits, so no wake-up is lost.
+    // The caller polls the responses again before it waits, so no wake-up is lost.
     while !outbox.is_full()
         && let Some(Some(next)) = answers.next().now_or_never()
     {
@@ -91,22 +109,59 @@ pub(crate) async fn send_ready<S>(
     outbox.send(shared, transport).await
 }
 
-/// Counts the bytes of a finished answer until it is sent.
-pub(crate) struct Ready {
+/// The finished responses of a connection that wait for earlier ones.
+#[derive(Default)]
+pub(crate) struct Queued {
+    /// Their length in bytes.
+    pub(crate) bytes: AtomicUsize,
+    /// Number of those that count against each budget for responses.
+    pub(crate) counted: [AtomicUsize; Kind::ALL.len()],
+}
+
+/// Counts a finished response until it is sent.
+struct Ready {
     bytes: usize,
-    all: Arc<AtomicUsize>,
+    counted: Option<Counted>,
+    queued: Option<Arc<Queued>>,
+}
+
+impl Answer {
+    /// Counts a finished response. If there is no memory for it, drops it, and the connection ends.
+    pub(crate) fn new(
+        frame: Option<Frame>,
+        last: bool,
+        permit: OwnedSemaphorePermit,
+        responses: &Arc<ResponseMemory>,
+        queued: Option<Arc<Queued>>,
+    ) -> Self {
+        let is_dropped = frame.as_ref().is_some_and(|frame| responses.is_excess(frame));
+        let frame = frame.filter(|_| !is_dropped);
+        let ready = Ready::count(frame.as_ref(), responses, queued);
+        Self { frame, last: last || is_dropped, is_dropped, permit, ready }
+    }
 }
 
 impl Ready {
-    pub(crate) fn count(frame: Option<&Frame>, all: Arc<AtomicUsize>) -> Self {
-        let bytes = frame.map_or(0, Frame::len);
-        all.fetch_add(bytes, Ordering::Relaxed);
-        Self { bytes, all }
+    /// Counts a response in `responses`, and in `queued` if it may have to wait for earlier ones.
+    fn count(frame: Option<&Frame>, responses: &Arc<ResponseMemory>, queued: Option<Arc<Queued>>) -> Self {
+        let (bytes, counted) = frame.map_or((0, None), |frame| (frame.len(), responses.count(frame)));
+        if let Some(queued) = &queued {
+            queued.bytes.fetch_add(bytes, Ordering::Relaxed);
+            if let Some(counted) = &counted {
+                queued.counted[counted.kind as usize].fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        Self { bytes, counted, queued }
     }
 }
 
 impl Drop for Ready {
     fn drop(&mut self) {
-        self.all.fetch_sub(self.bytes, Ordering::Relaxed);
+        if let Some(queued) = &self.queued {
+            queued.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+            if let Some(counted) = &self.counted {
+                queued.counted[counted.kind as usize].fetch_sub(1, Ordering::Relaxed);
+            }
+        }
     }
 }

@@ -3,26 +3,26 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
+use ottla_metrics::ResponseCounts;
 use parking_lot::Mutex;
-use tokio::{
-    sync::{Semaphore, watch},
-    task::JoinHandle,
-};
+use tokio::{sync::watch, task::JoinHandle};
 use tracing::debug;
 
 use crate::{
     Admission, Bound, BufferPool, FrameService, Limits,
     listener::accept,
     memory::Memory,
-    shared::{BLOCKING_MAX, Shared},
+    response_memory::ResponseMemory,
+    shared::{Shared, Turns},
 };
 
 /// Serves the connections of several listeners with one service. All connections share the limits and the
-/// memory for requests.
+/// memory for requests and responses.
 pub struct Server<S> {
     service: Arc<S>,
     limits: Limits,
     memory: Memory,
+    responses: Arc<ResponseMemory>,
     admission: Arc<Admission>,
     /// The open listeners by name. `None` after [`stop`](Self::stop).
     open: Mutex<Option<HashMap<Arc<str>, Open<S>>>>,
@@ -39,9 +39,16 @@ struct Open<S> {
 impl<S: FrameService> Server<S> {
     /// Creates a server without listeners.
     #[must_use]
-    pub fn new(service: Arc<S>, limits: Limits, admission: Arc<Admission>, pool: Arc<BufferPool>) -> Self {
+    pub fn new(
+        service: Arc<S>,
+        limits: Limits,
+        admission: Arc<Admission>,
+        pool: Arc<BufferPool>,
+        counts: Arc<ResponseCounts>,
+    ) -> Self {
+        let responses = ResponseMemory::new(limits.queued_max_bytes.max(1 << 20), counts);
         let memory = Memory::new(pool, limits.queued_max_bytes);
-        Self { service, limits, memory, admission, open: Mutex::new(Some(HashMap::new())) }
+        Self { service, limits, memory, responses, admission, open: Mutex::new(Some(HashMap::new())) }
     }
 
     /// Accepts connections on a listener. Has no effect after [`stop`](Self::stop).
@@ -53,7 +60,8 @@ impl<S: FrameService> Server<S> {
             service: self.service.clone(),
             limits: self.limits.clone(),
             memory: self.memory.clone(),
-            blocking: Semaphore::new(BLOCKING_MAX),
+            responses: self.responses.clone(),
+            turns: Turns::new(),
             draining: receiver,
         });
         let name = bound.name().clone();

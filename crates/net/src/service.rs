@@ -27,34 +27,64 @@ pub struct ConnectionInfo {
 /// The time at which the next request of the same connection is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Immediately, while this request still waits for its answer.
+    /// Immediately, while this request still waits for its response.
     AtOnce,
-    /// After the answer was sent, so that the next request sees all effects of this one. Meanwhile, later
+    /// After the response was sent, so that the next request sees all effects of this one. Meanwhile, later
     /// requests stay in the socket, except the bytes of at most one read.
     WhenAnswered,
 }
 
 /// Result of a request.
 pub enum Outcome {
-    /// The answer is ready.
+    /// The response is ready.
     Now(Frame),
-    /// The answer comes later. The order of the request's effects is already fixed. If the future returns
-    /// `None`, there is no answer, and the connection is closed after the earlier answers.
+    /// The response comes later. The order of the request's effects is already fixed. If the future returns
+    /// `None`, there is no response, and the connection is closed after the earlier responses.
     Later {
-        /// Future of the answer.
+        /// Future of the response.
         answer: BoxFuture<'static, Option<Frame>>,
         /// Bytes of memory that the request holds while it waits; `None` for the whole frame.
         holds: Option<usize>,
         /// The time at which the connection's next request is served.
         next: Next,
     },
-    /// The answer comes later, and the connection is closed after it. `None` closes the connection without an
-    /// answer.
+    /// The response comes later, and the connection is closed after it. `None` closes the connection without
+    /// a response.
     Last(BoxFuture<'static, Option<Frame>>),
-    /// There is no answer, as for Produce with acks=0.
+    /// There is no response, as for Produce with acks=0.
     Silent,
-    /// The connection is closed after the earlier answers.
+    /// The connection is closed after the earlier responses.
     Close,
+}
+
+impl Outcome {
+    /// Replaces the future of a response that comes later.
+    pub(crate) fn map_later(
+        self,
+        change: impl FnOnce(BoxFuture<'static, Option<Frame>>) -> BoxFuture<'static, Option<Frame>>,
+    ) -> Self {
+        match self {
+            Self::Later { answer, holds, next } => Self::Later { answer: change(answer), holds, next },
+            other => other,
+        }
+    }
+}
+
+/// The work that a frame may cause. All work but the quick one leaves the worker threads, and few such calls
+/// run at the same time (docs/adr/0029).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Work {
+    /// A few milliseconds at most.
+    Quick,
+    /// A step of a login that may block its thread.
+    Login,
+    /// A large request whose work grows only with its size, or a request for the controller.
+    Large,
+    /// The same as `Large`, but from another node. It never waits for the work of clients.
+    Cluster,
+    /// Work and response may grow with the node's state. The call waits until the connection's earlier
+    /// responses are sent, and until there is memory for responses.
+    Long,
 }
 
 /// Serves frames. One value serves all connections.
@@ -65,7 +95,8 @@ pub trait FrameService: Send + Sync + 'static {
     /// Called when a connection is ready for requests, with TLS after the handshake.
     fn open(&self, connection: ConnectionInfo) -> Self::Session;
 
-    /// True once the client has authenticated. Until then, [`Limits::login`] limits the life of the connection.
+    /// True once the client has authenticated. Until then, [`Limits::login`] limits the life of the
+    /// connection.
     fn is_authenticated(&self, session: &Self::Session) -> bool {
         let _ = session;
         true
@@ -78,23 +109,20 @@ pub trait FrameService: Send + Sync + 'static {
         None
     }
 
-    /// Returns the time for which the session's next frame must wait, because the client has exceeded a quota. Meanwhile, frames
-    /// stay in the socket, except the bytes of at most one read. Earlier answers are sent.
+    /// Returns the time for which the session's next frame must wait, because the client has exceeded a
+    /// quota. Meanwhile, frames stay in the socket, except the bytes of at most one read. Earlier responses
+    /// are sent.
     fn pause(&self, session: &Self::Session) -> Option<Duration> {
         let _ = session;
         None
     }
 
-    /// True if the call with the session's next frame may block its thread. Such calls need tokio's runtime with several
-    /// threads, and few of them run at the same time.
-    fn blocks(&self, session: &Self::Session) -> bool {
-        let _ = session;
-        false
-    }
+    /// Returns the work that the session's next frame may cause.
+    fn work(&self, session: &Self::Session, frame: &Bytes) -> Work;
 
     /// Serves a complete frame, without its length prefix. The calls of one session come in order of arrival
-    /// and never at the same time. After [`Next::WhenAnswered`], the next call comes when the answer was
-    /// sent. The call must not block, except for writes to local files, or if [`blocks`](Self::blocks) is true.
+    /// and never at the same time. After [`Next::WhenAnswered`], the next call comes when the response was
+    /// sent. The call must not block, except for writes to local files, or if its [`Work`] is not quick.
     fn call(&self, session: &mut Self::Session, frame: Bytes) -> Outcome;
 }
 
@@ -104,19 +132,19 @@ pub struct Limits {
     /// `socket.request.max.bytes`: a longer frame closes the connection.
     pub request_max_bytes: usize,
     /// `queued.max.request.bytes`: memory for requests that are being read or served, over all connections.
-    /// One eighth of it is reserved for small requests.
+    /// One eighth of it is reserved for small requests. Unsent responses have a budget of the same size.
     pub queued_max_bytes: usize,
-    /// Maximum number of requests per connection that wait for their answers. Beyond it, no more requests are
-    /// read from the connection.
+    /// Maximum number of requests per connection that wait for their responses. Beyond it, no more requests
+    /// are read from the connection.
     pub in_flight_max: usize,
     /// `connections.max.idle.ms`: an idle connection without requests in flight is closed after this time.
     /// The same applies to half a request without further bytes, and to a client that does not read its
-    /// answer.
+    /// response.
     pub idle: Duration,
     /// Maximum time for the TLS handshake of a client.
     pub handshake: Duration,
-    /// Maximum time until a client has authenticated. Afterwards, its connection is closed, even if the client
-    /// still sends bytes.
+    /// Maximum time until a client has authenticated. Afterwards, its connection is closed, even if the
+    /// client still sends bytes.
     pub login: Duration,
     /// Time that requests in flight have to finish during the shutdown.
     pub drain: Duration,

@@ -1,37 +1,136 @@
-//! State that the connections of all listeners share.
+//! State that the connections of a listener share, and the threads for their long calls (docs/adr/0029).
 
-use std::sync::Arc;
+use std::{sync::Arc, task::Poll, time::Duration};
 
 use bytes::Bytes;
+use futures::{FutureExt, future::BoxFuture, future::poll_fn};
 use tokio::{
-    sync::{Semaphore, watch},
-    task::block_in_place,
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
+    task::JoinHandle,
+    time::sleep,
 };
 
-use crate::{FrameService, Limits, Outcome, memory::Memory};
+use crate::{
+    Frame, FrameService, Limits, Outcome, Work,
+    blocking::{block_in_place, block_in_place_if},
+    memory::Memory,
+    response_memory::ResponseMemory,
+};
 
-/// Maximum number of calls on one listener that block a thread at the same time. Further ones wait, and use no thread
-/// meanwhile.
+/// Maximum number of calls of one kind that run at the same time on a listener. Further ones wait, and use no
+/// thread meanwhile. Large work gets one per worker, if that is more.
 pub(crate) const BLOCKING_MAX: usize = 4;
+/// Time after which a large or long call no longer counts against that maximum. It may wait for a hung disk.
+const TURN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Shared<S> {
     pub(crate) service: Arc<S>,
     pub(crate) limits: Limits,
     pub(crate) memory: Memory,
-    /// Permits for calls that block a thread.
-    pub(crate) blocking: Semaphore,
+    pub(crate) responses: Arc<ResponseMemory>,
+    pub(crate) turns: Turns,
     /// True once the shutdown has begun.
     pub(crate) draining: watch::Receiver<bool>,
 }
 
-impl<S: FrameService> Shared<S> {
-    /// Calls the service. If the call may block its thread, other connections move to another one.
-    pub(crate) async fn call(&self, session: &mut S::Session, frame: Bytes) -> Outcome {
-        if !self.service.blocks(session) {
-            return self.service.call(session, frame);
+/// Permits for calls that leave the workers. Each kind of work has its own, so that it never waits for
+/// another.
+pub(crate) struct Turns {
+    /// For steps of TLS handshakes that may verify certificates.
+    pub(crate) handshakes: Arc<Semaphore>,
+    logins: Arc<Semaphore>,
+    large: Arc<Semaphore>,
+    cluster: Arc<Semaphore>,
+    long: Arc<Semaphore>,
+}
+
+impl Turns {
+    pub(crate) fn new() -> Self {
+        let workers = tokio::runtime::Handle::current().metrics().num_workers();
+        let permits = |count: usize| Arc::new(Semaphore::new(count.max(BLOCKING_MAX)));
+        Self {
+            handshakes: permits(workers),
+            logins: permits(0),
+            large: permits(workers),
+            cluster: permits(workers),
+            long: permits(0),
         }
-        let _permit = self.blocking.acquire().await;
-        block_in_place(|| self.service.call(session, frame))
+    }
+}
+
+impl<S: FrameService> Shared<S> {
+    /// Waits until a call may begin. The call keeps the result until it ends.
+    pub(crate) async fn turn(&self, work: Work) -> Turn {
+        match work {
+            Work::Quick => Turn::Free,
+            Work::Login => Turn::Held { _permit: self.turns.logins.clone().acquire_owned().await.ok() },
+            Work::Large => turn(&self.turns.large, None).await,
+            Work::Cluster => turn(&self.turns.cluster, None).await,
+            Work::Long => turn(&self.turns.long, Some(&self.responses)).await,
+        }
+    }
+
+    /// Calls the service. Unless the work is quick, other connections move to another thread.
+    pub(crate) fn call(&self, session: &mut S::Session, frame: Bytes, work: Work) -> Outcome {
+        let outcome = block_in_place_if(work != Work::Quick, || self.service.call(session, frame));
+        match work {
+            Work::Quick | Work::Login => outcome,
+            Work::Large | Work::Cluster => outcome.map_later(|mut answer| {
+                poll_fn(move |context| block_in_place(|| answer.poll_unpin(context))).boxed()
+            }),
+            Work::Long => outcome.map_later(|answer| {
+                finish_in_turns(answer, self.turns.long.clone(), self.responses.clone()).boxed()
+            }),
+        }
+    }
+}
+
+/// Waits for a permit, and for room in `responses`. The permit is returned with the result, or after
+/// [`TURN`].
+async fn turn(turns: &Arc<Semaphore>, responses: Option<&ResponseMemory>) -> Turn {
+    let permit = turns.clone().acquire_owned().await;
+    if let Some(responses) = responses {
+        responses.room().await;
+    }
+    Turn::Limited(tokio::spawn(async move {
+        sleep(TURN).await;
+        drop(permit);
+    }))
+}
+
+/// The right to run a call.
+pub(crate) enum Turn {
+    /// The call needs no permit.
+    Free,
+    /// The call has a permit until it ends.
+    Held { _permit: Option<OwnedSemaphorePermit> },
+    /// This task holds the permit, at most for [`TURN`].
+    Limited(JoinHandle<()>),
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        if let Self::Limited(task) = self {
+            task.abort();
+        }
+    }
+}
+
+/// Finishes the response to a long request. Each step needs a turn, because any step may build it.
+async fn finish_in_turns(
+    mut answer: BoxFuture<'static, Option<Frame>>,
+    turns: Arc<Semaphore>,
+    responses: Arc<ResponseMemory>,
+) -> Option<Frame> {
+    loop {
+        let turn = turn(&turns, Some(&responses)).await;
+        let step = poll_fn(|context| Poll::Ready(block_in_place(|| answer.poll_unpin(context)))).await;
+        drop(turn);
+        if let Poll::Ready(frame) = step {
+            return frame;
+        }
+        // The response's future has registered this task's waker.
+        futures::pending!();
     }
 }
 

@@ -11,6 +11,7 @@ pub(crate) use std::{sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use futures::FutureExt;
+use ottla_metrics::ResponseCounts;
 use ottla_security::Principal;
 use parking_lot::Mutex;
 use tokio::{
@@ -27,19 +28,27 @@ pub(crate) use tokio::{
 
 use crate::{
     Admission, BufferPool, ConnectionInfo, Frame, FrameService, Listener, Next, Outcome, Part,
-    SecurityProtocol, Server, Tls, bind, shared::BLOCKING_MAX,
+    SecurityProtocol, Server, Tls, Work, bind, shared::BLOCKING_MAX,
 };
 pub(crate) use crate::{ConnectionLimits, Limits};
 
+/// Size in bytes of a response that no socket takes without a reader.
+pub(crate) const LARGE: usize = 24 << 20;
+
 /// A service that echoes frames. The first byte selects another reaction:
 /// - `w` waits for a later `g`.
-/// - `s` sends no answer.
+/// - `s` sends no response.
 /// - `c` closes the connection.
 /// - `f` sends a file.
-/// - `h` waits for a later `g`, and then counts a change. The next request is served after the answer.
+/// - `h` waits for a later `g`, and then counts a change. The next request is served after the response.
 /// - `q` is answered with `q` and the number of changes.
 /// - `B` blocks the thread of the connection's next request until a later `g`.
 /// - `p` delays the next request by as many milliseconds as the rest of the frame says.
+/// - `L` is long work, with a response of [`LARGE`] bytes. `W` is the same, but waits for a later `g`.
+/// - `G` is large work with such a response.
+/// - `H` is long work that blocks its thread until a later `g`. `K` is the same as large work.
+/// - `N` is work of another node.
+/// - `R` is answered with [`LARGE`] bytes of records.
 pub(crate) struct Echo {
     pub(crate) go: Arc<Semaphore>,
     pub(crate) calls: AtomicUsize,
@@ -77,14 +86,21 @@ impl FrameService for Echo {
         session.calls > 0 || !self.needs_login.load(Ordering::SeqCst)
     }
 
-    fn blocks(&self, session: &Session) -> bool {
-        session.blocks
+    fn work(&self, session: &Session, frame: &Bytes) -> Work {
+        match frame.first() {
+            _ if session.blocks => Work::Login,
+            Some(b'L' | b'W' | b'H') => Work::Long,
+            Some(b'G') => Work::Large,
+            Some(b'N') => Work::Cluster,
+            Some(b'K') => Work::Large,
+            _ => Work::Quick,
+        }
     }
 
     fn call(&self, session: &mut Session, frame: Bytes) -> Outcome {
         session.calls += 1;
         self.calls.fetch_add(1, Ordering::SeqCst);
-        if session.blocks {
+        if session.blocks || matches!(frame.first(), Some(b'H' | b'K')) {
             // Panics on a thread that other connections need.
             Handle::current().block_on(self.go.acquire()).expect("never closed").forget();
         }
@@ -120,6 +136,20 @@ impl FrameService for Echo {
                     ms.map(|ms| (session.connection, Instant::now() + Duration::from_millis(ms)));
                 Outcome::Now(reply)
             }
+            Some(b'L' | b'G') => Outcome::Now(framed(&vec![0; LARGE])),
+            Some(b'W') => {
+                let (go, changes) = (self.go.clone(), self.changes.clone());
+                let answer = async move {
+                    go.acquire().await.expect("never closed").forget();
+                    changes.fetch_add(1, Ordering::SeqCst);
+                    Some(framed(&vec![0; LARGE]))
+                };
+                Outcome::Later { answer: answer.boxed(), holds: None, next: Next::AtOnce }
+            }
+            Some(b'R') => {
+                let parts = [(LARGE as u32).to_be_bytes().to_vec(), vec![0; LARGE]];
+                Outcome::Now(Frame(parts.into_iter().map(|bytes| Part::Bytes(bytes.into())).collect()))
+            }
             Some(b's') => Outcome::Silent,
             Some(b'c') => Outcome::Close,
             Some(b'f') => {
@@ -144,6 +174,7 @@ pub(crate) struct World {
     pub(crate) addr: SocketAddr,
     pub(crate) service: Arc<Echo>,
     pub(crate) server: Arc<Server<Echo>>,
+    pub(crate) counts: Arc<ResponseCounts>,
 }
 
 impl World {
@@ -186,9 +217,10 @@ pub(crate) async fn protected_world(
     let bound = bind(&listener, &limits).await.expect("port 0 is always free");
     let addr = bound.local_addr().expect("has an address");
     let admission = Admission::new(connections);
-    let server = Server::new(service.clone(), limits, admission, BufferPool::new(8 << 20));
+    let counts = Arc::<ResponseCounts>::default();
+    let server = Server::new(service.clone(), limits, admission, BufferPool::new(8 << 20), counts.clone());
     server.open(bound);
-    World { addr, service, server: Arc::new(server) }
+    World { addr, service, server: Arc::new(server), counts }
 }
 
 pub(crate) async fn send(stream: &mut (impl AsyncWrite + Unpin), body: &[u8]) {
@@ -208,8 +240,8 @@ pub(crate) async fn closed(stream: &mut (impl AsyncRead + Unpin)) -> bool {
     matches!(stream.read(&mut [0; 16]).await, Ok(0) | Err(_))
 }
 
-/// Runs `work` while tokio's clock stands still. So `work` cannot rely on a timer, and a stall of the process ends no
-/// time limit.
+/// Runs `work` while tokio's clock stands still. So `work` cannot rely on a timer, and a stall of the process
+/// ends no time limit.
 pub(crate) async fn without_time<T>(work: impl Future<Output = T>) -> T {
     tokio::time::pause();
     // A paused clock jumps to the next timer, unless a blocking task runs.
@@ -248,7 +280,7 @@ async fn sends_answers_to_one_read_together() {
     let world = world(Limits::default(), ConnectionLimits::default()).await;
     let mut client = TcpStream::connect(world.addr).await.expect("connected");
     let now: Vec<&[u8]> = std::iter::repeat_n(&b"now"[..], 50).collect();
-    // First answers that are ready at once, then answers that become ready together.
+    // First responses that are ready at once, then responses that become ready together.
     let later: Vec<&[u8]> = [&b"w"[..]; 20].into_iter().chain([&b"g"[..]; 20]).collect();
     for bodies in [now, later] {
         let bytes = together(&bodies);
@@ -257,7 +289,7 @@ async fn sends_answers_to_one_read_together() {
         assert_eq!(client.read(&mut first).await.expect("answers"), bytes.len(), "came in several pieces");
         assert!(first == bytes);
     }
-    // The frames include a file, more than one write, and a refusal at the end. The answers before the
+    // The frames include a file, more than one write, and a refusal at the end. The responses before the
     // refusal must still come.
     let large = vec![b'x'; 50_000];
     let bodies = [&b"1"[..], b"f", &large, b"2", &large, &large, b"3", b"c", b"4"];

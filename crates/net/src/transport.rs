@@ -1,11 +1,11 @@
 //! Reads and writes the bytes of one connection, including file ranges.
 //!
-//! The kernel sends file ranges without a copy. With TLS, it does so only if it can encrypt (kTLS). Otherwise the ranges
-//! are read into pooled buffers and encrypted there.
+//! The kernel sends file ranges without a copy. With TLS, it does so only if it can encrypt (kTLS). Otherwise
+//! the ranges are read into pooled buffers and encrypted there.
 
 use std::{fs::File, io, io::IoSlice, num::NonZeroU64, sync::Arc, time::Duration};
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use futures::FutureExt;
 use rustix::{
     fs::{Advice, fadvise},
@@ -18,7 +18,11 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::{Frame, Part, blocking::on_disk, memory::Memory};
+use crate::{
+    Frame, Part,
+    blocking::{TimeSlice, on_disk},
+    memory::Memory,
+};
 use encrypted::Encrypted;
 
 mod encrypted;
@@ -31,7 +35,7 @@ mod threshold;
 /// Interval for checking the free memory while a peer does not read.
 const UNREAD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Limits for a peer that does not read its answers.
+/// Limits for a peer that does not read its responses.
 #[derive(Clone, Copy)]
 pub(crate) struct WriteLimits<'a> {
     /// Longest time without progress.
@@ -52,6 +56,10 @@ pub(crate) struct Transport {
 /// Maximum length in bytes of file ranges that are read into memory and sent with the bytes around them. This
 /// takes one system call instead of three.
 const INLINE_FILE: usize = 16 << 10;
+/// Maximum bytes of such ranges that a connection has in memory. Further ones are read when these are sent.
+const INLINE_MAX: usize = 128 << 10;
+/// Maximum bytes per `sendfile`. With a fast reader, one call would otherwise send a whole response.
+const SENDFILE_MAX: usize = 4 << 20;
 /// Number of bytes after a file range that the kernel should read ahead.
 const READ_AHEAD: u64 = 2 << 20;
 /// Maximum number of pieces per system call.
@@ -120,23 +128,15 @@ impl Transport {
         let mut parts = frame.0;
         if let Some(encrypted) = &self.encrypted {
             if !encrypted.is_offloaded() {
-                let gains =
-                    parts.iter().any(|part| matches!(part, Part::File { len, .. } if *len > INLINE_FILE));
+                let gains = parts.iter().any(is_long_range);
                 self.write_encrypted(encrypted, &mut parts, limits).await?;
                 return if gains { encrypted.offload(&self.stream) } else { Ok(()) };
             }
             self.renew_key(encrypted, &parts, limits).await?;
         }
-        for part in &mut parts {
-            if let Part::File { file, offset, len } = part
-                && *len <= INLINE_FILE
-            {
-                *part = Part::Bytes(read_range(file, *offset, *len)?.into());
-            }
-        }
         // Send file ranges in the same packets as the bytes around them. Every further packet would wake the
         // peer.
-        let corked = parts.len() > 1 && parts.iter().any(|part| matches!(part, Part::File { .. }));
+        let corked = parts.len() > 1 && parts.iter().any(is_long_range);
         if corked {
             sockopt::set_tcp_cork(&self.stream, true)?;
         }
@@ -148,26 +148,31 @@ impl Transport {
     }
 
     async fn write_parts(&self, parts: &mut [Part], limits: WriteLimits<'_>) -> io::Result<()> {
-        let mut at = 0;
+        let (mut at, mut slice) = (0, TimeSlice::begin());
         while at < parts.len() {
-            match &parts[at] {
-                Part::Bytes(_) => {
-                    let end = parts[at..].iter().position(|part| matches!(part, Part::File { .. }));
-                    let end = end.map_or(parts.len(), |n| at + n).min(at + IOVECS);
-                    self.write_bytes(&mut parts[at..end], limits).await?;
-                    at = end;
-                }
-                Part::File { file, offset, len } => {
-                    self.write_file(file, *offset, *len, limits).await?;
-                    at += 1;
-                }
+            if let Part::File { file, offset, len } = &parts[at]
+                && *len > INLINE_FILE
+            {
+                self.write_file(file, *offset, *len, limits, &mut slice).await?;
+                at += 1;
+            } else {
+                let end = at + read_short_ranges(&mut parts[at..])?;
+                self.write_bytes(&mut parts[at..end], limits, &mut slice).await?;
+                parts[at..end].fill(Part::Bytes(Bytes::new()));
+                at = end;
             }
         }
         Ok(())
     }
 
-    async fn write_bytes(&self, parts: &mut [Part], limits: WriteLimits<'_>) -> io::Result<()> {
+    async fn write_bytes(
+        &self,
+        parts: &mut [Part],
+        limits: WriteLimits<'_>,
+        slice: &mut TimeSlice,
+    ) -> io::Result<()> {
         loop {
+            slice.yield_if_over().await;
             let written = {
                 let slices: SmallVec<[IoSlice<'_>; IOVECS]> = parts
                     .iter()
@@ -197,10 +202,12 @@ impl Transport {
         offset: u64,
         len: usize,
         limits: WriteLimits<'_>,
+        slice: &mut TimeSlice,
     ) -> io::Result<()> {
         let (mut at, end) = (offset, offset + len as u64);
         while at < end {
-            let left = usize::try_from(end - at).unwrap_or(usize::MAX);
+            slice.yield_if_over().await;
+            let left = usize::try_from(end - at).unwrap_or(usize::MAX).min(SENDFILE_MAX);
             let sent = self.stream.try_io(Interest::WRITABLE, || {
                 on_disk(|| {
                     if at == offset {
@@ -224,8 +231,8 @@ impl Transport {
 
 /// Reads the bytes that have arrived. Returns 0 at the end of the connection.
 ///
-/// If they do not fill `buf`, the kernel has no more. [`TcpStream::readable`] then waits for new ones. This saves a system
-/// call per request, which would only find out that nothing is left.
+/// If they do not fill `buf`, the kernel has no more. [`TcpStream::readable`] then waits for new ones. This
+/// saves a system call per request, which would only find out that nothing is left.
 fn read_available(stream: &TcpStream, buf: &mut [u8]) -> io::Result<usize> {
     let (mut count, size) = (0, buf.len());
     let read = stream.try_io(Interest::READABLE, || {
@@ -245,6 +252,27 @@ fn read_available(stream: &TcpStream, buf: &mut [u8]) -> io::Result<usize> {
 fn read_ahead(file: &File, offset: u64, len: usize) {
     // This is only advice. If the kernel ignores it, the read is slower.
     let _ = fadvise(file, offset, NonZeroU64::new(len as u64 + READ_AHEAD), Advice::WillNeed);
+}
+
+/// True if the part is a file range that is sent without a copy.
+fn is_long_range(part: &Part) -> bool {
+    matches!(part, Part::File { len, .. } if *len > INLINE_FILE)
+}
+
+/// Reads the short file ranges among the first parts. Returns the number of parts for one write.
+fn read_short_ranges(parts: &mut [Part]) -> io::Result<usize> {
+    let (mut count, mut read) = (0, 0);
+    for part in parts.iter_mut().take(IOVECS).take_while(|part| !is_long_range(part)) {
+        if let Part::File { file, offset, len } = part {
+            read += *len;
+            if read > INLINE_MAX {
+                break;
+            }
+            *part = Part::Bytes(read_range(file, *offset, *len)?.into());
+        }
+        count += 1;
+    }
+    Ok(count)
 }
 
 fn read_range(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {

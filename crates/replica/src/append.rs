@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_config::{AcksAllFsync, TopicConfig};
-use ottla_net::blocking::aside;
+use ottla_net::blocking::Computations;
 use ottla_partition::{Admitted, BatchInfo, Effects, Origin, Role};
 use ottla_records::{
-    ProduceRules, Validated, check_produce,
-    validate::{self, Refusal},
+    BatchHeader, ProduceRules, Validated, check_produce,
+    validate::{self, Refusal, TargetCompression},
 };
 use ottla_storage::{Log, Pin};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
@@ -21,8 +21,14 @@ use crate::{DiskState, Replica, Ticket, dirs::Dir, load::transaction_end, replic
 /// Maximum decompressed size of a batch in bytes. Larger batches are refused.
 const MAX_UNCOMPRESSED: u64 = 1 << 30;
 
-/// Compression ratio that few batches exceed. Validating such a batch may take long, so it runs in [`aside`].
+/// Compression ratio above which the validation of a batch leaves the worker thread.
 const USUAL_RATIO: u64 = 16;
+
+/// Expected size in bytes above which compressing a batch again may take long.
+const LONG_COMPRESSION: u64 = 64 << 10;
+
+/// Validations that have left the workers.
+static LONG_CHECKS: Computations = Computations::new();
 
 /// Options of an append.
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +66,10 @@ pub struct FrameRef {
 }
 
 impl FrameRef {
-    pub(crate) fn new(bytes: usize) -> Self {
+    /// Returns a handle for a request's buffer of `bytes` bytes. Pass it to each append of records from this
+    /// buffer.
+    #[must_use]
+    pub fn new(bytes: usize) -> Self {
         Self { bytes, pins: Mutex::default() }
     }
 
@@ -172,7 +181,7 @@ impl Replica {
                     self.write(log, &validated, (base_offset, leader_epoch), options)?;
                     owned.count_appended(bytes);
                     let mut effects = Effects::default();
-                    owned.partition.appended((now, wall), &facts, (options.origin, end), &mut effects);
+                    owned.partition.appended((now, wall), &facts, options.origin, end, &mut effects);
                     let wakeup = self.publish(owned, &effects);
                     self.sync_if_due(owned, &settings, facts.last_offset - base_offset + 1, now);
                     (validated.log_append_time, wakeup)
@@ -204,8 +213,13 @@ impl Replica {
         Ok(appended)
     }
 
-    /// Returns a ticket for all records in the log. See `ReplicaManager::settle`.
-    pub(crate) fn settle(&self, epoch: LeaderEpoch) -> Result<Ticket, ErrorCode> {
+    /// Returns a ticket for all records in the log of a partition that this broker leads in `epoch`. Once the
+    /// ticket is ready, the next leader has these records, too. Until then, a change of the leader can lose
+    /// the last of them.
+    ///
+    /// # Errors
+    /// `NOT_LEADER_OR_FOLLOWER` if this broker does not lead in that epoch.
+    pub fn settle(&self, epoch: LeaderEpoch) -> Result<Ticket, ErrorCode> {
         let ticket = |owned: &mut Owned| {
             if owned.partition.role() != Role::Leader(epoch) {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -315,18 +329,26 @@ fn disk_full(dir: &Dir) -> ProduceRefusal {
     ProduceRefusal { message, ..ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR) }
 }
 
-/// Validates a batch. If the batch decompresses to more than usual, validates it in [`aside`], so that other
-/// tasks can run.
+/// True if the topic needs another codec than the batch has.
+fn recompresses(records: &[u8], rules: &ProduceRules<'_>) -> bool {
+    let TargetCompression::Codec(target, _) = rules.compression else { return false };
+    BatchHeader::parse(records).and_then(|header| header.compression()).is_ok_and(|source| source != target)
+}
+
+/// Validates a batch. If the batch decompresses to more than usual, validates it in [`LONG_CHECKS`], so
+/// that other tasks can run.
 fn check(records: &Bytes, rules: ProduceRules<'_>) -> Result<Validated, Refusal> {
     let expected = (records.len() as u64).saturating_mul(USUAL_RATIO).saturating_add(4096);
-    if expected >= rules.max_uncompressed_bytes {
-        return aside(|| check_produce(records, &rules));
+    if expected >= rules.max_uncompressed_bytes
+        || (expected > LONG_COMPRESSION && recompresses(records, &rules))
+    {
+        return LONG_CHECKS.run(|| check_produce(records, &rules));
     }
     let quick = ProduceRules { max_uncompressed_bytes: expected, ..rules };
     match check_produce(records, &quick) {
         Err(refusal) if refusal.code == ErrorCode::MESSAGE_TOO_LARGE => {
             let rules = ProduceRules { max_uncompressed_bytes: rules.max_uncompressed_bytes, ..quick };
-            aside(|| check_produce(records, &rules))
+            LONG_CHECKS.run(|| check_produce(records, &rules))
         }
         checked => checked,
     }

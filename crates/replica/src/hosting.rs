@@ -200,7 +200,8 @@ impl Hosting {
         self.report_changes();
     }
 
-    /// Puts the replicas of a dir into service again after a hang, and applies the metadata that they have missed.
+    /// Puts the replicas of a dir into service again after a hang, and applies the metadata that they have
+    /// missed.
     pub(crate) fn resume(&mut self, dir: &Dir) {
         let Parts { registry, assignments, .. } = self.parts.clone();
         tracing::info!(
@@ -347,7 +348,7 @@ impl Hosting {
             let held = hosted.as_ref().and_then(|topic| topic.partition(number)).cloned();
             let is_new = held.is_none();
             let replica = if assigned.is_replica(registry.node) {
-                held.or_else(|| self.create((topic, &traffic), number, assigned, &settings))
+                held.or_else(|| self.create(topic, &traffic, number, assigned, &settings))
             } else {
                 None
             };
@@ -465,9 +466,9 @@ impl Hosting {
     /// Stops applying images. Returns the logs without a replica, and the broker epoch for the clean shutdown
     /// files.
     ///
-    /// The epoch tells the next start that no replica was lost. It is -1 if a replica lacks lost records, or if a
-    /// damaged replica is still in sync or in the ELR. Once an operator has moved its log away, the replica is recreated empty, and must
-    /// not be elected. With -1, no replica of this broker is eligible.
+    /// The epoch tells the next start that no replica was lost. It is -1 if a replica lacks lost records, or
+    /// if a damaged replica is still in sync or in the ELR. Once an operator has moved its log away, the
+    /// replica is recreated empty, and must not be elected. With -1, no replica of this broker is eligible.
     pub(crate) fn close(&mut self, broker_epoch: i64) -> (i64, Vec<(Arc<Dir>, Log)>) {
         self.closed = true;
         let mut has_loss = self.logs.has_loss();
@@ -487,7 +488,8 @@ impl Hosting {
     }
 }
 
-/// True if a reassignment removes an in-sync replica, and few remain. Acknowledgements have relied on its copy.
+/// True if a reassignment removes an in-sync replica, and few remain. Acknowledgements have relied on its
+/// copy.
 fn removes_needed_copy(before: &Assigned, after: &Assigned, settings: &TopicConfig) -> bool {
     after.isr.len() < settings.min_insync_replicas.max(2)
         && before.isr.iter().any(|node| !after.is_replica(*node))

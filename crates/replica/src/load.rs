@@ -212,8 +212,8 @@ fn replay_batch(producers: &mut ProducerTable, header: &BatchHeader, control: Op
     }
 }
 
-/// Rebuilds the producers of a log from its newest valid snapshot. Skips batches that cannot be read, and returns the
-/// first error beside the producers.
+/// Rebuilds the producers of a log from its newest valid snapshot. Skips batches that cannot be read, and
+/// returns the first error beside the producers.
 pub(crate) fn replay(log: &Log) -> (ProducerTable, Option<Fault>) {
     let reader = log.reader();
     let snapshot = log.producer_snapshot();
@@ -244,16 +244,11 @@ pub(crate) fn replay(log: &Log) -> (ProducerTable, Option<Fault>) {
 
 /// Reads the end of a transaction from its control batch. `None` for control records of other types.
 ///
-/// The key is `i16` version, `i16` type; the value is `i16` version, `i32` coordinator epoch.
+/// The value is `i16` version, `i32` coordinator epoch.
 pub(crate) fn transaction_end(batch: &Batch) -> Option<TransactionEnd> {
     let mut records = batch.records().ok()?;
     let record = records.try_next().ok()??;
-    let key: &[u8; 4] = record.key?.first_chunk()?;
-    let marker = match i16::from_be_bytes([key[2], key[3]]) {
-        0 => Marker::Abort,
-        1 => Marker::Commit,
-        _ => return None,
-    };
+    let marker = Marker::from_key(record.key?)?;
     let value: &[u8; 6] = record.value?.first_chunk()?;
     Some(TransactionEnd {
         marker,

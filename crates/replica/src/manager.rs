@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::{
-    AppendOptions, Appended, DescribedDir, DirStatus, FoundOffset, FrameRef, HostedTopic, Isolation,
-    LeadershipListener, OffsetQuery, ProduceRefusal, Replica, ReplicaOptions, ReplicationParts, Ticket,
+    AppendOptions, Appended, DescribedDir, DirStatus, HostedTopic, LeadershipListener, ProduceRefusal,
+    Replica, ReplicaOptions, ReplicationParts, Ticket,
     cleaner::{Cleaner, CleanerStatus},
     deletion,
     describe::describe,
@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// Longest time between two full checks of a fetch session, in ms.
-const MAX_WALK_MS: i64 = 5_000;
+const MAX_FULL_CHECK_INTERVAL_MS: i64 = 5_000;
 
 /// The replicas of this broker.
 pub struct ReplicaManager {
@@ -240,13 +240,6 @@ impl ReplicaManager {
         self.parts.registry.generation()
     }
 
-    /// Returns a handle for a request's buffer of `bytes` bytes. Pass it to each append of records from this
-    /// buffer.
-    #[must_use]
-    pub fn frame(&self, bytes: usize) -> FrameRef {
-        FrameRef::new(bytes)
-    }
-
     /// Appends one batch. Afterwards the batch is written, and consumers can read it if this broker is the
     /// only in-sync replica. The [`Ticket`] tells when acks=all may be answered.
     ///
@@ -263,9 +256,9 @@ impl ReplicaManager {
         result
     }
 
-    /// Deletes the records before an offset of each partition (DeleteRecords); -1 stands for the high watermark.
-    /// A ticket is ready once all replicas on active brokers have deleted them. Retention removes the files
-    /// later. Results are in the order of the partitions.
+    /// Deletes the records before an offset of each partition (DeleteRecords); -1 stands for the high
+    /// watermark. A ticket is ready once all replicas on active brokers have deleted them. Retention removes
+    /// the files later. Results are in the order of the partitions.
     ///
     /// # Errors
     /// - `NOT_LEADER_OR_FOLLOWER`, `KAFKA_STORAGE_ERROR`
@@ -273,31 +266,6 @@ impl ReplicaManager {
     /// - `OFFSET_OUT_OF_RANGE` beyond the high watermark
     pub fn delete_records(&self, deletions: &[(&Replica, Offset)]) -> Vec<Result<Ticket, ErrorCode>> {
         deletion::delete_records(deletions)
-    }
-
-    /// Returns a ticket for all records in the log of a partition that this broker leads in `epoch`. Once the
-    /// ticket is ready, the next leader has these records, too. Until then, a change of the leader can lose
-    /// the last of them.
-    ///
-    /// # Errors
-    /// `NOT_LEADER_OR_FOLLOWER` if this broker does not lead in that epoch.
-    pub fn settle(&self, replica: &Arc<Replica>, epoch: LeaderEpoch) -> Result<Ticket, ErrorCode> {
-        replica.settle(epoch)
-    }
-
-    /// Answers one partition of a ListOffsets request.
-    ///
-    /// # Errors
-    /// `NOT_LEADER_OR_FOLLOWER`, `KAFKA_STORAGE_ERROR`, `FENCED_LEADER_EPOCH`, `UNKNOWN_LEADER_EPOCH`;
-    /// `OFFSET_NOT_AVAILABLE` if a new leader does not know its high watermark yet (KIP-207).
-    pub fn list_offset(
-        &self,
-        replica: &Arc<Replica>,
-        query: OffsetQuery,
-        isolation: Isolation,
-        current_leader_epoch: LeaderEpoch,
-    ) -> Result<FoundOffset, ErrorCode> {
-        replica.list_offset(query, isolation, current_leader_epoch)
     }
 
     /// Starts to follow leaders and to send requests to the controller. Nothing is sent before
@@ -344,14 +312,14 @@ impl ReplicaManager {
     /// Returns the interval in ms between checks of all partitions of a follower's fetch session. Without
     /// these checks, followers of an idle partition would leave the ISR at its next record.
     #[must_use]
-    pub fn walk_ms(&self) -> i64 {
-        (self.parts.registry.config().replica_lag_time_max_ms / 4).clamp(1, MAX_WALK_MS)
+    pub fn full_check_interval_ms(&self) -> i64 {
+        (self.parts.registry.config().replica_lag_time_max_ms / 4).clamp(1, MAX_FULL_CHECK_INTERVAL_MS)
     }
 
     /// True if a follower gets no records of this partition for now. The follower is throttled and not in
     /// sync, and this broker has reached the rate for throttled followers (KIP-73).
     #[must_use]
-    pub fn holds_back(&self, replica: &Replica, follower: NodeId) -> bool {
+    pub fn is_throttled(&self, replica: &Replica, follower: NodeId) -> bool {
         self.is_leader_throttled(replica)
             && self.parts.throttles.leader.is_exceeded(self.parts.registry.clock.ticks())
             && !replica.in_sync_followers().iter().any(|remote| remote.broker == follower)
@@ -438,7 +406,8 @@ impl ReplicaManager {
         self.hosting.lock().alter_log_dir(name, path)
     }
 
-    /// Waits until each disk has answered a probe, or hangs. Moves after this call do not wait for a hung disk.
+    /// Waits until each disk has answered a probe, or hangs. Moves after this call do not wait for a hung
+    /// disk.
     pub fn probe_dirs(&self) {
         self.parts.dirs.settle();
     }

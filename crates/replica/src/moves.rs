@@ -93,7 +93,7 @@ impl Moves {
         {
             future.dir.remove(log);
         }
-        tracing::info!("{}: the move to log dir {} is cancelled", replica.name, future.dir.path().display());
+        tracing::debug!("{}: the move to log dir {} is cancelled", replica.name, future.dir.path().display());
         // The controller may have assigned the new dir already.
         if future.asked.load(Ordering::Acquire) {
             let place = replica.place();
@@ -143,6 +143,7 @@ impl Moves {
         let Some(future) = future else { return Step::Finished };
         let place = Arc::clone(&replica.place());
         if future.dir.is_offline() || place.dir.is_offline() {
+            tracing::info!("{}: the move is cancelled, because a log dir is offline", replica.name);
             self.cancel(replica, false);
             return Step::Finished;
         }
@@ -185,8 +186,8 @@ impl Moves {
 
 /// Replaces a replica's log with its future log. False if the caller must try again.
 fn replace(replica: &Replica, future: &Arc<FutureLog>) -> bool {
-    // Most of both logs is synced before the lock is taken. If the old disk fails, the copy still replaces the
-    // log.
+    // Most of both logs is synced before the lock is taken. If the old disk fails, the copy still replaces
+    // the log.
     let old = Arc::clone(&replica.place().reader);
     let _ = old.sync_up_to(old.log_end());
     if future.dir.check(future.reader.sync_up_to(future.reader.log_end())).is_none() {

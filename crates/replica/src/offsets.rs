@@ -51,8 +51,12 @@ impl FoundOffset {
 }
 
 impl Replica {
-    /// Finds an offset. See `ReplicaManager::list_offset`.
-    pub(crate) fn list_offset(
+    /// Answers one partition of a ListOffsets request.
+    ///
+    /// # Errors
+    /// `NOT_LEADER_OR_FOLLOWER`, `KAFKA_STORAGE_ERROR`, `FENCED_LEADER_EPOCH`, `UNKNOWN_LEADER_EPOCH`;
+    /// `OFFSET_NOT_AVAILABLE` if a new leader does not know its high watermark yet (KIP-207).
+    pub fn list_offset(
         &self,
         query: OffsetQuery,
         isolation: Isolation,

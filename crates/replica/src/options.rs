@@ -15,10 +15,6 @@ pub struct ReplicaOptions {
     pub metrics: Arc<Metrics>,
     /// Log dirs that could not be opened. A replica that may be in one of them is not created elsewhere.
     pub offline_dirs: Vec<PathBuf>,
-    /// Interval between writes of Kafka's own checkpoint files, in milliseconds.
-    pub high_watermark_checkpoint_ms: i64,
-    /// Interval between checkpoints of indexes, producers and recovery points, in milliseconds.
-    pub checkpoint_ms: i64,
     /// Number of appended bytes after which a checkpoint is written early. This limits the work of a restart
     /// after a kill.
     pub checkpoint_bytes: u64,
@@ -28,14 +24,7 @@ impl ReplicaOptions {
     /// Returns the options of a broker with this configuration.
     #[must_use]
     pub fn of(config: Arc<BrokerConfig>) -> Self {
-        Self {
-            config,
-            metrics: Arc::default(),
-            offline_dirs: Vec::new(),
-            high_watermark_checkpoint_ms: 5_000,
-            checkpoint_ms: 60_000,
-            checkpoint_bytes: 64 << 20,
-        }
+        Self { config, metrics: Arc::default(), offline_dirs: Vec::new(), checkpoint_bytes: 64 << 20 }
     }
 
     /// Returns the options of a broker with Kafka's defaults.

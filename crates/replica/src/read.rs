@@ -2,13 +2,16 @@
 
 use std::sync::atomic::Ordering;
 
-use ottla_net::Part;
+use ottla_net::{Part, blocking::block_in_place_if};
 use ottla_partition::{AbortedTransaction, EpochEnd, FetchPosition, View};
 use ottla_storage::{self as storage, Slice};
 use ottla_types::{ErrorCode, NodeId, Offset};
 use smallvec::SmallVec;
 
 use crate::Replica;
+
+/// Limit of a read in bytes above which verifying the batches may take long. Such a read leaves the worker.
+const LONG_READ: usize = 8 << 20;
 
 /// The kind of reader, which limits the visible records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,8 +100,8 @@ impl Replica {
         } else {
             let ReadRequest { max_bytes, at_least_one_batch, .. } = *request;
             let cached = self.place().reader.read_cached(from, max_bytes, bound, at_least_one_batch);
-            cached
-                .map_or_else(|| self.read_log(|log| log.read(from, max_bytes, bound, at_least_one_batch)), Ok)
+            let read = || self.read_log(|log| log.read(from, max_bytes, bound, at_least_one_batch));
+            cached.map_or_else(|| block_in_place_if(max_bytes > LONG_READ, read), Ok)
         };
         match slice {
             Ok(slice) => self.fetched(view, request, slice),

@@ -12,7 +12,7 @@ use arc_swap::{ArcSwap, Guard};
 use ottla_config::BrokerConfig;
 use ottla_metadata::Image;
 use ottla_metrics::Traffic;
-use ottla_types::{Clock, NodeId, TopicId, TopicPartition, TopicPartitionId};
+use ottla_types::{Clock, MAX_TOPIC_NAME, NodeId, TopicId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
 
 use crate::{Replica, dirs::Dir};
@@ -116,7 +116,8 @@ impl Registry {
     }
 
     pub(crate) fn topic(&self, name: &str) -> Option<Arc<HostedTopic>> {
-        self.topics.load().by_name.get(name).cloned()
+        // Callers may ask once per partition of a request, so a huge name must not be hashed.
+        if name.len() > MAX_TOPIC_NAME { None } else { self.topics.load().by_name.get(name).cloned() }
     }
 
     pub(crate) fn topic_by_id(&self, id: TopicId) -> Option<Arc<HostedTopic>> {

@@ -38,8 +38,8 @@ pub(crate) struct Owned {
     pub(crate) log: Option<Log>,
     /// Copy in another log dir that will replace the log (KIP-113).
     pub(crate) future: Option<Arc<FutureLog>>,
-    /// `Some` while the log is compacted. A copy to another log dir begins afterwards, and ends the compaction
-    /// early by `true`.
+    /// `Some` while the log is compacted. A copy to another log dir begins afterwards, and ends the
+    /// compaction early by `true`.
     pub(crate) cleaning: Option<Arc<AtomicBool>>,
     pub(crate) acks: WaitingAcks<Arc<Pending>>,
     pub(crate) deletions: WaitingDeletions,
@@ -101,7 +101,8 @@ pub struct Replica {
     removed: AtomicBool,
     /// The present reasons of [`Withdrawal`], as bits.
     pub(crate) withdrawals: AtomicU8,
-    /// True if a damaged batch may be a marker that the producers lack. Reads with `read_committed` fail meanwhile.
+    /// True if a damaged batch may be a marker that the producers lack. Reads with `read_committed` fail
+    /// meanwhile.
     pub(crate) may_lack_aborts: AtomicBool,
     /// True if the high watermark changed since Kafka's checkpoint files were written.
     high_watermark_changed: AtomicBool,
@@ -113,7 +114,8 @@ pub struct Replica {
 
 impl Replica {
     pub(crate) fn new(
-        (topic_id, traffic): (TopicId, Arc<Traffic>),
+        topic_id: TopicId,
+        traffic: Arc<Traffic>,
         dir: Arc<Dir>,
         log: Log,
         partition: Partition,
@@ -162,7 +164,8 @@ impl Replica {
         f(&mut self.lock())
     }
 
-    /// Same as [`with`](Self::with). Returns `None` instead of waiting for the lock while the disk is in `state` or worse.
+    /// Same as [`with`](Self::with). Returns `None` instead of waiting for the lock while the disk is in
+    /// `state` or worse.
     pub(crate) fn with_unless<T>(&self, state: DiskState, f: impl FnOnce(&mut Owned) -> T) -> Option<T> {
         let gives_up = || {
             self.place().dir.activity.note_use();

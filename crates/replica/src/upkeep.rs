@@ -56,8 +56,8 @@ impl Upkeep {
             Timer { next: now.plus(interval_ms), interval_ms }
         };
         let timers = Timers {
-            checkpoint: timer(options.checkpoint_ms),
-            high_watermarks: timer(options.high_watermark_checkpoint_ms),
+            checkpoint: timer(options.config.dirs.log_flush_offset_checkpoint_interval_ms.into()),
+            high_watermarks: timer(options.config.dirs.high_watermark_checkpoint_interval_ms),
             producers: timer(options.config.producer_id_expiration_check_interval_ms.into()),
         };
         let retention = Arc::new(Retention::new(Arc::clone(&parts.registry), Arc::clone(&dir)));

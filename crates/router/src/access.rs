@@ -2,6 +2,8 @@
 //!
 //! Without an authorizer (`authorizer.class.name`), every client may do everything.
 
+pub(crate) mod denied;
+
 use std::fmt;
 
 use arc_swap::ArcSwap;
@@ -27,7 +29,8 @@ pub enum Authorization<R> {
     Pass,
     /// The client may do nothing of it.
     Refuse(Reply<R>),
-    /// The client may not do some parts, which are no longer in the request. The function adds their errors to the response.
+    /// The client may not do some parts, which are no longer in the request. The function adds their errors
+    /// to the response.
     Part(Box<dyn FnOnce(R) -> R + Send>),
 }
 
@@ -64,8 +67,8 @@ impl RequestContext {
         self.decide(operation, resource, true)
     }
 
-    /// Does the same as [`allows`](Self::allows), but reports a denial only at the level TRACE. For questions that the client did
-    /// not cause, such as which topics of a list it sees.
+    /// Does the same as [`allows`](Self::allows), but reports a denial only at the level TRACE. For questions
+    /// that the client did not cause, such as which topics of a list it sees.
     #[must_use]
     pub fn would_allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(operation, resource, false)
@@ -113,7 +116,8 @@ impl RequestContext {
         all.filter(|operation| self.would_allow(operation, resource)).bits()
     }
 
-    /// Returns the operations that the client may do on the cluster. Clients that may not describe the cluster learn nothing.
+    /// Returns the operations that the client may do on the cluster. Clients that may not describe the
+    /// cluster learn nothing.
     pub(crate) fn cluster_operations(&self) -> i32 {
         match self.allows(Operation::Describe, Resource::CLUSTER) {
             true => self.authorized_operations(Resource::CLUSTER),
@@ -186,7 +190,7 @@ mod tests {
     use ottla_security::acl::AuthorizerOptions;
 
     use super::*;
-    use crate::support::testing::context;
+    use crate::testing::context;
 
     #[test]
     fn lists_the_operations_that_kafka_lists() {

@@ -5,9 +5,10 @@ use std::{sync::Arc, time::Duration};
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::FutureExt;
 use ottla_config::{BrokerConfig, SaslListener, SaslMechanism};
+use ottla_login::kerberos;
 use ottla_metadata::ImageCell;
-use ottla_net::blocking::aside;
-use ottla_net::{Frame, Outcome, kerberos};
+use ottla_net::blocking::block_in_place;
+use ottla_net::{Frame, Outcome};
 use ottla_protocol::{
     Encodable, StrBytes, api, header,
     messages::{
@@ -67,7 +68,7 @@ impl Authenticator {
         clock: Arc<dyn Clock>,
         random: Box<dyn FnMut() -> u64 + Send>,
     ) -> Self {
-        let token_credentials = TokenCredentials::new(|work| aside(work));
+        let token_credentials = TokenCredentials::new(|work| block_in_place(work));
         Self { configs, image, keys, token_credentials, clock, random: Mutex::new(random) }
     }
 
@@ -117,7 +118,7 @@ impl Authenticator {
         }
     }
 
-    /// Returns the last answer of a connection. The delay slows down attackers who guess passwords.
+    /// Returns the last response of a connection. The delay slows down attackers who guess passwords.
     fn last(&self, response: Option<Bytes>) -> Outcome {
         let delay = self.configs.borrow().connections.failed_authentication_delay_ms;
         let delay = Duration::from_millis(delay.unsigned_abs().into());
@@ -168,11 +169,11 @@ impl Authenticator {
         rules: &SaslListener,
         token: &[u8],
     ) -> Result<ottla_security::sasl::Accepted, Failure> {
-        let (image, settings) = (self.image.load(), self.configs.borrow().layers.fixed.clone());
+        let (image, config) = (self.image.load(), self.configs.borrow().clone());
         // The library is loaded only if clients may use it.
         let kerberos = rules.mechanism(SaslMechanism::Gssapi.name()).and_then(|_| kerberos::library().ok());
         let around = Surroundings {
-            token_secret: settings.text("delegation.token.secret.key").filter(|secret| !secret.is_empty()),
+            token_secret: config.tokens.secret_text(),
             token_credentials: &self.token_credentials,
             image: &image,
             keys: &self.keys.load(),

@@ -1,5 +1,7 @@
 //! Facts about the client of a connection, which its requests tell.
 
+pub(crate) mod telemetry_client;
+
 use std::sync::{
     Arc, OnceLock,
     atomic::{AtomicI64, Ordering},
@@ -23,7 +25,8 @@ pub struct ClientFacts {
 }
 
 impl ClientFacts {
-    /// Creates the facts about a new connection. `counts` will have the connection as soon as its software is known.
+    /// Creates the facts about a new connection. `counts` will have the connection as soon as its software is
+    /// known.
     #[must_use]
     pub fn new(counts: Arc<SoftwareCounts>, listener: Arc<str>) -> Arc<Self> {
         Arc::new(Self {

@@ -15,7 +15,7 @@ use ottla_types::Millis;
 use crate::{
     ClientFacts,
     loopback::Visit,
-    quotas::{Bill, MeteredClient},
+    quotas::{Charge, MeteredClient},
 };
 
 /// One connection.
@@ -95,7 +95,7 @@ pub struct RequestContext {
     /// Decides what the client may do. `None` if everybody may do everything.
     pub authorizer: Option<Arc<Authorizer>>,
     /// Counts what the request costs the client. `None` if there are no quotas.
-    pub bill: Option<Bill>,
+    pub charge: Option<Charge>,
     /// Time when the request was read, in monotonic milliseconds.
     pub now: Millis,
 }
@@ -114,8 +114,8 @@ impl RequestContext {
     }
 }
 
-/// Formats an address like Java's `InetAddress.toString`. IPv6 addresses have all their groups (`/0:0:0:0:0:0:0:1`).
-/// Link-local ones end with the number of their interface (`%4`).
+/// Formats an address like Java's `InetAddress.toString`. IPv6 addresses have all their groups
+/// (`/0:0:0:0:0:0:0:1`). Link-local ones end with the number of their interface (`%4`).
 fn java_host(peer: SocketAddr) -> String {
     let SocketAddr::V6(peer) = peer else { return format!("/{}", peer.ip()) };
     if let Some(mapped) = peer.ip().to_ipv4_mapped() {

@@ -1,8 +1,8 @@
 //! Requests for the active controller, and how a controller answers them.
 //!
-//! [`OnController`] serves an API that is one command for the controller. A controller that is not active answers
-//! NOT_CONTROLLER, and the sender tries another one. On brokers, [`Forwarded`](crate::controllers::Forwarded) wraps the same
-//! handler and finds the active controller.
+//! [`OnController`] serves an API that is one command for the controller. A controller that is not active
+//! answers NOT_CONTROLLER, and the sender tries another one. On brokers,
+//! [`Forwarded`](crate::controllers::Forwarded) wraps the same handler and finds the active controller.
 
 use std::{marker::PhantomData, ops::RangeInclusive, sync::Arc, time::Duration};
 
@@ -13,12 +13,11 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    Authorization, Handler, Quorum, Reply, RequestContext, Throttled, quorum::refusal,
-    support::denied::denied,
+    Authorization, Handler, Quorum, Reply, RequestContext, Throttled, access::denied::denied, quorum::refusal,
 };
 
-/// Connections to the active controller. Answers come in the order of the requests, so urgent requests have a
-/// connection of their own.
+/// Connections to the active controller. Responses come in the order of the requests, so urgent requests have
+/// a connection of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Channel {
     /// Registration and heartbeats: they keep this node in the cluster.
@@ -27,7 +26,8 @@ pub enum Channel {
     Partitions,
     /// Requests of clients.
     Clients,
-    /// The creation of topics for coordinators. If the quota of this node is used up, the controller delays this connection.
+    /// The creation of topics for coordinators. If the quota of this node is used up, the controller delays
+    /// this connection.
     Topics,
 }
 
@@ -65,7 +65,8 @@ pub trait ControllerRequest:
         elsewhere
     }
 
-    /// Returns the time after which the client gets REQUEST_TIMED_OUT. The controller may still make the change.
+    /// Returns the time after which the client gets REQUEST_TIMED_OUT. The controller may still make the
+    /// change.
     fn time_limit(&self) -> Option<Duration> {
         None
     }
@@ -77,8 +78,8 @@ pub trait CommandRequest: ControllerRequest {
     const SUPPORTED: RangeInclusive<i16>;
     /// The connection for requests that this node sends for itself.
     const CHANNEL: Channel = Channel::Clients;
-    /// First version whose clients know THROTTLING_QUOTA_EXCEEDED. `None` if the request neither creates nor deletes partitions
-    /// (KIP-599).
+    /// First version whose clients know THROTTLING_QUOTA_EXCEEDED. `None` if the request neither creates nor
+    /// deletes partitions (KIP-599).
     const QUOTA_ERRORS_FROM: Option<i16> = None;
 
     /// Returns the reason why the request is refused before the controller gets it.
@@ -122,7 +123,8 @@ impl<T: Send + 'static> PendingChange<T> {
         self.0.map(|answer| answer.map_err(|error| error.code)).boxed()
     }
 
-    /// Returns a reply with the response that `answer` makes. The connection's next request waits for this response.
+    /// Returns a reply with the response that `answer` makes. The connection's next request waits for this
+    /// response.
     pub(crate) fn reply<R: Send + 'static>(
         self,
         answer: impl FnOnce(Result<T, ApiError>) -> R + Send + 'static,
@@ -130,7 +132,8 @@ impl<T: Send + 'static> PendingChange<T> {
         Reply::later(self.0.map(answer)).before_next_request()
     }
 
-    /// Returns the reply to `request`: the response, or a refusal if there is an error or the time limit is over.
+    /// Returns the reply to `request`: the response, or a refusal if there is an error or the time limit is
+    /// over.
     pub(crate) fn reply_to<R: ControllerRequest<Response = T>>(self, request: R, version: i16) -> Reply<T> {
         let answer = match request.time_limit() {
             Some(limit) => self.within(limit),
@@ -140,8 +143,8 @@ impl<T: Send + 'static> PendingChange<T> {
     }
 }
 
-/// Submits a request to this node's controller. Commands keep the order of the calls, and are executed even if the caller
-/// drops the answer.
+/// Submits a request to this node's controller. Commands keep the order of the calls, and are executed even
+/// if the caller drops the answer.
 pub(crate) fn submit<R: CommandRequest>(quorum: &dyn Quorum, request: R) -> PendingChange<R::Response> {
     submit_command(quorum, request.command(), R::response)
 }
@@ -200,7 +203,8 @@ impl<R: CommandRequest> Handler for OnController<R> {
     }
 }
 
-/// True if the code says that another node is the active controller. Requests about the quorum call it the leader.
+/// True if the code says that another node is the active controller. Requests about the quorum call it the
+/// leader.
 pub(crate) fn is_not_controller(code: i16) -> bool {
     [ErrorCode::NOT_CONTROLLER, ErrorCode::NOT_LEADER_OR_FOLLOWER].contains(&ErrorCode(code))
 }

@@ -15,9 +15,10 @@ use crate::{
     BrokerConnections, Handler, Loggers, MetadataLogView, Quorum, Served, Table,
     api::{self as apis, controller},
     controller_request::OnController,
+    quorum::voters::Voters,
     quotas::Meter,
-    support::{tokens::TokensOnController, voters::Voters},
     table::{Line, all_served},
+    tokens::TokensOnController,
 };
 
 /// The parts of a controller that handlers use.
@@ -173,7 +174,7 @@ fn from_operators() -> Vec<Line<ControllerServices>> {
         line(|s| TokensOnController::<RenewDelegationTokenRequest>::new(s.quorum.clone())),
         line(|s| TokensOnController::<ExpireDelegationTokenRequest>::new(s.quorum.clone())),
         line(|s| {
-            let secret = s.settings.text("delegation.token.secret.key");
+            let secret = s.config.tokens.secret_text();
             apis::describe_delegation_token::DescribeDelegationToken::new(s.image.clone(), secret)
         }),
         line(|s| apis::unregister_controller::UnregisterController::new(s.quorum.clone())),

@@ -4,8 +4,8 @@
 //! active controller's listener. A client's request is sent in an Envelope (KIP-590), a request of this node
 //! without one. If the controller is not active any more, this node tries the next one until the time limit.
 //!
-//! Clients get the answer to a change when the change is committed and this node's image has it. So clients can use a topic
-//! as soon as its creation is answered.
+//! Clients get the response to a change when the change is committed and this node's image has it. So clients
+//! can use a topic as soon as its creation is answered.
 
 mod auto_create;
 mod catch_up;
@@ -28,7 +28,7 @@ use tracing::{debug, warn};
 use crate::{
     Quorum,
     controller_request::{Channel, CommandRequest, submit},
-    support::log_once::LogOnce,
+    log_once::LogOnce,
 };
 pub(crate) use forward::Forwarded;
 use search::{Search, Target};
@@ -43,6 +43,8 @@ pub struct ControllerAccess {
     pub leader: watch::Receiver<Option<ControllerAddress>>,
     /// Settings for connections.
     pub peers: PeerOptions,
+    /// `socket.request.max.bytes` of this node. Requests whose Envelope is longer are not forwarded.
+    pub request_max_bytes: usize,
     /// The metadata image that this node has applied.
     pub image: Arc<ImageCell>,
     /// Returns the level of `kraft.version`.
@@ -51,7 +53,8 @@ pub struct ControllerAccess {
     pub metrics: Arc<Metrics>,
 }
 
-/// Returns the level of `kraft.version` that this node knows. The level is part of raft's state, not of the metadata image.
+/// Returns the level of `kraft.version` that this node knows. The level is part of raft's state, not of the
+/// metadata image.
 pub type KRaftVersion = Arc<dyn Fn() -> i16 + Send + Sync>;
 
 /// Sends requests to the active controller.
@@ -76,7 +79,7 @@ const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Wait before the next attempt, unless another controller becomes active sooner.
 const RETRY: Duration = Duration::from_millis(20);
-/// Maximum size of the buffers that are kept for later large answers, in bytes. Further buffers are freed.
+/// Maximum size of the buffers that are kept for later large responses, in bytes. Further buffers are freed.
 const KEPT_BUFFERS: usize = 4 << 20;
 
 impl Channel {
@@ -85,9 +88,9 @@ impl Channel {
         if self == Self::Membership { MEMBERSHIP_TIMEOUT } else { TIMEOUT }
     }
 
-    /// Returns the time limit of one attempt. The attempt for a client may use the time of all attempts, because a repeated
-    /// request could take effect twice. After the limit, the connection is closed. Otherwise later requests would wait behind
-    /// the unanswered one.
+    /// Returns the time limit of one attempt. The attempt for a client may use the time of all attempts,
+    /// because a repeated request could take effect twice. After the limit, the connection is closed.
+    /// Otherwise later requests would wait behind the unanswered one.
     fn attempt_timeout(self) -> Duration {
         match self {
             Self::Membership => self.timeout() * 3 / 4,
@@ -104,7 +107,7 @@ trait Question: Send + Sync + 'static {
     /// The connection that the request uses.
     fn channel(&self) -> Channel;
 
-    /// True if the answer waits until this node's image has the change.
+    /// True if the response waits until this node's image has the change.
     fn changes_metadata(&self) -> bool;
 
     /// Asks this node's controller, which gets the request before this method returns.
@@ -157,13 +160,14 @@ impl Controllers {
         self.find_answer(Own(request))
     }
 
-    /// Closes the connections to other controllers. The active controller then knows that this broker has stopped.
+    /// Closes the connections to other controllers. The active controller then knows that this broker has
+    /// stopped.
     pub fn close(&self) {
         self.inner.connections.retain(|_| false);
     }
 
-    /// Asks until an active controller answers. If this node is the active controller, it gets the request before this method
-    /// returns. So requests keep the order of the calls.
+    /// Asks until an active controller answers. If this node is the active controller, it gets the request
+    /// before this method returns. So requests keep the order of the calls.
     fn find_answer<Q: Question>(
         &self,
         question: Q,
@@ -211,7 +215,8 @@ impl Inner {
     }
 }
 
-/// Returns the code for a request without an answer. `NOT_CONTROLLER` means that another attempt may succeed.
+/// Returns the code for a request without a response. `NOT_CONTROLLER` means that another attempt may
+/// succeed.
 fn code_of(address: &ControllerAddress, error: &PeerError) -> ErrorCode {
     let ControllerAddress { id, host, port } = address;
     if matches!(error, PeerError::Unsupported { .. } | PeerError::Encode(_)) {

@@ -1,10 +1,10 @@
 //! Fetch sessions (KIP-227).
 //!
-//! A session remembers the partitions that a client fetches. Requests then name only changed partitions, and responses contain
-//! only partitions with news.
+//! A session remembers the partitions that a client fetches. Requests then name only changed partitions, and
+//! responses contain only partitions with news.
 //!
-//! This module is pure: the Fetch handler reads the replicas, and passes results and time as arguments. For a follower's session,
-//! the handler reads only partitions that may have news.
+//! This module is pure: the Fetch handler reads the replicas, and passes results and time as arguments. For a
+//! follower's session, the handler reads only partitions that may have news.
 
 mod eviction;
 mod request;
@@ -23,8 +23,8 @@ use self::session::Session;
 const INITIAL_EPOCH: i32 = 0;
 /// Session epoch of a request that ends its session or uses none.
 const FINAL_EPOCH: i32 = -1;
-/// Maximum memory in bytes of one session: 100,000 partitions with the longest names, or twice as many with topic ids. Beyond it,
-/// the client has no session, and must name all partitions in each request.
+/// Maximum memory in bytes of one session: 100,000 partitions with the longest names, or twice as many with
+/// topic ids. Beyond it, the client has no session, and must name all partitions in each request.
 const MAX_SESSION_BYTES: usize = 64 << 20;
 /// Maximum memory in bytes of all sessions. Beyond it, sessions neither begin nor grow.
 const MAX_BYTES: usize = 256 << 20;
@@ -39,29 +39,38 @@ pub(crate) struct FetchSessions {
     /// State of the generator for session ids.
     seed: u64,
     /// Interval in milliseconds at which all partitions of a follower's session are read.
-    walk_ms: i64,
+    full_check_interval_ms: i64,
     counts: Arc<FetchSessionCounts>,
 }
 
 impl FetchSessions {
-    /// `slots` is `max.incremental.fetch.session.cache.slots`. `seed` is a random number for session ids. All partitions of a
-    /// follower's session are read every `walk_ms` milliseconds. `counts` gets the numbers of sessions and partitions.
+    /// `slots` is `max.incremental.fetch.session.cache.slots`. `seed` is a random number for session ids.
+    /// All partitions of a follower's session are read every `full_check_interval_ms`.
+    /// `counts` gets the numbers of sessions and partitions.
     #[must_use]
-    pub(crate) fn new(slots: usize, seed: u64, walk_ms: i64, counts: Arc<FetchSessionCounts>) -> Self {
-        Self { slots, sessions: HashMap::new(), bytes: 0, seed, walk_ms, counts }
+    pub(crate) fn new(
+        slots: usize,
+        seed: u64,
+        full_check_interval_ms: i64,
+        counts: Arc<FetchSessionCounts>,
+    ) -> Self {
+        Self { slots, sessions: HashMap::new(), bytes: 0, seed, full_check_interval_ms, counts }
     }
 
     /// Starts a request. Returns the partitions to read.
     ///
     /// # Errors
-    /// `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH` or `FETCH_SESSION_TOPIC_ID_ERROR`. The response then has
-    /// this error, session id 0 and no topics. A session that needs too much memory ends with the first of these errors.
+    /// `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH` or `FETCH_SESSION_TOPIC_ID_ERROR`. The
+    /// response then has this error, session id 0 and no topics. A session that needs too much memory ends
+    /// with the first of these errors.
     pub(crate) fn begin(
         &mut self,
-        (request, client): (SessionRequest, &Owner),
+        request: SessionRequest,
+        client: &Owner,
         wanted: Vec<Wanted>,
         forgotten: impl IntoIterator<Item = PartitionKey>,
-        (now, image): (Millis, &Image),
+        now: Millis,
+        image: &Image,
     ) -> Result<Begun, ErrorCode> {
         let session = self.sessions.get_mut(&request.id).filter(|session| session.owner.is(client));
         if request.epoch == INITIAL_EPOCH || request.epoch == FINAL_EPOCH {
@@ -101,12 +110,17 @@ impl FetchSessions {
         }
         session.epoch = next_epoch(session.epoch);
         session.last_used = now;
-        session.walk_if_due(request.generation, now, self.walk_ms);
+        session.check_all_if_due(request.generation, now, self.full_check_interval_ms);
         let (wanted, watched) = match request.follower {
             true => session.wanted_now(),
             false => (session.all(), None),
         };
         Ok(Begun { mode: Mode::Incremental { id: request.id, epoch: session.epoch }, wanted, watched })
+    }
+
+    /// Returns about how many partitions the next request of a session reads.
+    pub(crate) fn next_reads(&self, id: i32) -> usize {
+        self.sessions.get(&id).map_or(0, Session::next_reads)
     }
 
     /// Returns the partitions that a waiting request of a follower must read now.
@@ -136,10 +150,12 @@ impl FetchSessions {
     /// Creates a session from a full request and its results. Returns the session id; 0 if there is no room.
     pub(crate) fn create(
         &mut self,
-        (request, client): (SessionRequest, &Owner),
+        request: SessionRequest,
+        client: &Owner,
         wanted: &[Wanted],
         results: impl Iterator<Item = News>,
-        (now, image): (Millis, &Image),
+        now: Millis,
+        image: &Image,
     ) -> i32 {
         let bytes = wanted.iter().map(|one| one.key.bytes()).sum();
         if bytes > MAX_SESSION_BYTES || !self.free_memory(request.follower, bytes, now) {
@@ -161,11 +177,12 @@ impl FetchSessions {
         id
     }
 
-    /// Returns which partitions the response to an incremental request contains, and records that they were sent.
+    /// Returns which partitions the response to an incremental request contains, and records that they were
+    /// sent.
     ///
     /// # Errors
-    /// `INVALID_FETCH_SESSION_EPOCH` if a later request of the session overtook this one. `FETCH_SESSION_ID_NOT_FOUND` if the
-    /// session was removed.
+    /// `INVALID_FETCH_SESSION_EPOCH` if a later request of the session overtook this one.
+    /// `FETCH_SESSION_ID_NOT_FOUND` if the session was removed.
     pub(crate) fn select<'a>(
         &mut self,
         id: i32,
@@ -194,7 +211,8 @@ impl FetchSessions {
         session.order.get(session.places.get(key)?)?.topic_name.clone()
     }
 
-    fn remove(&mut self, id: i32) {
+    /// Ends a session.
+    pub(crate) fn remove(&mut self, id: i32) {
         if let Some(session) = self.sessions.remove(&id) {
             self.bytes -= session.bytes;
             self.counts.sessions.add(-1);

@@ -5,16 +5,22 @@ use std::{ops::RangeInclusive, sync::Arc};
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use ottla_metrics::ApiMetrics;
-use ottla_net::{Frame, Next};
+use ottla_net::{Frame, Next, Work, blocking::Computations};
 use ottla_protocol::{DecodeError, Encodable, EncodeError, ErrorCodes, Request};
 
-use crate::{Authorization, RequestContext, Throttled};
+use crate::{Authorization, RawRequest, RequestContext, Throttled, work::FEW_ENTRIES};
+
+/// Size in bytes from which a response is not encoded on a worker.
+const LARGE_RESPONSE: usize = 1 << 20;
+
+/// The encoding of such responses.
+static LARGE_RESPONSES: Computations = Computations::new();
 
 /// The reply to a request.
 ///
-/// A reply has two stages. The first one ends when [`Handler::handle`] returns. By then, the order of the request's effects is
-/// fixed. The second stage may overlap with later requests of the connection, unless [`before_next_request`] prevents that.
-/// Responses are always sent in the order of the requests (ADR 0003).
+/// A reply has two stages. The first one ends when [`Handler::handle`] returns. By then, the order of the
+/// request's effects is fixed. The second stage may overlap with later requests of the connection, unless
+/// [`before_next_request`] prevents that. Responses are always sent in the order of the requests (ADR 0003).
 ///
 /// [`before_next_request`]: Self::before_next_request
 pub enum Reply<R> {
@@ -41,7 +47,8 @@ impl<R: 'static> Reply<R> {
         Self::Later { answer: answer.boxed(), holds: None, next: Next::AtOnce }
     }
 
-    /// Declares that the reply keeps no slice of the request's frame, but holds `bytes` of memory. The frame can be freed.
+    /// Declares that the reply keeps no slice of the request's frame, but holds `bytes` of memory. The frame
+    /// can be freed.
     #[must_use]
     pub fn holding(self, bytes: usize) -> Self {
         match self {
@@ -50,8 +57,8 @@ impl<R: 'static> Reply<R> {
         }
     }
 
-    /// Delays the connection's next request until this response was sent. So the next request sees the effects of this one.
-    /// Earlier requests are not affected.
+    /// Delays the connection's next request until this response was sent. So the next request sees the
+    /// effects of this one. Earlier requests are not affected.
     #[must_use]
     pub fn before_next_request(self) -> Self {
         self.with_next(Next::WhenAnswered)
@@ -86,23 +93,35 @@ pub trait Handler: Send + Sync + 'static {
     type Response: IntoFrame + Throttled + Send + 'static;
     /// The supported versions.
     const VERSIONS: RangeInclusive<i16>;
-    /// The lowest version in ApiVersions. As in Kafka, some APIs advertise versions that they do not support, because some
-    /// clients expect them.
+    /// The lowest version in ApiVersions. As in Kafka, some APIs advertise versions that they do not support,
+    /// because some clients expect them.
     const ADVERTISED_FROM: i16 = *Self::VERSIONS.start();
-    /// False if clients have no quotas for the API. The requests of such APIs keep the cluster together, or begin a connection.
+    /// False if clients have no quotas for the API. The requests of such APIs keep the cluster together, or
+    /// begin a connection.
     const HAS_QUOTAS: bool = true;
+    /// True if the work grows only with the request, and not with the node's state. Workers serve small
+    /// requests of such APIs, and these never wait for long ones. Requests that keep the cluster together
+    /// must not wait.
+    const IS_LINEAR: bool = !Self::HAS_QUOTAS;
 
-    /// Checks what the client may do, before [`handle`](Self::handle) gets the request. Only called if there is an authorizer.
+    /// Returns the work that a request may cause.
+    fn work(&self, request: RawRequest<'_>) -> Work {
+        if Self::IS_LINEAR { request.work_by_entries(FEW_ENTRIES) } else { Work::Long }
+    }
+
+    /// Checks what the client may do, before [`handle`](Self::handle) gets the request. Only called if there
+    /// is an authorizer.
     ///
-    /// Takes the parts out of the request that the client may not use. The client must not learn from their errors whether
-    /// something exists that it may not describe.
+    /// Takes the parts out of the request that the client may not use. The client must not learn from their
+    /// errors whether something exists that it may not describe.
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response>;
 
-    /// Handles a request. May lock a partition and write to its log, but never waits for other nodes or clients.
+    /// Handles a request. May lock a partition and write to its log, but never waits for other nodes or
+    /// clients.
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response>;
 
-    /// True if any part of a response is NOT_CONTROLLER. The response to an Envelope then has that error as a whole, so that
-    /// the forwarding broker looks for the active controller.
+    /// True if any part of a response is NOT_CONTROLLER. The response to an Envelope then has that error as a
+    /// whole, so that the forwarding broker looks for the active controller.
     fn says_not_controller(_: &Self::Response) -> bool {
         false
     }
@@ -139,7 +158,9 @@ pub trait IntoFrame: ErrorCodes {
 
 impl<T: Encodable + ErrorCodes> IntoFrame for T {
     fn into_frame(self, key: i16, version: i16, correlation_id: i32) -> Result<Frame, EncodeError> {
-        ottla_protocol::encode_response(key, version, correlation_id, &self).map(Frame::from)
+        let is_large = self.compute_size(version).is_ok_and(|size| size >= LARGE_RESPONSE);
+        let encode = || ottla_protocol::encode_response(key, version, correlation_id, &self).map(Frame::from);
+        if is_large { LARGE_RESPONSES.run(encode) } else { encode() }
     }
 }
 
@@ -147,6 +168,9 @@ impl<T: Encodable + ErrorCodes> IntoFrame for T {
 pub(crate) trait Erased: Send + Sync {
     /// Returns [`Handler::HAS_QUOTAS`].
     fn has_quotas(&self) -> bool;
+
+    /// Calls [`Handler::work`].
+    fn work(&self, request: RawRequest<'_>) -> Work;
 
     /// Counts the errors of the response in `metrics`.
     fn serve(
@@ -189,10 +213,10 @@ impl<H: Handler> Erase<H> {
         let request: H::Request = ottla_protocol::decode(ctx.api_key, ctx.api_version, &mut body)?;
         // From here on, only slices in the request keep the frame in memory.
         drop(body);
-        let bill = ctx.bill.clone();
+        let charge = ctx.charge.clone();
         Ok(serve(&self.0, ctx, request).map(move |mut answer| {
-            if let Some(bill) = bill {
-                bill.settle(&mut answer);
+            if let Some(charge) = charge {
+                charge.throttle(&mut answer);
             }
             finish(answer)
         }))
@@ -202,6 +226,10 @@ impl<H: Handler> Erase<H> {
 impl<H: Handler> Erased for Erase<H> {
     fn has_quotas(&self) -> bool {
         H::HAS_QUOTAS
+    }
+
+    fn work(&self, request: RawRequest<'_>) -> Work {
+        self.0.work(request)
     }
 
     fn serve(

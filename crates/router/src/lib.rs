@@ -5,12 +5,14 @@
 //! Modules:
 //! - `service`: reads the header of a request, checks its version, and finds its handler;
 //! - `authentication`: authenticates the clients of listeners with SASL;
-//! - `handler`: the trait that each API implements;
+//! - `handler`: the trait that each API implements, and `work`: which requests leave the workers;
 //! - `access`: what a client may do, according to the authorizer;
 //! - `quotas`: how much a client may use, and `throttled`: responses that tell it to wait;
 //! - `table`: the APIs of a broker's listeners;
-//! - `controller_table`: the APIs of a controller's listeners. Their handlers use `quorum` and `metadata_log`;
-//! - `controller_request`: requests that only the active controller can answer, and how a controller serves them;
+//! - `controller_table`: the APIs of a controller's listeners. Their handlers use `quorum` and
+//!   `metadata_log`;
+//! - `controller_request`: requests that only the active controller can answer, and how a controller serves
+//!   them;
 //! - `controllers`: sends such requests to the active controller;
 //! - `client`: facts about the client of a connection;
 //! - `fetch_session`: fetch sessions (KIP-227);
@@ -18,19 +20,24 @@
 //! - `request_log`: logs requests, if an operator asks for that;
 //! - `signing_keys`: the keys that sign OAuth tokens;
 //! - `loopback`: warns if clients elsewhere are told to connect to localhost;
-//! - `support`: code that several APIs share.
+//! - `topics`, `coordinators`, `configs`, `tokens`: the steps that the APIs of each of these have in common;
+//! - `log_once`: drops repeated warnings;
+//! - `text`: converts the strings of messages.
 
 mod access;
 pub mod api;
 mod authentication;
 mod client;
+mod configs;
 mod context;
 mod controller_request;
 mod controller_table;
 mod controllers;
+mod coordinators;
 mod deleted_topics;
 mod fetch_session;
 mod handler;
+mod log_once;
 mod loopback;
 mod metadata_log;
 mod quorum;
@@ -38,9 +45,14 @@ mod quotas;
 mod request_log;
 mod service;
 mod signing_keys;
-mod support;
 mod table;
+#[cfg(test)]
+mod testing;
+mod text;
 mod throttled;
+mod tokens;
+mod topics;
+mod work;
 
 pub use access::{Authorization, AuthorizerCell};
 pub use api::write_txn_markers::own_markers;
@@ -55,9 +67,10 @@ pub use handler::{Handler, IntoFrame, Reply};
 pub use metadata_log::{MetadataLogView, SnapshotPiece};
 pub(crate) use ottla_cluster::{Losses, presence::BrokerConnections};
 pub use quorum::Quorum;
-pub use quotas::Bill;
+pub use quotas::Charge;
 pub use service::Router;
 pub use signing_keys::SigningKeys;
-pub use support::{loggers::Loggers, own_config::CheckFiles};
 pub use table::{Entry, Served, Services, Table, served, table};
 pub use throttled::Throttled;
+pub use work::RawRequest;
+pub use {configs::loggers::Loggers, configs::own_config::CheckFiles};

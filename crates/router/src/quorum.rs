@@ -1,5 +1,8 @@
 //! Access of a controller's handlers to the metadata quorum.
 
+pub(crate) mod quorum_leader;
+pub(crate) mod voters;
+
 use std::borrow::Cow;
 
 use futures::{FutureExt, future::BoxFuture};
@@ -25,7 +28,8 @@ pub trait Quorum: Send + Sync + 'static {
     /// Requests a snapshot of the committed state. A busy quorum may ignore the request.
     fn request_snapshot(&self);
 
-    /// Records that an observer fetched from `offset` at `now` (wall clock). The observer has every record before `offset`.
+    /// Records that an observer fetched from `offset` at `now` (wall clock). The observer has every record
+    /// before `offset`.
     fn observer_fetched(&self, replica: NodeId, directory: Uuid, offset: Offset, now: Millis);
 
     /// Changes the voters.

@@ -1,7 +1,8 @@
-//! Enforces quotas: measures the requests of each client, and makes clients above their quota wait (KIP-13, KIP-124, KIP-219).
+//! Enforces quotas: measures the requests of each client, and makes clients above their quota wait (KIP-13,
+//! KIP-124, KIP-219).
 //!
-//! A client above its quota gets its answer at once, with the time that it must wait. For that time, no more requests are read from
-//! its connection. The rules are in [`ottla_security::quotas`].
+//! A client above its quota gets its response at once, with the time that it must wait. For that time, no
+//! more requests are read from its connection. The rules are in [`ottla_security::quotas`].
 
 use std::{
     sync::{
@@ -36,7 +37,8 @@ pub(crate) struct MeteredClient {
     meter: Arc<Meter>,
     user: Principal,
     client_id: Box<str>,
-    /// The connection that must wait. `None` for a request in an Envelope, because that connection belongs to a broker.
+    /// The connection that must wait. `None` for a request in an Envelope, because that connection belongs to
+    /// a broker.
     connection: Option<Arc<ClientFacts>>,
     /// True if the client is a follower that fetches from this broker. Its time does not count.
     is_follower: AtomicBool,
@@ -44,7 +46,7 @@ pub(crate) struct MeteredClient {
 
 /// Costs of a request for its client.
 #[derive(Clone, Debug)]
-pub struct Bill {
+pub struct Charge {
     client: Arc<MeteredClient>,
     /// Throttle time for the size of the request, in milliseconds.
     owed_ms: i32,
@@ -61,7 +63,8 @@ impl Meter {
         Arc::new(Self { quotas, clock })
     }
 
-    /// Returns the quotas of a connection's client. `None` if there are no quotas. `known` has those of the previous request.
+    /// Returns the quotas of a connection's client. `None` if there are no quotas. `known` has those of the
+    /// previous request.
     pub(crate) fn client(
         self: &Arc<Self>,
         known: &mut Option<Arc<MeteredClient>>,
@@ -85,16 +88,16 @@ impl Meter {
         Some(client)
     }
 
-    /// Begins the bill for a request in an Envelope. `None` if there are no quotas. The broker makes its client wait, because the
-    /// connection to the controller belongs to the broker.
+    /// Begins the charge for a request in an Envelope. `None` if there are no quotas. The broker makes its
+    /// client wait, because the connection to the controller belongs to the broker.
     pub(crate) fn forwarded(
         self: &Arc<Self>,
         user: &Principal,
         client_id: &str,
         api_key: i16,
-    ) -> Option<Bill> {
+    ) -> Option<Charge> {
         let has_quotas = self.quotas.generation() > 0;
-        has_quotas.then(|| self.find(user, client_id, None).bill(api_key, 0))
+        has_quotas.then(|| self.find(user, client_id, None).begin_charge(api_key, 0))
     }
 
     fn find(
@@ -116,16 +119,16 @@ impl Meter {
 }
 
 impl MeteredClient {
-    /// Begins the bill for a request. Counts the bytes of a Produce request at once, so that the next request has to wait even if
-    /// this one is not answered yet.
-    pub(crate) fn bill(self: Arc<Self>, api_key: i16, frame_bytes: usize) -> Bill {
-        let mut bill = Bill { client: self, owed_ms: 0 };
+    /// Begins the charge for a request. Counts the bytes of a Produce request at once, so that the next
+    /// request has to wait even if this one is not answered yet.
+    pub(crate) fn begin_charge(self: Arc<Self>, api_key: i16, frame_bytes: usize) -> Charge {
+        let mut charge = Charge { client: self, owed_ms: 0 };
         if api_key == api::PRODUCE {
-            let now = bill.client.now();
-            bill.owed_ms = bill.client.charge(Kind::Produce, now, frame_bytes as f64);
-            bill.client.throttle(Kind::Produce, now, bill.owed_ms);
+            let now = charge.client.now();
+            charge.owed_ms = charge.client.charge(Kind::Produce, now, frame_bytes as f64);
+            charge.client.throttle(Kind::Produce, now, charge.owed_ms);
         }
-        bill
+        charge
     }
 
     fn now(&self) -> Millis {
@@ -155,7 +158,8 @@ impl MeteredClient {
         }
     }
 
-    /// Returns the throttle time for the time that earlier requests have used. As in Kafka, at most one sample of the window.
+    /// Returns the throttle time for the time that earlier requests have used. As in Kafka, at most one
+    /// sample of the window.
     fn time_excess(&self, now: Millis) -> i32 {
         if self.is_follower.load(Ordering::Relaxed) {
             return 0;
@@ -165,8 +169,9 @@ impl MeteredClient {
     }
 }
 
-impl Bill {
-    /// Counts the time that a thread has spent on the request. It has an effect from the client's next request on.
+impl Charge {
+    /// Counts the time that a thread has spent on the request. It has an effect from the client's next
+    /// request on.
     pub(crate) fn add_time(&self, time: Duration) {
         if let Some(usage) = self.client.quotas.of(Kind::Request)
             && !self.client.is_follower.load(Ordering::Relaxed)
@@ -175,9 +180,10 @@ impl Bill {
         }
     }
 
-    /// Writes the throttle time into the response, and makes the connection wait. The response may already have a time, from the
-    /// active controller or from [`charge_fetch`](Self::charge_fetch). The longest time counts.
-    pub(crate) fn settle(&self, response: &mut impl Throttled) {
+    /// Writes the throttle time into the response, and makes the connection wait. The response may already
+    /// have a time, from the active controller or from [`add_fetch`](Self::add_fetch). The longest time
+    /// counts.
+    pub(crate) fn throttle(&self, response: &mut impl Throttled) {
         let (now, mut field) = (self.client.now(), response.throttle_time_ms());
         let known = field.as_ref().map_or(0, |field| **field).max(self.owed_ms);
         let excess = self.client.time_excess(now);
@@ -195,41 +201,26 @@ impl Bill {
         self.client.is_follower.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the maximum bytes of records for a consumer: the rest of its quota, because a larger response would not be sent. At
-    /// least 1, so that a consumer at the end of a log still waits for records.
+    /// Returns the maximum bytes of records that a consumer's quota allows now.
     pub(crate) fn fetch_max_bytes(&self) -> usize {
-        let usage = self.client.quotas.of(Kind::Fetch);
-        // The conversion saturates.
-        usage.map_or(usize::MAX, |usage| usage.left(self.client.now()).max(1.0) as usize)
+        self.client.quotas.fetch_max_bytes(self.client.now())
     }
 
-    /// Counts the bytes of a consumer's Fetch response. Returns the throttle time in milliseconds, and true if the client gets no
-    /// records, because it is above a quota.
-    ///
-    /// If a single batch is larger than the quota allows, a client within its quota gets it, and then has to wait longer. Otherwise
-    /// it could never read on.
-    pub(crate) fn charge_fetch(&self, bytes: usize) -> (i32, bool) {
-        let (now, bytes) = (self.client.now(), bytes as f64);
-        let for_time = self.client.time_excess(now);
-        let usage = self.client.quotas.of(Kind::Fetch);
-        let is_exception = usage.is_some_and(|usage| bytes > usage.largest() && usage.throttle_ms(now) == 0);
-        let for_bytes = self.client.charge(Kind::Fetch, now, bytes);
-        let (kind, ms) =
-            if for_bytes > for_time { (Kind::Fetch, for_bytes) } else { (Kind::Request, for_time) };
-        let is_refused = ms > 0 && !(is_exception && for_time == 0);
-        if let Some(usage) = usage.filter(|_| is_refused) {
-            usage.add(now, -bytes);
-        }
-        self.client.throttle(kind, now, ms);
-        (ms, is_refused)
+    /// Counts the bytes of a consumer's Fetch response. Returns the throttle time in milliseconds, and true
+    /// if the client gets no records, because it is above a quota.
+    pub(crate) fn add_fetch(&self, bytes: usize) -> (i32, bool) {
+        let now = self.client.now();
+        let charge = self.client.quotas.charge_fetch(now, bytes, self.client.time_excess(now));
+        self.client.throttle(charge.kind, now, charge.throttle_ms);
+        (charge.throttle_ms, charge.is_refused)
     }
 }
 
 impl RequestContext {
-    /// Returns the client, if there are quotas that may limit its changes of partitions. `knows_refusals` is true if the client
-    /// knows THROTTLING_QUOTA_EXCEEDED.
+    /// Returns the client, if there are quotas that may limit its changes of partitions. `knows_refusals` is
+    /// true if the client knows THROTTLING_QUOTA_EXCEEDED.
     pub(crate) fn requester(&self, knows_refusals: bool) -> Option<Requester> {
-        self.bill.as_ref().map(|_| Requester {
+        self.charge.as_ref().map(|_| Requester {
             user: self.principal.name().to_owned(),
             client_id: self.client_id().to_owned(),
             knows_refusals,
@@ -246,7 +237,7 @@ mod tests {
     use super::*;
     use crate::{
         api::fetch::FetchReply,
-        support::testing::{Stopped, quota_of_all_users},
+        testing::{Stopped, quota_of_all_users},
     };
 
     /// Returns a meter with one quota for all users, and the connection of a client.
@@ -276,14 +267,14 @@ mod tests {
     #[test]
     fn large_request_delays_the_next_one_at_once() {
         let (meter, connection) = limited(Kind::Produce, 10.0);
-        let bill = client(&meter, &connection).bill(api::PRODUCE, 200);
+        let charge = client(&meter, &connection).begin_charge(api::PRODUCE, 200);
         assert_eq!(connection.paused_until(), Some(Stopped.ticks().plus(10_000)));
         let mut response = ProduceResponse::default();
-        bill.settle(&mut response);
+        charge.throttle(&mut response);
         assert_eq!(response.throttle_time_ms, 10_000);
         // Other requests of the client have no such quota.
         let mut response = HeartbeatResponse::default();
-        client(&meter, &connection).bill(api::HEARTBEAT, 200).settle(&mut response);
+        client(&meter, &connection).begin_charge(api::HEARTBEAT, 200).throttle(&mut response);
         assert_eq!(response.throttle_time_ms, 0);
     }
 
@@ -291,57 +282,57 @@ mod tests {
     fn time_of_one_request_delays_the_next_one() {
         let (meter, connection) = limited(Kind::Request, 1.0);
         let ask = |key| {
-            let bill = client(&meter, &connection).bill(key, 1);
+            let charge = client(&meter, &connection).begin_charge(key, 1);
             let mut response = HeartbeatResponse::default();
-            bill.settle(&mut response);
+            charge.throttle(&mut response);
             // Two percent of the window.
-            bill.add_time(Duration::from_millis(200));
+            charge.add_time(Duration::from_millis(200));
             response.throttle_time_ms
         };
         assert_eq!([ask(api::HEARTBEAT), ask(api::HEARTBEAT)], [0, 1000], "at most one sample");
-        let bill = client(&meter, &connection).bill(api::FETCH, 1);
+        let charge = client(&meter, &connection).begin_charge(api::FETCH, 1);
         let mut refused = FetchReply::empty(0);
-        bill.settle(&mut refused);
+        charge.throttle(&mut refused);
         assert_eq!(refused.throttle_time_ms, 1000, "a request that fails early");
-        assert_eq!(bill.charge_fetch(1), (1000, true));
-        bill.exempt_follower();
-        assert_eq!(bill.charge_fetch(1), (0, false));
+        assert_eq!(charge.add_fetch(1), (1000, true));
+        charge.exempt_follower();
+        assert_eq!(charge.add_fetch(1), (0, false));
     }
 
     #[test]
     fn refused_fetch_costs_nothing() {
         let (meter, connection) = limited(Kind::Fetch, 10.0);
-        let bill = client(&meter, &connection).bill(api::FETCH, 1);
-        assert_eq!(bill.fetch_max_bytes(), 100);
-        assert_eq!(bill.charge_fetch(50), (0, false));
-        assert_eq!(bill.fetch_max_bytes(), 50, "the rest of the quota");
-        assert_eq!([bill.charge_fetch(90), bill.charge_fetch(90)], [(4_000, true); 2]);
-        assert_eq!(bill.charge_fetch(50), (0, false));
-        assert_eq!(bill.fetch_max_bytes(), 1);
+        let charge = client(&meter, &connection).begin_charge(api::FETCH, 1);
+        assert_eq!(charge.fetch_max_bytes(), 100);
+        assert_eq!(charge.add_fetch(50), (0, false));
+        assert_eq!(charge.fetch_max_bytes(), 50, "the rest of the quota");
+        assert_eq!([charge.add_fetch(90), charge.add_fetch(90)], [(4_000, true); 2]);
+        assert_eq!(charge.add_fetch(50), (0, false));
+        assert_eq!(charge.fetch_max_bytes(), 1);
     }
 
     #[test]
     fn consumer_gets_a_batch_larger_than_its_quota() {
         let (meter, connection) = limited(Kind::Fetch, 10.0);
-        let bill = client(&meter, &connection).bill(api::FETCH, 1);
+        let charge = client(&meter, &connection).begin_charge(api::FETCH, 1);
         // Another consumer shares the quota.
-        assert_eq!(bill.charge_fetch(50), (0, false));
-        assert_eq!(bill.charge_fetch(200), (15_000, false));
+        assert_eq!(charge.add_fetch(50), (0, false));
+        assert_eq!(charge.add_fetch(200), (15_000, false));
         assert_eq!(connection.paused_until(), Some(Stopped.ticks().plus(15_000)));
-        assert_eq!(bill.charge_fetch(200), (35_000, true));
+        assert_eq!(charge.add_fetch(200), (35_000, true));
     }
 
     #[test]
     fn longest_throttle_time_counts() {
         let (meter, connection) = limited(Kind::Produce, 10.0);
         let mut response = CreateTopicsResponse::default().with_throttle_time_ms(700);
-        let bill = client(&meter, &connection).bill(api::CREATE_TOPICS, 1);
+        let charge = client(&meter, &connection).begin_charge(api::CREATE_TOPICS, 1);
         let forwarded = meter.forwarded(&Principal::user("ann"), "c", api::CREATE_TOPICS);
-        forwarded.expect("there are quotas").settle(&mut response);
+        forwarded.expect("there are quotas").throttle(&mut response);
         assert_eq!(connection.paused_until(), None, "the connection belongs to a broker");
-        bill.settle(&mut response);
+        charge.throttle(&mut response);
         assert_eq!(response.throttle_time_ms, 700);
         assert_eq!(connection.paused_until(), Some(Stopped.ticks().plus(700)));
-        bill.settle(&mut SaslHandshakeResponse::default());
+        charge.throttle(&mut SaslHandshakeResponse::default());
     }
 }

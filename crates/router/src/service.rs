@@ -1,6 +1,7 @@
 //! Finds the handler of a request.
 //!
-//! Checks whether the client has authenticated, and the request's version. Anything invalid closes the connection.
+//! Checks whether the client has authenticated, and the request's version. Anything invalid closes the
+//! connection.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,9 +9,14 @@ use bytes::Bytes;
 use futures::FutureExt;
 use ottla_config::Endpoint;
 use ottla_metrics::{Metrics, SoftwareCounts};
-use ottla_net::{ConnectionInfo, Frame, FrameService, Outcome, blocking::aside};
+use ottla_net::{ConnectionInfo, Frame, FrameService, Outcome, Work};
 use ottla_protocol::{api, header};
-use ottla_security::{Principal, quotas::Quotas, sasl::Stage};
+use ottla_security::{
+    Principal,
+    acl::{Operation, Resource},
+    quotas::Quotas,
+    sasl::Stage,
+};
 use ottla_types::Clock;
 use tracing::{debug, error, warn};
 
@@ -22,9 +28,6 @@ use crate::{
     quotas::Meter,
     request_log::Logged,
 };
-
-/// Size in bytes from which a request leaves the worker thread, because it may name thousands of things.
-const LARGE_REQUEST: usize = 8 << 10;
 
 /// Reads request headers and calls the handlers.
 pub struct Router {
@@ -39,8 +42,8 @@ pub struct Router {
 }
 
 impl Router {
-    /// Creates a router for the APIs of a table. Without an authorizer, every client may do everything. `quotas` limit the clients of
-    /// its connections.
+    /// Creates a router for the APIs of a table. Without an authorizer, every client may do everything.
+    /// `quotas` limit the clients of its connections.
     #[must_use]
     pub fn new(
         mut table: Table,
@@ -65,7 +68,8 @@ impl Router {
         }
     }
 
-    /// Warns if clients cannot use the addresses in `advertised.listeners`, because these lead to the clients' own machines.
+    /// Warns if clients cannot use the addresses in `advertised.listeners`, because these lead to the
+    /// clients' own machines.
     #[must_use]
     pub fn advertising(mut self, advertised: &[Endpoint]) -> Self {
         self.loopback = LoopbackListeners::among(advertised);
@@ -92,6 +96,14 @@ impl Router {
                 Ok(restarts)
             }
         }
+    }
+
+    /// True if the client has the permission of a node.
+    fn is_node(&self, session: &Session) -> bool {
+        let (principal, host) = (session.principal.as_ref().unwrap_or(&self.anonymous), session.peer.ip());
+        self.authorizer.as_ref().is_none_or(|cell| {
+            cell.load().decide(principal, host, Operation::ClusterAction, Resource::CLUSTER).allowed
+        })
     }
 
     fn route(&self, session: &mut Session, mut frame: Bytes) -> Result<Outcome, String> {
@@ -126,18 +138,15 @@ impl Router {
             principal,
             client: session.client.clone(),
             authorizer: self.authorizer.as_ref().map(|cell| cell.load_full()),
-            bill: metered.map(|client| client.bill(key, frame_bytes)),
+            charge: metered.map(|client| client.begin_charge(key, frame_bytes)),
             now: arrived.into(),
         };
-        // Produce and Fetch are often large, and a change of threads would cost more than their work.
-        let is_large =
-            frame_bytes > LARGE_REQUEST && entry.has_quotas && ![api::PRODUCE, api::FETCH].contains(&key);
-        let reply = if is_large { aside(|| entry.serve(&ctx, frame)) } else { entry.serve(&ctx, frame) };
+        let reply = entry.serve(&ctx, frame);
         let reply = reply.map_err(|e| format!("{} version {version}: {e}", entry.served.name))?;
         let (name, handled) = (entry.served.name, self.clock.monotonic());
         let local = handled.saturating_sub(arrived);
-        if let Some(bill) = &ctx.bill {
-            bill.add_time(local);
+        if let Some(charge) = &ctx.charge {
+            charge.add_time(local);
         }
         let mut logged = Logged::new(&ctx, session, name);
         if !matches!(reply, Reply::Later { .. }) {
@@ -163,7 +172,8 @@ impl Router {
     }
 }
 
-/// Returns the frame, or `None` if the response could not be encoded. That is a bug in the handler, so it is logged.
+/// Returns the frame, or `None` if the response could not be encoded. That is a bug in the handler, so it is
+/// logged.
 fn sendable(encoded: Encoded, name: &str) -> Option<Frame> {
     encoded.inspect_err(|e| error!("The response to {name} could not be encoded: {e}")).ok()
 }
@@ -190,8 +200,20 @@ impl FrameService for Router {
         u64::try_from(left).ok().filter(|ms| *ms > 0).map(Duration::from_millis)
     }
 
-    fn blocks(&self, session: &Session) -> bool {
-        session.sasl.as_ref().is_some_and(|sasl| sasl.reads_files())
+    fn work(&self, session: &Session, frame: &Bytes) -> Work {
+        if session.sasl.as_ref().is_some_and(|sasl| sasl.reads_files()) {
+            return Work::Login;
+        }
+        // Frames of a login are small, and invalid ones are refused without a look at their bodies.
+        let head = header::peek(frame).ok().filter(|_| session.stage() == Stage::Requests);
+        let served =
+            |(key, version, _)| self.table.get(key).filter(|api| api.served.versions.contains(&version));
+        let Some(entry) = head.and_then(served) else { return Work::Quick };
+        match entry.work(frame) {
+            // Without an authorizer, every client counts as a node. But nodes never produce.
+            Work::Large if entry.served.key != api::PRODUCE && self.is_node(session) => Work::Cluster,
+            work => work,
+        }
     }
 
     fn call(&self, session: &mut Session, frame: Bytes) -> Outcome {

@@ -1,4 +1,5 @@
-//! The APIs of a broker's listeners, one line each. ApiVersions and `docs/API-SUPPORT.md` are derived from here.
+//! The APIs of a broker's listeners, one line each. ApiVersions and `docs/API-SUPPORT.md` are derived from
+//! here.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -10,7 +11,7 @@ use ottla_coordinator::{
 };
 use ottla_metadata::ImageCell;
 use ottla_metrics::{ApiMetrics, Metrics, RequestMetrics};
-use ottla_net::Frame;
+use ottla_net::{Frame, Work};
 use ottla_protocol::{
     DecodeError, EncodeError, Message, Request, api,
     messages::{CreateDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest},
@@ -20,17 +21,15 @@ use ottla_telemetry::Telemetry;
 use ottla_types::NodeId;
 
 use crate::{
-    Controllers, DeletedTopics, Handler, Loggers, Losses, Quorum, Reply, RequestContext,
+    Controllers, DeletedTopics, Handler, Loggers, Losses, Quorum, RawRequest, Reply, RequestContext,
     api::{self as apis, fetch::FetchOptions},
+    configs::own_config::{CheckFiles, OwnConfig},
     controller_request::OnController,
     controllers::Forwarded,
+    coordinators::producer_ids::ProducerIdBlocks,
     handler::{Erase, Erased, Inner},
-    support::{
-        own_config::{CheckFiles, OwnConfig},
-        producer_ids::ProducerIdBlocks,
-        tokens::{TokenRequest, TokensOnBroker, TokensOnController},
-        voters::Voters,
-    },
+    quorum::voters::Voters,
+    tokens::{TokenRequest, TokensOnBroker, TokensOnController},
 };
 
 /// The parts of a broker that handlers use.
@@ -124,6 +123,11 @@ impl Entry {
         Self { served, handler, metrics: Arc::default(), has_quotas }
     }
 
+    /// Returns the work that a request of a served version may cause.
+    pub(crate) fn work(&self, frame: &Bytes) -> Work {
+        self.handler.work(RawRequest(frame))
+    }
+
     /// Decodes a request's body and calls the handler.
     pub(crate) fn serve(
         &self,
@@ -190,8 +194,8 @@ pub fn table(services: &Services) -> Table {
     Table::of(lines, services)
 }
 
-/// True if the broker serves an API. Without a page for client metrics, clients find no API to push them. Kafka does the same
-/// without a metrics reporter for them.
+/// True if the broker serves an API. Without a page for client metrics, clients find no API to push them.
+/// Kafka does the same without a metrics reporter for them.
 fn is_on(services: &Services, key: i16) -> bool {
     services.telemetry.is_some() || !matches!(key, api::GET_TELEMETRY_SUBSCRIPTIONS | api::PUSH_TELEMETRY)
 }
@@ -366,7 +370,7 @@ fn lines() -> Vec<Line<Services>> {
         line(tokens::<RenewDelegationTokenRequest>),
         line(tokens::<ExpireDelegationTokenRequest>),
         line(|s| {
-            let secret = s.settings.text("delegation.token.secret.key");
+            let secret = s.config.tokens.secret_text();
             apis::describe_delegation_token::DescribeDelegationToken::new(s.image.clone(), secret)
         }),
         line(|s| forwarded(s, apis::unregister_controller::UnregisterController::new)),

@@ -85,6 +85,7 @@ impl Identity {
             max_response_bytes: 1 << 20,
             metrics: self.metrics.clone(),
             security: self.security.clone(),
+            ..PeerOptions::default()
         };
         // Answers are small and need no buffers.
         Connections::new(options, 0)

@@ -43,7 +43,8 @@ impl Encrypted {
         self.session.lock().ready()
     }
 
-    /// Lets the kernel report the socket when the next `missing` bytes of data, or many of them, have arrived.
+    /// Lets the kernel report the socket when the next `missing` bytes of data, or many of them, have
+    /// arrived.
     pub(super) fn expect(&self, stream: &TcpStream, missing: usize) -> io::Result<()> {
         // Encrypted data is longer, so the client sends at least this number of bytes.
         self.threshold.set(stream, missing.saturating_sub(self.session.lock().incomplete()))
@@ -99,11 +100,13 @@ impl Transport {
         let size = parts.iter().map(Part::len).sum::<usize>().min(BLOCK);
         let (mut block, mut filled) = (encrypted.pool.take(size), 0);
         let mut out = encrypted.pool.take(TlsSession::encrypted_max(size));
+        let mut slice = crate::blocking::TimeSlice::begin();
         for part in parts {
             if let Part::File { file, offset, len } = part {
                 crate::blocking::on_disk(|| read_ahead(file, *offset, *len));
             }
             while !part.is_empty() {
+                slice.yield_if_over().await;
                 if let Part::Bytes(bytes) = part
                     && filled == 0
                     && bytes.len() >= size

@@ -5,11 +5,12 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use tokio::{
     net::TcpStream,
-    sync::OwnedSemaphorePermit,
+    sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout},
 };
 
@@ -19,7 +20,9 @@ use super::{
     kernel::Support,
     threshold::Threshold,
 };
-use crate::{frame_reader::SLOW_AFTER, memory::Memory, tls::session::TlsSession};
+use crate::{
+    blocking::block_in_place_if, frame_reader::SLOW_AFTER, memory::Memory, tls::session::TlsSession,
+};
 
 /// Number of bytes of an unfinished message that need no share of the memory for handshakes. Usual chains of
 /// certificates are shorter, so an attack cannot keep their clients out.
@@ -31,12 +34,16 @@ type Held = Option<(OwnedSemaphorePermit, Instant)>;
 impl Transport {
     /// Performs the TLS handshake with a client. Returns the connection and the client's certificate.
     ///
+    /// A forged chain of certificates takes milliseconds. So with `turns`, each step takes a permit, and
+    /// leaves the worker.
+    ///
     /// # Errors
     /// The client left, sent no TLS, or could not agree with this node. It gets a message about the reason.
     pub(crate) async fn accept(
         stream: TcpStream,
         config: Arc<ServerConfig>,
         memory: &Memory,
+        turns: Option<&Semaphore>,
     ) -> io::Result<(Self, Option<Vec<u8>>)> {
         // Until the first bytes arrive, a silent client costs only its socket.
         // tokio takes a new socket for readable, so this looks for a byte.
@@ -53,7 +60,11 @@ impl Transport {
                     Err(_) => continue,
                 },
             }
-            let received = match receive(&stream, &mut session, &memory.pool, &mut []) {
+            let turn = OptionFuture::from(turns.map(Semaphore::acquire)).await;
+            let step =
+                block_in_place_if(turn.is_some(), || receive(&stream, &mut session, &memory.pool, &mut []));
+            drop(turn);
+            let received = match step {
                 Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
                     continue;
                 }

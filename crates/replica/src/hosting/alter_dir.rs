@@ -22,7 +22,7 @@ impl Hosting {
     /// Moves a replica to a log dir. See `ReplicaManager::alter_log_dir`.
     pub(crate) fn alter_log_dir(&mut self, name: &TopicPartition, path: &str) -> Result<(), ErrorCode> {
         let Parts { registry, dirs, moves, .. } = self.parts.clone();
-        if name.to_string().len() + FUTURE_SUFFIX > MAX_NAME {
+        if name.topic.len() > MAX_NAME || name.to_string().len() + FUTURE_SUFFIX > MAX_NAME {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }
         let to = dirs.at(Path::new(path))?;
@@ -59,7 +59,7 @@ impl Hosting {
         let config = log_config(&replica.settings(), name.partition);
         let created = to.storage.create_future(name, replica.topic_id, config);
         let log = to.check(created).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
-        tracing::info!("{name}: begins to move to log dir {path}");
+        tracing::debug!("{name}: begins to move to log dir {path}");
         moves.begin(&replica, FutureLog::new(Arc::clone(to), log));
         Ok(())
     }

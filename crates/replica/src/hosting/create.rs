@@ -24,7 +24,8 @@ impl Hosting {
     /// Creates a replica. `None` if its log is damaged or offline, or the disk fails.
     pub(super) fn create(
         &mut self,
-        (topic, traffic): (&Topic, &Arc<Traffic>),
+        topic: &Topic,
+        traffic: &Arc<Traffic>,
         number: i32,
         assigned: &Assigned,
         settings: &Arc<TopicConfig>,
@@ -63,8 +64,7 @@ impl Hosting {
         )
         .after_restart(self.first && !dir.storage.was_clean(), loss);
         let (settings, clock) = (Arc::clone(settings), Arc::clone(&registry.clock));
-        let topic = (topic.id, Arc::clone(traffic));
-        let replica = Replica::new(topic, dir, log, partition, settings, clock);
+        let replica = Replica::new(topic.id, Arc::clone(traffic), dir, log, partition, settings, clock);
         replica.store_aborted();
         if let Some(future) = future {
             moves.begin(&replica, future);
@@ -128,8 +128,8 @@ impl Hosting {
         }
     }
 
-    /// Chooses the log dir of a new log, and counts the log there. Call [`forget_choice`](Self::forget_choice) if
-    /// the log is not created.
+    /// Chooses the log dir of a new log, and counts the log there. Call
+    /// [`forget_choice`](Self::forget_choice) if the log is not created.
     pub(super) fn choose_dir(&mut self, name: &TopicPartition, assigned_dir: Uuid) -> Option<Arc<Dir>> {
         if self.unremoved.iter().any(|(replica, _)| replica.name == *name) {
             // With two logs of one name, no start succeeds.

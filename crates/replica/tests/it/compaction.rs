@@ -230,7 +230,7 @@ fn finds_next_record_when_offsets_are_gone() {
     let first = read_all(&replica)[0].0;
     assert!(first > 20);
     let query = OffsetQuery::At(5_000);
-    let found = manager.list_offset(&replica, query, Isolation::Uncommitted, -1).expect("finds");
+    let found = replica.list_offset(query, Isolation::Uncommitted, -1).expect("finds");
     assert_eq!(found.offset, first);
 }
 

@@ -7,7 +7,7 @@ use ottla_replica::{
     AppendOptions, FetchPosition, FollowerFetch, Isolation, Leadership, LongPoll, OffsetQuery, Origin,
     ReadAs, ReadRequest, Replica, Ticket,
 };
-use ottla_types::{ErrorCode, Offset};
+use ottla_types::{ErrorCode, Millis, Offset};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -229,6 +229,26 @@ fn syncs_in_the_background_when_a_log_has_rolled() {
 }
 
 #[test]
+fn writes_checkpoints_when_their_intervals_end() {
+    let node = Node::new();
+    let dir = node.open_dir();
+    let manager = node.start_on(dir.clone(), |options| {
+        let dirs = &mut Arc::make_mut(&mut options.config).dirs;
+        dirs.high_watermark_checkpoint_interval_ms = 100;
+        dirs.log_flush_offset_checkpoint_interval_ms = 200;
+    });
+    let replica = node.create(&manager, "a", 1);
+    manager.append(&replica, &batch(1), &ONE).expect("appended");
+    // The node's clock stays at 10,000 ms, so its own thread finds no work.
+    let written = [99, 100, 199, 200].map(|ms| {
+        manager.upkeep(Millis(10_000 + ms));
+        let text = std::fs::read_to_string(node.path().join("replication-offset-checkpoint"));
+        (text.is_ok_and(|text| text.contains("a 0 1")), dir.dirty().is_empty())
+    });
+    assert_eq!(written, [(false, false), (true, false), (true, false), (true, true)]);
+}
+
+#[test]
 fn syncs_when_a_reassignment_removes_the_other_copy() {
     let node = Node::new();
     let manager = node.start();
@@ -261,7 +281,7 @@ fn finds_offsets_by_position_and_timestamp() {
     let manager = node.start();
     let replica = node.create(&manager, "a", 1);
     let ask = |query| {
-        let found = manager.list_offset(&replica, query, Isolation::Uncommitted, -1).expect("answered");
+        let found = replica.list_offset(query, Isolation::Uncommitted, -1).expect("answered");
         (found.offset, found.timestamp, found.leader_epoch)
     };
     assert_eq!(ask(OffsetQuery::MaxTimestamp), (-1, -1, -1));
@@ -275,7 +295,7 @@ fn finds_offsets_by_position_and_timestamp() {
     assert_eq!(ask(OffsetQuery::At(1_500)), (2, 3_000, 0));
     assert_eq!(ask(OffsetQuery::At(9_000)), (-1, -1, -1));
     assert_eq!(ask(OffsetQuery::Tiered), (-1, -1, -1));
-    let epoch = |epoch| manager.list_offset(&replica, OffsetQuery::Latest, Isolation::Uncommitted, epoch);
+    let epoch = |epoch| replica.list_offset(OffsetQuery::Latest, Isolation::Uncommitted, epoch);
     assert_eq!(epoch(5), Err(ErrorCode::UNKNOWN_LEADER_EPOCH));
     assert_eq!(epoch(-5), Err(ErrorCode::FENCED_LEADER_EPOCH));
 }
@@ -473,20 +493,20 @@ fn refuses_appends_for_another_leader_epoch() {
     assert_eq!(append(0).expect("the current epoch").base_offset, 0);
     for epoch in [-1, 1] {
         assert_eq!(append(epoch).expect_err("another epoch").code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        assert_eq!(manager.settle(&replica, epoch).err(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        assert_eq!(replica.settle(epoch).err(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
     assert_eq!(replica.view().log_end, 1);
 }
 
-/// KIP-207: before a new leader knows its high watermark, its end offset could be lower than an earlier answer.
+/// KIP-207: before a new leader knows its high watermark, its end offset could be lower than an earlier
+/// answer.
 #[test]
 fn hides_end_offsets_until_high_watermark_is_known() {
     let node = Node::new();
     let manager = node.start();
     let replica = node.create_replicated(&manager, "a", &[1, 2]);
     manager.append(&replica, &support::batch_at(&[1_000, 2_000]), &ONE).expect("appended");
-    let ask =
-        |query, isolation| manager.list_offset(&replica, query, isolation, -1).map(|found| found.offset);
+    let ask = |query, isolation| replica.list_offset(query, isolation, -1).map(|found| found.offset);
     assert_eq!(ask(OffsetQuery::Latest, Isolation::Uncommitted), Ok(0), "the follower has no records yet");
     assert_eq!(ask(OffsetQuery::MaxTimestamp, Isolation::Uncommitted), Ok(-1));
     let id = replica.id().topic.0;
@@ -531,18 +551,18 @@ fn throttles_lagging_followers_above_the_rate() {
     let rate = usize::try_from(support::THROTTLED_RATE).expect("small");
     manager.sent_to_follower(&replica, 100 * rate);
     throttle("0:1,5:9");
-    assert!(!manager.holds_back(&replica, 3), "bytes from before the throttle do not count");
+    assert!(!manager.is_throttled(&replica, 3), "bytes from before the throttle do not count");
     manager.sent_to_follower(&replica, rate);
-    assert!(!manager.holds_back(&replica, 3), "not more than the rate");
+    assert!(!manager.is_throttled(&replica, 3), "not more than the rate");
     manager.sent_to_follower(&replica, rate);
-    assert!(manager.holds_back(&replica, 3));
-    assert!(!manager.holds_back(&replica, 2), "in sync");
+    assert!(manager.is_throttled(&replica, 3));
+    assert!(!manager.is_throttled(&replica, 2), "in sync");
     node.clock_to(12_000);
-    assert!(!manager.holds_back(&replica, 3), "the average is down to the rate");
+    assert!(!manager.is_throttled(&replica, 3), "the average is down to the rate");
     node.clock_to(11_000);
-    assert!(manager.holds_back(&replica, 3));
+    assert!(manager.is_throttled(&replica, 3));
     throttle("0:2");
-    assert!(!manager.holds_back(&replica, 3), "the replica of another broker is throttled");
+    assert!(!manager.is_throttled(&replica, 3), "the replica of another broker is throttled");
     throttle("*");
-    assert!(manager.holds_back(&replica, 3));
+    assert!(manager.is_throttled(&replica, 3));
 }

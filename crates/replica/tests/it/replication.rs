@@ -186,8 +186,8 @@ async fn new_leader_settles_when_followers_have_its_log() {
     let (_, _pending) = append(&cluster, 1, 0, 1, &ALL).expect("appended");
     cluster.until("broker 2 has it", || cluster.replica(2, 0).view().log_end == 2).await;
     cluster.lead(0, 2);
-    let (broker, replica) = (cluster.broker(2).expect("it runs"), cluster.replica(2, 0));
-    let ticket = broker.settle(&replica, replica.view().leader_epoch).expect("it leads");
+    let replica = cluster.replica(2, 0);
+    let ticket = replica.settle(replica.view().leader_epoch).expect("it leads");
     assert_eq!(ticket.ready(), None, "the record would be lost if broker 3 led next");
     cluster.cut(3, 2, false);
     assert_eq!(Ticket::wait_all(&[ticket], HANGS).await, [ErrorCode::NONE]);
@@ -221,7 +221,8 @@ async fn truncates_followers_after_an_unclean_election() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follows_new_leaders_of_many_partitions() {
     const PARTITIONS: i32 = 300;
-    // New partitions must interrupt long polls. Otherwise the acknowledgements of the new leaders would time out.
+    // New partitions must interrupt long polls. Otherwise the acknowledgements of the new leaders would time
+    // out.
     let cluster = Cluster::start_with(3, PARTITIONS, LONG_LAG_MS, LONG_POLL_MS);
     let append_all = |node, sequence| -> Vec<Ticket> {
         let one = |number| append(&cluster, node, number, sequence, &ALL).expect("appended").1;
@@ -276,8 +277,9 @@ async fn moves_partitions_when_number_of_fetchers_changes() {
     }
 }
 
-/// A producer writes with acks=all during lost, late and repeated responses, kills and elections. In the end, the log has
-/// every acknowledged record once and in order. With `deletes`, old records are deleted meanwhile.
+/// A producer writes with acks=all during lost, late and repeated responses, kills and elections. In the end,
+/// the log has every acknowledged record once and in order. With `deletes`, old records are deleted
+/// meanwhile.
 async fn chaos(seed: u32, deletes: bool) {
     let cluster = Cluster::start(3, 1, 500);
     if deletes {
@@ -363,7 +365,8 @@ fn delete(broker: &ReplicaManager, replica: &Replica, before: Offset) -> Result<
     broker.delete_records(&[(replica, before)]).remove(0)
 }
 
-/// Deletes some of the committed records at the leader, but not the last one, and then old segments everywhere.
+/// Deletes some of the committed records at the leader, but not the last one, and then old segments
+/// everywhere.
 fn delete_some(cluster: &Cluster) {
     let leader = cluster.partition(0).leader;
     if let Some(broker) = cluster.broker(leader) {

@@ -104,7 +104,7 @@ fn deletes_old_segments_and_later_their_files() {
     broker.append([10_000, 11_000, 12_000, 13_000]);
     assert_eq!((broker.check_at(20_000), broker.files()), (0, (4, 0)));
     assert_eq!((broker.check_at(21_001), broker.files()), (2, (2, 2)));
-    let earliest = broker.manager.list_offset(&broker.replica, OffsetQuery::Earliest, Isolation::Replica, -1);
+    let earliest = broker.replica.list_offset(OffsetQuery::Earliest, Isolation::Replica, -1);
     assert_eq!(earliest.expect("answered").offset, 2);
     assert_eq!(read(&broker.replica, 1).0, ErrorCode::OFFSET_OUT_OF_RANGE);
     assert_eq!(read(&broker.replica, 2), (ErrorCode::NONE, 2 * batch_at(&[0]).len()));

@@ -1,23 +1,23 @@
 //! AddOffsetsToTxn (25), versions 0–4: adds the offsets of a consumer group to a transaction (KIP-98).
 //!
-//! Adds the group's partition of `__consumer_offsets` to the transaction. Clients with `transaction.version` 2 do not send this
-//! request, because TxnOffsetCommit also adds the partition.
+//! Adds the group's partition of `__consumer_offsets` to the transaction. Clients with `transaction.version`
+//! 2 do not send this request, because TxnOffsetCommit also adds the partition.
 //!
 //! Versions: 2 may return PRODUCER_FENCED (KIP-588); 4 TRANSACTION_ABORTABLE.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_coordinator::{
-    Coordinators, OFFSETS_TOPIC, Outcome,
+    Coordinators, Outcome,
     transactions::{Answer, Command, Transactions},
 };
 use ottla_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_types::{ErrorCode, OFFSETS_TOPIC, TopicPartition};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::transactions::{error_for_client, producer},
+    coordinators::transactions::{error_for_client, producer},
 };
 
 pub(crate) struct AddOffsetsToTxn {
@@ -39,6 +39,7 @@ impl Handler for AddOffsetsToTxn {
     type Request = AddOffsetsToTxnRequest;
     type Response = AddOffsetsToTxnResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=4;
+    const IS_LINEAR: bool = true;
 
     fn authorize(
         &self,
@@ -82,7 +83,7 @@ fn response(version: i16, outcome: Outcome<Answer>) -> AddOffsetsToTxnResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::recorded;
+    use crate::testing::recorded;
 
     /// Responses of Kafka 4.4 to a fenced producer.
     const FENCED: [(i16, &str); 5] = [

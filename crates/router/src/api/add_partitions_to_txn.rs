@@ -1,12 +1,12 @@
 //! AddPartitionsToTxn (24), versions 0–5: adds partitions to transactions (KIP-98).
 //!
-//! Clients add a partition before they produce to it. With `transaction.version` 2, the partition's leader adds it instead. For
-//! older clients, the leader verifies that the client added it (KIP-890).
+//! Clients add a partition before they produce to it. With `transaction.version` 2, the partition's leader
+//! adds it instead. For older clients, the leader verifies that the client added it (KIP-890).
 //!
-//! Versions: 2 may return PRODUCER_FENCED (KIP-588); 4 is for brokers, with several transactions; 5 may return
-//! TRANSACTION_ABORTABLE.
+//! Versions: 2 may return PRODUCER_FENCED (KIP-588); 4 is for brokers, with several transactions; 5 may
+//! return TRANSACTION_ABORTABLE.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
 use ottla_coordinator::{
     Coordinators, Outcome, Pending,
@@ -21,16 +21,13 @@ use ottla_protocol::messages::{
     },
 };
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_types::{ErrorCode, TopicPartition, is_internal_topic};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    api::metadata::is_internal,
-    support::{
-        pending::all,
-        text::shared,
-        transactions::{error_for_client, producer},
-    },
+    coordinators::pending::all,
+    coordinators::transactions::{error_for_client, producer},
+    text::shared,
 };
 
 pub(crate) struct AddPartitionsToTxn {
@@ -71,7 +68,8 @@ impl AddPartitionsToTxn {
                 producer,
                 partitions,
                 client_version: if is_from_broker { 2 } else { 0 },
-                // Requests for other transactions share the broker's connection, and their answers come in order.
+                // Requests for other transactions share the broker's connection, and their responses come in
+                // order.
                 waits: !is_from_broker,
             }
         };
@@ -103,6 +101,7 @@ impl Handler for AddPartitionsToTxn {
     type Request = AddPartitionsToTxnRequest;
     type Response = AddPartitionsToTxnResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const IS_LINEAR: bool = true;
 
     fn authorize(
         &self,
@@ -120,7 +119,7 @@ impl Handler for AddPartitionsToTxn {
         if ctx.allows(Operation::Write, Resource::transactional_id(id)) {
             return Authorization::Pass;
         }
-        Authorization::refuse(refuse(ctx, request, |_| ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED))
+        Authorization::refuse(refuse(ctx, request, Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)))
     }
 
     fn handle(
@@ -146,42 +145,51 @@ impl Handler for AddPartitionsToTxn {
                     .with_topics(request.v3_and_below_topics),
             ]
         };
-        let submit = |one| self.submit(&image, one, is_for_brokers(version));
+        // Each change writes all partitions of its transaction, so a request gets one per transaction.
+        let mut seen = HashSet::new();
+        let submit = |one: &AddPartitionsToTxnTransaction| {
+            if !one.verify_only && !seen.insert(one.transactional_id.clone()) {
+                return Pending::Now(Err(ErrorCode::CONCURRENT_TRANSACTIONS));
+            }
+            self.submit(&image, one, is_for_brokers(version))
+        };
         all(transactions.iter().map(submit).collect())
             .map(move |outcomes| response(version, transactions, outcomes))
     }
 }
 
-/// Refuses a client's request if it has a topic that the client may not write. Clients never add internal topics, even without an
-/// authorizer: only coordinators write them.
+/// Refuses a client's request if it has a topic that the client may not write. Clients never add internal
+/// topics, even without an authorizer: only coordinators write them.
 fn refuse_topics(
     ctx: &RequestContext,
     image: &Image,
     request: &AddPartitionsToTxnRequest,
 ) -> Option<AddPartitionsToTxnResponse> {
-    let may_write = |name: &str| !is_internal(name) && ctx.allows(Operation::Write, Resource::topic(name));
-    let names = request.v3_and_below_topics.iter().map(|topic| topic.name.as_str());
-    let denied: Vec<&str> = names.filter(|name| !may_write(name)).collect();
-    if denied.is_empty() {
+    let may_write =
+        |name: &str| !is_internal_topic(name) && ctx.allows(Operation::Write, Resource::topic(name));
+    let topics = &request.v3_and_below_topics;
+    let denied: Vec<bool> = topics.iter().map(|topic| !may_write(topic.name.as_str())).collect();
+    if !denied.contains(&true) {
         return None;
     }
     // One error keeps all partitions from being added.
-    Some(refuse(ctx, request, |one| match image.partition(&one.topic, one.partition) {
-        _ if denied.contains(&&*one.topic) => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-        Some(_) => ErrorCode::OPERATION_NOT_ATTEMPTED,
-        None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-    }))
+    let errors = topics.iter().zip(denied).flat_map(|(topic, is_denied)| {
+        topic.partitions.iter().map(move |index| match image.partition(&topic.name, *index) {
+            _ if is_denied => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            Some(_) => ErrorCode::OPERATION_NOT_ATTEMPTED,
+            None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        })
+    });
+    Some(refuse(ctx, request, Ok(Answer::Partitions(errors.collect()))))
 }
 
-/// Returns the response with this error for each partition of a client's request.
+/// Returns the response to a client's request: an error for each partition, or one for all.
 fn refuse(
     ctx: &RequestContext,
     request: &AddPartitionsToTxnRequest,
-    error: impl Fn(&TopicPartition) -> ErrorCode,
+    errors: Outcome<Answer>,
 ) -> AddPartitionsToTxnResponse {
-    let topics = &request.v3_and_below_topics;
-    let errors = partitions(topics).iter().map(error).collect();
-    let results = results(topics, ctx.api_version, Ok(Answer::Partitions(errors)));
+    let results = results(&request.v3_and_below_topics, ctx.api_version, errors);
     AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results)
 }
 
@@ -235,7 +243,7 @@ mod tests {
     use ottla_protocol::messages::TopicName;
 
     use super::*;
-    use crate::support::{recorded, testing, text::wire};
+    use crate::{testing, testing::recorded, text::wire};
 
     /// Responses of Kafka 4.4 to a fenced producer.
     const FENCED: [(i16, &str); 6] = [

@@ -1,6 +1,7 @@
 //! AddRaftVoter (80), versions 0–1 (KIP-853).
 //!
-//! Turns an observer of the metadata quorum into a voter. Version 1 can ask for an answer before the change is committed.
+//! Turns an observer of the metadata quorum into a voter. Version 1 can ask for a response before the change
+//! is committed.
 
 use std::ops::RangeInclusive;
 
@@ -8,11 +9,11 @@ use ottla_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_raft::{Voter, VoterChange};
 use ottla_types::ApiError;
 
-use crate::support::{
-    text::message,
-    voters::{Voters, endpoint, error_for_client},
-};
 use crate::{Authorization, Handler, Reply, RequestContext, controller_request::ControllerRequest};
+use crate::{
+    quorum::voters::{Voters, endpoint, error_for_client},
+    text::message,
+};
 
 /// Serves the API on a controller.
 pub(crate) struct AddRaftVoter(pub(crate) Voters);
@@ -79,7 +80,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::support::testing::{FakeQuorum, ask, body};
+    use crate::testing::{FakeQuorum, ask, body};
 
     fn node() -> (AddRaftVoter, Arc<FakeQuorum>) {
         let quorum = FakeQuorum::new(true);

@@ -1,7 +1,7 @@
 //! AlterConfigs (33), versions 0–2 (KIP-133). Newer clients use IncrementalAlterConfigs.
 //!
-//! Replaces the whole configuration of a resource: keys that the request omits return to their defaults. Version 2 is
-//! flexible. As in Kafka, brokers check changes of broker resources before they forward them.
+//! Replaces the whole configuration of a resource: keys that the request omits return to their defaults.
+//! Version 2 is flexible. As in Kafka, brokers check changes of broker resources before they forward them.
 
 use std::ops::RangeInclusive;
 
@@ -15,13 +15,11 @@ use ottla_types::ApiError;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
+    access::denied::{check_broker_change, config_denial},
+    configs::own_config::{OwnConfig, OwnResources},
     controller_request::{CommandRequest, ControllerRequest, OnController},
     controllers::Forwarded,
-    support::{
-        denied::{check_broker_change, config_denial},
-        own_config::OwnConfig,
-        text::message,
-    },
+    text::message,
 };
 
 /// Serves the API on controllers.
@@ -47,14 +45,21 @@ where
     type Response = AlterConfigsResponse;
     const VERSIONS: RangeInclusive<i16> = AlterConfigsRequest::SUPPORTED;
 
+    /// The request may be forwarded, see `Forwarded`.
+    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
+        ottla_net::Work::Large
+    }
+
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         Authorization::InHandler
     }
 
     fn handle(&self, ctx: &RequestContext, mut request: AlterConfigsRequest) -> Reply<AlterConfigsResponse> {
-        let mut refused = Vec::new();
+        let named = request.resources.iter().map(|one| (one.resource_type, one.resource_name.as_str()));
+        let (own, mut refused) = (OwnResources::count(self.own.node_id, named), Vec::new());
         request.resources.retain(|resource| {
-            let allowed = check_broker_change(ctx, resource.resource_type);
+            let once = own.check_once(resource.resource_type, &resource.resource_name);
+            let allowed = once.and_then(|()| check_broker_change(ctx, resource.resource_type));
             let checked = allowed.and_then(|()| self.own.check_replacement(resource));
             refused.extend(checked.as_ref().err().map(|error| refuse(resource, error)));
             checked.is_ok()

@@ -1,6 +1,7 @@
 //! AlterPartitionReassignments (45), versions 0–1 (KIP-455, KIP-860).
 //!
-//! Moves partitions to other brokers, or cancels such moves. Version 1 can forbid a change of the replication factor.
+//! Moves partitions to other brokers, or cancels such moves. Version 1 can forbid a change of the replication
+//! factor.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -14,7 +15,7 @@ use ottla_types::ApiError;
 
 use crate::{
     controller_request::{CommandRequest, ControllerRequest, OnController, time_limit},
-    support::text::message,
+    text::message,
 };
 
 pub(crate) type AlterPartitionReassignments = OnController<AlterPartitionReassignmentsRequest>;

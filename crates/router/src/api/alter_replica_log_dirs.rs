@@ -1,11 +1,10 @@
 //! AlterReplicaLogDirs (34), versions 1–2 (KIP-113).
 //!
-//! Moves replicas of this broker to other log dirs. The response is sent when the moves have started. DescribeLogDirs shows
-//! their progress. If a request names a partition in two dirs, the last one counts.
+//! Moves replicas of this broker to other log dirs. The response is sent when the moves have started.
+//! DescribeLogDirs shows their progress. If a request names a partition in two dirs, the last one counts.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
-use ottla_net::blocking::aside;
 use ottla_protocol::{
     StrBytes,
     messages::{
@@ -58,7 +57,7 @@ impl Handler for AlterReplicaLogDirs {
 
     fn handle(
         &self,
-        _: &RequestContext,
+        ctx: &RequestContext,
         request: AlterReplicaLogDirsRequest,
     ) -> Reply<AlterReplicaLogDirsResponse> {
         let mut wanted: BTreeMap<StrBytes, BTreeMap<i32, StrBytes>> = BTreeMap::new();
@@ -71,11 +70,14 @@ impl Handler for AlterReplicaLogDirs {
         }
         // As in Kafka, the response omits topics without partitions.
         wanted.retain(|_, partitions| !partitions.is_empty());
-        // Each move creates a directory, which blocks.
-        let results = aside(|| {
-            self.replicas.probe_dirs();
-            wanted.into_iter().map(|(name, partitions)| self.alter(name, partitions)).collect()
-        });
+        self.replicas.probe_dirs();
+        let results: Vec<AlterReplicaLogDirTopicResult> =
+            wanted.into_iter().map(|(name, partitions)| self.alter(name, partitions)).collect();
+        let count =
+            results.iter().flat_map(|topic| &topic.partitions).filter(|one| one.error_code == 0).count();
+        if count > 0 {
+            tracing::info!("{} has chosen the log dirs of {count} replicas", ctx.principal);
+        }
         Reply::Now(AlterReplicaLogDirsResponse::default().with_results(results))
     }
 }
@@ -117,7 +119,7 @@ mod tests {
     use super::*;
     use crate::{
         api::describe_log_dirs::DescribeLogDirs,
-        support::testing::{Stopped, ask},
+        testing::{Stopped, ask},
     };
 
     struct Node {
@@ -126,8 +128,8 @@ mod tests {
     }
 
     impl Node {
-        /// Creates a broker with four dirs: `c` is cordoned and `d` is offline. Topic `t` has four partitions, and the last
-        /// one is on another broker.
+        /// Creates a broker with four dirs: `c` is cordoned and `d` is offline. Topic `t` has four
+        /// partitions, and the last one is on another broker.
         fn new() -> Self {
             let dirs = tempfile::tempdir().expect("a temporary directory");
             let clock: Arc<dyn Clock> = Arc::new(Stopped);

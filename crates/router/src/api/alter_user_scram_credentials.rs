@@ -13,7 +13,7 @@ use ottla_types::ApiError;
 
 use crate::{
     controller_request::{CommandRequest, ControllerRequest, OnController},
-    support::text::message,
+    text::message,
 };
 
 pub(crate) type AlterUserScramCredentials = OnController<AlterUserScramCredentialsRequest>;

@@ -1,10 +1,11 @@
 //! ApiVersions (18), versions 0–5.
 //!
-//! Lists the supported APIs, and the supported and finalized features. Clients may send the request before they authenticate.
-//! The router answers unknown versions with error 35 in version 0 (KIP-511); see [`unsupported`].
+//! Lists the supported APIs, and the supported and finalized features. Clients may send the request before
+//! they authenticate. The router answers unknown versions with error 35 in version 0 (KIP-511); see
+//! [`unsupported`].
 //!
-//! Versions: 3 adds the client's software and the features (KIP-584); 4 can have features with minimum level 0, which older
-//! versions omit; 5 checks the cluster and node that the client expects (KIP-1242).
+//! Versions: 3 adds the client's software and the features (KIP-584); 4 can have features with minimum level
+//! 0, which older versions omit; 5 checks the cluster and node that the client expects (KIP-1242).
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -139,7 +140,8 @@ fn may_say_zero(version: i16) -> bool {
     version >= 4
 }
 
-/// True if the name has only letters, digits, dots and dashes, and starts and ends with a letter or digit (KIP-511).
+/// True if the name has only letters, digits, dots and dashes, and starts and ends with a letter or digit
+/// (KIP-511).
 fn is_software_name(name: &str) -> bool {
     let ends = name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.ends_with(|c: char| c.is_ascii_alphanumeric());
@@ -167,7 +169,7 @@ mod tests {
             let request = ApiVersionsRequest::default()
                 .with_client_software_name("x".into())
                 .with_client_software_version("1".into());
-            let answer = crate::support::testing::ask(&node, 4, request).await;
+            let answer = crate::testing::ask(&node, 4, request).await;
             let listed = answer.finalized_features.iter();
             let listed: Vec<_> = listed.map(|one| (one.name.as_str(), one.max_version_level)).collect();
             assert_eq!(listed, finalized);

@@ -1,7 +1,7 @@
 //! BrokerHeartbeat (63), versions 0–2 (KIP-631, KIP-858).
 //!
-//! Keeps a broker's session alive. The request can also ask to unfence the broker, or start its controlled shutdown. Versions: 1
-//! adds failed log dirs; 2 adds cordoned log dirs, which get no new replicas.
+//! Keeps a broker's session alive. The request can also ask to unfence the broker, or start its controlled
+//! shutdown. Versions: 1 adds failed log dirs; 2 adds cordoned log dirs, which get no new replicas.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -13,7 +13,7 @@ use ottla_types::{ApiError, ErrorCode};
 use crate::{
     Authorization, BrokerConnections, Handler, Quorum, Reply, RequestContext,
     controller_request::{Channel, CommandRequest, ControllerRequest, submit},
-    support::log_once::LogOnce,
+    log_once::LogOnce,
 };
 
 pub(crate) struct BrokerHeartbeat {

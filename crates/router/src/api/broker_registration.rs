@@ -1,10 +1,12 @@
 //! BrokerRegistration (62), versions 0–4 (KIP-631, KIP-858, KIP-903).
 //!
-//! A broker registers when it starts, and gets a new broker epoch. Requests with an older epoch are refused, because they come
-//! from an earlier process. Versions: 2 adds log dirs; 3 and 4 add the broker epoch before the last clean shutdown.
+//! A broker registers when it starts, and gets a new broker epoch. Requests with an older epoch are refused,
+//! because they come from an earlier process. Versions: 2 adds log dirs; 3 and 4 add the broker epoch before
+//! the last clean shutdown.
 //!
-//! A broker may restart right after it was killed. The controller would refuse the new process until the session of the old
-//! process ends. To avoid that wait, the controller ends the old session if all of this holds:
+//! A broker may restart right after it was killed. The controller would refuse the new process until the
+//! session of the old process ends. To avoid that wait, the controller ends the old session if all of this
+//! holds:
 //! - The broker has the same log dirs. Only one process at a time can open them.
 //! - Its listeners have the same addresses.
 //! - The connection of the old process's last heartbeat is closed.
@@ -119,7 +121,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::support::testing::{FakeQuorum, context};
+    use crate::testing::{FakeQuorum, context};
 
     struct Connected(bool);
 

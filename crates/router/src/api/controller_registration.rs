@@ -11,7 +11,7 @@ use ottla_types::ApiError;
 
 use crate::{
     controller_request::{Channel, CommandRequest, ControllerRequest, OnController},
-    support::text::message,
+    text::message,
 };
 
 pub(crate) type ControllerRegistration = OnController<ControllerRegistrationRequest>;

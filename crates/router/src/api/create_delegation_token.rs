@@ -1,7 +1,7 @@
 //! CreateDelegationToken (38), versions 1–3 (KIP-48, KIP-373).
 //!
-//! Creates a token, with which others can authenticate as the client. Versions: 2 is flexible; 3 can create a token for another
-//! user.
+//! Creates a token, with which others can authenticate as the client. Versions: 2 is flexible; 3 can create a
+//! token for another user.
 
 use std::ops::RangeInclusive;
 
@@ -20,7 +20,7 @@ use ottla_types::{ApiError, ErrorCode};
 use crate::{
     RequestContext,
     controller_request::ControllerRequest,
-    support::tokens::{NO_TIME, TokenRequest},
+    tokens::{NO_TIME, TokenRequest},
 };
 
 impl ControllerRequest for CreateDelegationTokenRequest {

@@ -15,7 +15,7 @@ use ottla_types::{ApiError, ErrorCode};
 use crate::{
     Authorization, RequestContext,
     controller_request::{CommandRequest, ControllerRequest, OnController, time_limit},
-    support::text::message,
+    text::message,
 };
 
 pub(crate) type CreatePartitions = OnController<CreatePartitionsRequest>;

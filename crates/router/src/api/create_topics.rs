@@ -1,8 +1,8 @@
 //! CreateTopics (19), versions 2–7 (KIP-4, KIP-464, KIP-516, KIP-525).
 //!
-//! Versions: 4 accepts -1 for the default partition count and replication factor; 5 returns partitions, replication factor
-//! and all effective configurations; 6 may return THROTTLING_QUOTA_EXCEEDED (KIP-599); 7 returns the topic id. Encoding drops the
-//! fields that older versions lack.
+//! Versions: 4 accepts -1 for the default partition count and replication factor; 5 returns partitions,
+//! replication factor and all effective configurations; 6 may return THROTTLING_QUOTA_EXCEEDED (KIP-599); 7
+//! returns the topic id. Encoding drops the fields that older versions lack.
 
 use std::{collections::HashSet, ops::RangeInclusive, time::Duration};
 
@@ -17,7 +17,7 @@ use ottla_types::{ApiError, ErrorCode};
 use crate::{
     Authorization, RequestContext,
     controller_request::{Channel, CommandRequest, ControllerRequest, OnController, time_limit},
-    support::text::message,
+    text::message,
 };
 
 pub(crate) type CreateTopics = OnController<CreateTopicsRequest>;

@@ -13,8 +13,9 @@ use ottla_types::ApiError;
 
 use crate::{
     RequestContext,
+    access::denied::without_authorizer,
     controller_request::{CommandRequest, ControllerRequest, OnController},
-    support::{denied::without_authorizer, text::message},
+    text::message,
 };
 
 /// Serves the API on a controller.

@@ -15,10 +15,8 @@ use ottla_types::ErrorCode;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::{
-        groups::{DeleteGroup, ask_all},
-        text::shared,
-    },
+    coordinators::groups::{DeleteGroup, ask_all},
+    text::shared,
 };
 
 pub(crate) struct DeleteGroups {
@@ -75,7 +73,7 @@ fn response(groups: Vec<GroupId>, outcomes: Vec<Outcome<ErrorCode>>) -> DeleteGr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::{recorded, text::wire};
+    use crate::{testing::recorded, text::wire};
 
     /// Responses of Kafka 4.4 for a group that does not exist.
     const UNKNOWN_GROUP: [(i16, &str); 4] = [

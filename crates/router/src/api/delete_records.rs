@@ -1,14 +1,13 @@
 //! DeleteRecords (21), versions 0–2 (KIP-107).
 //!
-//! Moves the log start of partitions: to an offset, or with -1 to the high watermark. The response is sent when all replicas on
-//! active brokers have moved their log start. The response has the lowest of these offsets. Retention later
-//! deletes the segments before it.
+//! Moves the log start of partitions: to an offset, or with -1 to the high watermark. The response is sent
+//! when all replicas on active brokers have moved their log start. The response has the lowest of these
+//! offsets. Retention later deletes the segments before it.
 //!
 //! Versions: 2 is flexible.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
-use ottla_net::blocking::aside;
 use ottla_protocol::messages::{
     DeleteRecordsRequest, DeleteRecordsResponse, TopicName,
     delete_records_request::DeleteRecordsPartition,
@@ -16,12 +15,12 @@ use ottla_protocol::messages::{
 };
 use ottla_replica::{Replica, ReplicaManager, Ticket};
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, Offset};
+use ottla_types::{ErrorCode, Offset, is_internal_topic};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    api::metadata::is_internal,
-    support::topic_ref::{TopicRef, absent},
+    topics::topic_key::TopicKey,
+    topics::topic_ref::{TopicRef, absent},
 };
 
 /// Low watermark of a response with an error.
@@ -35,7 +34,7 @@ pub(crate) struct DeleteRecords {
 type Deleted = (Arc<Replica>, Offset);
 
 /// The result for one partition.
-type Outcome = (TopicName, i32, Result<Deleted, ErrorCode>);
+type Outcome = (TopicKey, i32, Result<Deleted, ErrorCode>);
 
 impl DeleteRecords {
     pub(crate) fn new(replicas: Arc<ReplicaManager>) -> Self {
@@ -44,7 +43,7 @@ impl DeleteRecords {
 
     /// Deletes records, and syncs the new log starts to the disk, which blocks. Returns a ticket for each
     /// successful deletion.
-    fn delete(&self, wanted: BTreeMap<(TopicName, i32), Offset>) -> (Vec<Outcome>, Vec<Ticket>) {
+    fn delete(&self, wanted: BTreeMap<(TopicKey, i32), Offset>) -> (Vec<Outcome>, Vec<Ticket>) {
         let found: Vec<_> = wanted.keys().map(|(topic, partition)| self.find(topic, *partition)).collect();
         let permitted = found.iter().zip(wanted.values());
         let deletions: Vec<(&Replica, Offset)> =
@@ -70,7 +69,7 @@ impl DeleteRecords {
         else {
             return Err(absent(known, partition));
         };
-        if is_internal(topic) {
+        if is_internal_topic(topic) {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }
         Ok(replica)
@@ -108,11 +107,12 @@ impl Handler for DeleteRecords {
         // If the request names a partition twice, the last offset counts.
         let mut wanted = BTreeMap::new();
         for topic in request.topics {
+            let name = TopicKey::from(topic.name);
             for partition in topic.partitions {
-                wanted.insert((topic.name.clone(), partition.partition_index), partition.offset);
+                wanted.insert((name.clone(), partition.partition_index), partition.offset);
             }
         }
-        let (done, tickets) = aside(|| self.delete(wanted));
+        let (done, tickets) = self.delete(wanted);
         if tickets.iter().all(|ticket| ticket.ready().is_some()) {
             let codes = tickets.iter().filter_map(Ticket::ready).collect();
             return Reply::Now(response(done, codes));
@@ -128,6 +128,7 @@ impl Handler for DeleteRecords {
 fn response(done: Vec<Outcome>, codes: Vec<ErrorCode>) -> DeleteRecordsResponse {
     let mut codes = codes.into_iter();
     let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
+    let mut last = None;
     for (name, partition, deleted) in done {
         let (code, low_watermark) = match deleted {
             Err(code) => (code, NO_LOW_WATERMARK),
@@ -141,13 +142,11 @@ fn response(done: Vec<Outcome>, codes: Vec<ErrorCode>) -> DeleteRecordsResponse 
             .with_partition_index(partition)
             .with_low_watermark(low_watermark)
             .with_error_code(code.0);
-        match topics.last_mut().filter(|topic| topic.name == name) {
-            Some(topic) => topic.partitions.push(result),
-            None => {
-                let topic = DeleteRecordsTopicResult::default().with_name(name);
-                topics.push(topic.with_partitions(vec![result]));
-            }
+        if last.as_ref() != Some(&name) {
+            topics.push(DeleteRecordsTopicResult::default().with_name(TopicName::clone(&name)));
+            last = Some(name);
         }
+        topics.last_mut().expect("the topic has an entry").partitions.push(result);
     }
     DeleteRecordsResponse::default().with_topics(topics)
 }

@@ -1,7 +1,7 @@
 //! DeleteTopics (20), versions 1–6 (KIP-4, KIP-516).
 //!
-//! Versions: 3 returns TOPIC_DELETION_DISABLED if `delete.topic.enable` is false, older ones INVALID_REQUEST; 5 may return
-//! THROTTLING_QUOTA_EXCEEDED (KIP-599); 6 names topics by name or id.
+//! Versions: 3 returns TOPIC_DELETION_DISABLED if `delete.topic.enable` is false, older ones INVALID_REQUEST;
+//! 5 may return THROTTLING_QUOTA_EXCEEDED (KIP-599); 6 names topics by name or id.
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
@@ -16,11 +16,9 @@ use uuid::Uuid;
 
 use crate::{
     Authorization, Handler, Quorum, Reply, RequestContext,
+    access::denied::denied,
     controller_request::{CommandRequest, ControllerRequest, OnController, time_limit},
-    support::{
-        denied::denied,
-        text::{message, wire},
-    },
+    text::{message, wire},
 };
 
 const UNKNOWN_NAME: &str = "This server does not host this topic-partition.";
@@ -54,7 +52,8 @@ impl Handler for DeleteTopics {
         }
         let image = self.image.load();
         if image.position.offset < 0 {
-            // After a start, a controller can be active before the handlers have the topics. The sender tries again.
+            // After a start, a controller can be active before the handlers have the topics. The sender tries
+            // again.
             return Authorization::refuse(request.refuse(ctx.api_version, &ErrorCode::NOT_CONTROLLER.into()));
         }
         let mut refused = Vec::new();
@@ -102,8 +101,8 @@ impl Handler for DeleteTopics {
     }
 }
 
-/// Returns an error if the client may not delete the topic. The controller never gets such a topic, even if it does not exist:
-/// the controller's state is newer than this image, and may have the topic already.
+/// Returns an error if the client may not delete the topic. The controller never gets such a topic, even if
+/// it does not exist: the controller's state is newer than this image, and may have the topic already.
 fn denial(ctx: &RequestContext, image: &Image, name: &str) -> Option<ApiError> {
     if ctx.allows(Operation::Delete, Resource::topic(name)) {
         return None;
@@ -167,13 +166,13 @@ mod tests {
     use super::*;
     use crate::{
         handler::serve,
-        support::testing::{FakeQuorum, allowing, answer, context},
+        testing::{FakeQuorum, allowing, answer, context},
     };
 
     const SECRET: Uuid = Uuid::from_u128(7);
 
-    /// Asks for the deletion of a topic by name and by id. Returns the errors, and the number of topics that the
-    /// controller gets.
+    /// Asks for the deletion of a topic by name and by id. Returns the errors, and the number of topics that
+    /// the controller gets.
     async fn delete(
         image: &Image,
         operation: Operation,

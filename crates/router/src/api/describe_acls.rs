@@ -1,7 +1,7 @@
 //! DescribeAcls (29), versions 1–3 (KIP-140, KIP-290, KIP-373): lists the ACLs that a filter accepts.
 //!
-//! Every node answers from its own metadata. Without an authorizer, the error is SECURITY_DISABLED. Version 3 adds the resource
-//! type of users.
+//! Every node answers from its own metadata. Without an authorizer, the error is SECURITY_DISABLED. Version 3
+//! adds the resource type of users.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -13,10 +13,7 @@ use ottla_protocol::messages::{
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
-use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    support::{denied::denied, text::message},
-};
+use crate::{Authorization, Handler, Reply, RequestContext, access::denied::denied, text::message};
 
 pub(crate) struct DescribeAcls {
     image: Arc<ImageCell>,
@@ -68,7 +65,7 @@ impl Handler for DescribeAcls {
         let resources = by_pattern.into_iter().map(|((kind, name, pattern), acls)| {
             DescribeAclsResource::default()
                 .with_resource_type(kind)
-                .with_resource_name(crate::support::text::wire(name))
+                .with_resource_name(crate::text::wire(name))
                 .with_pattern_type(pattern)
                 .with_acls(acls)
         });

@@ -1,7 +1,7 @@
 //! DescribeClientQuotas (48), versions 0–1 (KIP-546, KIP-612).
 //!
-//! Lists the quotas whose entity has the requested parts: a user, a client id or an address, each by name, as the default, or any.
-//! With `strict`, the entity has no other parts. Version 1 is flexible.
+//! Lists the quotas whose entity has the requested parts: a user, a client id or an address, each by name, as
+//! the default, or any. With `strict`, the entity has no other parts. Version 1 is flexible.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -16,10 +16,8 @@ use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::{
-        denied::denied,
-        text::{message, wire},
-    },
+    access::denied::denied,
+    text::{message, wire},
 };
 
 pub(crate) struct DescribeClientQuotas {
@@ -160,7 +158,7 @@ mod tests {
     use ottla_protocol::persisted::metadata::{ClientQuotaRecord, client_quota_record};
 
     use super::*;
-    use crate::support::testing::ask;
+    use crate::testing::ask;
 
     type Entity = &'static [(&'static str, Option<&'static str>)];
 

@@ -1,6 +1,7 @@
 //! DescribeConfigs (32), versions 1–4 (KIP-133, KIP-226, KIP-569).
 //!
-//! Versions: 3 adds the type and the documentation; 4 is flexible. Encoding drops the fields that older versions lack.
+//! Versions: 3 adds the type and the documentation; 4 is flexible. Encoding drops the fields that older
+//! versions lack.
 
 use std::{
     collections::{HashMap, HashSet, hash_map::Entry},
@@ -13,7 +14,7 @@ use ottla_config::{
     describe_client_metrics, describe_group, describe_topic,
 };
 use ottla_controller::check_topic_name;
-use ottla_metadata::{ConfigResource, Image, ImageCell, ResourceType};
+use ottla_metadata::{ConfigResource, ConfigValues, Image, ImageCell, ResourceType};
 use ottla_protocol::{
     StrBytes,
     messages::{
@@ -29,11 +30,9 @@ use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::{
-        denied::config_denial,
-        loggers::Loggers,
-        text::{MALFORMED, message},
-    },
+    access::denied::config_denial,
+    configs::loggers::Loggers,
+    text::{MALFORMED, message},
 };
 
 /// Types of resources with configurations.
@@ -44,6 +43,9 @@ const DESCRIBED: [ResourceType; 5] = [
     ResourceType::CLIENT_METRICS,
     ResourceType::GROUP,
 ];
+
+/// The parts of a resource that decide its entries: the type, whether the name is empty, and its own values.
+type Described<'a> = (ResourceType, bool, &'a ConfigValues);
 
 pub(crate) struct DescribeConfigs {
     image: Arc<ImageCell>,
@@ -63,14 +65,10 @@ impl DescribeConfigs {
         Self { image, started_with, node_id, loggers }
     }
 
-    fn entries(
-        &self,
-        image: &Image,
-        layers: &Layers,
-        (kind, name): (ResourceType, &str),
-    ) -> Result<Vec<ConfigEntry>, ApiError> {
+    /// Checks that this node can describe a resource.
+    fn check(&self, image: &Image, kind: ResourceType, name: &str) -> Result<(), ApiError> {
         let invalid = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
-        let own = || image.configs.get(&ConfigResource { kind, name: name.into() });
+        let own = self.node_id;
         match kind {
             ResourceType::TOPIC => {
                 let bad = |message| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message);
@@ -78,36 +76,43 @@ impl DescribeConfigs {
                 if image.topic(name).is_none() {
                     return Err(ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ""));
                 }
-                Ok(describe_topic(own(), layers))
+                Ok(())
             }
-            ResourceType::BROKER if name.is_empty() => Ok(describe_broker_default(layers)),
-            ResourceType::BROKER => match name.parse::<NodeId>() {
-                Ok(id) if id == self.node_id => Ok(describe_broker(layers)),
-                Ok(_) => {
-                    let own = self.node_id;
-                    invalid(format!(
-                        "Unexpected broker id, expected {own} or empty string, but received {name}"
-                    ))
-                }
-                Err(_) => invalid(format!("Broker id must be an integer, but it is: {name}")),
-            },
-            ResourceType::BROKER_LOGGER => match name.parse::<NodeId>() {
-                _ if name.is_empty() => invalid("Broker id must not be empty".into()),
-                // `handle` adds the levels, which are no configuration entries.
-                Ok(id) if id == self.node_id => Ok(Vec::new()),
-                Ok(_) => {
-                    invalid(format!("Unexpected broker id, expected {} but received {name}", self.node_id))
-                }
+            ResourceType::BROKER if name.is_empty() => Ok(()),
+            ResourceType::BROKER_LOGGER if name.is_empty() => invalid("Broker id must not be empty".into()),
+            ResourceType::BROKER | ResourceType::BROKER_LOGGER => match name.parse::<NodeId>() {
+                Ok(id) if id == own => Ok(()),
+                Ok(_) if kind == ResourceType::BROKER => invalid(format!(
+                    "Unexpected broker id, expected {own} or empty string, but received {name}"
+                )),
+                Ok(_) => invalid(format!("Unexpected broker id, expected {own} but received {name}")),
                 Err(_) => invalid(format!("Broker id must be an integer, but it is: {name}")),
             },
             ResourceType::CLIENT_METRICS if name.is_empty() => {
                 invalid("Client metrics subscription name must not be empty".into())
             }
-            ResourceType::CLIENT_METRICS => Ok(describe_client_metrics(own())),
             ResourceType::GROUP if name.is_empty() => invalid("Group name must not be empty".into()),
-            ResourceType::GROUP => Ok(describe_group(own(), layers)),
+            ResourceType::CLIENT_METRICS | ResourceType::GROUP => Ok(()),
             ResourceType(_) => invalid(MALFORMED.into()),
         }
+    }
+
+    /// Returns all entries of a valid resource.
+    fn entries(
+        &self,
+        (kind, is_default, own): Described<'_>,
+        layers: &Layers,
+        request: &DescribeConfigsRequest,
+    ) -> Vec<DescribeConfigsResourceResult> {
+        let entries = match kind {
+            ResourceType::TOPIC => describe_topic(own, layers),
+            ResourceType::GROUP => describe_group(own, layers),
+            ResourceType::CLIENT_METRICS => describe_client_metrics(own),
+            ResourceType::BROKER_LOGGER => return self.loggers.describe(),
+            _ if is_default => describe_broker_default(layers),
+            _ => describe_broker(layers),
+        };
+        entries.into_iter().map(|entry| result(entry, request)).collect()
     }
 }
 
@@ -149,30 +154,29 @@ impl Handler for DescribeConfigs {
         // As in Kafka, an unknown type fails the whole request.
         let mut kinds = resources.iter().map(|resource| ResourceType(resource.resource_type));
         let unknown = kinds.find(|kind| !DESCRIBED.contains(kind));
+        // Most resources have the same values, and then share the texts of their entries.
+        let mut described: HashMap<Described<'_>, Vec<DescribeConfigsResourceResult>> = HashMap::new();
         let results = resources.iter().map(|resource| {
             let result = DescribeConfigsResult::default()
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name.clone())
                 .with_error_message(Some(StrBytes::default()));
             let kind = unknown.unwrap_or(ResourceType(resource.resource_type));
-            match self.entries(&image, &layers, (kind, &resource.resource_name)) {
-                Ok(_) if kind == ResourceType::BROKER_LOGGER => {
-                    let levels = self.loggers.describe().into_iter();
-                    result.with_configs(levels.filter(|level| is_wanted(resource, &level.name)).collect())
-                }
-                Ok(entries) => result.with_configs(shown(entries, resource, &request)),
-                Err(error) => {
-                    let message = error.message.map(|message| StrBytes::from_string(message.into_owned()));
-                    result.with_error_code(error.code.0).with_error_message(message)
-                }
+            let name = resource.resource_name.as_str();
+            if let Err(error) = self.check(&image, kind, name) {
+                return result.with_error_code(error.code.0).with_error_message(message(&error));
             }
+            let own: &ConfigValues = configs.get(&ConfigResource { kind, name: name.into() });
+            let key = (kind, name.is_empty(), own);
+            let entries = described.entry(key).or_insert_with(|| self.entries(key, &layers, &request));
+            result.with_configs(shown(entries, resource))
         });
         Reply::Now(DescribeConfigsResponse::default().with_results(results.collect()))
     }
 }
 
-/// Merges duplicate resources, so that a small request cannot cause a huge response. The name of a broker has several
-/// spellings (`1`, `01`).
+/// Merges duplicate resources, so that a small request cannot cause a huge response. The name of a broker has
+/// several spellings (`1`, `01`).
 fn each_once(asked: &[DescribeConfigsResource]) -> Vec<DescribeConfigsResource> {
     let mut places = HashMap::with_capacity(asked.len());
     let mut kept: Vec<DescribeConfigsResource> = Vec::with_capacity(asked.len());
@@ -199,21 +203,16 @@ fn each_once(asked: &[DescribeConfigsResource]) -> Vec<DescribeConfigsResource> 
     kept
 }
 
-/// True if the request names this key, or no keys at all.
-fn is_wanted(resource: &DescribeConfigsResource, name: &str) -> bool {
-    let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
-    keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == name))
-}
-
 /// Returns the requested entries. Returns all entries if the request names no keys.
 fn shown(
-    entries: Vec<ConfigEntry>,
+    entries: &[DescribeConfigsResourceResult],
     resource: &DescribeConfigsResource,
-    request: &DescribeConfigsRequest,
 ) -> Vec<DescribeConfigsResourceResult> {
     let keys: HashSet<&str> = resource.configuration_keys.iter().flatten().map(StrBytes::as_str).collect();
-    let wanted = |entry: &ConfigEntry| keys.is_empty() || keys.contains(entry.name.as_str());
-    entries.into_iter().filter(wanted).map(|entry| result(entry, request)).collect()
+    if keys.is_empty() {
+        return entries.to_vec();
+    }
+    entries.iter().filter(|entry| keys.contains(entry.name.as_str())).cloned().collect()
 }
 
 fn result(entry: ConfigEntry, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
@@ -248,7 +247,9 @@ mod tests {
         let request =
             DescribeConfigsRequest::default().with_include_synonyms(true).with_include_documentation(true);
         let resource = DescribeConfigsResource::default().with_configuration_keys(None);
-        let configs = shown(describe_topic(&Default::default(), &layers), &resource, &request);
+        let entries = describe_topic(&Default::default(), &layers).into_iter();
+        let entries: Vec<_> = entries.map(|entry| result(entry, &request)).collect();
+        let configs = shown(&entries, &resource);
         assert_eq!(configs.len(), 37);
         let response = DescribeConfigsResponse::default()
             .with_results(vec![DescribeConfigsResult::default().with_configs(configs)]);

@@ -1,7 +1,7 @@
 //! DescribeDelegationToken (41), versions 1–3 (KIP-48, KIP-373).
 //!
-//! Lists delegation tokens with their HMACs, with which others can authenticate. Versions: 2 is flexible; 3 names the client that
-//! requested a token.
+//! Lists delegation tokens with their HMACs, with which others can authenticate. Versions: 2 is flexible; 3
+//! names the client that requested a token.
 
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
@@ -21,7 +21,7 @@ use ottla_security::{
 };
 use ottla_types::ErrorCode;
 
-use crate::{Authorization, Handler, Reply, RequestContext, support::tokens::may_use_tokens};
+use crate::{Authorization, Handler, Reply, RequestContext, tokens::may_use_tokens};
 
 pub(crate) struct DescribeDelegationToken {
     image: Arc<ImageCell>,
@@ -114,9 +114,10 @@ mod tests {
     use ottla_security::Principal;
 
     use super::*;
-    use crate::support::testing::{answer, context, only};
+    use crate::testing::{answer, context, only};
 
-    /// Compares each principal once. If it were compared with each owner, this test would take several minutes.
+    /// Compares each principal once. If it were compared with each owner, this test would take several
+    /// minutes.
     #[tokio::test]
     async fn answers_requests_with_many_owners() {
         let mut image = Image::new();

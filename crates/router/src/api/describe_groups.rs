@@ -1,7 +1,7 @@
 //! DescribeGroups (15), versions 0–6.
 //!
-//! Versions: 3 adds authorized operations (KIP-430); 4 adds instance ids; 6 returns an error for a group that does not exist
-//! (KIP-1043). Older versions describe it as a dead group.
+//! Versions: 3 adds authorized operations (KIP-430); 4 adds instance ids; 6 returns an error for a group that
+//! does not exist (KIP-1043). Older versions describe it as a dead group.
 
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
@@ -19,10 +19,8 @@ use ottla_types::ErrorCode;
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     access::OMITTED,
-    support::{
-        groups::{DescribeGroup, ask_all},
-        text::{shared, wire, wire_option},
-    },
+    coordinators::groups::{DescribeGroup, ask_all},
+    text::{shared, wire, wire_option},
 };
 
 pub(crate) struct DescribeGroups {
@@ -59,7 +57,7 @@ impl Handler for DescribeGroups {
     fn handle(&self, ctx: &RequestContext, request: DescribeGroupsRequest) -> Reply<DescribeGroupsResponse> {
         let version = ctx.api_version;
         let (ctx, is_asked) = (ctx.clone(), request.include_authorized_operations);
-        // Describe each group once, so that a small request cannot cause a huge answer.
+        // Describe each group once, so that a small request cannot cause a huge response.
         let mut seen = HashSet::with_capacity(request.groups.len());
         let groups: Vec<GroupId> =
             request.groups.iter().filter(|id| seen.insert(id.as_str())).cloned().collect();
@@ -119,7 +117,7 @@ mod tests {
     use ottla_protocol::StrBytes;
 
     use super::*;
-    use crate::support::{recorded, testing};
+    use crate::{testing, testing::recorded};
 
     /// Responses of Kafka 4.4 for two groups that do not exist. One has an empty name.
     const UNKNOWN_GROUPS: [(i16, &str); 7] = [

@@ -18,8 +18,8 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    support::{denied::denied, text::message, topic_ref::absent},
+    Authorization, Handler, Reply, RequestContext, access::denied::denied, text::message,
+    topics::topic_ref::absent,
 };
 
 pub(crate) struct DescribeProducers {

@@ -1,13 +1,14 @@
 //! DescribeQuorum (55), versions 0–2 (KIP-595, KIP-836, KIP-853).
 //!
-//! Describes the voters and observers of the metadata log, and how far each has fetched. Brokers forward the request to the
-//! active controller. On a controller's listener, other controllers return NOT_LEADER_OR_FOLLOWER.
+//! Describes the voters and observers of the metadata log, and how far each has fetched. Brokers forward the
+//! request to the active controller. On a controller's listener, other controllers return
+//! NOT_LEADER_OR_FOLLOWER.
 //!
 //! The returned high watermark is above every change that the controller has confirmed. To wait for such a
 //! change, other nodes request the high watermark and wait until their own metadata has reached it.
 //!
-//! Versions: 1 adds the times of the last fetch and of the last caught-up fetch; 2 adds directory ids, error messages and the
-//! listeners of the voters.
+//! Versions: 1 adds the times of the last fetch and of the last caught-up fetch; 2 adds directory ids, error
+//! messages and the listeners of the voters.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -21,16 +22,15 @@ use ottla_protocol::{
 };
 use ottla_raft::{QuorumView, ReplicaView};
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode, NO_LEADER};
+use ottla_types::{ApiError, ErrorCode, METADATA_TOPIC, NO_LEADER};
 use uuid::Uuid;
 
 use crate::{
     Authorization, Handler, Quorum, Reply, RequestContext,
     controller_request::ControllerRequest,
-    support::text::{message, wire},
+    text::{message, wire},
 };
 
-const METADATA_TOPIC: &str = "__cluster_metadata";
 const NOT_LEADER: &str = "For requests intended only for the leader, this error indicates that the broker is not the \
                           current leader. For requests intended for any replica, this error indicates that the broker \
                           is not a replica of the topic partition.";
@@ -47,8 +47,8 @@ impl DescribeQuorum {
         Self { quorum, image }
     }
 
-    /// Returns the quorum's view. The view can be slightly older than the last answered change, but the image never is. So the
-    /// high watermark comes from the newer of the two.
+    /// Returns the quorum's view. The view can be slightly older than the last answered change, but the image
+    /// never is. So the high watermark comes from the newer of the two.
     fn view(&self) -> QuorumView {
         let mut view = self.quorum.view();
         view.high_watermark = view.high_watermark.max(self.image.load().position.offset + 1);
@@ -104,7 +104,8 @@ impl Handler for DescribeQuorum {
         ctx: &RequestContext,
         request: &mut DescribeQuorumRequest,
     ) -> Authorization<DescribeQuorumResponse> {
-        // Brokers wait with this request until they have a change. They may fetch the whole metadata log anyway.
+        // Brokers wait with this request until they have a change. They may fetch the whole metadata log
+        // anyway.
         match ctx.would_allow(Operation::ClusterAction, Resource::CLUSTER) {
             true => Authorization::Pass,
             false => request.authorize(ctx),
@@ -190,7 +191,7 @@ mod tests {
     use ottla_types::Millis;
 
     use super::*;
-    use crate::support::testing::{FakeQuorum, ask, body, image};
+    use crate::testing::{FakeQuorum, ask, body, image};
 
     fn request(topic: &'static str) -> DescribeQuorumRequest {
         let topic = RequestTopic::default()

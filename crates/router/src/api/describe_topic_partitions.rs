@@ -1,10 +1,10 @@
 //! DescribeTopicPartitions (75), version 0 (KIP-966).
 //!
-//! The answer has topics in the order of their names and at most `response_partition_limit` partitions. `next_cursor`
-//! names the topic and the partition at which the client's next request continues.
+//! The response has topics in the order of their names and at most `response_partition_limit` partitions.
+//! `next_cursor` names the topic and the partition at which the client's next request continues.
 //!
-//! The error is INVALID_REQUEST if the cursor's partition is negative, or if the request names topics but not the
-//! cursor's topic.
+//! The error is INVALID_REQUEST if the cursor's partition is negative, or if the request names topics but not
+//! the cursor's topic.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -19,7 +19,7 @@ use ottla_protocol::{
     },
 };
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, is_internal_topic};
 
 use super::metadata;
 use crate::{Authorization, Handler, Reply, RequestContext};
@@ -144,7 +144,7 @@ fn describe(
     DescribeTopicPartitionsResponseTopic::default()
         .with_name(Some(topic_name(&topic.name)))
         .with_topic_id(topic.id.0)
-        .with_is_internal(metadata::is_internal(&topic.name))
+        .with_is_internal(is_internal_topic(&topic.name))
         .with_topic_authorized_operations(ctx.authorized_operations(Resource::topic(&topic.name)))
         .with_partitions(
             shown.map(|(index, partition)| describe_partition(image, ctx, index, partition)).collect(),

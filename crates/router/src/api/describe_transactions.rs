@@ -15,10 +15,8 @@ use ottla_types::{ErrorCode, TopicPartition};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::{
-        pending::all,
-        text::{shared, wire},
-    },
+    coordinators::pending::all,
+    text::{shared, wire},
 };
 
 pub(crate) struct DescribeTransactions {
@@ -106,7 +104,7 @@ fn described(transaction: &Transaction) -> TransactionState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::recorded;
+    use crate::testing::recorded;
 
     #[test]
     fn answers_for_unknown_ids_as_kafka_does() {

@@ -1,7 +1,7 @@
 //! ElectLeaders (43), versions 0–2 (KIP-183, KIP-460).
 //!
-//! Elects leaders of the named partitions, or of all: the preferred replicas, or any live replicas (unclean election). Version
-//! 1 adds unclean elections, and an error for the whole response.
+//! Elects leaders of the named partitions, or of all: the preferred replicas, or any live replicas (unclean
+//! election). Version 1 adds unclean elections, and an error for the whole response.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -14,7 +14,7 @@ use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
     controller_request::{CommandRequest, ControllerRequest, OnController, time_limit},
-    support::text::message,
+    text::message,
 };
 
 pub(crate) type ElectLeaders = OnController<ElectLeadersRequest>;
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use crate::{
         Handler,
-        support::testing::{FakeQuorum, ask, body},
+        testing::{FakeQuorum, ask, body},
     };
 
     #[tokio::test]

@@ -1,6 +1,7 @@
 //! EndTxn (26), versions 0–5: commits or aborts a transaction (KIP-98).
 //!
-//! Versions: 2 may return PRODUCER_FENCED (KIP-588); 5 returns the producer's id and epoch for the next transaction (KIP-890).
+//! Versions: 2 may return PRODUCER_FENCED (KIP-588); 5 returns the producer's id and epoch for the next
+//! transaction (KIP-890).
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -14,7 +15,7 @@ use ottla_types::ErrorCode;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::transactions::{error_for_client, producer},
+    coordinators::transactions::{error_for_client, producer},
 };
 
 pub(crate) struct EndTxn {
@@ -40,6 +41,7 @@ impl Handler for EndTxn {
     type Request = EndTxnRequest;
     type Response = EndTxnResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const IS_LINEAR: bool = true;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut EndTxnRequest) -> Authorization<EndTxnResponse> {
         if ctx.allows(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
@@ -76,7 +78,7 @@ fn response(version: i16, outcome: Outcome<Answer>) -> EndTxnResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::recorded;
+    use crate::testing::recorded;
 
     /// Responses of Kafka 4.4 to a fenced producer.
     const FENCED: [(i16, &str); 6] = [

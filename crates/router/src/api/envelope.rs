@@ -1,8 +1,9 @@
 //! Envelope (58), version 0 (KIP-590).
 //!
-//! A broker forwards the request of a client to the active controller, with the client's principal and address. The controller
-//! handles the inner request as if the client had sent it directly. Only requests that Kafka forwards are allowed. If the inner
-//! response contains NOT_CONTROLLER, the whole response has that error, and the broker looks for the active controller.
+//! A broker forwards the request of a client to the active controller, with the client's principal and
+//! address. The controller handles the inner request as if the client had sent it directly. Only requests
+//! that Kafka forwards are allowed. If the inner response contains NOT_CONTROLLER, the whole response has
+//! that error, and the broker looks for the active controller.
 
 use std::{net::IpAddr, ops::RangeInclusive, sync::Arc};
 
@@ -83,7 +84,7 @@ impl Envelope {
         }
         let client_id = head.client_id.as_deref().unwrap_or_default();
         let begin = || self.meter.forwarded(&principal, client_id, head.key);
-        let bill = entry.has_quotas.then(begin).flatten();
+        let charge = entry.has_quotas.then(begin).flatten();
         let inner = RequestContext {
             api_key: head.key,
             api_version: head.version,
@@ -92,7 +93,7 @@ impl Envelope {
             protocol: None,
             peer: (address, 0).into(),
             principal,
-            bill,
+            charge,
             ..ctx.clone()
         };
         let arrived = self.meter.clock.monotonic();
@@ -100,8 +101,8 @@ impl Envelope {
             debug!("The {} request in an envelope cannot be read: {e}", entry.served.name);
             ErrorCode::UNSUPPORTED_VERSION
         });
-        if let Some(bill) = &inner.bill {
-            bill.add_time(self.meter.clock.monotonic().saturating_sub(arrived));
+        if let Some(charge) = &inner.charge {
+            charge.add_time(self.meter.clock.monotonic().saturating_sub(arrived));
         }
         reply
     }
@@ -113,6 +114,11 @@ impl Handler for Envelope {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const HAS_QUOTAS: bool = false;
 
+    /// The inner request may be long, but the connection carries those of many clients.
+    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
+        ottla_net::Work::Large
+    }
+
     /// Checks the sender. The inner request is checked for its own client.
     fn authorize(&self, ctx: &RequestContext, _: &mut EnvelopeRequest) -> Authorization<EnvelopeResponse> {
         match ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
@@ -123,8 +129,8 @@ impl Handler for Envelope {
 
     fn handle(&self, ctx: &RequestContext, request: EnvelopeRequest) -> Reply<EnvelopeResponse> {
         match self.open(ctx, request) {
-            // This connection carries the requests of many clients, so the next request need not wait for this response. The
-            // forwarding broker keeps the order of each client's requests.
+            // This connection carries the requests of many clients, so the next request need not wait for
+            // this response. The forwarding broker keeps the order of each client's requests.
             Ok(reply @ (Reply::Now(_) | Reply::Later { .. })) => reply.map(seal).with_next(Next::AtOnce),
             // Never happens: every forwarded API answers all requests.
             Ok(Reply::None | Reply::Close) => Reply::Now(refused(ErrorCode::UNKNOWN_SERVER_ERROR)),
@@ -151,7 +157,8 @@ fn seal(answer: Inner) -> EnvelopeResponse {
     }
 }
 
-/// Returns a frame without its length prefix. Returns `None` if a part is in a file, which forwarded APIs never have.
+/// Returns a frame without its length prefix. Returns `None` if a part is in a file, which forwarded APIs
+/// never have.
 fn in_memory(frame: Frame) -> Option<Bytes> {
     let mut parts = frame.0.into_iter().map(|part| match part {
         Part::Bytes(bytes) => Some(bytes),
@@ -194,7 +201,7 @@ mod tests {
     use ottla_types::{Clock, Millis};
 
     use super::*;
-    use crate::{api::create_topics::CreateTopics, handler::serve, support::testing, table::Line};
+    use crate::{api::create_topics::CreateTopics, handler::serve, table::Line, testing};
 
     struct Services(Arc<testing::FakeQuorum>);
 
@@ -275,7 +282,8 @@ mod tests {
         );
     }
 
-    /// Sends an envelope to a controller whose only super user is `super_user`. Returns the error and the command.
+    /// Sends an envelope to a controller whose only super user is `super_user`. Returns the error and the
+    /// command.
     async fn ask_guarded(super_user: &str) -> (ErrorCode, Option<Command>) {
         let (node, quorum) = node(created());
         let mut ctx = testing::context(api::ENVELOPE, 0);

@@ -11,7 +11,7 @@ use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
     controller_request::ControllerRequest,
-    support::tokens::{NO_TIME, TokenRequest},
+    tokens::{NO_TIME, TokenRequest},
 };
 
 impl ControllerRequest for ExpireDelegationTokenRequest {

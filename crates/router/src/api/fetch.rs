@@ -1,21 +1,23 @@
 //! Fetch (1), versions 4–18.
 //!
-//! Returns records from an offset on. Partitions are read in the order of the request. Batches are always whole, and the first
-//! one is returned even if it exceeds the limits (KIP-74). A partition with an error has offsets -1.
+//! Returns records from an offset on. Partitions are read in the order of the request. Batches are always
+//! whole, and the first one is returned even if it exceeds the limits (KIP-74). A partition with an error has
+//! offsets -1.
 //!
-//! The response is sent at once if there are `min_bytes`, an error or a diverging epoch, or if no partition is requested.
-//! Otherwise the request waits for more records, at most `max_wait_ms`. The wait also ends when a requested topic is deleted, or
-//! when a requested partition moves to another broker. A new leader also ends the wait, if the request has a
-//! leader epoch or a version before 11.
+//! The response is sent at once if there are `min_bytes`, an error or a diverging epoch, or if no partition
+//! is requested. Otherwise the request waits for more records, at most `max_wait_ms`. The wait also ends when
+//! a requested topic is deleted, or when a requested partition moves to another broker. A new leader also
+//! ends the wait, if the request has a leader epoch or a version before 11.
 //!
-//! Versions: 4 adds the isolation level; 5 the log start; 7 sessions (KIP-227); 9 leader epochs (KIP-320); 11 the rack;
-//! 12 the last fetched epoch and diverging epochs (KIP-595), and is flexible; 13 topic ids (KIP-516); 15 the replica state
-//! (KIP-903); 16 the addresses of current leaders (KIP-951); 17 the directory id; 18 the follower's high watermark (KIP-1166).
+//! Versions: 4 adds the isolation level; 5 the log start; 7 sessions (KIP-227); 9 leader epochs (KIP-320); 11
+//! the rack; 12 the last fetched epoch and diverging epochs (KIP-595), and is flexible; 13 topic ids
+//! (KIP-516); 15 the replica state (KIP-903); 16 the addresses of current leaders (KIP-951); 17 the directory
+//! id; 18 the follower's high watermark (KIP-1166).
 //!
-//! With `replica.selector.class`, the leader sends consumers to an in-sync replica in their rack (KIP-392). A follower serves
-//! consumers from version 11 on, up to the high watermark that it knows. For an offset outside its log, the
-//! follower returns OFFSET_OUT_OF_RANGE, and the consumer returns to the leader. Brokers can fetch only from
-//! the leader, and only partitions of which they have a replica.
+//! With `replica.selector.class`, the leader sends consumers to an in-sync replica in their rack (KIP-392). A
+//! follower serves consumers from version 11 on, up to the high watermark that it knows. For an offset
+//! outside its log, the follower returns OFFSET_OUT_OF_RANGE, and the consumer returns to the leader. Brokers
+//! can fetch only from the leader, and only partitions of which they have a replica.
 //!
 //! Not done: tiered storage (error 109 never happens).
 
@@ -35,11 +37,15 @@ mod waiting_tests;
 use std::{sync::Arc, time::Duration};
 
 use ottla_metrics::FetchSessionCounts;
+use ottla_net::{
+    Work,
+    blocking::{block_in_place_if, lock},
+};
 use ottla_protocol::{StrBytes, messages::FetchRequest};
 use ottla_replica::{LongPoll, REPAIR_TAG, ReadAs, ReplicaManager};
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, Millis};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 pub(crate) use preferred::RACK_AWARE;
@@ -49,10 +55,18 @@ use request::{allowed, partitions, reader, refuse_isolation};
 use versions::{knows_follower_fetching, names_leaders, uses_ids};
 
 use crate::{
-    Authorization, Bill, Handler, Reply, RequestContext,
+    Authorization, Charge, Handler, RawRequest, Reply, RequestContext,
     fetch_session::{Begun, FetchSessions, Mode, Owner, PartitionKey, SessionRequest, Wanted, Watched},
-    support::{text::wire, topic_ref::TopicRef},
+    text::wire,
+    topics::topic_ref::TopicRef,
 };
+
+/// Maximum number of topics and partitions that a worker serves itself. Most have no new records, and cost
+/// little.
+const FEW_PARTITIONS: u32 = 2048;
+
+/// Maximum number of partitions of a session whose waiting requests may overlap on a connection.
+const SMALL_SESSION: usize = 32;
 
 /// Settings of [`Fetch`].
 pub(crate) struct FetchOptions {
@@ -104,7 +118,7 @@ struct Terms {
     /// False when the request arrives, true when it has waited.
     has_waited: bool,
     /// Counts the response for a consumer's quota. `None` without quotas, and for followers.
-    bill: Option<Bill>,
+    charge: Option<Charge>,
 }
 
 impl Terms {
@@ -117,7 +131,8 @@ impl Fetch {
     #[must_use]
     pub(crate) fn new(replicas: Arc<ReplicaManager>, options: &FetchOptions) -> Self {
         let FetchOptions { max_bytes, session_slots, seed, by_rack, ref sessions } = *options;
-        let sessions = FetchSessions::new(session_slots, seed, replicas.walk_ms(), Arc::clone(sessions));
+        let sessions =
+            FetchSessions::new(session_slots, seed, replicas.full_check_interval_ms(), Arc::clone(sessions));
         let sessions = Mutex::new(sessions);
         Self { shared: Arc::new(Shared { replicas, sessions, max_bytes, by_rack }) }
     }
@@ -128,11 +143,24 @@ impl Handler for Fetch {
     type Response = FetchReply;
     const VERSIONS: std::ops::RangeInclusive<i16> = 4..=18;
 
+    fn work(&self, request: RawRequest<'_>) -> Work {
+        request.work_by_entries(FEW_PARTITIONS)
+    }
+
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         Authorization::InHandler
     }
 
     fn handle(&self, ctx: &RequestContext, request: FetchRequest) -> Reply<FetchReply> {
+        // A small request can stand for a large session.
+        let id = request.session_id;
+        let is_large = id != 0 && self.shared.sessions().next_reads(id) > FEW_PARTITIONS as usize;
+        block_in_place_if(is_large, || self.serve(ctx, request))
+    }
+}
+
+impl Fetch {
+    fn serve(&self, ctx: &RequestContext, request: FetchRequest) -> Reply<FetchReply> {
         let shared = &self.shared;
         let uses_ids = uses_ids(ctx.api_version);
         let reader = reader(&request);
@@ -145,12 +173,12 @@ impl Handler for Fetch {
             follower: is_follower && ctx.allows(Operation::ClusterAction, Resource::CLUSTER),
             generation: shared.replicas.generation(),
         };
-        if let Some(bill) = ctx.bill.as_ref().filter(|_| session.follower) {
-            bill.exempt_follower();
+        if let Some(charge) = ctx.charge.as_ref().filter(|_| session.follower) {
+            charge.exempt_follower();
         }
-        let bill = ctx.bill.clone().filter(|_| !is_follower);
+        let charge = ctx.charge.clone().filter(|_| !is_follower);
         let most =
-            bill.as_ref().map_or(shared.max_bytes, |bill| bill.fetch_max_bytes().min(shared.max_bytes));
+            charge.as_ref().map_or(shared.max_bytes, |charge| charge.fetch_max_bytes().min(shared.max_bytes));
         let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(most);
         let may_follow = !is_follower && knows_follower_fetching(ctx.api_version);
         let rack = Some(&request.rack_id).filter(|rack| may_follow && shared.by_rack && !rack.is_empty());
@@ -170,7 +198,7 @@ impl Handler for Fetch {
             mode: Mode::Sessionless,
             now: ctx.now,
             has_waited: false,
-            bill,
+            charge,
         };
         // A broker that repairs its replica reads as a consumer, but with the permission of a follower.
         let repairs = request.unknown_tagged_fields.contains_key(&REPAIR_TAG)
@@ -178,18 +206,18 @@ impl Handler for Fetch {
         let (wanted, forgotten) = partitions(request);
         let image = shared.replicas.image();
         let refusal = unknown_isolation.then(|| refuse_isolation(&wanted, session));
-        let begun =
-            shared.sessions.lock().begin((session, &terms.client), wanted, forgotten, (ctx.now, &image));
+        let begun = shared.sessions().begin(session, &terms.client, wanted, forgotten, ctx.now, &image);
         let Begun { mode, wanted, watched } = match begun {
             Ok(begun) => begun,
             Err(code) => return Reply::Now(FetchReply::refused(code)),
         };
         terms.mode = mode;
+        let is_large = wanted.len() > FEW_PARTITIONS as usize;
         let allowed =
             ctx.authorizer.as_ref().filter(|_| !repairs).map(|_| allowed(ctx, &wanted, &terms, &image));
         let may_read = |at: usize| allowed.as_ref().is_none_or(|allowed| allowed[at].is_ok());
-        // As in Kafka, an unknown isolation level is refused only if a requested partition exists and the client may read it. The
-        // session continues.
+        // As in Kafka, an unknown isolation level is refused only if a requested partition exists and the
+        // client may read it. The session continues.
         let exists = |key: &PartitionKey| {
             terms.topic(key).find(&image).is_ok_and(|topic| topic.partition(key.partition).is_some())
         };
@@ -209,22 +237,30 @@ impl Handler for Fetch {
         let deadline = Instant::now() + terms.max_wait;
         let shared = Arc::clone(shared);
         let holds = wanted.capacity() * size_of::<Wanted>();
+        let exceeds_request = matches!(mode, Mode::Incremental { .. }) && wanted.len() > SMALL_SESSION;
         let reply = Reply::later(async move {
             terms.has_waited = true;
-            match shared.wait((wanted, found), watched, &terms, deadline).await {
-                Ok((wanted, found)) => shared.reply(wanted, found, &terms),
+            match shared.wait(wanted, found, watched, &terms, deadline).await {
+                Ok((wanted, found)) => block_in_place_if(is_large, || shared.reply(wanted, found, &terms)),
                 Err(code) => FetchReply::refused(code),
             }
         });
-        reply.holding(holds)
+        // The budget for requests counts only the small request. So a connection may have only one such wait.
+        if exceeds_request { reply.holding(holds).before_next_request() } else { reply.holding(holds) }
     }
 }
 
 impl Shared {
+    /// Locks the sessions. A request of a large session holds the lock for long.
+    fn sessions(&self) -> MutexGuard<'_, FetchSessions> {
+        lock(&self.sessions)
+    }
+
     /// Waits for enough records, at most until the deadline. Drops the records of the first read meanwhile.
     async fn wait(
         &self,
-        (mut wanted, mut found): (Vec<Wanted>, Vec<Found>),
+        mut wanted: Vec<Wanted>,
+        mut found: Vec<Found>,
         mut watched: Option<Watched>,
         terms: &Terms,
         deadline: Instant,
@@ -243,7 +279,7 @@ impl Shared {
             drop(found);
             let in_time = !is_unchanged || poll.until(deadline).await;
             if let (Some(_), Mode::Incremental { id, epoch }) = (&watched, terms.mode) {
-                (wanted, watched) = self.sessions.lock().again(id, epoch)?;
+                (wanted, watched) = self.sessions().again(id, epoch)?;
             }
             found = self.read(&wanted, terms, watched.as_ref());
             if !in_time || is_enough(&found, terms) || Instant::now() >= deadline {

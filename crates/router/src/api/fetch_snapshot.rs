@@ -18,13 +18,12 @@ use ottla_protocol::{
 };
 use ottla_raft::SnapshotId;
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, METADATA_TOPIC};
 use tracing::error;
 
-use crate::support::quorum_leader::{QuorumLeader, check_leader};
+use crate::quorum::quorum_leader::{QuorumLeader, check_leader};
 use crate::{Authorization, Handler, MetadataLogView, Quorum, Reply, RequestContext};
 
-const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Maximum size of a piece in bytes. The observer requests the rest.
 const MAX_PIECE: usize = 8 << 20;
 
@@ -137,7 +136,7 @@ mod tests {
     use ottla_protocol::messages::{BrokerId, fetch_snapshot_request::TopicSnapshot as AskedTopic};
 
     use super::*;
-    use crate::support::testing::{FakeLog, FakeQuorum, ask, image};
+    use crate::testing::{FakeLog, FakeQuorum, ask, image};
 
     const ID: SnapshotId = SnapshotId { end_offset: 10, epoch: 3 };
 

@@ -1,11 +1,11 @@
 //! FindCoordinator (10), versions 0–6.
 //!
-//! The coordinator of a group is the leader of one partition of `__consumer_offsets`, which the group's id selects. For
-//! transactional ids, the topic is `__transaction_state`. The first request creates the topic and waits for it. Kafka returns
-//! COORDINATOR_NOT_AVAILABLE instead, and the client retries.
+//! The coordinator of a group is the leader of one partition of `__consumer_offsets`, which the group's id
+//! selects. For transactional ids, the topic is `__transaction_state`. The first request creates the topic
+//! and waits for it. Kafka returns COORDINATOR_NOT_AVAILABLE instead, and the client retries.
 //!
-//! An answer that names another broker waits until that broker has answered a probe. If the broker is lost, the answer waits
-//! until the controller has elected new leaders (see `losses`).
+//! A response that names another broker waits until that broker has answered a probe. If the broker is lost,
+//! the response waits until the controller has elected new leaders (see `losses`).
 //!
 //! Versions: 1 adds the type of the key; 4 several keys (KIP-699); 6 keys of share groups (KIP-932).
 //!
@@ -13,7 +13,6 @@
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
-use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_metadata::{Image, ImageCell, Partition};
 use ottla_protocol::{
     StrBytes,
@@ -22,15 +21,13 @@ use ottla_protocol::{
     },
 };
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, NodeId, partition_for_key};
+use ottla_types::{ErrorCode, NodeId, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, partition_for_key};
 
 use super::metadata;
 use crate::{
     Authorization, Controllers, Handler, Losses, Reply, RequestContext,
-    support::{
-        denied::denied,
-        text::{MALFORMED, message, wire},
-    },
+    access::denied::denied,
+    text::{MALFORMED, message, wire},
 };
 
 /// Longest wait for the topic. Longer than a normal creation, shorter than the request timeout of clients.
@@ -58,6 +55,7 @@ impl Handler for FindCoordinator {
     type Request = FindCoordinatorRequest;
     type Response = FindCoordinatorResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=6;
+    const IS_LINEAR: bool = true;
 
     fn authorize(
         &self,

@@ -1,6 +1,7 @@
 //! GetTelemetrySubscriptions (71), version 0 (KIP-714).
 //!
-//! Tells a client which metrics to push. The client's first request has no id, and the response then has a new one.
+//! Tells a client which metrics to push. The client's first request has no id, and the response then has a
+//! new one.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -14,7 +15,7 @@ use ottla_telemetry::Telemetry;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::telemetry_client::{forget_at_close, with_client},
+    client::telemetry_client::{forget_at_close, with_client},
 };
 
 /// Accepted compressions, the preferred one first.
@@ -35,6 +36,11 @@ impl Handler for GetTelemetrySubscriptions {
     type Request = GetTelemetrySubscriptionsRequest;
     type Response = GetTelemetrySubscriptionsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
+
+    /// Clients send this between their other requests, so it must not wait for long ones.
+    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
+        ottla_net::Work::Large
+    }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         Authorization::Open

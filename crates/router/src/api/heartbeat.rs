@@ -9,10 +9,7 @@ use ottla_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
-use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    support::{groups::ask, text::shared},
-};
+use crate::{Authorization, Handler, Reply, RequestContext, coordinators::groups::ask, text::shared};
 
 pub(crate) struct Heartbeat {
     coordinators: Arc<Coordinators>,
@@ -28,6 +25,7 @@ impl Handler for Heartbeat {
     type Request = HeartbeatRequest;
     type Response = HeartbeatResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=4;
+    const IS_LINEAR: bool = true;
 
     fn authorize(
         &self,
@@ -53,8 +51,8 @@ impl Handler for Heartbeat {
 
 fn response(outcome: Outcome<ErrorCode>) -> HeartbeatResponse {
     let (Ok(error) | Err(error)) = outcome;
-    // As in Kafka, a loading coordinator confirms every member. With an error, clients would assume that they lost their
-    // membership.
+    // As in Kafka, a loading coordinator confirms every member. With an error, clients would assume that they
+    // lost their membership.
     let error = if error == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS { ErrorCode::NONE } else { error };
     HeartbeatResponse::default().with_error_code(error.0)
 }
@@ -62,7 +60,7 @@ fn response(outcome: Outcome<ErrorCode>) -> HeartbeatResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::recorded;
+    use crate::testing::recorded;
 
     /// Responses of Kafka 4.4 to a member of an unknown group.
     const UNKNOWN_MEMBER: [(i16, &str); 5] =

@@ -21,14 +21,12 @@ use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
+    access::denied::{check_broker_change, config_denial, denied},
+    configs::loggers::Loggers,
+    configs::own_config::{OwnConfig, OwnResources},
     controller_request::{CommandRequest, ControllerRequest, OnController},
     handler::serve,
-    support::{
-        denied::{check_broker_change, config_denial, denied},
-        loggers::Loggers,
-        own_config::OwnConfig,
-        text::message,
-    },
+    text::message,
 };
 
 type Decide = OnController<IncrementalAlterConfigsRequest>;
@@ -97,6 +95,11 @@ where
     type Response = IncrementalAlterConfigsResponse;
     const VERSIONS: RangeInclusive<i16> = IncrementalAlterConfigsRequest::SUPPORTED;
 
+    /// The request may be forwarded, see `Forwarded`.
+    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
+        ottla_net::Work::Large
+    }
+
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         Authorization::InHandler
     }
@@ -107,8 +110,11 @@ where
         mut request: IncrementalAlterConfigsRequest,
     ) -> Reply<IncrementalAlterConfigsResponse> {
         let (mut answered, validate_only) = (Vec::new(), request.validate_only);
+        let named = request.resources.iter().map(|one| (one.resource_type, one.resource_name.as_str()));
+        let own = OwnResources::count(self.node_id, named);
         request.resources.retain(|resource| {
-            let result = match self.check(ctx, resource, validate_only) {
+            let once = own.check_once(resource.resource_type, &resource.resource_name);
+            let result = match once.and_then(|()| self.check(ctx, resource, validate_only)) {
                 Ok(()) if ResourceType(resource.resource_type) == ResourceType::BROKER_LOGGER => {
                     ErrorCode::NONE.into()
                 }

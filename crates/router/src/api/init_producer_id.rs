@@ -1,9 +1,10 @@
 //! InitProducerId (22), versions 0–5 (KIP-98, KIP-360, KIP-730, KIP-890).
 //!
-//! An idempotent producer without a transactional id gets a new producer id each time. A transactional producer gets a new
-//! epoch, which fences earlier producers with the same transactional id.
+//! An idempotent producer without a transactional id gets a new producer id each time. A transactional
+//! producer gets a new epoch, which fences earlier producers with the same transactional id.
 //!
-//! Versions: 3 adds the producer's id and epoch, to raise the epoch; 4 may return PRODUCER_FENCED, 5 TRANSACTION_ABORTABLE.
+//! Versions: 3 adds the producer's id and epoch, to raise the epoch; 4 may return PRODUCER_FENCED, 5
+//! TRANSACTION_ABORTABLE.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -16,8 +17,8 @@ use ottla_security::acl::{Operation, Resource, ResourceKind};
 use ottla_types::ErrorCode;
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    support::{producer_ids::ProducerIdBlocks, text::shared, transactions::error_for_client},
+    Authorization, Handler, Reply, RequestContext, coordinators::producer_ids::ProducerIdBlocks,
+    coordinators::transactions::error_for_client, text::shared,
 };
 
 pub(crate) struct InitProducerId {
@@ -44,6 +45,7 @@ impl Handler for InitProducerId {
     type Request = InitProducerIdRequest;
     type Response = InitProducerIdResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const IS_LINEAR: bool = true;
 
     fn authorize(
         &self,
@@ -133,7 +135,7 @@ fn refused(code: ErrorCode) -> InitProducerIdResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::recorded;
+    use crate::testing::recorded;
 
     /// Responses of Kafka 4.4 to a wrong timeout, and from version 3 on to a fenced producer.
     const REFUSED: [(i16, &str); 6] = [

@@ -1,11 +1,11 @@
 //! JoinGroup (11), versions 0–9.
 //!
-//! The answer is sent when the join phase of the group completes. Other requests of the connection do not
-//! wait for this answer.
+//! The response is sent when the join phase of the group completes. Other requests of the connection do not
+//! wait for this response.
 //!
-//! Versions: 0 uses the session timeout as rebalance timeout; 4 requires a new member to join again with the id it gets
-//! (KIP-394); 5 adds static members (KIP-345); 7 adds the protocol type and allows a null protocol; 8 adds a reason, which is
-//! ignored; 9 adds `skip_assignment` (KIP-814).
+//! Versions: 0 uses the session timeout as rebalance timeout; 4 requires a new member to join again with the
+//! id it gets (KIP-394); 5 adds static members (KIP-345); 7 adds the protocol type and allows a null
+//! protocol; 8 adds a reason, which is ignored; 9 adds `skip_assignment` (KIP-814).
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -21,10 +21,8 @@ use ottla_types::ErrorCode;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::{
-        groups::ask,
-        text::{owned, shared, wire, wire_option},
-    },
+    coordinators::groups::ask,
+    text::{owned, shared, wire, wire_option},
 };
 
 pub(crate) struct JoinGroup {
@@ -41,6 +39,7 @@ impl Handler for JoinGroup {
     type Request = JoinGroupRequest;
     type Response = JoinGroupResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=9;
+    const IS_LINEAR: bool = true;
 
     fn authorize(
         &self,
@@ -134,7 +133,7 @@ mod tests {
     use ottla_types::ErrorCode;
 
     use super::*;
-    use crate::support::recorded;
+    use crate::testing::recorded;
 
     /// Responses of Kafka 4.4 to a member of a group that does not exist.
     const UNKNOWN_MEMBER: [(i16, &str); 10] = [

@@ -1,7 +1,7 @@
 //! LeaveGroup (13), versions 0–5.
 //!
-//! Versions: 3 removes several members at once, static ones by their instance id (KIP-345); older versions remove one member,
-//! whose error is that of the response; 5 adds a reason, which is ignored.
+//! Versions: 3 removes several members at once, static ones by their instance id (KIP-345); older versions
+//! remove one member, whose error is that of the response; 5 adds a reason, which is ignored.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -15,10 +15,8 @@ use ottla_types::ErrorCode;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::{
-        groups::ask,
-        text::{shared, wire, wire_option},
-    },
+    coordinators::groups::ask,
+    text::{shared, wire, wire_option},
 };
 
 pub(crate) struct LeaveGroup {
@@ -35,6 +33,7 @@ impl Handler for LeaveGroup {
     type Request = LeaveGroupRequest;
     type Response = LeaveGroupResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const IS_LINEAR: bool = true;
 
     fn authorize(
         &self,
@@ -92,7 +91,7 @@ mod tests {
     use ottla_types::ErrorCode;
 
     use super::*;
-    use crate::support::recorded;
+    use crate::testing::recorded;
 
     /// Responses of Kafka 4.4 to a member that leaves an unknown group.
     const UNKNOWN_MEMBER: [(i16, &str); 6] = [

@@ -1,8 +1,8 @@
 //! ListConfigResources (74), versions 0–1 (KIP-714, KIP-1142).
 //!
-//! Lists the resources that can have a configuration. Topics and brokers are always listed. Groups and client metrics
-//! subscriptions are listed only if they have one. Versions: 0 lists client metrics subscriptions; 1 adds the types to list, and
-//! lists all types if none is named.
+//! Lists the resources that can have a configuration. Topics and brokers are always listed. Groups and client
+//! metrics subscriptions are listed only if they have one. Versions: 0 lists client metrics subscriptions; 1
+//! adds the types to list, and lists all types if none is named.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -110,10 +110,10 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::support::testing::{ask, body};
+    use crate::testing::{ask, body};
 
-    /// Returns the image of the recorded cluster: three brokers and a topic. A group and a client metrics subscription are
-    /// configured.
+    /// Returns the image of the recorded cluster: three brokers and a topic. A group and a client metrics
+    /// subscription are configured.
     fn image() -> Arc<ImageCell> {
         let mut image = Image::new();
         let facts = [

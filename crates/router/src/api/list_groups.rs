@@ -1,7 +1,7 @@
 //! ListGroups (16), versions 0–5.
 //!
-//! Lists the groups that this broker coordinates. While some partitions are loading, the response has an error and the other
-//! groups.
+//! Lists the groups that this broker coordinates. While some partitions are loading, the response has an
+//! error and the other groups.
 //!
 //! Versions: 4 adds states, also as a filter (KIP-518); 5 adds types (KIP-848).
 
@@ -17,7 +17,7 @@ use ottla_protocol::messages::{
 };
 use ottla_security::acl::{Operation, Resource};
 
-use crate::support::text::{shared, wire};
+use crate::text::wire;
 use crate::{Authorization, Handler, Reply, RequestContext};
 
 pub(crate) struct ListGroups {
@@ -52,10 +52,8 @@ impl Handler for ListGroups {
     }
 
     fn handle(&self, _: &RequestContext, request: ListGroupsRequest) -> Reply<ListGroupsResponse> {
-        let filter = Filter {
-            states: request.states_filter.iter().map(shared).collect(),
-            types: request.types_filter.iter().map(shared).collect(),
-        };
+        let states = request.states_filter.iter().map(|name| name.as_str());
+        let filter = Filter::new(states, request.types_filter.iter().map(|name| name.as_str()));
         Reply::later(self.coordinators.list(filter).map(response))
     }
 }

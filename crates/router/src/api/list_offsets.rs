@@ -1,25 +1,26 @@
 //! ListOffsets (2), versions 1–11: offsets by timestamp.
 //!
-//! For a timestamp, the response has the first record that is not older, also inside compressed batches. Offset and timestamp
-//! are -1 if there is none. Negative timestamps have a meaning of their own:
+//! For a timestamp, the response has the first record that is not older, also inside compressed batches.
+//! Offset and timestamp are -1 if there is none. Negative timestamps have a meaning of their own:
 //! - -1: the end of the log, that is the high watermark, or the last stable offset for read_committed;
 //! - -2: the start of the log;
 //! - -3: the record with the largest timestamp (KIP-734);
 //! - -4: the start of the local log (KIP-405), which is the same as -2 without remote storage;
 //! - -5: the last offset in remote storage (KIP-1005);
-//! - -6: the first offset that is not yet in remote storage (KIP-1023). Without remote storage, -5 and -6 find nothing.
+//! - -6: the first offset that is not yet in remote storage (KIP-1023). Without remote storage, -5 and -6
+//!   find nothing.
 //!
-//! A negative timestamp that the version lacks gets UNSUPPORTED_VERSION. A partition that is named twice gets INVALID_REQUEST.
+//! A negative timestamp that the version lacks gets UNSUPPORTED_VERSION. A partition that is named twice gets
+//! INVALID_REQUEST.
 //!
-//! Versions: 2 adds the isolation level; 4 leader epochs (KIP-320); 5 OFFSET_NOT_AVAILABLE; 6 is flexible; 7, 8, 9 and 11 add
+//! Versions: 2 adds the isolation level; 4 leader epochs (KIP-320); 5 OFFSET_NOT_AVAILABLE; 6 is flexible; 7,
+//! 8, 9 and 11 add
 //! -3 to -6; 10 adds a timeout for remote storage (KIP-1075), which is ignored.
 
-use std::{
-    collections::{HashMap, HashSet},
-    sync::Arc,
-};
+use std::{collections::HashSet, sync::Arc};
 
 use ottla_metadata::ImageCell;
+use ottla_net::Work;
 use ottla_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse,
     list_offsets_request::ListOffsetsPartition,
@@ -29,14 +30,13 @@ use ottla_replica::{FoundOffset, Isolation, OffsetQuery, ReplicaManager};
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
-use crate::{Authorization, Handler, Reply, RequestContext, support::topic_ref::TopicRef};
+use crate::{
+    Authorization, Handler, RawRequest, Reply, RequestContext, topics::topic_key::TopicKey,
+    topics::topic_ref::TopicRef,
+};
 
 /// Serves ListOffsets.
 pub(crate) struct ListOffsets {
-    shared: Arc<Shared>,
-}
-
-struct Shared {
     replicas: Arc<ReplicaManager>,
     image: Arc<ImageCell>,
 }
@@ -45,7 +45,7 @@ impl ListOffsets {
     /// `image` shows which partitions other brokers have.
     #[must_use]
     pub(crate) fn new(replicas: Arc<ReplicaManager>, image: Arc<ImageCell>) -> Self {
-        Self { shared: Arc::new(Shared { replicas, image }) }
+        Self { replicas, image }
     }
 }
 
@@ -53,6 +53,24 @@ impl Handler for ListOffsets {
     type Request = ListOffsetsRequest;
     type Response = ListOffsetsResponse;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=11;
+
+    /// A search by time is long, because it may read much from the disk.
+    fn work(&self, request: RawRequest<'_>) -> Work {
+        let Some((request, version)) = request.decode_if_small::<ListOffsetsRequest>() else {
+            return Work::Large;
+        };
+        let searches = |partition: &ListOffsetsPartition| {
+            matches!(
+                query(partition.timestamp, version),
+                Some(OffsetQuery::At(_) | OffsetQuery::MaxTimestamp)
+            )
+        };
+        if request.topics.iter().flat_map(|topic| &topic.partitions).any(searches) {
+            Work::Long
+        } else {
+            Work::Quick
+        }
+    }
 
     fn authorize(
         &self,
@@ -72,28 +90,11 @@ impl Handler for ListOffsets {
         if !(0..=1).contains(&request.isolation_level) {
             return Reply::Now(refuse_all(request, ErrorCode::UNKNOWN_SERVER_ERROR));
         }
-        let searches = |partition: &ListOffsetsPartition| {
-            matches!(
-                query(partition.timestamp, version),
-                Some(OffsetQuery::At(_) | OffsetQuery::MaxTimestamp)
-            )
-        };
-        if !request.topics.iter().any(|topic| topic.partitions.iter().any(searches)) {
-            return Reply::Now(self.shared.answer(request, version));
-        }
-        // A search may read many partitions from the disk, so it must not run on a thread that serves connections. The next
-        // request of this connection waits, because the search must not find records that the client produces later.
-        let shared = Arc::clone(&self.shared);
-        Reply::later(async move {
-            let copy = request.clone();
-            let search = tokio::task::spawn_blocking(move || shared.answer(request, version));
-            search.await.unwrap_or_else(|_| refuse_all(copy, ErrorCode::KAFKA_STORAGE_ERROR))
-        })
-        .before_next_request()
+        Reply::Now(self.answer(request, version))
     }
 }
 
-impl Shared {
+impl ListOffsets {
     fn answer(&self, request: ListOffsetsRequest, version: i16) -> ListOffsetsResponse {
         let isolation = match (request.replica_id.0, request.isolation_level) {
             (-1, 1) => Isolation::Committed,
@@ -101,15 +102,15 @@ impl Shared {
             _ => Isolation::Replica,
         };
         let twice = named_twice(&request);
-        // As in Kafka, topics without partitions are not in the answer.
+        // As in Kafka, topics without partitions are not in the response.
         let topics = request.topics.into_iter().filter(|topic| !topic.partitions.is_empty());
         let topics = topics.map(|topic| {
-            let hosted = self.replicas.topic(&topic.name);
+            let (hosted, key) = (self.replicas.topic(&topic.name), TopicKey::from(topic.name.clone()));
             let mut answered = HashSet::new();
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
                 let index = partition.partition_index;
-                let found = if twice.contains(&(topic.name.to_string(), index)) {
+                let found = if twice.contains(&(key.clone(), index)) {
                     if !answered.insert(index) {
                         continue;
                     }
@@ -118,7 +119,7 @@ impl Shared {
                     match hosted.as_ref().and_then(|hosted| hosted.partition(index)) {
                         Some(replica) => {
                             let epoch = partition.current_leader_epoch;
-                            self.replicas.list_offset(replica, query, isolation, epoch)
+                            replica.list_offset(query, isolation, epoch)
                         }
                         None => Err(TopicRef::Name(&topic.name).absent(&self.image.load(), index)),
                     }
@@ -179,15 +180,14 @@ fn has_leader_epoch(version: i16) -> bool {
 }
 
 /// Returns the partitions that a request names more than once.
-fn named_twice(request: &ListOffsetsRequest) -> HashSet<(String, i32)> {
-    let mut times: HashMap<(&str, i32), u32> = HashMap::new();
+fn named_twice(request: &ListOffsetsRequest) -> HashSet<(TopicKey, i32)> {
+    let (mut seen, mut twice) = (HashSet::new(), HashSet::new());
     for topic in &request.topics {
-        for partition in &topic.partitions {
-            *times.entry((&topic.name, partition.partition_index)).or_default() += 1;
-        }
+        let key = TopicKey::from(topic.name.clone());
+        let partitions = topic.partitions.iter().map(|partition| (key.clone(), partition.partition_index));
+        twice.extend(partitions.filter(|partition| !seen.insert(partition.clone())));
     }
-    let twice = times.into_iter().filter(|(_, times)| *times > 1);
-    twice.map(|((topic, partition), _)| (topic.to_owned(), partition)).collect()
+    twice
 }
 
 fn refuse_all(request: ListOffsetsRequest, code: ErrorCode) -> ListOffsetsResponse {

@@ -10,7 +10,7 @@ use ottla_coordinator::{
     Coordinators,
     transactions::{ListTransactions as Filter, ListedTransaction, Transactions, is_state_name},
 };
-use ottla_net::blocking::aside;
+
 use ottla_protocol::{
     StrBytes,
     messages::{
@@ -23,7 +23,7 @@ use ottla_types::ErrorCode;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::text::{shared, wire},
+    text::{shared, wire},
 };
 
 pub(crate) struct ListTransactions {
@@ -51,7 +51,7 @@ impl Handler for ListTransactions {
         request: ListTransactionsRequest,
     ) -> Reply<ListTransactionsResponse> {
         let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
-        let compile = |text: StrBytes| aside(|| Pattern::new(&text)).ok_or(());
+        let compile = |text: StrBytes| Pattern::new(&text).ok_or(());
         let Ok(pattern) = pattern.map(compile).transpose() else {
             let error = ErrorCode::INVALID_REGULAR_EXPRESSION;
             return Reply::Now(ListTransactionsResponse::default().with_error_code(error.0));
@@ -69,7 +69,7 @@ impl Handler for ListTransactions {
                 ctx.would_allow(Operation::Describe, Resource::transactional_id(&one.transactional_id))
             });
             if let Some(pattern) = pattern {
-                aside(|| listed.retain(|one| pattern.matches(&one.transactional_id)));
+                listed.retain(|one| pattern.matches(&one.transactional_id));
             }
             listed
         };
@@ -98,7 +98,7 @@ fn response(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::recorded;
+    use crate::testing::recorded;
 
     #[test]
     fn returns_unknown_states_as_kafka_does() {

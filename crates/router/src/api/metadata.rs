@@ -3,17 +3,17 @@
 //! Lists brokers with their addresses on the listener that got the request, and topics with their leaders.
 //!
 //! A topic that does not exist is created when the request and `auto.create.topics.enable` allow it. The
-//! answer waits until the topic can be used. Kafka answers UNKNOWN_TOPIC_OR_PARTITION at once and creates the
-//! topic after that. Ottla does the same if the topic was deleted within the last minute, because the client
-//! may be checking whether the topic is gone (ADR 0007).
+//! response waits until the topic can be used. Kafka answers UNKNOWN_TOPIC_OR_PARTITION at once and creates
+//! the topic after that. Ottla does the same if the topic was deleted within the last minute, because the
+//! client may be checking whether the topic is gone (ADR 0007).
 //!
-//! An answer that names another broker as a leader waits until that broker has answered a probe. If the broker
-//! is lost, the answer waits until the controller has elected new leaders. Answers list a lost broker for some
-//! seconds. See `losses` and ADR 0011.
+//! A response that names another broker as a leader waits until that broker has answered a probe. If the
+//! broker is lost, the response waits until the controller has elected new leaders. Responses list a lost
+//! broker for some seconds. See `losses` and ADR 0011.
 //!
-//! Versions: 0 takes an empty list for all topics, later ones null; 4 adds `allow_auto_topic_creation`; 7 leader epochs
-//! (KIP-320); 8 authorized operations (KIP-430), those of the cluster up to 10; 10 topic ids (KIP-516); 12 lookup by id;
-//! 13 an error for the whole answer.
+//! Versions: 0 takes an empty list for all topics, later ones null; 4 adds `allow_auto_topic_creation`; 7
+//! leader epochs (KIP-320); 8 authorized operations (KIP-430), those of the cluster up to 10; 10 topic ids
+//! (KIP-516); 12 lookup by id; 13 an error for the whole response.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -23,6 +23,7 @@ use std::{
 };
 
 use ottla_metadata::{BrokerRegistration, Image, ImageCell, Partition, Topic};
+use ottla_net::Work;
 use ottla_protocol::{
     StrBytes,
     messages::{
@@ -32,19 +33,20 @@ use ottla_protocol::{
     },
 };
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, NO_LEADER, NodeId, TopicId};
+use ottla_types::{ErrorCode, MAX_TOPIC_NAME, NO_LEADER, NodeId, TopicId, is_internal_topic};
 use uuid::Uuid;
 
 use crate::{
-    Authorization, Controllers, DeletedTopics, Handler, Losses, Reply, RequestContext,
+    Authorization, Controllers, DeletedTopics, Handler, Losses, RawRequest, Reply, RequestContext,
     access::OMITTED,
-    support::topic_ref::{TopicRef, take_refused},
+    topics::topic_ref::{TopicRef, take_refused},
 };
 
-/// Longest wait for topics that the request creates. Longer than a normal creation, shorter than the request timeout of
-/// clients.
+/// Longest wait for topics that the request creates. Longer than a normal creation, shorter than the request
+/// timeout of clients.
 const CREATION_WAIT: Duration = Duration::from_secs(5);
-const NAME_MAX: usize = 249;
+/// Maximum number of partitions in a response that a worker builds itself.
+const FEW_PARTITIONS: usize = 2048;
 /// Directory id of a lost log dir: the largest of the three reserved ids.
 const LOST_DIR: u128 = 2;
 
@@ -76,6 +78,18 @@ impl Handler for Metadata {
     type Request = MetadataRequest;
     type Response = MetadataResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=13;
+
+    fn work(&self, request: RawRequest<'_>) -> Work {
+        let Some((request, version)) = request.decode_if_small() else { return Work::Long };
+        let image = self.image.get();
+        let partitions = match &Wanted::from(request, version).topics {
+            None => image.topics.partition_count(),
+            Some(asked) => {
+                asked.iter().filter_map(|one| find(&image, one)).map(|topic| topic.partitions.len()).sum()
+            }
+        };
+        if partitions <= FEW_PARTITIONS { Work::Quick } else { Work::Long }
+    }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         Authorization::InHandler
@@ -129,8 +143,8 @@ fn may_leave_name_out(version: i16) -> bool {
     version >= 12
 }
 
-/// Removes duplicate topics, so that a small request cannot cause a huge response. As in Kafka, if a request names any topic by
-/// id, the topics that it names only by name are ignored.
+/// Removes duplicate topics, so that a small request cannot cause a huge response. As in Kafka, if a request
+/// names any topic by id, the topics that it names only by name are ignored.
 fn each_once(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
     let by_id = topics.iter().any(|topic| !topic.topic_id.is_nil());
     let mut seen = HashSet::with_capacity(topics.len());
@@ -139,6 +153,12 @@ fn each_once(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic>
         by_id != topic.topic_id.is_nil() && seen.insert((topic.topic_id, name))
     });
     topics
+}
+
+/// Finds a requested topic by its id or name.
+fn find<'a>(image: &'a Image, asked: &MetadataRequestTopic) -> Option<&'a Arc<Topic>> {
+    let name = asked.name.as_ref().map_or("", |name| name.as_str());
+    TopicRef::new(!asked.topic_id.is_nil(), TopicId(asked.topic_id), name).find(image).ok()
 }
 
 fn is_by_id(topic: &MetadataRequestTopic) -> bool {
@@ -233,11 +253,7 @@ impl Wanted {
     fn names_leader(&self, image: &Image, broker: NodeId) -> bool {
         let leads = |topic: &Topic| topic.partitions.iter().any(|partition| partition.leader == broker);
         let Some(asked) = &self.topics else { return image.topics.iter().any(|topic| leads(topic)) };
-        asked.iter().any(|asked| {
-            let name = asked.name.as_ref().map_or("", |name| name.as_str());
-            let topic = TopicRef::new(!asked.topic_id.is_nil(), TopicId(asked.topic_id), name);
-            topic.find(image).is_ok_and(|topic| leads(topic))
-        })
+        asked.iter().filter_map(|asked| find(image, asked)).any(|topic| leads(topic))
     }
 
     fn answer(
@@ -257,8 +273,8 @@ impl Wanted {
         let mut brokers: Vec<_> =
             image.brokers.values().filter(listed).filter_map(|broker| broker_response(broker, ctx)).collect();
         if brokers.is_empty() {
-            // All brokers are stopping. A client that gets an empty list forgets every address and never reconnects
-            // (librdkafka 2.16).
+            // All brokers are stopping. A client that gets an empty list forgets every address and never
+            // reconnects (librdkafka 2.16).
             brokers = image.brokers.values().filter_map(|broker| broker_response(broker, ctx)).collect();
         }
         let operations = if self.cluster_operations { ctx.cluster_operations() } else { OMITTED };
@@ -293,12 +309,13 @@ impl Wanted {
             Err(code) => code,
             Ok(()) => refused.get(name).copied().unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         };
-        unknown.with_error_code(code.0).with_is_internal(is_internal(name)).with_topic_authorized_operations(
-            match code {
+        unknown
+            .with_error_code(code.0)
+            .with_is_internal(is_internal_topic(name))
+            .with_topic_authorized_operations(match code {
                 ErrorCode::TOPIC_AUTHORIZATION_FAILED => OMITTED,
                 _ => self.authorized_operations(ctx, name),
-            },
-        )
+            })
     }
 
     fn describe(&self, image: &Image, ctx: &RequestContext, topic: &Topic) -> MetadataResponseTopic {
@@ -307,7 +324,7 @@ impl Wanted {
         MetadataResponseTopic::default()
             .with_name(Some(TopicName(StrBytes::from_string(topic.name.to_string()))))
             .with_topic_id(topic.id.0)
-            .with_is_internal(is_internal(&topic.name))
+            .with_is_internal(is_internal_topic(&topic.name))
             .with_partitions(partitions.collect())
             .with_topic_authorized_operations(self.authorized_operations(ctx, &topic.name))
     }
@@ -393,16 +410,14 @@ pub(crate) fn any_broker(image: &Image, ctx: &RequestContext) -> NodeId {
     }
 }
 
-/// True for Kafka's internal topics.
-pub(crate) fn is_internal(name: &str) -> bool {
-    matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
-}
-
 /// Checks the name of a topic.
 pub(crate) fn check_name(name: &str) -> Result<(), ErrorCode> {
     let legal = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
-    let ok =
-        !name.is_empty() && name.len() <= NAME_MAX && name != "." && name != ".." && name.bytes().all(legal);
+    let ok = !name.is_empty()
+        && name.len() <= MAX_TOPIC_NAME
+        && name != "."
+        && name != ".."
+        && name.bytes().all(legal);
     if ok { Ok(()) } else { Err(ErrorCode::INVALID_TOPIC_EXCEPTION) }
 }
 

@@ -73,3 +73,8 @@ pub(crate) mod unregister_controller;
 pub(crate) mod update_features;
 pub(crate) mod update_raft_voter;
 pub(crate) mod write_txn_markers;
+
+#[cfg(test)]
+mod command_tests;
+#[cfg(test)]
+mod loss_tests;

@@ -1,10 +1,10 @@
 //! OffsetCommit (8), versions 2–10.
 //!
-//! Unknown topics and partitions get their error here. The others go to the group's coordinator. As in Kafka, the topic id is
-//! stored with the offset even if the request names the topic.
+//! Unknown topics and partitions get their error here. The others go to the group's coordinator. As in Kafka,
+//! the topic id is stored with the offset even if the request names the topic.
 //!
-//! Versions: 2 to 4 have a retention time, which Ottla applies; 6 adds leader epochs (KIP-320); 7 static members (KIP-345); 9 an
-//! error for a group that does not exist; 10 topic ids (KIP-516).
+//! Versions: 2 to 4 have a retention time, which Ottla applies; 6 adds leader epochs (KIP-320); 7 static
+//! members (KIP-345); 9 an error for a group that does not exist; 10 topic ids (KIP-516).
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -23,11 +23,9 @@ use ottla_types::{ErrorCode, TopicId};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::{
-        groups::ask,
-        text::shared,
-        topic_ref::{TopicRef, take_refused},
-    },
+    coordinators::groups::ask,
+    text::shared,
+    topics::topic_ref::{TopicRef, take_refused},
 };
 
 pub(crate) struct OffsetCommit {
@@ -45,6 +43,7 @@ impl Handler for OffsetCommit {
     type Request = OffsetCommitRequest;
     type Response = OffsetCommitResponse;
     const VERSIONS: RangeInclusive<i16> = 2..=10;
+    const IS_LINEAR: bool = true;
 
     fn authorize(
         &self,
@@ -114,7 +113,8 @@ fn has_topic_ids(version: i16) -> bool {
     version >= 10
 }
 
-/// Returns the offsets for the coordinator, and the response. Partitions that the coordinator decides have the code [`OPEN`].
+/// Returns the offsets for the coordinator, and the response. Partitions that the coordinator decides have
+/// the code [`OPEN`].
 pub(super) fn sort_out(
     image: &Image,
     by_id: bool,
@@ -124,7 +124,7 @@ pub(super) fn sort_out(
     let mut answers = Vec::with_capacity(topics.len());
     for topic in topics {
         let known = TopicRef::new(by_id, TopicId(topic.topic_id), &topic.name).find(image);
-        // As in Kafka, a known topic without partitions is not in the answer.
+        // As in Kafka, a known topic without partitions is not in the response.
         if known.is_ok() && topic.partitions.is_empty() {
             continue;
         }
@@ -181,7 +181,7 @@ mod tests {
     use ottla_protocol::messages::TopicName;
 
     use super::*;
-    use crate::support::{recorded, text::wire};
+    use crate::{testing::recorded, text::wire};
 
     /// Responses of Kafka 4.4 to a member of an unknown group.
     const UNKNOWN_GROUP: [(i16, ErrorCode, &str); 2] = [

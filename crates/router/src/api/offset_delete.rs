@@ -1,7 +1,7 @@
 //! OffsetDelete (47), version 0.
 //!
-//! Deletes committed offsets of topics that no member reads (KIP-496). This handler answers for partitions that do not exist.
-//! The group's coordinator answers for all others.
+//! Deletes committed offsets of topics that no member reads (KIP-496). This handler answers for partitions
+//! that do not exist. The group's coordinator answers for all others.
 
 use std::{collections::HashMap, ops::RangeInclusive, sync::Arc};
 
@@ -18,10 +18,7 @@ use ottla_protocol::messages::{
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
-use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    support::{groups::ask, text::shared},
-};
+use crate::{Authorization, Handler, Reply, RequestContext, coordinators::groups::ask, text::shared};
 
 pub(crate) struct OffsetDelete {
     image: Arc<ImageCell>,
@@ -131,7 +128,7 @@ mod tests {
     use ottla_protocol::messages::offset_delete_request::OffsetDeleteRequestPartition;
 
     use super::*;
-    use crate::support::{recorded, text::wire};
+    use crate::{testing::recorded, text::wire};
 
     fn name(name: &str) -> TopicName {
         TopicName(wire(name))

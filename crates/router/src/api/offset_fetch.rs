@@ -2,10 +2,10 @@
 //!
 //! A partition without a committed offset has offset -1 and no error, also if the group does not exist.
 //!
-//! Versions: 2 accepts null for all topics, and adds an error for the whole answer; 5 adds leader epochs (KIP-320); 7
-//! `require_stable` (KIP-447); 8 several groups (KIP-709); 9 member id and epoch, which only groups of the consumer protocol
-//! need; 10 topic ids (KIP-516). In version 1, an error is on every partition, because an empty answer would mean that nothing
-//! is committed.
+//! Versions: 2 accepts null for all topics, and adds an error for the whole response; 5 adds leader epochs
+//! (KIP-320); 7 `require_stable` (KIP-447); 8 several groups (KIP-709); 9 member id and epoch, which only
+//! groups of the consumer protocol need; 10 topic ids (KIP-516). In version 1, an error is on every
+//! partition, because an empty response would mean that nothing is committed.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -18,6 +18,7 @@ use ottla_coordinator::{
     groups::{FetchTopic, FetchedPartition, FetchedTopic, OffsetFetch as Fetch, OffsetFetchAnswer},
 };
 use ottla_metadata::{Image, ImageCell};
+use ottla_net::Work;
 use ottla_protocol::messages::{
     GroupId, OffsetFetchRequest, OffsetFetchResponse, TopicName,
     offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics},
@@ -30,12 +31,10 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicId};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    support::{
-        groups::ask_all,
-        text::{shared, wire},
-        topic_ref::TopicRef,
-    },
+    Authorization, Handler, RawRequest, Reply, RequestContext,
+    coordinators::groups::ask_all,
+    text::{shared, wire},
+    topics::topic_ref::TopicRef,
 };
 
 pub(crate) struct OffsetFetch {
@@ -50,7 +49,7 @@ impl OffsetFetch {
 }
 
 /// Checks a request for one group, before version 8.
-fn screen_single(
+fn authorize_single(
     image: &Image,
     ctx: &RequestContext,
     request: &mut OffsetFetchRequest,
@@ -78,8 +77,8 @@ fn screen_single(
 }
 
 /// Checks a request for several groups.
-fn screen_groups(
-    image: Arc<Image>,
+fn authorize_groups(
+    image: &Image,
     ctx: &RequestContext,
     request: &mut OffsetFetchRequest,
 ) -> Authorization<OffsetFetchResponse> {
@@ -92,7 +91,7 @@ fn screen_groups(
         let is_denied = |topic: &mut OffsetFetchRequestTopics| {
             let named = TopicRef::new(has_topic_ids(version), TopicId(topic.topic_id), &topic.name);
             // The handler refuses unknown ids.
-            named.check(ctx, Operation::Describe, &image) == Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+            named.check(ctx, Operation::Describe, image) == Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
         };
         let topics = group.topics.as_mut().map(|topics| topics.extract_if(.., is_denied).collect::<Vec<_>>());
         if topics.as_ref().is_none_or(|topics| !topics.is_empty()) {
@@ -101,17 +100,16 @@ fn screen_groups(
             );
         }
     }
+    let denied = Wanted::groups(image, version, &denied).into_iter();
+    let mut denied: HashMap<GroupId, Wanted> = denied.map(|group| (group.group_id.clone(), group)).collect();
     let ctx = ctx.clone();
     Authorization::then(move |response: &mut OffsetFetchResponse| {
-        for denied in &denied {
-            let is_same = |group: &&mut OffsetFetchResponseGroup| {
-                group.group_id == denied.group_id && group.error_code == ErrorCode::NONE.0
-            };
-            let Some(group) = response.groups.iter_mut().find(is_same) else { continue };
+        for group in response.groups.iter_mut().filter(|group| group.error_code == ErrorCode::NONE.0) {
+            let Some(denied) = denied.remove(&group.group_id) else { continue };
             if denied.topics.is_none() {
                 group.topics.retain(|topic| ctx.allows(Operation::Describe, Resource::topic(&topic.name)));
             }
-            group.topics.extend(Wanted::group(&image, version, denied).denied().group().topics);
+            group.topics.extend(denied.denied().group().topics);
         }
         response.groups.extend(refused.into_iter().map(|group| {
             OffsetFetchResponseGroup::default()
@@ -126,6 +124,14 @@ impl Handler for OffsetFetch {
     type Response = OffsetFetchResponse;
     const VERSIONS: RangeInclusive<i16> = 1..=10;
 
+    /// A request for all offsets of a group is long, because the group may have any number of them.
+    fn work(&self, request: RawRequest<'_>) -> Work {
+        let names_topics = |(request, _): (OffsetFetchRequest, i16)| {
+            request.topics.is_some() && request.groups.iter().all(|group| group.topics.is_some())
+        };
+        if request.decode_if_small().is_some_and(names_topics) { Work::Quick } else { Work::Long }
+    }
+
     fn authorize(
         &self,
         ctx: &RequestContext,
@@ -133,8 +139,8 @@ impl Handler for OffsetFetch {
     ) -> Authorization<OffsetFetchResponse> {
         let image = self.image.get();
         match has_several_groups(ctx.api_version) {
-            true => screen_groups(image, ctx, request),
-            false => screen_single(&image, ctx, request),
+            true => authorize_groups(&image, ctx, request),
+            false => authorize_single(&image, ctx, request),
         }
     }
 
@@ -250,7 +256,8 @@ impl Wanted {
     fn answer(&self, image: &Image, version: i16, outcome: Outcome<OffsetFetchAnswer>) -> Answered {
         let answer = outcome.unwrap_or_else(|error| OffsetFetchAnswer { error, topics: Vec::new() });
         let answer = match answer.error {
-            // Java consumers before 3.9 fail on COORDINATOR_NOT_AVAILABLE here, though other group requests use it.
+            // Java consumers before 3.9 fail on COORDINATOR_NOT_AVAILABLE here, though other group requests
+            // use it.
             ErrorCode::COORDINATOR_NOT_AVAILABLE => {
                 OffsetFetchAnswer { error: ErrorCode::NOT_COORDINATOR, ..answer }
             }
@@ -360,7 +367,7 @@ impl Answered {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::recorded;
+    use crate::testing::recorded;
 
     /// Responses of Kafka 4.4 with all offsets of a group. Version 10 has the topic's id.
     const ALL: [(i16, &str); 9] = [

@@ -1,8 +1,8 @@
 //! OffsetForLeaderEpoch (23), versions 2–4 (KIP-101, KIP-279, KIP-320).
 //!
-//! Returns the end offset of a leader epoch in the leader's log. After a change of leader, consumers use it to detect that the
-//! log was truncated. Followers get this offset from Fetch. The response has the largest epoch up to the requested one, or -1 if
-//! there is none.
+//! Returns the end offset of a leader epoch in the leader's log. After a change of leader, consumers use it
+//! to detect that the log was truncated. Followers get this offset from Fetch. The response has the largest
+//! epoch up to the requested one, or -1 if there is none.
 //!
 //! Versions: 3 adds the replica id, which changes nothing; 4 is flexible.
 
@@ -18,7 +18,7 @@ use ottla_replica::{EpochEnd, HostedTopic, ReplicaManager};
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
-use crate::{Authorization, Handler, Reply, RequestContext, support::topic_ref::TopicRef};
+use crate::{Authorization, Handler, Reply, RequestContext, topics::topic_ref::TopicRef};
 
 pub(crate) struct OffsetForLeaderEpoch {
     replicas: Arc<ReplicaManager>,
@@ -56,6 +56,7 @@ impl Handler for OffsetForLeaderEpoch {
     type Request = OffsetForLeaderEpochRequest;
     type Response = OffsetForLeaderEpochResponse;
     const VERSIONS: RangeInclusive<i16> = 2..=4;
+    const IS_LINEAR: bool = true;
 
     fn authorize(
         &self,

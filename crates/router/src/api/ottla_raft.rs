@@ -8,7 +8,7 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, NodeId};
 use tracing::debug;
 
-use crate::support::log_once::LogOnce;
+use crate::log_once::LogOnce;
 use crate::{Authorization, Handler, Quorum, Reply, RequestContext};
 
 /// Maximum number of endpoints that are kept per node. Further ones are ignored.
@@ -118,7 +118,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::support::testing::{FakeQuorum, ask};
+    use crate::testing::{FakeQuorum, ask};
 
     #[tokio::test]
     async fn refuses_unknown_controllers() {

@@ -3,30 +3,32 @@
 //! Appends one batch per partition. `acks` decides when the response is sent:
 //! - 0: never. An error closes the connection, because there is no other way to report it.
 //! - 1: after the batch was written to the log file.
-//! - -1: after every in-sync replica has the batch. If this broker is the only in-sync replica, the batch must be synced to disk,
-//!   too. After `timeout_ms`, the response is REQUEST_TIMED_OUT.
+//! - -1: after every in-sync replica has the batch. If this broker is the only in-sync replica, the batch
+//!   must be synced to disk, too. After `timeout_ms`, the response is REQUEST_TIMED_OUT.
 //!
-//! Other values get INVALID_REQUIRED_ACKS. All batches are appended before the handler returns, so the log has the order of a
-//! connection's requests. A duplicate of one of the producer's last five batches is not appended, but the response has the
-//! offsets of the first copy.
+//! Other values get INVALID_REQUIRED_ACKS. All batches are appended before the handler returns, so the log
+//! has the order of a connection's requests. A duplicate of one of the producer's last five batches is not
+//! appended, but the response has the offsets of the first copy.
 //!
-//! Sequence numbers are missing before a batch if the previous batch was refused, by this leader or by an earlier one. Both
-//! batches then get the same error ([`Refused`]). Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER for the second one.
+//! Sequence numbers are missing before a batch if the previous batch was refused, by this leader or by an
+//! earlier one. Both batches then get the same error ([`Refused`]). Kafka returns
+//! OUT_OF_ORDER_SEQUENCE_NUMBER for the second one.
 //!
-//! Versions: 0–2 are advertised but not served, because librdkafka before 2.11 probes for them (KAFKA-18659); 3 has record
-//! batches and transactional ids; 5 adds the log start; 7 zstd (KIP-110); 8 record errors (KIP-467); 9 is flexible; 10 adds the
-//! current leader and its address (KIP-951); 12 adds partitions to transactions implicitly (KIP-890); 13 has topic ids (KIP-516).
+//! Versions: 0–2 are advertised but not served, because librdkafka before 2.11 probes for them (KAFKA-18659);
+//! 3 has record batches and transactional ids; 5 adds the log start; 7 zstd (KIP-110); 8 record errors
+//! (KIP-467); 9 is flexible; 10 adds the current leader and its address (KIP-951); 12 adds partitions to
+//! transactions implicitly (KIP-890); 13 has topic ids (KIP-516).
 //!
-//! Before the first batch of a transaction, its coordinator has to confirm that the partition takes part ([`transaction`]). If
-//! the answer takes time, the batches are appended after the handler has returned. The connection's next request then waits for
-//! the response.
+//! Before the first batch of a transaction, its coordinator has to confirm that the partition takes part
+//! ([`transaction`]). If the answer takes time, the batches are appended after the handler has returned. The
+//! connection's next request then waits for the response.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::FutureExt;
 use ottla_coordinator::{Coordinators, transactions::Transactions};
 use ottla_metadata::Image;
-use ottla_net::blocking::aside;
+use ottla_net::blocking::{TimeSlice, block_in_place_if};
 use ottla_protocol::{
     StrBytes,
     messages::{
@@ -46,7 +48,7 @@ use ottla_replica::{
     AppendOptions, Appended, FrameRef, HostedTopic, Origin, ProduceRefusal, ReplicaManager, Ticket,
 };
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, TopicId};
+use ottla_types::{ErrorCode, MAX_TOPIC_NAME, TopicId, is_internal_topic};
 use tracing::debug;
 
 use self::{
@@ -55,21 +57,17 @@ use self::{
 };
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::{
-        leader_hint::leader_hint,
-        topic_ref::{TopicRef, take_refused},
-    },
+    topics::leader_hint::leader_hint,
+    topics::topic_ref::{TopicRef, take_refused},
 };
 
 mod refused;
 mod transaction;
 
-/// Topics that only brokers and Kafka's own admin client may write to.
-const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
-/// Client id of Kafka's own admin client.
+/// Client id of Kafka's own admin client. No other client may write to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
-/// Size in bytes above which a request takes long, so that other connections must not wait for this thread.
-const LONG_REQUEST: usize = 4 << 20;
+/// Size in bytes of a partition's records above which their append leaves the worker.
+const LONG_APPEND: usize = 4 << 20;
 
 /// Serves Produce.
 pub(crate) struct Produce {
@@ -121,6 +119,7 @@ impl Handler for Produce {
     type Request = ProduceRequest;
     type Response = ProduceResponse;
     const VERSIONS: std::ops::RangeInclusive<i16> = 3..=13;
+    const IS_LINEAR: bool = true;
     const ADVERTISED_FROM: i16 = 0;
 
     fn authorize(
@@ -170,7 +169,8 @@ impl Handler for Produce {
         if let Some(joining) = joining {
             let transactions = self.transactions.clone();
             let mut answer = async move { joining.finish(&transactions).await }.boxed();
-            // The coordinator usually answers at once if it is on this broker and the client has added the partitions.
+            // The coordinator usually answers at once if it is on this broker and the client has added the
+            // partitions.
             joined = match (&mut answer).now_or_never() {
                 Some(joined) => joined,
                 None => {
@@ -197,20 +197,20 @@ impl Handler for Produce {
 impl Appender {
     /// Appends all batches of a request.
     fn append(&self, ctx: &RequestContext, request: ProduceRequest, joined: Joined) -> Written {
-        let bytes = ctx.frame_bytes;
         let mut appending = Appending {
             handler: self,
             ctx,
             acks: request.acks,
             joined,
-            frame: self.replicas.frame(bytes),
+            frame: FrameRef::new(ctx.frame_bytes),
             response: ProduceResponse::default(),
             failed: false,
             tickets: Vec::new(),
             places: Vec::new(),
         };
         appending.response.responses.reserve_exact(request.topic_data.len());
-        appending.topics(request.topic_data, bytes);
+        let slice = TimeSlice::begin();
+        slice.for_each(request.topic_data, |topic| appending.topic(topic, &slice));
         let Appending { mut response, failed, tickets, places, .. } = appending;
         if failed {
             name_leaders(&mut response, &self.replicas.image(), ctx.api_version, &ctx.listener);
@@ -244,22 +244,18 @@ impl Written {
 }
 
 impl Appending<'_> {
-    /// Appends to all topics in order. Moves a long request off this thread, so that other connections do not wait.
-    fn topics(&mut self, topics: Vec<TopicProduceData>, bytes: usize) {
-        let long = bytes > LONG_REQUEST;
-        let all = || topics.into_iter().for_each(|topic| self.topic(topic));
-        if long { aside(all) } else { all() }
-    }
-
-    fn topic(&mut self, topic: TopicProduceData) {
+    /// Appends to the partitions of a topic in order. Long work leaves the worker.
+    fn topic(&mut self, topic: TopicProduceData, slice: &TimeSlice) {
         let TopicProduceData { name, topic_id, partition_data, .. } = topic;
         let id = TopicId(topic_id);
         let replicas = &self.handler.replicas;
         let hosted = TopicRef::new(uses_ids(self.ctx.api_version), id, &name).hosted(replicas);
         let mut partitions = Vec::with_capacity(partition_data.len());
-        for partition in last_of_each(partition_data) {
+        slice.for_each(last_of_each(partition_data), |partition| {
             let index = partition.index;
-            partitions.push(match self.partition(hosted.as_deref(), (id, &name), &partition) {
+            let is_long = partition.records.as_ref().is_some_and(|records| records.len() > LONG_APPEND);
+            let append = || self.partition(hosted.as_deref(), (id, &name), &partition);
+            partitions.push(match block_in_place_if(is_long, append) {
                 Ok(appended) => {
                     if appended.ticket.ready() != Some(ErrorCode::NONE) {
                         self.places.push((self.response.responses.len(), partitions.len()));
@@ -276,7 +272,7 @@ impl Appending<'_> {
                     refusal_response(index, refusal)
                 }
             });
-        }
+        });
         self.response.responses.push(
             TopicProduceResponse::default()
                 .with_name(name)
@@ -287,8 +283,8 @@ impl Appending<'_> {
 
     /// Appends a batch. If this fails, the client may get the error of an earlier refused batch.
     ///
-    /// If the partition does not know the producer, the batch may start with any sequence number. The batch is refused only if an
-    /// earlier refusal shows that batches before it are missing.
+    /// If the partition does not know the producer, the batch may start with any sequence number. The batch
+    /// is refused only if an earlier refusal shows that batches before it are missing.
     fn partition(
         &self,
         hosted: Option<&HostedTopic>,
@@ -304,7 +300,8 @@ impl Appending<'_> {
         if refusal.code != ErrorCode::UNKNOWN_PRODUCER_ID {
             return Err(refusal);
         }
-        // Each transaction of a new client has its own epoch, which begins with sequence 0 (KIP-890). So a batch is missing.
+        // Each transaction of a new client has its own epoch, which begins with sequence 0 (KIP-890). So a
+        // batch is missing.
         let replica = hosted.and_then(|hosted| hosted.partition(partition.index));
         let begins_transaction = replica.is_some_and(|replica| self.joined.contains_key(replica.name()));
         if begins_transaction && adds_partitions(self.ctx.api_version) {
@@ -321,9 +318,11 @@ impl Appending<'_> {
         (id, name): (TopicId, &TopicName),
         partition: &PartitionProduceData,
     ) -> ProduceRefusal {
+        // Each partition gets a copy. The start of a huge name shows that no topic has it.
+        let name = &name.as_str()[..name.floor_char_boundary(2 * MAX_TOPIC_NAME)];
         let stream = || Stream {
             connection: self.ctx.connection,
-            topic: (id, name.as_str().into()),
+            topic: (id, name.into()),
             partition: partition.index,
         };
         let (known, records) = (&self.handler.refused, partition.records.as_deref());
@@ -355,7 +354,7 @@ impl Appending<'_> {
         if !matches!(self.acks, -1..=1) {
             return Err(ProduceRefusal::code(ErrorCode::INVALID_REQUIRED_ACKS));
         }
-        if INTERNAL_TOPICS.contains(&&*replica.name().topic) && self.ctx.client_id() != ADMIN_CLIENT {
+        if is_internal_topic(&replica.name().topic) && self.ctx.client_id() != ADMIN_CLIENT {
             return Err(ProduceRefusal::code(ErrorCode::INVALID_TOPIC_EXCEPTION));
         }
         if let Some(Err(error)) = self.joined.get(replica.name()) {
@@ -438,8 +437,8 @@ fn name_leaders(response: &mut ProduceResponse, image: &Image, version: i16, lis
     }
 }
 
-/// Returns the error of the whole request, if there is one, and its message. As in Kafka, the first batch of any partition can
-/// cause it: by an unknown format, or by a transaction that the request does not name.
+/// Returns the error of the whole request, if there is one, and its message. As in Kafka, the first batch of
+/// any partition can cause it: by an unknown format, or by a transaction that the request does not name.
 fn request_fault(request: &ProduceRequest) -> Option<(ErrorCode, Option<String>)> {
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     partitions.filter_map(|partition| partition.records.as_deref()).find_map(|records| {

@@ -11,7 +11,7 @@ use ottla_types::ErrorCode;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::telemetry_client::{forget_at_close, with_client},
+    client::telemetry_client::{forget_at_close, with_client},
 };
 
 pub(crate) struct PushTelemetry {
@@ -29,6 +29,11 @@ impl Handler for PushTelemetry {
     type Request = PushTelemetryRequest;
     type Response = PushTelemetryResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
+
+    /// Clients send this between their other requests, so it must not wait for long ones.
+    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
+        ottla_net::Work::Large
+    }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         Authorization::Open

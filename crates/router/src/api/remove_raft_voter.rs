@@ -8,11 +8,11 @@ use ottla_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ottla_raft::VoterChange;
 use ottla_types::ApiError;
 
-use crate::support::{
-    text::message,
-    voters::{Voters, error_for_client},
-};
 use crate::{Authorization, Handler, Reply, RequestContext, controller_request::ControllerRequest};
+use crate::{
+    quorum::voters::{Voters, error_for_client},
+    text::message,
+};
 
 /// Serves the API on a controller.
 pub(crate) struct RemoveRaftVoter(pub(crate) Voters);

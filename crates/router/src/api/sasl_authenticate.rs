@@ -1,7 +1,7 @@
 //! SaslAuthenticate (36), versions 0–2 (KIP-152, KIP-368).
 //!
-//! A listener without SASL refuses this request. On listeners with SASL, `authentication.rs` serves the request before it comes
-//! here, unless the client has already authenticated.
+//! A listener without SASL refuses this request. On listeners with SASL, `authentication.rs` serves the
+//! request before it comes here, unless the client has already authenticated.
 
 use std::ops::RangeInclusive;
 
@@ -24,6 +24,7 @@ impl Handler for SaslAuthenticate {
     type Request = SaslAuthenticateRequest;
     type Response = SaslAuthenticateResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const IS_LINEAR: bool = true;
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         Authorization::Open

@@ -1,7 +1,8 @@
 //! SaslHandshake (17), versions 0–1 (KIP-43, KIP-152).
 //!
-//! Clients send this request if their configuration names a SASL mechanism. A listener without SASL refuses it, and the client
-//! can then report the wrong configuration. On listeners with SASL, `authentication.rs` serves the request before it comes here.
+//! Clients send this request if their configuration names a SASL mechanism. A listener without SASL refuses
+//! it, and the client can then report the wrong configuration. On listeners with SASL, `authentication.rs`
+//! serves the request before it comes here.
 
 use std::ops::RangeInclusive;
 
@@ -16,6 +17,7 @@ impl Handler for SaslHandshake {
     type Request = SaslHandshakeRequest;
     type Response = SaslHandshakeResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=1;
+    const IS_LINEAR: bool = true;
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         Authorization::Open

@@ -1,6 +1,6 @@
 //! SyncGroup (14), versions 0–5.
 //!
-//! Members get their answer when the leader's assignment is known and durable.
+//! Members get their response when the leader's assignment is known and durable.
 //!
 //! Versions: 3 adds static members (KIP-345); 5 adds protocol type and name, which are required (KIP-559).
 
@@ -16,10 +16,8 @@ use ottla_types::ErrorCode;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::{
-        groups::ask,
-        text::{owned, shared, wire_option},
-    },
+    coordinators::groups::ask,
+    text::{owned, shared, wire_option},
 };
 
 pub(crate) struct SyncGroup {
@@ -36,6 +34,7 @@ impl Handler for SyncGroup {
     type Request = SyncGroupRequest;
     type Response = SyncGroupResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const IS_LINEAR: bool = true;
 
     fn authorize(
         &self,
@@ -87,7 +86,7 @@ fn response(outcome: Outcome<SyncAnswer>) -> SyncGroupResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::recorded;
+    use crate::testing::recorded;
 
     /// Responses of Kafka 4.4 to a member of an unknown group.
     const UNKNOWN_MEMBER: [(i16, &str); 6] = [

@@ -1,15 +1,16 @@
 //! TxnOffsetCommit (28), versions 0–6: commits offsets of a group in a transaction (KIP-98).
 //!
-//! The offsets count when the transaction commits. So the group's partition of `__consumer_offsets` takes part in the transaction.
-//! The transaction's coordinator has to confirm that before the first offsets are written.
+//! The offsets count when the transaction commits. So the group's partition of `__consumer_offsets` takes
+//! part in the transaction. The transaction's coordinator has to confirm that before the first offsets are
+//! written.
 //!
-//! Versions: 2 has leader epochs; 3 has the group's member and generation (KIP-447); 4 may return TRANSACTION_ABORTABLE; from 5 on,
-//! the coordinator adds the partition (KIP-890); 6 has topic ids.
+//! Versions: 2 has leader epochs; 3 has the group's member and generation (KIP-447); 4 may return
+//! TRANSACTION_ABORTABLE; from 5 on, the coordinator adds the partition (KIP-890); 6 has topic ids.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_coordinator::{
-    Coordinators, OFFSETS_TOPIC, Outcome, Pending,
+    Coordinators, Outcome, Pending,
     groups::{Answer, Command, OffsetCommit, OffsetCommitAnswer},
     transactions::{Producer, Transactions},
 };
@@ -22,16 +23,14 @@ use ottla_protocol::messages::{
 };
 use ottla_replica::{ReplicaManager, Verification};
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, TopicId};
+use ottla_types::{ErrorCode, OFFSETS_TOPIC, TopicId};
 
 use super::offset_commit::{fill_in, refused, sort_out};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::{
-        text::shared,
-        topic_ref::{TopicRef, take_refused},
-        transactions::{join, producer},
-    },
+    coordinators::transactions::{join, producer},
+    text::shared,
+    topics::topic_ref::{TopicRef, take_refused},
 };
 
 pub(crate) struct TxnOffsetCommit {
@@ -49,7 +48,8 @@ impl TxnOffsetCommit {
         Self { replicas, groups, transactions }
     }
 
-    /// Returns `None` if the transaction has offsets in the group's partition already, or if another broker leads that partition.
+    /// Returns `None` if the transaction has offsets in the group's partition already, or if another broker
+    /// leads that partition.
     fn verify(&self, group: &str, producer: &Producer) -> Option<Verification> {
         let topic = self.replicas.topic(OFFSETS_TOPIC)?;
         topic
@@ -81,6 +81,7 @@ impl Handler for TxnOffsetCommit {
     type Request = TxnOffsetCommitRequest;
     type Response = TxnOffsetCommitResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=6;
+    const IS_LINEAR: bool = true;
 
     fn authorize(
         &self,

@@ -10,7 +10,7 @@ use ottla_types::ApiError;
 
 use crate::{
     controller_request::{CommandRequest, ControllerRequest, OnController},
-    support::text::message,
+    text::message,
 };
 
 pub(crate) type UnregisterBroker = OnController<UnregisterBrokerRequest>;

@@ -1,8 +1,9 @@
 //! UpdateFeatures (57), versions 0–2 (KIP-584, KIP-778, KIP-853, KIP-1022).
 //!
-//! Raises or lowers finalized features. Raft keeps `kraft.version`, the controller keeps the other features. So the
-//! controller first validates the whole request, then raft raises `kraft.version`, then the controller changes the others.
-//! Versions: 1 adds `validate_only` and the kind of downgrade; 2 has no results per feature.
+//! Raises or lowers finalized features. Raft keeps `kraft.version`, the controller keeps the other features.
+//! So the controller first validates the whole request, then raft raises `kraft.version`, then the controller
+//! changes the others. Versions: 1 adds `validate_only` and the kind of downgrade; 2 has no results per
+//! feature.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -16,7 +17,7 @@ use crate::{
     Authorization, Handler, Quorum, Reply, RequestContext,
     controller_request::{ControllerRequest, PendingChange, is_not_controller},
     quorum::refusal,
-    support::text::message,
+    text::message,
 };
 
 pub(crate) struct UpdateFeatures {
@@ -73,7 +74,8 @@ fn kraft_version(request: &UpdateFeaturesRequest) -> Option<i16> {
     update.map(|update| update.max_version_level)
 }
 
-/// Raises `kraft.version`, then changes the other features. Changes nothing if any part of the request is invalid.
+/// Raises `kraft.version`, then changes the other features. Changes nothing if any part of the request is
+/// invalid.
 async fn upgrade(
     quorum: &dyn Quorum,
     request: UpdateFeaturesRequest,
@@ -123,7 +125,7 @@ mod tests {
     use ottla_protocol::messages::update_features_request::FeatureUpdateKey;
 
     use super::*;
-    use crate::support::testing::{FakeQuorum, ask};
+    use crate::testing::{FakeQuorum, ask};
 
     fn request(level: i16) -> UpdateFeaturesRequest {
         let update = FeatureUpdateKey::default()

@@ -17,10 +17,8 @@ use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    support::{
-        quorum_leader::{QuorumLeader, check_leader},
-        voters::{Voters, endpoint, error_for_client},
-    },
+    quorum::quorum_leader::{QuorumLeader, check_leader},
+    quorum::voters::{Voters, endpoint, error_for_client},
 };
 
 pub(crate) struct UpdateRaftVoter {
@@ -99,7 +97,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::support::testing::{FakeQuorum, ask, body, image};
+    use crate::testing::{FakeQuorum, ask, body, image};
 
     fn node(is_active: bool) -> (UpdateRaftVoter, Arc<FakeQuorum>) {
         let quorum = FakeQuorum::new(is_active);

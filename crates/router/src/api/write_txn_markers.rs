@@ -1,16 +1,17 @@
 //! WriteTxnMarkers (27), versions 1–2: ends transactions in partitions that this broker leads (KIP-98).
 //!
-//! Transaction coordinators and `kafka-transactions.sh abort` send this request. Each partition gets a marker, which is a
-//! control batch. On `__consumer_offsets`, the group coordinator writes the marker, and the offsets of the transaction count from
-//! then on.
+//! Transaction coordinators and `kafka-transactions.sh abort` send this request. Each partition gets a
+//! marker, which is a control batch. On `__consumer_offsets`, the group coordinator writes the marker, and
+//! the offsets of the transaction count from then on.
 //!
-//! Versions: 2 has the `transaction.version` of the transaction, so that late markers can be recognized (KIP-1228).
+//! Versions: 2 has the `transaction.version` of the transaction, so that late markers can be recognized
+//! (KIP-1228).
 
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use futures::FutureExt;
 use ottla_coordinator::{
-    Coordinators, Marker, OFFSETS_TOPIC, OwnMarkers, Pending,
+    Coordinators, Marker, OwnMarkers, Pending,
     groups::{Answer, Command},
 };
 use ottla_protocol::messages::{
@@ -22,14 +23,16 @@ use ottla_protocol::messages::{
 };
 use ottla_replica::{self as replica, ReplicaManager, Ticket, TransactionEnd};
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
+use ottla_types::{ErrorCode, OFFSETS_TOPIC, ProducerEpoch, ProducerId};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{Authorization, Handler, Reply, RequestContext, support::topic_ref::TopicRef};
+use crate::{
+    Authorization, Handler, Reply, RequestContext, topics::topic_key::TopicKey, topics::topic_ref::TopicRef,
+};
 
-/// Longest wait until the in-sync replicas have the markers. Partitions without them then get `REQUEST_TIMED_OUT`, and the
-/// transaction coordinator sends their markers again. The wait is limited, because the coordinator sends no other markers to
-/// this broker before the response.
+/// Longest wait until the in-sync replicas have the markers. Partitions without them then get
+/// `REQUEST_TIMED_OUT`, and the transaction coordinator sends their markers again. The wait is limited,
+/// because the coordinator sends no other markers to this broker before the response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct WriteTxnMarkers {
@@ -87,7 +90,7 @@ impl WriteTxnMarkers {
         for marker in &mut request.markers {
             let producer = (marker.producer_id, marker.producer_epoch);
             for topic in &mut marker.topics {
-                let name = &topic.name;
+                let name = TopicKey::from(topic.name.clone());
                 topic.partition_indexes.retain(|index| seen.insert((producer, name.clone(), *index)));
             }
             marker.topics.retain(|topic| !topic.partition_indexes.is_empty());

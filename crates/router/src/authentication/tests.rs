@@ -1,4 +1,4 @@
-//! Tests of the answers to clients that guess users and passwords.
+//! Tests of the responses to clients that guess users and passwords.
 
 use ottla_config::{FileText, Inputs, PasswordLogin, load};
 use ottla_metadata::{Fact, Image};
@@ -9,7 +9,7 @@ use ottla_security::sasl::{
 };
 
 use super::*;
-use crate::support::testing::Stopped;
+use crate::testing::Stopped;
 
 const SETTINGS: &str = r#"
 node.id=1
@@ -36,7 +36,8 @@ fn authenticator() -> Authenticator {
     Authenticator::new(configs, Arc::new(image), Arc::default(), Arc::new(Stopped), Box::new(|| 7))
 }
 
-/// Sends the tokens of a login. Returns the first outcome that is not an immediate answer, or `None` after a success.
+/// Sends the tokens of a login. Returns the first outcome that is not an immediate response, or `None` after
+/// a success.
 fn log_in(authenticator: &Authenticator, login: &PasswordLogin) -> Option<Outcome> {
     let mut sasl = Box::<Authentication>::default();
     sasl.handshake(&authenticator.rules("CLIENTS"), login.mechanism.name(), 0).expect("enabled");

@@ -1,7 +1,7 @@
 //! Creates topics that do not exist when clients first use them.
 //!
-//! As in Kafka, the quota of a client pays for the topics that it uses (KIP-599). A broker requests the topics of its
-//! coordinators for itself, so its own quota pays for them.
+//! As in Kafka, the quota of a client pays for the topics that it uses (KIP-599). A broker requests the
+//! topics of its coordinators for itself, so its own quota pays for them.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -18,11 +18,11 @@ use ottla_types::ErrorCode;
 use tokio::time::timeout;
 
 use super::Controllers;
-use crate::{RequestContext, support::text::wire};
+use crate::{RequestContext, text::wire};
 
 impl Controllers {
-    /// Creates topics with the cluster's defaults. Internal topics get settings of their own. `client` is the request that uses the
-    /// topics, `None` for the topic of a coordinator.
+    /// Creates topics with the cluster's defaults. Internal topics get settings of their own. `client` is the
+    /// request that uses the topics, `None` for the topic of a coordinator.
     ///
     /// Returns the topics that were not created, with the error for the client.
     pub(crate) async fn auto_create(

@@ -1,7 +1,8 @@
 //! Waits until this node has applied a change that a controller on another node has confirmed.
 //!
-//! The controller's answer does not contain the change's offset in the metadata log. So this node then requests the log's high
-//! watermark, which is above the change, and waits until its image has every record below.
+//! The controller's answer does not contain the change's offset in the metadata log. So this node then
+//! requests the log's high watermark, which is above the change, and waits until its image has every record
+//! below.
 
 use std::time::Duration;
 
@@ -11,17 +12,19 @@ use ottla_protocol::messages::{
     DescribeQuorumRequest, DescribeQuorumResponse, TopicName,
     describe_quorum_request::{PartitionData, TopicData},
 };
-use ottla_types::{ErrorCode, Offset};
+use ottla_types::{ErrorCode, METADATA_TOPIC, Offset};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use super::{Channel, Inner, RETRY};
 
-/// Longest time to hold back an answer. After that, the client is answered though this node's image lacks the change.
+/// Longest time to hold back a response. After that, the client is answered though this node's image lacks
+/// the change.
 const LAG: Duration = Duration::from_secs(1);
 
 impl Inner {
-    /// Waits until this node's image has everything that is committed now. Boxed, so that all request types share the code.
+    /// Waits until this node's image has everything that is committed now. Boxed, so that all request types
+    /// share the code.
     pub(super) fn catch_up(&self) -> BoxFuture<'_, ()> {
         let caught_up = async {
             if let Some(end) = self.high_watermark().await {
@@ -35,8 +38,8 @@ impl Inner {
         timeout(LAG, caught_up).unwrap_or_else(give_up).boxed()
     }
 
-    /// Requests the high watermark of the metadata log from the active controller. Returns `None` if the controller refuses,
-    /// or if this node is the active controller and so has every committed record.
+    /// Requests the high watermark of the metadata log from the active controller. Returns `None` if the
+    /// controller refuses, or if this node is the active controller and so has every committed record.
     async fn high_watermark(&self) -> Option<Offset> {
         while self.active_quorum().is_none() {
             let leader = self.access.leader.borrow().clone();
@@ -62,7 +65,7 @@ impl Inner {
 
 fn request() -> DescribeQuorumRequest {
     let topic = TopicData::default()
-        .with_topic_name(TopicName("__cluster_metadata".into()))
+        .with_topic_name(TopicName(METADATA_TOPIC.into()))
         .with_partitions(vec![PartitionData::default()]);
     DescribeQuorumRequest::default().with_topics(vec![topic])
 }

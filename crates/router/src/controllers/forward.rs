@@ -1,6 +1,7 @@
 //! Forwards requests of clients to the active controller, in Envelopes (KIP-590).
 //!
-//! This node decodes request and response, because it may answer some parts of a request itself. See AlterConfigs.
+//! This node decodes request and response, because it may answer some parts of a request itself. See
+//! AlterConfigs.
 
 use std::{net::IpAddr, ops::RangeInclusive, sync::Arc};
 
@@ -27,6 +28,8 @@ use crate::{
 const CORRELATION_ID: i32 = 0;
 /// Length in bytes of a frame's length prefix.
 const PREFIX: usize = 4;
+/// Maximum bytes of an Envelope's frame besides its three fields and the client id in its header.
+const ENVELOPE_BYTES: usize = 32;
 
 /// Serves an API of the active controller on a broker.
 ///
@@ -54,6 +57,12 @@ where
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = H::VERSIONS;
 
+    /// A step of a long request may have to wait. That would delay a new connection to the controller, which
+    /// all forwarded requests share.
+    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
+        ottla_net::Work::Large
+    }
+
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         Authorization::InHandler
     }
@@ -62,15 +71,16 @@ where
         if request.is_malformed() {
             return Reply::Close;
         }
-        let question = FromClient { here: self.here.clone(), ctx: ctx.clone(), request: request.clone() };
+        let (here, max_bytes) = (self.here.clone(), self.controllers.envelope_max_bytes());
+        let question = FromClient { here, ctx: ctx.clone(), request: request.clone(), max_bytes };
         let answer = self.controllers.find_answer(question).map_err(ApiError::from);
         PendingChange::new(answer).reply_to(request, ctx.api_version)
     }
 }
 
 impl Controllers {
-    /// Sends a request that a client has caused without sending it, such as the creation of a topic that the client uses. The
-    /// controller checks the client's permissions and quotas.
+    /// Sends a request that a client has caused without sending it, such as the creation of a topic that the
+    /// client uses. The controller checks the client's permissions and quotas.
     pub(super) fn send_for<R>(
         &self,
         client: &RequestContext,
@@ -81,7 +91,13 @@ impl Controllers {
     {
         let here = self.inner.access.quorum.clone().map(|quorum| Arc::new(OnController::<R>::new(quorum)));
         let ctx = RequestContext { api_key: R::KEY, api_version: *R::SUPPORTED.end(), ..client.clone() };
-        self.find_answer(FromClient { here, ctx, request })
+        self.find_answer(FromClient { here, ctx, request, max_bytes: self.envelope_max_bytes() })
+    }
+
+    /// Returns the maximum size of an Envelope's fields in bytes.
+    fn envelope_max_bytes(&self) -> usize {
+        let access = &self.inner.access;
+        access.request_max_bytes.saturating_sub(ENVELOPE_BYTES + access.peers.client_id.len())
     }
 }
 
@@ -90,6 +106,8 @@ struct FromClient<H: Handler> {
     here: Option<Arc<H>>,
     ctx: RequestContext,
     request: H::Request,
+    /// Maximum size of the Envelope's fields in bytes.
+    max_bytes: usize,
 }
 
 impl<H, R> Question for FromClient<H>
@@ -120,6 +138,11 @@ where
 
     async fn ask_peer(&self, peer: &Peer) -> Result<Result<R::Response, ErrorCode>, PeerError> {
         let envelope = envelope(&self.ctx, &self.request)?;
+        let principal = envelope.request_principal.as_ref().map_or(0, Bytes::len);
+        if envelope.request_data.len() + principal + envelope.client_host_address.len() > self.max_bytes {
+            // The controller would close the connection of all clients, at each attempt.
+            return Ok(Err(ErrorCode::MESSAGE_TOO_LARGE));
+        }
         let (_, answer) = peer.ask::<EnvelopeRequest>(0..=0, |_| envelope).await?;
         match ErrorCode(answer.error_code) {
             ErrorCode::NONE => {
@@ -156,7 +179,7 @@ fn envelope<R: Request>(ctx: &RequestContext, request: &R) -> Result<EnvelopeReq
         .with_client_host_address(address))
 }
 
-/// Takes the response out of an Envelope's answer.
+/// Takes the inner response out of an Envelope response.
 fn open<R: Request>(version: i16, mut answer: Bytes) -> Result<R::Response, DecodeError> {
     if header::parse_response(R::KEY, version, &mut answer)? != CORRELATION_ID {
         return Err(DecodeError::Head("it answers another request"));
@@ -172,7 +195,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::support::testing::context;
+    use crate::testing::context;
 
     #[test]
     fn envelope_holds_request_principal_and_address() {

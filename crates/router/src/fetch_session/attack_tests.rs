@@ -7,6 +7,7 @@ use ottla_security::Principal;
 use ottla_types::TopicId;
 
 use super::{eviction::EVICTION_MS, request::PARTITION_BYTES, *};
+use crate::topics::topic_key::TopicKey;
 
 const NOTHING: News =
     News { bytes: 0, high_watermark: 0, log_start: 0, exceptional: false, error: false, settled: false };
@@ -30,7 +31,7 @@ fn request(id: i32, epoch: i32, follower: bool) -> SessionRequest {
 
 /// Returns partitions of a topic whose name has this length.
 fn partitions(name: usize, numbers: Range<i32>) -> Vec<Wanted> {
-    let topic = TopicName(StrBytes::from_string("t".repeat(name)));
+    let topic = TopicKey::from(TopicName(StrBytes::from_string("t".repeat(name))));
     let wanted = |partition| Wanted {
         key: PartitionKey { topic_id: TopicId::ZERO, topic: topic.clone(), partition },
         fetch_offset: 0,
@@ -44,8 +45,8 @@ fn partitions(name: usize, numbers: Range<i32>) -> Vec<Wanted> {
 
 /// Creates a session of ann. Returns its id, or 0.
 fn create(sessions: &mut FetchSessions, wanted: &[Wanted], follower: bool, now: i64) -> i32 {
-    let (request, now) = ((request(0, 0, follower), &client("ann", 1)), (Millis(now), &Image::default()));
-    sessions.create(request, wanted, std::iter::repeat(NOTHING), now)
+    let (request, ann) = (request(0, 0, follower), client("ann", 1));
+    sessions.create(request, &ann, wanted, std::iter::repeat(NOTHING), Millis(now), &Image::default())
 }
 
 fn fetch(
@@ -54,7 +55,7 @@ fn fetch(
     (id, epoch): (i32, i32),
     wanted: Vec<Wanted>,
 ) -> Result<(), ErrorCode> {
-    sessions.begin((request(id, epoch, false), client), wanted, [], (Millis(0), &Image::default())).map(drop)
+    sessions.begin(request(id, epoch, false), client, wanted, [], Millis(0), &Image::default()).map(drop)
 }
 
 #[test]

@@ -2,10 +2,11 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use ottla_protocol::messages::TopicName;
 use ottla_replica::{Changes, Mark};
 use ottla_security::Principal;
 use ottla_types::{LeaderEpoch, Offset, TopicId};
+
+use crate::topics::topic_key::TopicKey;
 
 /// Approximate memory in bytes of a partition in a session, without the name of its topic.
 pub(super) const PARTITION_BYTES: usize = 320;
@@ -16,7 +17,7 @@ pub(crate) struct PartitionKey {
     /// Zero in requests before version 13.
     pub(crate) topic_id: TopicId,
     /// Empty in requests from version 13 on.
-    pub(crate) topic: TopicName,
+    pub(crate) topic: TopicKey,
     /// Partition index.
     pub(crate) partition: i32,
 }
@@ -70,7 +71,8 @@ pub(crate) struct News {
     pub(crate) high_watermark: Offset,
     /// Log start.
     pub(crate) log_start: Offset,
-    /// True for an error, a diverging epoch or a preferred replica. Such a partition is always in the response.
+    /// True for an error, a diverging epoch or a preferred replica. Such a partition is always in the
+    /// response.
     pub(crate) exceptional: bool,
     /// True for an error. Each response repeats the error. When the error is over, the partition is sent once
     /// more.
@@ -88,8 +90,9 @@ pub(crate) struct SessionRequest {
     pub(crate) epoch: i32,
     /// True if the request names topics by id.
     pub(crate) uses_ids: bool,
-    /// True for a follower with the permission `ClusterAction`. Sessions of consumers never replace its sessions. Its request
-    /// reads only partitions that may have news. Other clients need a check for each partition.
+    /// True for a follower with the permission `ClusterAction`. Sessions of consumers never replace its
+    /// sessions. Its request reads only partitions that may have news. Other clients need a check for each
+    /// partition.
     pub(crate) follower: bool,
     /// See [`ReplicaManager::generation`](ottla_replica::ReplicaManager::generation). When the generation
     /// changes, every partition is read.

@@ -6,11 +6,11 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_protocol::messages::TopicName;
 use ottla_replica::Changes;
 use ottla_types::{Millis, Offset};
 
 use super::{INITIAL_EPOCH, News, Owner, PartitionKey, SessionRequest, Wanted, Watched, next_epoch};
+use crate::topics::topic_key::TopicKey;
 
 /// A partition in a session, with the offsets that its client knows.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(super) struct Hot {
     /// Positions in [`Session::order`].
     places: BTreeSet<u64>,
     /// Generation and time of the last read of all partitions.
-    walked: Option<(u64, Millis)>,
+    last_full_check: Option<(u64, Millis)>,
 }
 
 /// The partitions that one client fetches.
@@ -103,14 +103,18 @@ impl Session {
     }
 
     /// Marks all partitions for reading, if the interval is over or the generation has changed.
-    pub(super) fn walk_if_due(&mut self, generation: u64, now: Millis, every_ms: i64) {
+    pub(super) fn check_all_if_due(&mut self, generation: u64, now: Millis, every_ms: i64) {
         let Some(hot) = &mut self.hot else { return };
         let in_time =
             |(at, when): (u64, Millis)| at == generation && (0..every_ms).contains(&now.since(when));
-        if !hot.walked.is_some_and(in_time) {
-            hot.walked = Some((generation, now));
+        if !hot.last_full_check.is_some_and(in_time) {
+            hot.last_full_check = Some((generation, now));
             hot.places.extend(self.order.keys());
         }
+    }
+
+    pub(super) fn next_reads(&self) -> usize {
+        self.hot.as_ref().map_or(self.order.len(), |hot| hot.places.len())
     }
 
     pub(super) fn all(&self) -> Vec<Wanted> {
@@ -123,7 +127,7 @@ impl Session {
         let (changed, mark) = hot.changes.take();
         let places = changed.into_iter().filter_map(|id| {
             let key =
-                PartitionKey { topic_id: id.topic, topic: TopicName::default(), partition: id.partition };
+                PartitionKey { topic_id: id.topic, topic: TopicKey::default(), partition: id.partition };
             self.places.get(&key).copied()
         });
         hot.places.extend(places);

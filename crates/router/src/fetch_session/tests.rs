@@ -37,7 +37,7 @@ struct Client {
 fn key(partition: i32, ids: bool) -> PartitionKey {
     PartitionKey {
         topic_id: if ids { TopicId::METADATA } else { TopicId::ZERO },
-        topic: TopicName(StrBytes::from_static_str(if ids { "" } else { "t" })),
+        topic: TopicName(StrBytes::from_static_str(if ids { "" } else { "t" })).into(),
         partition,
     }
 }
@@ -57,7 +57,7 @@ impl Client {
         forgotten: Vec<PartitionKey>,
     ) -> String {
         let client = Owner { principal: Principal::anonymous(), host: [127, 0, 0, 1].into() };
-        let begun = self.sessions.begin((request, &client), wanted, forgotten, (self.now, &Image::default()));
+        let begun = self.sessions.begin(request, &client, wanted, forgotten, self.now, &Image::default());
         let partitions: usize = self.sessions.sessions.values().map(|session| session.order.len()).sum();
         let counts = (self.sessions.counts.sessions.get(), self.sessions.counts.partitions.get());
         assert_eq!(counts, (self.sessions.sessions.len() as i64, partitions as i64));
@@ -72,9 +72,8 @@ impl Client {
             Mode::Sessionless => (0, vec![true; results.len()]),
             Mode::Full => {
                 let chosen = vec![true; results.len()];
-                let now = (self.now, &Image::default());
                 let news = results.iter().map(|(_, news)| *news);
-                let id = self.sessions.create((request, &client), &wanted, news, now);
+                let id = self.sessions.create(request, &client, &wanted, news, self.now, &Image::default());
                 self.last = id;
                 (id, chosen)
             }

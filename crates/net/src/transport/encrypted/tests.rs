@@ -21,8 +21,8 @@ use crate::{
 /// Timeout that only a hanging test reaches.
 const HANGS: Duration = Duration::from_secs(20);
 
-/// Connects a client and a server. Bytes from the client arrive in pieces of `piece` bytes until the handshake ends.
-/// Returns both sides, the client's next bytes, and the socket that leads to the server.
+/// Connects a client and a server. Bytes from the client arrive in pieces of `piece` bytes until the
+/// handshake ends. Returns both sides, the client's next bytes, and the socket that leads to the server.
 async fn connected(piece: usize) -> (TlsStream<DuplexStream>, Transport, DuplexStream, TcpStream) {
     let (memory, server) = (Memory::new(BufferPool::new(0), 1 << 20), tls(config("server.pem")));
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
@@ -33,7 +33,7 @@ async fn connected(piece: usize) -> (TlsStream<DuplexStream>, Transport, DuplexS
     let client = Tls::new("SECURE", config("client.pem"), false).expect("usable settings").client();
     let handshake = async {
         let client = TlsConnector::from(client).connect("localhost".try_into().expect("a host"), end);
-        tokio::join!(client, Transport::accept(stream, server.server().expect("a key"), &memory))
+        tokio::join!(client, Transport::accept(stream, server.server().expect("a key"), &memory, None))
     };
     let passing = async {
         let (mut out, mut back) = (vec![0; piece], vec![0; 1 << 14]);

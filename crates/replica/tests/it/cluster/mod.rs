@@ -1,5 +1,5 @@
-//! Several brokers in one process: real replicas on temporary directories, a small controller, and a network that loses,
-//! delays and repeats responses.
+//! Several brokers in one process: real replicas on temporary directories, a small controller, and a network
+//! that loses, delays and repeats responses.
 #![allow(dead_code, missing_docs, unreachable_pub, reason = "each test file uses a part")]
 
 use std::{
@@ -59,8 +59,8 @@ pub struct Cluster {
     dirs: BTreeMap<NodeId, tempfile::TempDir>,
     pub brokers: Mutex<BTreeMap<NodeId, Arc<ReplicaManager>>>,
     image: Mutex<Image>,
-    /// Held from reading the image until all brokers have the changed one. The test and the controller's tasks
-    /// could otherwise overwrite each other's changes, or publish an older image last.
+    /// Held from reading the image until all brokers have the changed one. The test and the controller's
+    /// tasks could otherwise overwrite each other's changes, or publish an older image last.
     pub deciding: ReentrantMutex<()>,
     /// Broken connections, from one broker to another.
     cut: Mutex<HashSet<(NodeId, NodeId)>>,
@@ -603,7 +603,7 @@ impl LeaderLink for Link {
                         if wanted.timestamp == -1 { OffsetQuery::Latest } else { OffsetQuery::Earliest };
                     let replica = broker.by_id(id).ok_or_else(|| lost("not hosted"))?;
                     let epoch = wanted.current_leader_epoch;
-                    let found = broker.list_offset(&replica, query, Isolation::Replica, epoch);
+                    let found = replica.list_offset(query, Isolation::Replica, epoch);
                     let result = list_offsets_response::ListOffsetsPartitionResponse::default()
                         .with_partition_index(wanted.partition_index);
                     partitions.push(match found {

@@ -1,7 +1,7 @@
 //! DescribeCluster (60) on a controller's listener, versions 0–2 (KIP-919).
 //!
-//! Lists the registered controllers that have the listener of the request. `controller_id` is the active controller, or -1 if it
-//! is not in the list.
+//! Lists the registered controllers that have the listener of the request. `controller_id` is the active
+//! controller, or -1 if it is not in the list.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -17,10 +17,8 @@ use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, NO_LEADER};
 
 use crate::{
-    Authorization, Handler, Quorum, Reply, RequestContext,
-    access::OMITTED,
-    api::describe_cluster,
-    support::{denied::denied, text::message},
+    Authorization, Handler, Quorum, Reply, RequestContext, access::OMITTED, access::denied::denied,
+    api::describe_cluster, text::message,
 };
 
 pub(crate) struct DescribeCluster {
@@ -99,7 +97,7 @@ mod tests {
     use super::*;
     use crate::{
         api::describe_cluster::{BROKERS, CONTROLLERS},
-        support::testing::{FakeQuorum, ask, body, image},
+        testing::{FakeQuorum, ask, body, image},
     };
 
     async fn describe(version: i16, request: DescribeClusterRequest) -> String {

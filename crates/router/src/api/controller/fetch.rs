@@ -1,17 +1,18 @@
 //! Fetch (1) on a controller's listener, versions 4–18 (KIP-595, KIP-630, KIP-853).
 //!
-//! Serves the metadata log, `__cluster_metadata-0`, to observers of the quorum. The request names only this partition, by
-//! its topic id. Only the leader returns records. Other controllers return the leader and its address.
+//! Serves the metadata log, `__cluster_metadata-0`, to observers of the quorum. The request names only this
+//! partition, by its topic id. Only the leader returns records. Other controllers return the leader and its
+//! address.
 //!
-//! If the observer's log diverges, the response has the offset at which the observer must truncate it. If the observer has no
-//! records, or its log ends before the leader's log start, the response names the latest snapshot. Every record in the log is
-//! committed, so the high watermark is the log's end.
+//! If the observer's log diverges, the response has the offset at which the observer must truncate it. If the
+//! observer has no records, or its log ends before the leader's log start, the response names the latest
+//! snapshot. Every record in the log is committed, so the high watermark is the log's end.
 //!
-//! The response is sent at once if it has records, a new high watermark, a truncation offset or a snapshot. Otherwise the
-//! request waits until the log grows, at most `max_wait_ms`.
+//! The response is sent at once if it has records, a new high watermark, a truncation offset or a snapshot.
+//! Otherwise the request waits until the log grows, at most `max_wait_ms`.
 //!
-//! Versions: those before 13 have no topic ids and are refused; 16 adds the leader's address; 17 the observer's directory;
-//! 18 the observer's high watermark (KIP-1166).
+//! Versions: those before 13 have no topic ids and are refused; 16 adds the leader's address; 17 the
+//! observer's directory; 18 the observer's high watermark (KIP-1166).
 
 #[cfg(test)]
 mod tests;
@@ -26,21 +27,18 @@ use ottla_protocol::{
 };
 use ottla_raft::SnapshotId;
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::{Clock, ErrorCode, LeaderEpoch, Offset, TopicId};
+use ottla_types::{Clock, ErrorCode, LeaderEpoch, METADATA_TOPIC, Offset, TopicId};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
     Authorization, Handler, MetadataLogView, Quorum, Reply, RequestContext,
     api::fetch::{FetchReply, PartitionReply, TopicReply},
-    support::{
-        log_once::LogOnce,
-        quorum_leader::{QuorumLeader, check_leader},
-    },
+    log_once::LogOnce,
+    quorum::quorum_leader::{QuorumLeader, check_leader},
 };
 
 /// Maximum bytes of records in a response. The first batch is returned even if it is longer.
 const MAX_BYTES: usize = 8 << 20;
-const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Serves the metadata log.
 pub(crate) struct Fetch {
@@ -162,8 +160,8 @@ impl Fetch {
 impl Served {
     /// Returns the current response. The flag is true if the response must not wait.
     fn read(&self, wanted: &Wanted, status: &mut watch::Receiver<ottla_raft::Status>) -> (FetchReply, bool) {
-        // The borrow ends here, before the response borrows the status again. A writer between two nested borrows would
-        // deadlock.
+        // The borrow ends here, before the response borrows the status again. A writer between two nested
+        // borrows would deadlock.
         let led = check_leader(&status.borrow_and_update(), wanted.leader_epoch);
         if let Err(code) = led {
             return (self.refused(wanted, code), true);
@@ -228,7 +226,7 @@ impl Served {
         partition.aborted = Some(Vec::new());
         let endpoint = self.leader.endpoint(leader, &wanted.listener).filter(|_| wanted.names_endpoints);
         let topic = TopicReply {
-            topic: TopicName(StrBytes::from_static_str(METADATA_TOPIC)),
+            topic: TopicName(StrBytes::from_static_str(METADATA_TOPIC)).into(),
             topic_id: TopicId::METADATA,
             partitions: vec![partition],
         };

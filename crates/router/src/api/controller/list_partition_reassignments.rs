@@ -47,7 +47,7 @@ mod tests {
     use ottla_protocol::api;
 
     use super::*;
-    use crate::support::testing::{ask, body};
+    use crate::testing::{ask, body};
 
     #[tokio::test]
     async fn answers_on_every_controller() {

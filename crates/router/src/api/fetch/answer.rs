@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     fetch_session::{Mode, News, PartitionKey, Wanted},
-    support::leader_hint::leader_hint,
+    topics::leader_hint::leader_hint,
 };
 
 /// Approximate size in bytes of a response without partitions.
@@ -18,11 +18,15 @@ const HEAD_BYTES: usize = 20;
 /// Approximate size in bytes of a partition without records in a response.
 const PARTITION_BYTES: usize = 60;
 
+/// Maximum number of unknown or denied partitions in a session. Each response repeats their errors. With
+/// more, the session ends, and the client names all its partitions again.
+const MAX_ABSENT: usize = 4096;
+
 impl Shared {
     pub(super) fn reply(&self, wanted: Vec<Wanted>, found: Vec<Found>, terms: &Terms) -> FetchReply {
-        let bill = terms.bill.as_ref();
+        let charge = terms.charge.as_ref();
         let (throttle_time_ms, is_refused) =
-            bill.map_or((0, false), |bill| bill.charge_fetch(response_bytes(&found, terms)));
+            charge.map_or((0, false), |charge| charge.add_fetch(response_bytes(&found, terms)));
         if is_refused {
             return FetchReply { throttle_time_ms, ..self.throttled(terms) };
         }
@@ -37,19 +41,26 @@ impl Shared {
         let chosen = match terms.mode {
             Mode::Incremental { id, epoch } => {
                 let news = wanted.iter().zip(&found).map(|(wanted, found)| (&wanted.key, news(found)));
-                match self.sessions.lock().select(id, epoch, news) {
+                match self.sessions().select(id, epoch, news) {
                     Ok(chosen) => Some(chosen),
                     Err(code) => return FetchReply::refused(code),
                 }
             }
             Mode::Full | Mode::Sessionless => None,
         };
+        let has_many_absent = found.iter().filter(|one| one.replica.is_none()).nth(MAX_ABSENT).is_some();
         let session_id = match terms.mode {
             Mode::Sessionless => 0,
-            Mode::Incremental { id, .. } => id,
+            Mode::Full if has_many_absent => 0,
+            Mode::Incremental { id, .. } => {
+                if has_many_absent {
+                    self.sessions().remove(id);
+                }
+                id
+            }
             Mode::Full => {
-                let (request, image) = ((terms.session, &terms.client), self.replicas.image());
-                self.sessions.lock().create(request, &wanted, found.iter().map(news), (terms.now, &image))
+                let (image, results) = (self.replicas.image(), found.iter().map(news));
+                self.sessions().create(terms.session, &terms.client, &wanted, results, terms.now, &image)
             }
         };
         let mut reply = FetchReply { throttle_time_ms, ..FetchReply::empty(session_id) };
@@ -61,11 +72,11 @@ impl Shared {
         reply
     }
 
-    /// Returns the response to a consumer above its quota. The consumer repeats the request after the throttle time. As in Kafka,
-    /// a session continues, but does not begin.
+    /// Returns the response to a consumer above its quota. The consumer repeats the request after the
+    /// throttle time. As in Kafka, a session continues, but does not begin.
     pub(super) fn throttled(&self, terms: &Terms) -> FetchReply {
         match terms.mode {
-            Mode::Incremental { id, epoch } => match self.sessions.lock().check(id, epoch) {
+            Mode::Incremental { id, epoch } => match self.sessions().check(id, epoch) {
                 Ok(()) => FetchReply::empty(id),
                 Err(code) => FetchReply::refused(code),
             },

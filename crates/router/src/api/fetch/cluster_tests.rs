@@ -10,8 +10,8 @@ use std::{
 
 use futures::{FutureExt, future::ready};
 use ottla_coordinator::{
-    ClusterBrokers, Coordinators, MarkerSender, OFFSETS_TOPIC, ReplicasLog, TRANSACTIONS_TOPIC,
-    TransactionParts, groups::GroupsConfig, transactions::TransactionsConfig,
+    ClusterBrokers, Coordinators, MarkerSender, ReplicasLog, TransactionParts, groups::GroupsConfig,
+    transactions::TransactionsConfig,
 };
 use ottla_metadata::{BrokerRegistration, Endpoint, Fact, Image, ImageCell, ResourceType};
 use ottla_net::{Part, peer::PeerOptions};
@@ -31,14 +31,14 @@ use ottla_protocol::{
 use ottla_records::BatchBuilder;
 use ottla_replica::{AppendOptions, Origin, ReplicaManager, ReplicaOptions};
 use ottla_storage::{DirOptions, LogDir, MetaProperties};
-use ottla_types::{Clock, ErrorCode, Millis, TopicId};
+use ottla_types::{Clock, ErrorCode, Millis, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TopicId};
 use uuid::Uuid;
 
 use super::{Fetch, FetchOptions};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     api::{offset_for_leader_epoch::OffsetForLeaderEpoch, produce::Produce, write_txn_markers::own_markers},
-    support::testing::{Stopped, answer, ask, body, context, only},
+    testing::{Stopped, answer, ask, body, context, only},
 };
 
 pub(super) const TOPIC: Uuid = Uuid::from_u128(0x3534_8db0_59d5_4d96_9e0e_d521_347a_ce0d);
@@ -214,8 +214,8 @@ async fn names_the_leader_to_producers() {
     }
 }
 
-/// Sends the same marker twice. Each element of `topics` repeats the topic, with these partitions. No follower
-/// copies the markers.
+/// Sends the same marker twice. Each element of `topics` repeats the topic, with these partitions. No
+/// follower copies the markers.
 async fn write_markers(leader: &Node, topics: &[&[i32]]) -> WriteTxnMarkersResponse {
     let log = Arc::new(ReplicasLog::new(leader.replicas.clone(), OFFSETS_TOPIC, Duration::from_secs(5)));
     let (config, runtime) = (Arc::new(GroupsConfig::default()), tokio::runtime::Handle::current());
@@ -230,7 +230,7 @@ async fn write_markers(leader: &Node, topics: &[&[i32]]) -> WriteTxnMarkersRespo
     tokio::time::timeout(Duration::from_secs(60), answer).await.expect("in time").expect("answers")
 }
 
-/// Without this answer, the markers of other transactions would be delayed.
+/// Without this response, the markers of other transactions would be delayed.
 #[tokio::test(start_paused = true)]
 async fn answers_when_followers_do_not_copy_a_marker() {
     let answer = write_markers(&node(2), &[&[0]]).await;
@@ -531,7 +531,8 @@ async fn throttles_followers_that_are_not_in_sync() {
     assert!(all > 100, "nothing was sent before, so the first response has all records");
     // The rate is exceeded now, so the response has neither records nor an error.
     assert_eq!(throttled.gets(3, 0).await, 0);
-    // In-sync followers and consumers are never throttled. But the traffic of in-sync followers counts towards the rate.
+    // In-sync followers and consumers are never throttled. But the traffic of in-sync followers counts
+    // towards the rate.
     assert_eq!((throttled.gets(1, 0).await, throttled.gets(1, 0).await), (all, all));
     assert_eq!(throttled.gets(NONE, 0).await, all);
     // Three responses were sent to followers. The average rate falls below the limit as time passes.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_metadata::Image;
-use ottla_protocol::messages::TopicName;
+use ottla_net::blocking::TimeSlice;
 use ottla_replica::{FetchPosition, Fetched, FollowerFetch, HostedTopic, ReadAs, ReadRequest, Replica};
 use ottla_types::{ErrorCode, NodeId, TopicId};
 
@@ -13,7 +13,8 @@ use super::{
 };
 use crate::{
     fetch_session::{Mode, PartitionKey, Wanted, Watched},
-    support::topic_ref::{TopicRef, absent},
+    topics::topic_key::TopicKey,
+    topics::topic_ref::{TopicRef, absent},
 };
 
 /// Result for one partition. There is no replica if this broker does not have the partition.
@@ -22,7 +23,8 @@ pub(super) struct Found {
     pub(super) fetched: Result<Fetched, ErrorCode>,
     /// Replica that the consumer should read from instead.
     pub(super) preferred: Option<NodeId>,
-    /// True if reading the partition again returns nothing new until the partition changes. Only for followers.
+    /// True if reading the partition again returns nothing new until the partition changes. Only for
+    /// followers.
     pub(super) settled: bool,
 }
 
@@ -33,7 +35,8 @@ impl Found {
 }
 
 impl Shared {
-    /// Reads the requested partitions that the client may read. The others get an error, so the request does not wait.
+    /// Reads the requested partitions that the client may read. The others get an error, so the request does
+    /// not wait.
     pub(super) fn read_allowed(
         &self,
         wanted: &[Wanted],
@@ -52,13 +55,15 @@ impl Shared {
         each.collect()
     }
 
-    /// Reads the requested partitions, within the limits. Only the first read of a request records the follower's progress.
+    /// Reads the requested partitions, within the limits. Only the first read of a request records the
+    /// follower's progress.
     pub(super) fn read(&self, wanted: &[Wanted], terms: &Terms, watched: Option<&Watched>) -> Vec<Found> {
         let mut left = terms.max_bytes;
         let mut any = false;
-        let mut topic: Option<(TopicId, TopicName, Option<Arc<HostedTopic>>)> = None;
+
+        let mut topic: Option<(TopicId, TopicKey, Option<Arc<HostedTopic>>)> = None;
         let mut found = Vec::with_capacity(wanted.len());
-        for one in wanted {
+        TimeSlice::begin().for_each(wanted, |one| {
             let key = &one.key;
             // Partitions of one topic usually follow each other, so they share one look-up.
             if !topic.as_ref().is_some_and(|(id, name, _)| *id == key.topic_id && *name == key.topic) {
@@ -71,7 +76,7 @@ impl Shared {
                     if let Some(watched) = watched {
                         replica.report_to(&watched.changes);
                     }
-                    self.read_one(replica, one, terms, (left, !any))
+                    self.read_one(replica, one, terms, left, !any)
                 }
                 None => Found::new(None, Err(self.absent(key, terms))),
             };
@@ -83,7 +88,7 @@ impl Shared {
                 any |= fetched.bytes > 0;
             }
             found.push(one);
-        }
+        });
         found
     }
 
@@ -92,7 +97,8 @@ impl Shared {
         replica: &Arc<Replica>,
         wanted: &Wanted,
         terms: &Terms,
-        (left, first): (usize, bool),
+        left: usize,
+        first: bool,
     ) -> Found {
         let held = Some(Arc::clone(replica));
         if let ReadAs::Follower(broker) = terms.reader
@@ -101,11 +107,11 @@ impl Shared {
             return Found::new(held, Err(code));
         }
         let preferred = self.preferred(replica, wanted, terms);
-        let held_back = match terms.reader {
-            ReadAs::Follower(broker) => self.replicas.holds_back(replica, broker),
+        let is_throttled = match terms.reader {
+            ReadAs::Follower(broker) => self.replicas.is_throttled(replica, broker),
             ReadAs::Uncommitted | ReadAs::Committed => false,
         };
-        let nothing = preferred.is_some() || held_back;
+        let nothing = preferred.is_some() || is_throttled;
         let fetched = replica.read(&ReadRequest {
             position: FetchPosition {
                 from: wanted.fetch_offset,
@@ -113,7 +119,8 @@ impl Shared {
                 last_fetched_epoch: wanted.last_fetched_epoch,
                 leader_only: terms.leader_only,
             },
-            // A consumer that should read elsewhere gets no records. Neither does a throttled follower (KIP-73).
+            // A consumer that should read elsewhere gets no records. Neither does a throttled follower
+            // (KIP-73).
             max_bytes: if nothing { 0 } else { usize::try_from(wanted.max_bytes).unwrap_or(0).min(left) },
             at_least_one_batch: first && !nothing,
             reader: terms.reader,
@@ -174,17 +181,17 @@ impl Shared {
             {
                 self.unknown_id(&image, key, terms.mode)
             }
-            // The topic existed when the request arrived, and was deleted during the wait. As in Kafka, the error is then the
-            // one for an unknown name, not for an unknown id.
+            // The topic existed when the request arrived, and was deleted during the wait. As in Kafka, the
+            // error is then the one for an unknown name, not for an unknown id.
             Err(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         }
     }
 
-    /// Returns the error for an unknown topic id. As in Kafka, a session looks for the topic's former name. The error is 3 if
-    /// no topic has that name, and 103 if another topic has it.
+    /// Returns the error for an unknown topic id. As in Kafka, a session looks for the topic's former name.
+    /// The error is 3 if no topic has that name, and 103 if another topic has it.
     pub(super) fn unknown_id(&self, image: &Image, key: &PartitionKey, mode: Mode) -> ErrorCode {
         let Mode::Incremental { id, .. } = mode else { return ErrorCode::UNKNOWN_TOPIC_ID };
-        let Some(name) = self.sessions.lock().topic_name(id, key) else {
+        let Some(name) = self.sessions().topic_name(id, key) else {
             return ErrorCode::UNKNOWN_TOPIC_ID;
         };
         if self.replicas.topic(&name).is_some_and(|topic| topic.partition(key.partition).is_some()) {
@@ -194,7 +201,8 @@ impl Shared {
     }
 }
 
-/// Checks a follower's request in Kafka's order: leader epoch, leadership of this broker, replica of the follower.
+/// Checks a follower's request in Kafka's order: leader epoch, leadership of this broker, replica of the
+/// follower.
 fn check_follower(
     replica: &Replica,
     broker: NodeId,

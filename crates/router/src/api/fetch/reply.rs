@@ -2,13 +2,14 @@
 
 use bytes::{BufMut, BytesMut};
 use ottla_net::{Frame, Part};
-use ottla_protocol::{EncodeError, ErrorCodes, messages::TopicName};
+use ottla_protocol::{EncodeError, ErrorCodes};
 use ottla_replica::{AbortedTransaction, EpochEnd, Fetched};
 use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, NodeId, Offset, TopicId};
 use smallvec::SmallVec;
 
 use crate::{
-    Throttled, fetch_session::PartitionKey, handler::IntoFrame, support::leader_hint::LeaderEndpoint,
+    Throttled, fetch_session::PartitionKey, handler::IntoFrame, topics::leader_hint::LeaderEndpoint,
+    topics::topic_key::TopicKey,
 };
 
 /// Response to a Fetch request.
@@ -30,7 +31,7 @@ pub(crate) struct FetchReply {
 #[derive(Clone, Debug)]
 pub(crate) struct TopicReply {
     /// Name (before version 13).
-    pub(crate) topic: TopicName,
+    pub(crate) topic: TopicKey,
     /// Id (version 13 on).
     pub(crate) topic_id: TopicId,
     /// Partitions.

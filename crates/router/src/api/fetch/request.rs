@@ -13,7 +13,8 @@ use super::{
 use crate::{
     RequestContext,
     fetch_session::{PartitionKey, SessionRequest, Wanted},
-    support::text::wire,
+    text::wire,
+    topics::topic_key::TopicKey,
 };
 
 /// Checks for each requested partition that the client may read it.
@@ -51,8 +52,8 @@ pub(super) fn reader(request: &FetchRequest) -> ReadAs {
     }
 }
 
-/// Returns the response to an unknown isolation level. Each requested partition gets the error, unless the request names
-/// topics by id.
+/// Returns the response to an unknown isolation level. Each requested partition gets the error, unless the
+/// request names topics by id.
 pub(super) fn refuse_isolation(wanted: &[Wanted], session: SessionRequest) -> FetchReply {
     let code = ErrorCode::UNKNOWN_SERVER_ERROR;
     let mut reply = FetchReply { session_id: session.id, ..FetchReply::refused(code) };
@@ -63,12 +64,12 @@ pub(super) fn refuse_isolation(wanted: &[Wanted], session: SessionRequest) -> Fe
     reply
 }
 
-/// Returns the requested and the forgotten partitions. Copies the name of each topic, because sessions and waiting requests
-/// would otherwise keep the request's frame in memory.
+/// Returns the requested and the forgotten partitions. Copies the name of each topic, because sessions and
+/// waiting requests would otherwise keep the request's frame in memory.
 pub(super) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKey>) {
     let mut wanted = Vec::new();
     for topic in request.topics {
-        let name = TopicName(wire(&topic.topic));
+        let name = TopicKey::from(TopicName(wire(&topic.topic)));
         for partition in topic.partitions {
             wanted.push(Wanted {
                 key: PartitionKey {
@@ -85,7 +86,7 @@ pub(super) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKe
         }
     }
     let forgotten = request.forgotten_topics_data.into_iter().flat_map(|topic| {
-        let (id, name) = (TopicId(topic.topic_id), TopicName(wire(&topic.topic)));
+        let (id, name) = (TopicId(topic.topic_id), TopicKey::from(TopicName(wire(&topic.topic))));
         topic.partitions.into_iter().map(move |partition| PartitionKey {
             topic_id: id,
             topic: name.clone(),

@@ -20,7 +20,7 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::{FetchReply, PartitionReply, TopicReply};
-use crate::{handler::IntoFrame, support::leader_hint::LeaderEndpoint};
+use crate::{handler::IntoFrame, topics::leader_hint::LeaderEndpoint};
 
 fn records() -> impl Strategy<Value = Vec<(bool, Vec<u8>)>> {
     prop::collection::vec((any::<bool>(), prop::collection::vec(any::<u8>(), 1..200)), 0..3)
@@ -101,7 +101,7 @@ fn topic() -> impl Strategy<Value = (TopicReply, FetchableTopicResponse)> {
             let name = TopicName(StrBytes::from_string(name));
             let id = Uuid::from_u128(id);
             (
-                TopicReply { topic: name.clone(), topic_id: TopicId(id), partitions: ours },
+                TopicReply { topic: name.clone().into(), topic_id: TopicId(id), partitions: ours },
                 FetchableTopicResponse::default().with_topic(name).with_topic_id(id).with_partitions(theirs),
             )
         },

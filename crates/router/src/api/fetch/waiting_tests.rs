@@ -1,5 +1,5 @@
-//! Requests that wait at broker 2 while its partition is deleted, moves away, or gets another leader. The answers are those
-//! that Apache Kafka 4.4.0 gave in the same situations.
+//! Requests that wait at broker 2 while its partition is deleted, moves away, or gets another leader. The
+//! responses are those that Apache Kafka 4.4.0 gave in the same situations.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ use ottla_records::BatchBuilder;
 use ottla_types::{LeaderEpoch, NodeId};
 
 use super::cluster_tests::{NONE, Node, TOPIC, image, node, request};
-use crate::{Handler, support::testing::ask};
+use crate::{Handler, testing::ask};
 
 /// Longer than any test may take.
 const WAIT_MS: i32 = 3_600_000;
@@ -89,7 +89,8 @@ async fn ends_a_fetch_when_another_broker_leads() {
     }
 }
 
-/// Sends a batch with acks=all, and changes the metadata before the followers have it. Returns the endpoints, too.
+/// Sends a batch with acks=all, and changes the metadata before the followers have it. Returns the endpoints,
+/// too.
 async fn produce_before(version: i16, change: MetadataRecord) -> (Outcome, Vec<NodeId>) {
     let node = node(2);
     let mut batch = BatchBuilder::new(0);

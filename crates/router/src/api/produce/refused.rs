@@ -1,31 +1,38 @@
 //! Remembers refused batches, so that the batches after them get the same error.
 //!
-//! An idempotent producer sends up to five batches of a partition before it waits. Suppose that the first batch is refused,
-//! because this broker does not lead yet or lacks in-sync replicas. The second batch may arrive when the broker accepts batches
-//! again. Sequence numbers are then missing before it: a gap. Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka then starts
-//! a new producer epoch, and sends every unacknowledged batch again. Some of these batches may be in the log already, written by
-//! a leader that resigned before it could acknowledge them. Their records would be in the log twice, and no
-//! broker could detect the duplicates. If the second batch gets the error of the first one, the producer
-//! sends both again in order, in the same epoch.
+//! An idempotent producer sends up to five batches of a partition before it waits. Suppose that the first
+//! batch is refused, because this broker does not lead yet or lacks in-sync replicas. The second batch may
+//! arrive when the broker accepts batches again. Sequence numbers are then missing before it: a gap. Kafka
+//! returns OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka then starts a new producer epoch, and sends every
+//! unacknowledged batch again. Some of these batches may be in the log already, written by a leader that
+//! resigned before it could acknowledge them. Their records would be in the log twice, and no broker could
+//! detect the duplicates. If the second batch gets the error of the first one, the producer sends both again
+//! in order, in the same epoch.
 //!
-//! The first batch may also have been refused by the previous leader. After that response, a client can send the second batch to
-//! the new leader before it repeats the first one. In librdkafka, this is a race between the threads of the two brokers. So a
-//! new leader excuses the first gap of each producer: it returns NOT_LEADER_OR_FOLLOWER, and the client sends everything again
-//! in order.
+//! The first batch may also have been refused by the previous leader. After that response, a client can send
+//! the second batch to the new leader before it repeats the first one. In librdkafka, this is a race between
+//! the threads of the two brokers. So a new leader excuses the first gap of each producer: it returns
+//! NOT_LEADER_OR_FOLLOWER, and the client sends everything again in order.
 //!
-//! A producer that a partition does not know may start with any sequence number (KIP-360). If its first batch was refused, the
-//! second one would be accepted. librdkafka would then count the first batch as written, because it assumes that the log has
-//! every batch before an acknowledged one. So this case is treated as a gap, too, if a refusal can explain it.
+//! A producer that a partition does not know may start with any sequence number (KIP-360). If its first batch
+//! was refused, the second one would be accepted. librdkafka would then count the first batch as written,
+//! because it assumes that the log has every batch before an acknowledged one. So this case is treated as a
+//! gap, too, if a refusal can explain it.
 //!
-//! If no refusal explains a gap, or if the gap was excused once, the client gets the real error: a batch is lost, and the client
-//! must know. If the partition does not know the producer, the broker accepts the batch instead.
+//! If no refusal explains a gap, or if the gap was excused once, the client gets the real error: a batch is
+//! lost, and the client must know. If the partition does not know the producer, the broker accepts the batch
+//! instead.
 
-use std::collections::HashMap;
+use std::{
+    collections::HashMap,
+    sync::atomic::{AtomicI64, Ordering},
+};
 
 use ottla_partition::next_sequence;
 use ottla_records::BatchHeader;
 use ottla_types::{
-    ErrorCode, LeaderEpoch, Millis, NO_PRODUCER_ID, ProducerEpoch, ProducerId, Sequence, TopicId,
+    ErrorCode, LeaderEpoch, MAX_TOPIC_NAME, Millis, NO_PRODUCER_ID, ProducerEpoch, ProducerId, Sequence,
+    TopicId,
 };
 use parking_lot::Mutex;
 
@@ -33,11 +40,9 @@ use parking_lot::Mutex;
 const MAX_REFUSALS: usize = 4096;
 /// Time for which a refusal is remembered, in milliseconds. Producers retry much sooner.
 const REMEMBERED_MS: i64 = 60_000;
-/// Maximum length of a topic name in bytes. Refusals of longer names are not remembered, because no such topic exists.
-const NAME_MAX: usize = 249;
 
-/// Batches that arrive in order: those for one partition on one connection. `topic` has the topic's id or name, as in the
-/// request.
+/// Batches that arrive in order: those for one partition on one connection. `topic` has the topic's id or
+/// name, as in the request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Stream {
     pub(super) connection: u64,
@@ -61,11 +66,13 @@ struct Last {
 #[derive(Debug, Default)]
 pub(super) struct Refused {
     last: Mutex<HashMap<(Stream, ProducerId), Last>>,
+    /// Time of the last search for old refusals. All batches of a request share one search.
+    searched: AtomicI64,
 }
 
 impl Refused {
-    /// Returns the error for the client after a batch was refused with `code`. `epoch_if_no_appends` is this leader's epoch,
-    /// if the leader has not yet appended anything from the producer.
+    /// Returns the error for the client after a batch was refused with `code`. `epoch_if_no_appends` is this
+    /// leader's epoch, if the leader has not yet appended anything from the producer.
     pub(super) fn answer(
         &self,
         now: Millis,
@@ -84,7 +91,8 @@ impl Refused {
         }
         let next = next_sequence(header.base_sequence, header.records_count);
         let (epoch, key) = (header.producer_epoch, (stream(), header.producer_id));
-        if key.0.topic.1.len() > NAME_MAX {
+        // No such topic exists, so there is nothing to remember.
+        if key.0.topic.1.len() > MAX_TOPIC_NAME {
             return code;
         }
         let mut last = self.last.lock();
@@ -100,7 +108,9 @@ impl Refused {
             _ => return code,
         };
         if last.len() >= MAX_REFUSALS && !last.contains_key(&key) {
-            last.retain(|_, old| now.since(old.at) < REMEMBERED_MS);
+            if self.searched.fetch_max(now.0, Ordering::Relaxed) < now.0 {
+                last.retain(|_, old| now.since(old.at) < REMEMBERED_MS);
+            }
             if last.len() >= MAX_REFUSALS {
                 // A gap that cannot be remembered must not be excused, or it would be excused forever.
                 return code;
@@ -152,7 +162,8 @@ mod tests {
         refused.answer(NOW, || stream(1, 0), Some(&batch(7, epoch, sequence, records)), code, None)
     }
 
-    /// Returns the error for a gap that a leader of epoch `term` finds before it has any batch of the producer.
+    /// Returns the error for a gap that a leader of epoch `term` finds before it has any batch of the
+    /// producer.
     fn new_leader(refused: &Refused, connection: u64, sequence: i32, term: i32) -> ErrorCode {
         refused.answer(NOW, || stream(connection, 0), Some(&batch(7, 0, sequence, 1)), GAP, Some(term))
     }
@@ -274,7 +285,7 @@ mod tests {
         let new = || stream(u64::MAX, 0);
         assert_eq!(refused.answer(later, new, Some(&batch(7, 0, 5, 1)), GAP, Some(1)), NOT_LEADER);
         assert_eq!(refused.last.lock().len(), 1);
-        let long = Stream { topic: (TopicId::ZERO, "t".repeat(NAME_MAX + 1).into()), ..stream(0, 0) };
+        let long = Stream { topic: (TopicId::ZERO, "t".repeat(MAX_TOPIC_NAME + 1).into()), ..stream(0, 0) };
         refused.answer(NOW, || long.clone(), Some(&batch(7, 0, 0, 1)), NOT_LEADER, None);
         assert_eq!(refused.answer(NOW, || long, Some(&batch(7, 0, 1, 1)), GAP, Some(1)), GAP);
     }

@@ -1,9 +1,9 @@
 //! The part of Produce that adds partitions to a transaction (KIP-890).
 //!
-//! Before a leader appends the first batch of a transaction, the transaction's coordinator must know the partition. Otherwise the
-//! coordinator would write no marker to the partition, and the transaction would stay open there. From version 12 on, the leader
-//! asks the coordinator to add the partition. Older clients have added it with AddPartitionsToTxn, and the coordinator only
-//! confirms that.
+//! Before a leader appends the first batch of a transaction, the transaction's coordinator must know the
+//! partition. Otherwise the coordinator would write no marker to the partition, and the transaction would
+//! stay open there. From version 12 on, the leader asks the coordinator to add the partition. Older clients
+//! have added it with AddPartitionsToTxn, and the coordinator only confirms that.
 
 use std::collections::HashMap;
 
@@ -17,7 +17,7 @@ use ottla_replica::{ProduceRefusal, ReplicaManager, Verification};
 use ottla_types::{ErrorCode, TopicId, TopicPartition};
 
 use super::uses_ids;
-use crate::support::{text::shared, topic_ref::TopicRef, transactions::join};
+use crate::{coordinators::transactions::join, text::shared, topics::topic_ref::TopicRef};
 
 /// The partitions that a transaction writes to for the first time, each with the permission or an error.
 pub(super) type Joined = HashMap<TopicPartition, Result<Verification, ErrorCode>>;
@@ -92,8 +92,8 @@ fn knows_abortable(version: i16) -> bool {
     version >= 11
 }
 
-/// Returns the response to a batch that the coordinator did not permit. Clients retry after NOT_ENOUGH_REPLICAS, without a
-/// refresh of their metadata.
+/// Returns the response to a batch that the coordinator did not permit. Clients retry after
+/// NOT_ENOUGH_REPLICAS, without a refresh of their metadata.
 pub(super) fn refusal(error: ErrorCode, version: i16) -> ProduceRefusal {
     let (code, message) = match error {
         ErrorCode::TRANSACTION_ABORTABLE if knows_abortable(version) => (error, None),

@@ -1,4 +1,5 @@
-//! Compares responses with those of Apache Kafka 4.4.0, from a cluster of three controllers. Node 1 led in epoch 1.
+//! Compares responses with those of Apache Kafka 4.4.0, from a cluster of three controllers. Node 1 led in
+//! epoch 1.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +16,7 @@ use ottla_types::TopicId;
 use uuid::Uuid;
 
 use super::*;
-use crate::support::testing::{FakeLog, FakeQuorum, Stopped, ask, body, context, image};
+use crate::testing::{FakeLog, FakeQuorum, Stopped, ask, body, context, image};
 
 const CLUSTER: &str = "FDKordlvRwas5H1N1sN4Kw";
 const LAST: &str =
@@ -26,8 +27,8 @@ fn node(is_active: bool, log: FakeLog) -> (Fetch, Arc<FakeQuorum>, Arc<FakeLog>)
     (Fetch::new(quorum.clone(), image(), log.clone(), CLUSTER.into(), Arc::new(Stopped)), quorum, log)
 }
 
-/// Returns the request of an observer whose log ends at `offset` with a record of `epoch`. `current` is the leader epoch that
-/// the observer knows.
+/// Returns the request of an observer whose log ends at `offset` with a record of `epoch`. `current` is the
+/// leader epoch that the observer knows.
 fn request(offset: Offset, epoch: LeaderEpoch, current: LeaderEpoch) -> FetchRequest {
     let partition = FetchPartition::default()
         .with_current_leader_epoch(current)

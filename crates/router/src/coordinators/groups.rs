@@ -12,7 +12,7 @@ use ottla_coordinator::{
 };
 use ottla_types::ErrorCode;
 
-use crate::{Reply, support::pending::all};
+use crate::{Reply, coordinators::pending::all};
 
 /// A request to the coordinator of one group.
 pub(crate) trait GroupRequest: Sized + 'static {
@@ -32,7 +32,8 @@ pub(crate) struct DescribeGroup(pub(crate) Arc<str>);
 /// Deletes the group of this id.
 pub(crate) struct DeleteGroup(pub(crate) Arc<str>);
 
-/// Implements [`GroupRequest`]. Each line is `Command(request) => Answer(answer), |it| group id, content of the command;`.
+/// Implements [`GroupRequest`]. Each line is `Command(request) => Answer(answer), |it| group id, content of
+/// the command;`.
 macro_rules! group_requests {
     ($($command:ident($request:ty) => $kind:ident($answer:ty), |$it:ident| $id:expr, $inner:expr;)*) => {$(
         impl GroupRequest for $request {

@@ -1,4 +1,5 @@
-//! Adds the current leader to responses with NOT_LEADER_OR_FOLLOWER (KIP-951). This saves the client a Metadata request.
+//! Adds the current leader to responses with NOT_LEADER_OR_FOLLOWER (KIP-951). This saves the client a
+//! Metadata request.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ pub(crate) struct LeaderEndpoint {
     pub(crate) rack: Option<Arc<str>>,
 }
 
-/// Returns leader and epoch of a partition, and the leader's address. Returns `None` for an unknown partition.
+/// Returns leader and epoch of a partition, and the leader's address. Returns `None` for an unknown
+/// partition.
 pub(crate) fn leader_hint(
     image: &Image,
     topic: &Topic,

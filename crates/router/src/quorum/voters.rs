@@ -9,7 +9,7 @@ use ottla_raft::{Voter, VoterChange, VoterEndpoint};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 use uuid::Uuid;
 
-use crate::support::text::shared;
+use crate::text::shared;
 use crate::{
     Quorum,
     controller_request::{PendingChange, is_not_controller},

@@ -77,8 +77,10 @@ impl Loggers {
         }
         for (logger, level) in wanted {
             levels.set(logger, level);
-            let now = levels.level(logger).name();
-            warn!("Updated the log level of {logger} to {now}");
+            match level {
+                Some(level) => warn!("Updated the log level of {logger} to {}", level.name()),
+                None => warn!("Unset the log level of {logger}"),
+            }
         }
         (self.0.apply)(&levels);
         Ok(())

@@ -1,5 +1,6 @@
-//! Tests APIs that the controller decides. The request reaches the controller unchanged, and its answer returns unchanged. A
-//! controller that is not active returns NOT_CONTROLLER, so that clients look for the active one.
+//! Tests APIs that the controller decides. The request reaches the controller unchanged, and its answer
+//! returns unchanged. A controller that is not active returns NOT_CONTROLLER, so that clients look for the
+//! active one.
 
 use std::sync::Arc;
 
@@ -19,10 +20,6 @@ use ottla_raft::VoterChange;
 use ottla_types::{ApiError, ErrorCode};
 use uuid::Uuid;
 
-use super::{
-    testing::{FakeQuorum, answer as answer_of, ask, context},
-    voters::Voters,
-};
 use crate::{
     Handler, Quorum, Reply,
     api::{
@@ -31,9 +28,13 @@ use crate::{
         unregister_broker::UnregisterBroker, update_features::UpdateFeatures,
     },
 };
+use crate::{
+    quorum::voters::Voters,
+    testing::{FakeQuorum, answer as answer_of, ask, context},
+};
 
-/// Sends a request to the active controller, which returns `answer`, and to another one. Returns the command, both
-/// responses, and whether the second one leads the sender to another controller.
+/// Sends a request to the active controller, which returns `answer`, and to another one. Returns the command,
+/// both responses, and whether the second one leads the sender to another controller.
 async fn both<H: Handler>(
     make: impl Fn(Arc<dyn Quorum>) -> H,
     version: i16,

@@ -93,6 +93,11 @@ impl<R: TokenRequest> Handler for TokensOnBroker<R> {
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = R::SUPPORTED;
 
+    /// The request may be forwarded, see `Forwarded`.
+    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
+        ottla_net::Work::Large
+    }
+
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         Authorization::InHandler
     }
@@ -121,7 +126,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::support::testing::{FakeQuorum, answer, context, only};
+    use crate::testing::{FakeQuorum, answer, context, only};
 
     fn sasl(client: &str) -> RequestContext {
         let protocol = Some(SecurityProtocol::SaslPlaintext);

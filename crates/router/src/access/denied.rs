@@ -23,8 +23,8 @@ pub(crate) fn without_authorizer(ctx: &RequestContext) -> Option<ApiError> {
     ctx.authorizer.is_none().then(error)
 }
 
-/// Returns an error if the client may not change the configuration of brokers. Brokers ask this before they check the new values,
-/// because that check reads files. As in Kafka, this error has no text.
+/// Returns an error if the client may not change the configuration of brokers. Brokers ask this before they
+/// check the new values, because that check reads files. As in Kafka, this error has no text.
 pub(crate) fn check_broker_change(ctx: &RequestContext, kind: i8) -> Result<(), ApiError> {
     let is_broker = matches!(ResourceType(kind), ResourceType::BROKER | ResourceType::BROKER_LOGGER);
     match is_broker && !ctx.allows(Operation::AlterConfigs, Resource::CLUSTER) {
@@ -33,8 +33,8 @@ pub(crate) fn check_broker_change(ctx: &RequestContext, kind: i8) -> Result<(), 
     }
 }
 
-/// Returns the error if the client may not do the operation on the configuration of a resource. Requests with unknown types pass,
-/// because their handlers refuse them.
+/// Returns the error if the client may not do the operation on the configuration of a resource. Requests with
+/// unknown types pass, because their handlers refuse them.
 pub(crate) fn config_denial(
     ctx: &RequestContext,
     operation: Operation,
@@ -68,12 +68,10 @@ mod tests {
     use crate::{
         Handler,
         api::{alter_configs::AlterConfigsOnBroker, incremental_alter_configs::IncrementalAlterConfigs},
+        configs::loggers::Loggers,
+        configs::own_config::OwnConfig,
         controller_request::OnController,
-        support::{
-            loggers::Loggers,
-            own_config::OwnConfig,
-            testing::{FakeQuorum, answer, context, image, only},
-        },
+        testing::{FakeQuorum, answer, context, image, only},
     };
 
     #[tokio::test]

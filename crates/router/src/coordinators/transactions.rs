@@ -8,7 +8,7 @@ use ottla_protocol::messages::{ProducerId, TransactionalId};
 use ottla_replica::Verification;
 use ottla_types::{ErrorCode, ProducerEpoch};
 
-use crate::support::text::shared;
+use crate::text::shared;
 
 /// Returns the producer of a request.
 pub(crate) fn producer(
@@ -19,8 +19,8 @@ pub(crate) fn producer(
     Producer { transactional_id: shared(id), producer_id: producer_id.0, producer_epoch }
 }
 
-/// Asks a transaction's coordinator about the partitions that the transaction writes to for the first time. `adds`
-/// is true if the coordinator adds them. Otherwise the client must have added them.
+/// Asks a transaction's coordinator about the partitions that the transaction writes to for the first time.
+/// `adds` is true if the coordinator adds them. Otherwise the client must have added them.
 ///
 /// A verification in the result permits the first batch. Keep the verification until that batch is appended.
 pub(crate) async fn join(

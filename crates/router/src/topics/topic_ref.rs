@@ -36,8 +36,8 @@ impl<'a> TopicRef<'a> {
     /// Checks that the client may do the operation on the topic.
     ///
     /// # Errors
-    /// `TOPIC_AUTHORIZATION_FAILED`, or `UNKNOWN_TOPIC_ID` for an unknown id. A later image may have the topic of such an id. So do
-    /// not look the id up again without a new check.
+    /// `TOPIC_AUTHORIZATION_FAILED`, or `UNKNOWN_TOPIC_ID` for an unknown id. A later image may have the
+    /// topic of such an id. So do not look the id up again without a new check.
     pub(crate) fn check(
         self,
         ctx: &RequestContext,
@@ -83,7 +83,8 @@ pub(crate) fn take_refused<T>(
     refused.into_iter().zip(errors).collect()
 }
 
-/// Returns the error for a partition of `topic` that this broker does not have: another broker has it, or none.
+/// Returns the error for a partition of `topic` that this broker does not have: another broker has it, or
+/// none.
 pub(crate) fn absent(topic: &Topic, partition: i32) -> ErrorCode {
     match topic.partition(partition) {
         Some(_) => ErrorCode::NOT_LEADER_OR_FOLLOWER,

@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_metadata::{BrokerRegistration, Endpoint, Fact, Image, ImageCell};
 use ottla_net::peer::PeerOptions;
 use ottla_protocol::{
@@ -13,14 +12,14 @@ use ottla_protocol::{
     },
     persisted::metadata::{PartitionRecord, TopicRecord},
 };
-use ottla_types::NodeId;
+use ottla_types::{NodeId, OFFSETS_TOPIC};
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
 };
 use uuid::Uuid;
 
-use super::testing::{answer, context};
+use crate::testing::{answer, context};
 use crate::{
     ControllerAccess, Controllers, Handler, Losses, Reply, RequestContext,
     api::{find_coordinator::FindCoordinator, metadata::Metadata},
@@ -28,7 +27,8 @@ use crate::{
 
 const MOMENT: Duration = Duration::from_millis(10);
 
-/// Returns an image with brokers 1 and 2. `leader` leads the only partition of `foo`, and that of `__consumer_offsets`.
+/// Returns an image with brokers 1 and 2. `leader` leads the only partition of `foo`, and that of
+/// `__consumer_offsets`.
 fn image(leader: NodeId, second_is_fenced: bool) -> Arc<Image> {
     let mut image = Image::new();
     for (name, topic_id) in [("foo", Uuid::from_u128(7)), (OFFSETS_TOPIC, Uuid::from_u128(8))] {
@@ -81,6 +81,7 @@ fn broker() -> Broker {
         quorum: None,
         leader: watch::channel(None).1,
         peers: PeerOptions::default(),
+        request_max_bytes: usize::MAX,
         image: image.clone(),
         kraft_version: Arc::new(|| 0),
         metrics: Arc::default(),
@@ -171,7 +172,7 @@ async fn metadata_waits_for_a_probe_of_the_leader_it_names() {
     connection.wait_until_needed().await;
     connection.record_answer();
     assert_eq!(leader(&later.await.expect("no panic")), 2);
-    // An answer that names no other broker needs no probe.
+    // A response that names no other broker needs no probe.
     assert!(matches!(broker.ask(topic("bar")), Reply::Now(_)));
 }
 

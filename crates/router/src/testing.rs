@@ -1,5 +1,7 @@
 //! For tests: a quorum with prepared answers, a metadata log in memory, and request contexts.
 
+pub(crate) mod recorded;
+
 use std::{collections::VecDeque, io, sync::Arc};
 
 use bytes::Bytes;
@@ -170,7 +172,8 @@ impl MetadataLogView for FakeLog {
     }
 }
 
-/// Returns an image with the registered controllers 1 to 3. Kafka's cluster for the recorded responses had the same controllers.
+/// Returns an image with the registered controllers 1 to 3. Kafka's cluster for the recorded responses had
+/// the same controllers.
 pub(crate) fn image() -> Arc<ImageCell> {
     let controller = |id: NodeId| {
         let listener = Endpoint {
@@ -206,7 +209,7 @@ pub(crate) fn context(api_key: i16, api_version: i16) -> RequestContext {
         principal: ottla_security::Principal::anonymous(),
         client: Arc::default(),
         authorizer: None,
-        bill: None,
+        charge: None,
         now: Millis(0),
     }
 }

@@ -6,7 +6,7 @@ use ottla_metadata::ImageCell;
 use ottla_raft::Status;
 use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, NodeId};
 
-use crate::{Quorum, support::leader_hint::LeaderEndpoint};
+use crate::{Quorum, topics::leader_hint::LeaderEndpoint};
 
 /// The quorum's leader as this node knows it.
 #[derive(Clone)]
@@ -23,7 +23,8 @@ impl QuorumLeader {
         (status.leader.unwrap_or(NO_LEADER), status.epoch)
     }
 
-    /// Returns a controller's address on a listener. Before the controller has registered, the list of voters has the address.
+    /// Returns a controller's address on a listener. Before the controller has registered, the list of voters
+    /// has the address.
     pub(crate) fn endpoint(&self, leader: NodeId, listener: &str) -> Option<LeaderEndpoint> {
         let image = self.image.load();
         let registered = image.controllers.get(&leader).and_then(|controller| {

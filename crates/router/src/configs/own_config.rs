@@ -1,11 +1,12 @@
 //! Checks changes of broker configuration before they go to the controller (KIP-226).
 //!
-//! A broker accepts changes of its own values and of the cluster-wide defaults, if it can apply them without a restart.
+//! A broker accepts changes of its own values and of the cluster-wide defaults, if it can apply them without
+//! a restart.
 
 use std::sync::Arc;
 
 use ottla_config::{BrokerResource, Kind, Layers, Overrides, Scope, Settings, table, validate_broker_change};
-use ottla_controller::apply_config_operation;
+use ottla_controller::{apply_config_operation, named_twice};
 use ottla_metadata::{ConfigResource, ImageCell, ResourceType};
 use ottla_protocol::messages::{
     alter_configs_request::AlterConfigsResource as Replacement,
@@ -24,7 +25,7 @@ pub type CheckFiles = Arc<dyn Fn(&Layers) -> Result<(), String> + Send + Sync>;
 pub(crate) struct OwnConfig {
     image: Arc<ImageCell>,
     started_with: Arc<Settings>,
-    node_id: NodeId,
+    pub(crate) node_id: NodeId,
     check_files: CheckFiles,
 }
 
@@ -95,6 +96,43 @@ impl OwnConfig {
                 Err(invalid(format!("Unexpected broker id, expected {}, but received {name}", self.node_id)))
             }
             Err(_) => Err(invalid(format!("Node id must be an integer, but it is: {name}"))),
+        }
+    }
+}
+
+/// Counts how often a request names this node, its loggers, and the defaults of all brokers.
+///
+/// The node does much work for each of these resources. Its id has several spellings (`1`, `01`).
+pub(crate) struct OwnResources {
+    node_id: NodeId,
+    times: [usize; 3],
+}
+
+impl OwnResources {
+    /// Counts the resources of a request, each given by type and name.
+    pub(crate) fn count<'a>(node_id: NodeId, resources: impl Iterator<Item = (i8, &'a str)>) -> Self {
+        let mut own = Self { node_id, times: [0; 3] };
+        for (kind, name) in resources {
+            if let Some(place) = own.place(kind, name) {
+                own.times[place] += 1;
+            }
+        }
+        own
+    }
+
+    /// Refuses such a resource if the request names it twice. As in Kafka, this is the first check.
+    pub(crate) fn check_once(&self, kind: i8, name: &str) -> Result<(), ApiError> {
+        let is_repeated = self.place(kind, name).is_some_and(|place| self.times[place] > 1);
+        if is_repeated { Err(named_twice()) } else { Ok(()) }
+    }
+
+    fn place(&self, kind: i8, name: &str) -> Option<usize> {
+        let is_own = name.parse::<NodeId>() == Ok(self.node_id);
+        match ResourceType(kind) {
+            ResourceType::BROKER if name.is_empty() => Some(0),
+            ResourceType::BROKER if is_own => Some(1),
+            ResourceType::BROKER_LOGGER if is_own => Some(2),
+            _ => None,
         }
     }
 }

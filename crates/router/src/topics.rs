@@ -1,0 +1,5 @@
+//! Finds the topics that requests name, and their leaders.
+
+pub(crate) mod leader_hint;
+pub(crate) mod topic_key;
+pub(crate) mod topic_ref;

@@ -1,0 +1,72 @@
+//! Estimates the work of a request before it is decoded (docs/adr/0029).
+
+use bytes::Bytes;
+use ottla_net::Work;
+use ottla_protocol::{
+    Decodable,
+    guard::{self, Limits},
+    header,
+};
+
+/// Maximum number of entries, such as topics and partitions, in a request that a worker serves itself.
+pub(crate) const FEW_ENTRIES: u32 = 256;
+/// Maximum length in bytes of a string in such a request.
+const SHORT_STRING: u32 = 1024;
+
+/// The frame of a request, with a version that is served.
+#[derive(Clone, Copy)]
+pub struct RawRequest<'a>(pub(crate) &'a Bytes);
+
+impl RawRequest<'_> {
+    /// Returns the work of a request if each entry costs little, whatever the state of the node is.
+    pub(crate) fn work_by_entries(self, few: u32) -> Work {
+        if self.0.len() <= few as usize || self.is_small(few) { Work::Quick } else { Work::Large }
+    }
+
+    /// Decodes the request if it is valid and has few entries. Also returns its version.
+    pub(crate) fn decode_if_small<R: Decodable>(self) -> Option<(R, i16)> {
+        let mut body = self.is_small(FEW_ENTRIES).then(|| self.0.clone())?;
+        let head = header::parse(&mut body).ok()?;
+        Some((ottla_protocol::decode(head.key, head.version, &mut body).ok()?, head.version))
+    }
+
+    /// True if the request is valid, and has few entries and only short strings. Stops at the first excess.
+    fn is_small(self, few: u32) -> bool {
+        let limits = Limits {
+            max_elements: few,
+            max_numbers: few,
+            max_unknown_tags: few,
+            max_string: SHORT_STRING,
+            ..Limits::KAFKA
+        };
+        let mut body = self.0.clone();
+        header::parse(&mut body)
+            .is_ok_and(|head| guard::check(head.key, head.version, &body, &limits).is_ok())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::{
+        StrBytes,
+        messages::{WriteTxnMarkersRequest, write_txn_markers_request::*},
+    };
+
+    use super::*;
+
+    fn work(topics: usize, partitions: usize, name: usize) -> Work {
+        let topic = WritableTxnMarkerTopic::default()
+            .with_name(StrBytes::from_string("t".repeat(name)).into())
+            .with_partition_indexes(vec![0; partitions]);
+        let marker = WritableTxnMarker::default().with_topics(vec![topic; topics]);
+        let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
+        let frame = ottla_protocol::encode_request(1, 0, None, &request).expect("the version has the fields");
+        RawRequest(&frame.slice(4..)).work_by_entries(FEW_ENTRIES)
+    }
+
+    #[test]
+    fn finds_large_work_when_any_kind_of_entry_is_many() {
+        assert_eq!((work(1, 1, 1), work(100, 2, 249)), (Work::Quick, Work::Quick));
+        assert_eq!([work(300, 0, 1), work(20, 20, 1), work(1, 1, 2000)], [Work::Large; 3]);
+    }
+}
