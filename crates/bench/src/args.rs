@@ -44,16 +44,16 @@ impl Args {
         settings.map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// Returns the file with the broker's certificate authority. `None` for connections without TLS.
-    pub fn authority(&self) -> Option<&str> {
+    /// Returns the file with the certificate of the broker's CA. `None` for connections without TLS.
+    pub fn ca(&self) -> Option<&str> {
         self.values.get("ca").map(String::as_str)
     }
 
     /// Returns the configuration of a client, with the shortest waits that librdkafka allows.
     pub fn client(&self) -> Result<ClientConfig> {
         let mut config = ClientConfig::new();
-        if let Some(authority) = self.authority() {
-            config.set("security.protocol", "ssl").set("ssl.ca.location", authority);
+        if let Some(ca) = self.ca() {
+            config.set("security.protocol", "ssl").set("ssl.ca.location", ca);
         }
         config
             .set("bootstrap.servers", self.text("brokers")?)

@@ -28,7 +28,7 @@ pub struct Connector<'a> {
 
 impl<'a> Connector<'a> {
     pub fn new(args: &'a Args) -> Result<Self> {
-        Ok(Self { broker: args.text("brokers")?, tls: args.authority().map(tls::client).transpose()? })
+        Ok(Self { broker: args.text("brokers")?, tls: args.ca().map(tls::client).transpose()? })
     }
 
     pub fn connect(&self) -> Result<Box<dyn Connection>> {

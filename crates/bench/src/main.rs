@@ -36,7 +36,7 @@ const USAGE: &str = "usage: ottla-bench COMMAND [key=value]... [-- PROGRAM ARGUM
   tls          certificate ca                          measures the minimum cost of encryption and decryption
   requests     brokers topic count                     sends small Produce requests
   connections  brokers count                           holds idle connections until standard input ends
-Clients use TLS if ca=FILE names the certificate of the broker's authority.";
+Clients use TLS if ca=FILE names the certificate of the broker's CA.";
 
 fn main() -> Result<()> {
     let args = Args::parse(std::env::args().skip(1));

@@ -1,5 +1,5 @@
-//! The minimum cost of TLS: a thread that only encrypts or decrypts, without sockets. No broker with this library can be
-//! faster.
+//! The minimum cost of TLS: a thread that only encrypts or decrypts, without sockets. No broker with this
+//! library can be faster.
 
 use std::{hint::black_box, io::Write, sync::Arc, time::Duration};
 
@@ -15,20 +15,22 @@ use rustls::{
 use crate::args::Args;
 
 const TOTAL: usize = 1 << 30;
-/// Number of bytes that are decrypted or encrypted together. They fit into the processor's cache, as in a broker.
+/// Number of bytes that are decrypted or encrypted together. They fit into the processor's cache, as in a
+/// broker.
 const BLOCK: usize = 128 << 10;
 
 /// Returns the settings of a client that trusts the certificates in a file.
 #[expect(deprecated, reason = "the broker uses ring, too")]
-pub fn client(authority: &str) -> Result<Arc<ClientConfig>> {
+pub fn client(ca: &str) -> Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_file_iter(authority).with_context(|| authority.to_owned())? {
+    for certificate in CertificateDer::pem_file_iter(ca).with_context(|| ca.to_owned())? {
         roots.add(certificate?)?;
     }
     Ok(Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()))
 }
 
-/// Measures the CPU seconds per GB that a server needs at least. `certificate` is a PEM file with its private key.
+/// Measures the CPU seconds per GB that a server needs at least. `certificate` is a PEM file with its private
+/// key.
 #[expect(deprecated, reason = "the broker uses ring, too")]
 pub fn run(args: &Args) -> Result<()> {
     let store = args.text("certificate")?;
@@ -36,8 +38,8 @@ pub fn run(args: &Args) -> Result<()> {
     let config = ServerConfig::builder().with_no_client_auth();
     let config = config.with_single_cert(chain, PrivateKeyDer::from_pem_file(store)?)?;
     let mut server = UnbufferedServerConnection::new(Arc::new(config))?;
-    let authority = args.authority().context("ca=... is missing")?;
-    let mut client = ClientConnection::new(client(authority)?, ServerName::try_from("localhost")?)?;
+    let ca = args.ca().context("ca=... is missing")?;
+    let mut client = ClientConnection::new(client(ca)?, ServerName::try_from("localhost")?)?;
     client.set_buffer_limit(None);
     shake_hands(&mut client, &mut server)?;
 
@@ -98,8 +100,8 @@ fn send(client: &mut ClientConnection, to_server: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
-/// Passes records to the server and removes them from `input`. Calls `data` for each payload, and appends messages of
-/// TLS itself to `output`.
+/// Passes records to the server and removes them from `input`. Calls `data` for each payload, and appends
+/// messages of TLS itself to `output`.
 fn receive(
     server: &mut UnbufferedServerConnection,
     input: &mut Vec<u8>,

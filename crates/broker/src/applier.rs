@@ -4,26 +4,21 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_config::BrokerConfig;
-use ottla_metadata::{
-    Image, ImageCell, Partition, QuotaEntity, Topic, TopicsDelta, feature::METADATA_VERSION,
-};
+use ottla_metadata::{Image, ImageCell, Partition, QuotaEntity, Topic, TopicsDelta};
 use ottla_metrics::Metrics;
 use ottla_protocol::persisted::metadata::{AccessControlEntryRecord, ClientQuotaRecord};
 use ottla_replica::ReplicaManager;
 use ottla_router::{AuthorizerCell, DeletedTopics};
 use ottla_security::{
-    acl::{Authorizer, AuthorizerOptions},
-    quotas::{Quotas, Window},
+    acl::{Authorizer, AuthorizerOptions, Completeness},
+    quotas::Quotas,
 };
 use ottla_types::{Clock, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::{coordinators::BrokerCoordinators, dynamic_values, random::incarnation_id};
-
-/// Level of `metadata.version` from which controllers register (3.7-IV0, KIP-919).
-const CONTROLLER_REGISTRATION: i16 = 15;
+use crate::{coordinators::BrokerCoordinators, dynamic_values, random::incarnation_id, settings};
 
 /// Parts of a broker that follow the image.
 pub(crate) type Followers = (Arc<ReplicaManager>, BrokerCoordinators);
@@ -52,8 +47,8 @@ pub(crate) struct Applier {
 #[derive(Default)]
 struct Gate {
     open: bool,
-    /// True if the authorizer may use the ACLs of the images. `None` before the first image.
-    knows_acls: Option<bool>,
+    /// Tells whether the authorizer may use the ACLs of the images.
+    completeness: Completeness,
     /// The ACLs that the authorizer has.
     acls: Option<Arc<BTreeMap<Uuid, AccessControlEntryRecord>>>,
     /// The records that the quotas were read from.
@@ -71,7 +66,7 @@ impl Applier {
         // A node without replicas can apply images at once.
         let gate = Gate { open: followers.is_none(), ..Gate::default() };
         let authorizer = authorizer(&config);
-        let window = Window::new(config.quotas.samples, config.quotas.sample_seconds);
+        let quotas = Arc::new(settings::quotas(&config));
         Arc::new(Self {
             followers,
             cell,
@@ -80,7 +75,7 @@ impl Applier {
             clock,
             metrics,
             authorizer,
-            quotas: Arc::new(Quotas::new(window)),
+            quotas,
             gate: Mutex::new(gate),
             newest: Arc::default(),
             incarnation: incarnation_id(),
@@ -118,14 +113,11 @@ impl Applier {
         &self.quotas
     }
 
-    /// Applies a new image, or keeps it until [`open`](Self::open) is called. New ACLs and quotas take effect at once, because a
-    /// controller needs them before the broker in this process is registered.
+    /// Applies a new image, or keeps it until [`open`](Self::open) is called. New ACLs and quotas take effect
+    /// at once, because a controller needs them before the broker in this process is registered.
     pub(crate) fn publish(&self, image: Arc<Image>) {
         let mut gate = self.gate.lock();
-        // A restarted controller uses the ACLs in its own log, so that a quorum can restart without super users. A new controller
-        // must catch up first. Otherwise it would take the start of the log for a cluster without ACLs.
-        let knew_acls = gate.knows_acls.unwrap_or_else(|| image.feature_level(METADATA_VERSION) > 0);
-        gate.knows_acls = Some(knew_acls || self.has_caught_up(&image));
+        gate.completeness.observe(&image, self.is_registered_controller(&image));
         self.update_acls(&mut gate, &image);
         let quotas = &image.security.quotas;
         if !Arc::ptr_eq(&gate.quotas, quotas) {
@@ -153,27 +145,24 @@ impl Applier {
         self.apply(&self.newest.get());
     }
 
-    /// Reports that the latest image has all records that were committed before this start. The authorizer then uses its ACLs.
+    /// Reports that the latest image has all records that were committed before this start. The authorizer
+    /// then uses its ACLs.
     pub(crate) fn caught_up(&self) {
         let mut gate = self.gate.lock();
-        gate.knows_acls = Some(true);
+        gate.completeness.caught_up();
         self.update_acls(&mut gate, &self.newest.get());
     }
 
-    /// True if the image has all records that were committed before this start. The registration of this start comes after them.
-    fn has_caught_up(&self, image: &Image) -> bool {
+    /// True if the image has the registration of this node's controller from this start.
+    fn is_registered_controller(&self, image: &Image) -> bool {
         let own = image.controllers.get(&self.config.borrow().node_id);
-        // Old versions have no registrations. So their first record must be enough.
-        let is_old = (1..CONTROLLER_REGISTRATION).contains(&image.feature_level(METADATA_VERSION));
-        is_old || own.is_some_and(|own| own.incarnation_id == self.incarnation)
+        own.is_some_and(|own| own.incarnation_id == self.incarnation)
     }
 
     fn update_acls(&self, gate: &mut Gate, image: &Image) {
         let acls = &image.security.acls;
         if let Some(cell) = &self.authorizer
-            && gate.knows_acls == Some(true)
-            // The first leader of a cluster has caught up before it writes the first records.
-            && image.feature_level(METADATA_VERSION) > 0
+            && gate.completeness.is_complete(image)
             && gate.acls.as_ref().is_none_or(|known| !Arc::ptr_eq(known, acls))
         {
             let options = cell.load().options().clone();
@@ -198,6 +187,7 @@ impl Applier {
         if !deleted.is_empty() {
             self.deleted_topics.add(deleted.iter().map(|topic| &topic.name), self.clock.ticks());
         }
+        dynamic_values::report_tiered(&self.cell.load(), image);
         self.cell.publish(image.clone());
         if !Arc::ptr_eq(&before, &config) {
             dynamic_values::report(&config, &before);
@@ -232,7 +222,7 @@ fn unclean_elections(before: &Topic, topic: &Topic) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use ottla_metadata::Fact;
+    use ottla_metadata::{Fact, feature::METADATA_VERSION};
     use ottla_protocol::persisted::metadata::{
         FeatureLevelRecord, PartitionRecord, RegisterBrokerRecord, RegisterControllerRecord, TopicRecord,
     };
@@ -325,7 +315,7 @@ mod tests {
         let restarted = permissive();
         restarted.publish(Arc::new(of_version(25)));
         let (broker, old) = (permissive(), permissive());
-        for (applier, level) in [(&broker, 25), (&old, CONTROLLER_REGISTRATION - 1)] {
+        for (applier, level) in [(&broker, 25), (&old, 14)] {
             applier.publish(Arc::new(Image::new()));
             applier.publish(Arc::new(of_version(level)));
         }

@@ -58,13 +58,7 @@ impl BrokerParts {
         security: &Security,
     ) -> Result<Self> {
         let (offline_dirs, metrics) = (dirs.offline.clone(), metrics.clone());
-        let options = ReplicaOptions {
-            offline_dirs,
-            metrics,
-            checkpoint_ms: config.dirs.log_flush_offset_checkpoint_interval_ms.into(),
-            high_watermark_checkpoint_ms: config.dirs.high_watermark_checkpoint_interval_ms,
-            ..ReplicaOptions::of(config.clone())
-        };
+        let options = ReplicaOptions { offline_dirs, metrics, ..ReplicaOptions::of(config.clone()) };
         // The dirs were opened before the dynamic values were known.
         let threads = usize::try_from(config.dirs.num_recovery_threads_per_data_dir).unwrap_or(0);
         dirs.all.iter().for_each(|dir| dir.set_recovery_threads(threads));
@@ -159,7 +153,7 @@ impl BrokerRole {
         let losses = Arc::new(Losses::new(image.clone()));
         let between = config.listeners.inter_broker.as_deref().unwrap_or("PLAINTEXT");
         let neighbours =
-            Neighbours::watch(config.node_id, (between, security.brokers.clone()), &image, &losses);
+            Neighbours::watch(config.node_id, between, security.brokers.clone(), &image, &losses);
         // Without the HTTP server, no page shows the metrics of clients.
         let telemetry = config.http_address.as_ref().filter(|address| !address.is_empty()).map(|_| {
             let max_bytes = usize::try_from(config.telemetry_max_bytes).unwrap_or(0);
@@ -208,7 +202,8 @@ impl BrokerRole {
             telemetry,
         });
         let pool = BufferPool::new(KEPT_BUFFERS);
-        let server = Server::new(router, listeners::limits(&config), admission, pool);
+        let server =
+            Server::new(router, listeners::limits(&config), admission, pool, metrics.responses.clone());
         let links = listeners::Links {
             configs: self.configs.clone(),
             security,

@@ -114,7 +114,13 @@ impl ControllerRole {
             connections: admission.clone(),
         });
         let pool = BufferPool::new(KEPT_BUFFERS);
-        let server = Server::new(service, listeners::limits(&config), admission, pool);
+        let server = Server::new(
+            service,
+            listeners::limits(&config),
+            admission,
+            pool,
+            exporter.metrics().responses.clone(),
+        );
         bound.into_iter().for_each(|bound| server.open(bound));
         Self { quorum, server, _connections: connections }
     }

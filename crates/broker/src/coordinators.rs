@@ -4,13 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_config::BrokerConfig;
 use ottla_coordinator::{
-    ClusterBrokers, Coordinators, MarkerSender, OFFSETS_TOPIC, ReplicasLog, TRANSACTIONS_TOPIC,
-    TransactionParts,
+    ClusterBrokers, Coordinators, MarkerSender, ReplicasLog, TransactionParts,
     transactions::{ProducerIds, Transactions, TransactionsConfig},
 };
 use ottla_metadata::Image;
+use ottla_records::Codec;
 use ottla_replica::ReplicaManager;
-use ottla_types::Clock;
+use ottla_types::{Clock, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
 use crate::{random::random, security::Security, settings};
 
@@ -32,12 +32,13 @@ impl BrokerCoordinators {
     ) -> Self {
         let runtime = tokio::runtime::Handle::current();
         let commit_timeout = Duration::from_millis(config.offsets.commit_timeout_ms.unsigned_abs().into());
-        let log = |topic| Arc::new(ReplicasLog::new(replicas.clone(), topic, commit_timeout));
+        let log = |topic| ReplicasLog::new(replicas.clone(), topic, commit_timeout);
+        let codec = u8::try_from(config.offsets.topic_compression_codec).ok().and_then(Codec::from_code);
         let groups = Coordinators::start(
             config.node_id,
             config.offsets.topic_num_partitions,
             Arc::new(settings::groups(config)),
-            log(OFFSETS_TOPIC),
+            Arc::new(log(OFFSETS_TOPIC).compressing(codec.unwrap_or_default())),
             clock.clone(),
             random(),
             runtime.clone(),
@@ -52,6 +53,7 @@ impl BrokerCoordinators {
             config: TransactionsConfig {
                 max_timeout_ms: config.transactions.max_timeout_ms,
                 next_transaction_wait_ms: config.transactions.next_transaction_wait_ms,
+                retry_backoff_ms: config.transactions.retry_backoff_ms,
                 id_expiration_ms: config.transactions.id_expiration_ms,
             },
             producer_ids: producer_ids.clone(),
@@ -62,7 +64,7 @@ impl BrokerCoordinators {
             config.node_id,
             config.transactions.state_log_num_partitions,
             parts,
-            log(TRANSACTIONS_TOPIC),
+            Arc::new(log(TRANSACTIONS_TOPIC)),
             clock.clone(),
             random(),
             runtime,

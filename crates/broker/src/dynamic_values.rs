@@ -1,16 +1,17 @@
-//! Dynamic values of this node in its copy of the metadata log (KIP-226). The listeners need them at the start,
-//! before a controller answers.
+//! Dynamic values of this node in its copy of the metadata log (KIP-226). The listeners need them at the
+//! start, before a controller answers.
 
 use std::sync::Arc;
 
-use ottla_config::{BrokerConfig, check_inherited};
-use ottla_metadata::{Configs, Image};
+use ottla_config::{BrokerConfig, check_inherited, is_tiered};
+use ottla_metadata::{Configs, Image, ResourceType};
 use ottla_raft::{Fault, MetadataLog as _, SegmentLog, checkpoint};
 use tracing::{error, warn};
 
 /// Returns the configuration with the dynamic values that `log` has for this node.
 ///
-/// The last records of the log may not be committed. If the controllers replace them, this node follows later.
+/// The last records of the log may not be committed. If the controllers replace them, this node follows
+/// later.
 pub(crate) fn apply(fixed: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
     let mut configs = Configs::default();
     if let Err(fault) = read(log, &mut configs) {
@@ -29,16 +30,39 @@ pub(crate) fn apply(fixed: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
     config
 }
 
-/// Refuses metadata with values that only Kafka can obey, such as tiered topics.
+/// Refuses metadata with values that only Kafka can obey, such as plug-ins. Only a broker refuses tiered
+/// topics, because a controller serves no records.
 ///
 /// `image` must have caught up with the controllers. An old copy could have a value that is deleted by now.
 pub(crate) fn check(config: &Arc<BrokerConfig>, image: &Image) -> Result<(), String> {
-    let config = config.reconfigure(image.configs.broker_default(), image.configs.broker(config.node_id));
+    let current = config.reconfigure(image.configs.broker_default(), image.configs.broker(config.node_id));
     let topics = image.topics.iter().map(|topic| (&*topic.name, &**image.topic_config(&topic.name)));
-    check_inherited(&config.layers, topics)
+    check_inherited(&current.layers, topics.filter(|_| config.is_broker))
 }
 
-/// Logs the rules that the dynamic values of `config` break, unless `before` has broken them, too.
+/// Logs the topics that a controller of Kafka has made tiered since the image `before`.
+///
+/// The node goes on, so that no client can stop it with a topic. No record is hidden: replicas ignore
+/// the local retention, and a follower that lacks remote records never gets in sync.
+pub(crate) fn report_tiered(before: &Image, image: &Image) {
+    for topic in newly_tiered(before, image) {
+        error!(
+            "Topic {topic} uses tiered storage, which Ottla does not have yet. Ottla's brokers cannot \
+             copy its remote records, and refuse their next start. Set remote.storage.enable=false on it"
+        );
+    }
+}
+
+fn newly_tiered(before: &Image, image: &Image) -> Vec<Arc<str>> {
+    if Arc::ptr_eq(&before.configs, &image.configs) {
+        return Vec::new();
+    }
+    let topics = image.configs.iter().filter(|(resource, _)| resource.kind == ResourceType::TOPIC);
+    let new = topics.filter(|(topic, values)| is_tiered(values) && !is_tiered(before.configs.get(topic)));
+    new.map(|(topic, _)| topic.name.clone()).collect()
+}
+
+/// Logs the broken rules and open listeners of `config`, unless `before` has them, too.
 pub(crate) fn report(config: &BrokerConfig, before: &BrokerConfig) {
     for problem in
         config.layers.unfilled().iter().filter(|problem| !before.layers.unfilled().contains(problem))
@@ -50,6 +74,10 @@ pub(crate) fn report(config: &BrokerConfig, before: &BrokerConfig) {
             "The dynamic value of {} has no effect: {}. To mend it, {}",
             rule.key, rule.problem, rule.remedy
         );
+    }
+    let known = before.sasl.warnings();
+    for warning in config.sasl.warnings().iter().filter(|warning| !known.contains(warning)) {
+        warn!("{warning}");
     }
 }
 
@@ -70,8 +98,11 @@ fn read(log: &SegmentLog, configs: &mut Configs) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use ottla_config::load;
-    use ottla_metadata::{Fact, ResourceType, records::encode};
-    use ottla_protocol::{StrBytes, persisted::metadata::ConfigRecord};
+    use ottla_metadata::{Fact, records::encode};
+    use ottla_protocol::{
+        StrBytes,
+        persisted::metadata::{ConfigRecord, TopicRecord},
+    };
     use ottla_raft::{Membership, SnapshotId};
     use ottla_records::Batch;
     use ottla_storage::{DirOptions, LogConfig, LogDir, MetaProperties};
@@ -89,6 +120,39 @@ mod tests {
             ..Default::default()
         };
         Fact::at_level(record, i16::MAX)
+    }
+
+    /// Returns an image with the tiered topic `t`.
+    fn tiered() -> Image {
+        let mut image = Image::new();
+        let topic = TopicRecord::default().with_name("t".into()).with_topic_id(uuid::Uuid::from_u128(7));
+        let enable = ConfigRecord::default()
+            .with_resource_type(ResourceType::TOPIC.0)
+            .with_resource_name("t".into())
+            .with_name("remote.storage.enable".into())
+            .with_value(Some("true".into()));
+        image.apply(&Fact::at_level(topic, i16::MAX));
+        image.apply(&Fact::at_level(enable, i16::MAX));
+        image
+    }
+
+    #[test]
+    fn names_a_topic_once_when_it_becomes_tiered() {
+        let (first, mut later) = (tiered(), tiered());
+        later.apply(&set("", "log.retention.ms", "7"));
+        assert_eq!(newly_tiered(&Image::new(), &first), [Arc::<str>::from("t")]);
+        assert!(newly_tiered(&first, &later).is_empty());
+    }
+
+    #[test]
+    fn refuses_only_plug_ins_when_the_node_is_no_broker() {
+        let both = Arc::new(load(&Default::default()).expect("valid").broker);
+        let controller = Arc::new(BrokerConfig { is_broker: false, ..BrokerConfig::clone(&both) });
+        let mut image = tiered();
+        assert!(check(&both, &image).is_err());
+        assert_eq!(check(&controller, &image), Ok(()));
+        image.apply(&set(&both.node_id.to_string(), "principal.builder.class", "a.B"));
+        assert!(check(&controller, &image).is_err_and(|why| why.contains("Java class a.B")));
     }
 
     #[test]

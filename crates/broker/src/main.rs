@@ -9,12 +9,12 @@ use rand::{SeedableRng, rngs::StdRng};
 use tracing::{error, info, warn};
 
 fn main() -> ExitCode {
-    if let Some((tool, args)) = Tool::called(std::env::args_os()) {
-        return tool.run(&args);
-    }
     let environment: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
+    if let Some((tool, args)) = Tool::called(std::env::args_os()) {
+        return tool.run(&args, &environment);
+    }
     match cli::parse(std::env::args_os()) {
         Ok(cli::Cli::Serve(args)) => serve(&args, &environment),
         Ok(cli::Cli::Storage(command)) => {

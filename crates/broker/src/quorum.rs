@@ -17,8 +17,8 @@ use ottla_metrics::Metrics;
 use ottla_raft::{
     Codec, Disk, InitialVoters, MetadataLog as _, Options, Parts, Running, SegmentLog, VoterEndpoint,
 };
-use ottla_storage::{LogConfig, METADATA_TOPIC};
-use ottla_types::{Clock, TopicPartition};
+use ottla_storage::LogConfig;
+use ottla_types::{Clock, METADATA_TOPIC, TopicPartition};
 use tracing::warn;
 
 use crate::{log_dirs::OpenDirs, security::Security};
@@ -58,7 +58,7 @@ pub(crate) fn start(
         broker_session_timeout_ms: config.broker_session_timeout_ms.into(),
         bootstrap: first.features,
         bootstrap_records: first.others,
-        config: loaded.settings.clone(),
+        config: Arc::new(config.clone()),
     };
     let directory_id = dirs.metadata.meta().directory_id.unwrap_or_default();
     let endpoints = voter_endpoints(config);

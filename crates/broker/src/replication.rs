@@ -1,13 +1,12 @@
 //! Connects this broker's replicas to their leaders and to the active controller.
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{pin::Pin, sync::Arc};
 
 use ottla_cluster::{
     connections::Connections,
     controller::{ActiveController, Answer},
 };
 use ottla_config::BrokerConfig;
-use ottla_net::peer::PeerOptions;
 use ottla_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
@@ -17,7 +16,7 @@ use ottla_replica::{ControllerLink, ReplicaManager, ReplicationParts};
 use ottla_router::Controllers;
 use ottla_types::{ErrorCode, NodeId};
 
-use crate::security::Security;
+use crate::{security::Security, settings};
 
 /// Sends requests of this node to the active controller.
 pub(crate) struct ToController(pub(crate) Arc<Controllers>);
@@ -65,13 +64,7 @@ pub(crate) fn start(
     controller: Arc<ToController>,
     security: &Security,
 ) {
-    let timeout = config.replica_fetch.socket_timeout_ms.max(1).unsigned_abs();
-    let options = PeerOptions {
-        client_id: format!("broker-{}-fetcher", config.node_id).into(),
-        request_timeout: Duration::from_millis(timeout.into()),
-        security: security.brokers.clone(),
-        ..PeerOptions::default()
-    };
+    let options = settings::fetchers(config, &security.brokers);
     let connections = Connections::<NodeId>::new(options, KEPT_BUFFERS);
     replicas.start_replication(ReplicationParts {
         links: Arc::new(move |host: &str, port| connections.separate(host, port)),

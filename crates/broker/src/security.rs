@@ -3,6 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_config::{BrokerConfig, Layers, SaslLogin, SecurityProtocol, TlsConfig};
+use ottla_login::SystemCredentials;
+use ottla_metrics::Metrics;
 use ottla_net::{
     Tls, TlsError,
     peer::{Login, PeerSecurity},
@@ -15,7 +17,7 @@ use tracing::{error, info};
 
 use crate::random::random;
 
-/// Time between two checks whether files with keys or certificates have changed.
+/// Time between two checks whether files with keys, certificates or lists have changed.
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Settings for the protection of connections. A connection to another node uses the protocol of the listener
@@ -75,13 +77,14 @@ fn wanted(config: &BrokerConfig) -> Vec<Wanted<'_>> {
 }
 
 impl Security {
-    /// Reads keys and certificates of all listeners with TLS. `fixed` is the configuration without dynamic values.
+    /// Reads keys and certificates of all listeners with TLS. `fixed` is the configuration without dynamic
+    /// values.
     ///
-    /// If dynamic values are unusable, logs the reason and uses the fixed ones. A listener that only dynamic values
-    /// define is left out then.
+    /// If a dynamic key store is unusable, logs the reason and uses the fixed one. A listener that only
+    /// dynamic values define is left out then.
     ///
     /// # Errors
-    /// The fixed values are unusable, too.
+    /// The fixed key store is unusable, too, or other values are.
     pub(crate) fn new(
         config: &BrokerConfig,
         fixed: &BrokerConfig,
@@ -103,7 +106,8 @@ impl Security {
             }
         }
         let peers = |name: Option<&String>, login: &Option<Arc<SaslLogin>>| {
-            let login = login.as_ref().map(|login| Login::new(login.clone(), clock.clone(), random()));
+            let credentials = SystemCredentials::new(clock.clone());
+            let login = login.as_ref().map(|login| Login::new(login.clone(), credentials, random()));
             let secure = listeners.iter().find(|known| Some(&known.name) == name);
             Arc::new(PeerSecurity::new(secure.map(|secure| secure.tls.clone()), login))
         };
@@ -137,13 +141,15 @@ impl Security {
     }
 
     /// Uses changed settings and files for new connections, until the node stops.
-    pub(crate) fn follow(&self, mut configs: watch::Receiver<Arc<BrokerConfig>>) {
+    pub(crate) fn follow(&self, mut configs: watch::Receiver<Arc<BrokerConfig>>, metrics: Arc<Metrics>) {
         let security = self.clone();
+        security.listeners.measure(&metrics);
         tokio::spawn(async move {
             // After an error, the sender is gone, because the node has stopped.
             while !matches!(timeout(FILE_CHECK_INTERVAL, configs.changed()).await, Ok(Err(_))) {
                 let config = configs.borrow_and_update().clone();
                 security.update(config).await;
+                security.listeners.measure(&metrics);
             }
         });
     }
@@ -165,6 +171,15 @@ impl Security {
 }
 
 impl Listeners {
+    /// Puts the state of the revocation lists into the metrics.
+    fn measure(&self, metrics: &Metrics) {
+        let all = self.current.lock();
+        let expiry = all.iter().filter_map(|secure| secure.tls.lists_expire()).min();
+        let unusable = all.iter().filter(|secure| secure.tls.has_unusable_lists()).count();
+        metrics.revocation_lists.expiry.set(expiry.map_or(0, u64::cast_signed));
+        metrics.revocation_lists.unusable.set(unusable as i64);
+    }
+
     /// Updates the settings of all listeners. Adds new listeners, and removes those that are gone.
     fn update(&self, config: &BrokerConfig) {
         let _updating = self.updating.lock();
@@ -187,24 +202,30 @@ impl Listeners {
 
 impl Secure {
     fn new(wanted: &Wanted<'_>, layers: &Layers) -> Result<Self, TlsError> {
-        let settings = TlsConfig::of_listener(layers, wanted.name, wanted.protocol);
+        Self::with(wanted, TlsConfig::of_listener(layers, wanted.name, wanted.protocol))
+    }
+
+    fn with(wanted: &Wanted<'_>, settings: TlsConfig) -> Result<Self, TlsError> {
         let tls = Tls::new(wanted.name, settings, wanted.accepts)?;
         Ok(Self { name: wanted.name.clone(), protocol: wanted.protocol, tls, refused: Mutex::default() })
     }
 
-    /// Reads the settings at the start. If dynamic values are unusable, uses the fixed ones.
+    /// Reads the settings at the start. If a dynamic key store is unusable, uses the fixed one.
     fn start(wanted: &Wanted<'_>, layers: &Layers, fixed: &Layers) -> Result<Self, TlsError> {
         let refused = match Self::new(wanted, layers) {
             Ok(secure) => return Ok(secure),
             Err(refused) => refused,
         };
         let settings = |layers| TlsConfig::of_listener(layers, wanted.name, wanted.protocol);
-        if settings(fixed) == settings(layers) {
+        // Only the key store is replaced. Other values of the file could let more clients in.
+        let TlsConfig { key_store, key, key_password, .. } = settings(fixed);
+        let fallback = TlsConfig { key_store, key, key_password, ..settings(layers) };
+        if fallback == settings(layers) {
             return Err(refused);
         }
-        let secure = Self::new(wanted, fixed)?;
+        let secure = Self::with(wanted, fallback)?;
         error!(
-            "The dynamic TLS settings are unusable, so those of the configuration file are in use: {refused}"
+            "The dynamic TLS settings are unusable, so the key store of the configuration file is in use: {refused}"
         );
         *secure.refused.lock() = Some(refused.to_string());
         Ok(secure)
@@ -226,7 +247,8 @@ impl Secure {
             Err(problem) => Some(problem.to_string()),
         };
         if let Some(problem) = problem.as_ref().filter(|problem| refused.as_ref() != Some(*problem)) {
-            error!("The old TLS settings stay in use, because the new ones are unusable: {problem}");
+            let part = if self.tls.has_unusable_lists() { "revocation lists" } else { "TLS settings" };
+            error!("The old {part} stay in use, because the new ones are unusable: {problem}");
         }
         *refused = problem;
     }

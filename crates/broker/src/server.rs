@@ -14,13 +14,14 @@ use ottla_cluster::{
 };
 use ottla_config::{BrokerConfig, Loaded};
 use ottla_exporter::{Exporter, Node, State};
-use ottla_metadata::ImageCell;
+use ottla_metadata::{Endpoint, ImageCell};
 use ottla_metrics::Metrics;
 use ottla_net::Bound;
 use ottla_raft::SegmentLog;
 use ottla_router::{ControllerAccess, Controllers, Quorum};
 use ottla_types::Clock;
 use tracing::{info, warn};
+use uuid::Uuid;
 
 use crate::{
     applier::Applier,
@@ -77,9 +78,9 @@ impl Server {
         })
     }
 
-    /// Opens the log dirs, binds the listeners, recovers the logs, joins or finds the quorum, and registers the
-    /// broker. Clients have to wait for [`serve`](Self::serve). Other controllers are served at once. Returns
-    /// `None` if `stop` ends first.
+    /// Opens the log dirs, binds the listeners, recovers the logs, joins or finds the quorum, and registers
+    /// the broker. Clients have to wait for [`serve`](Self::serve). Other controllers are served at once.
+    /// Returns `None` if `stop` ends first.
     ///
     /// # Errors
     /// The reason why the node cannot start, for the operator. Examples are a dir that is not formatted, a
@@ -124,7 +125,7 @@ impl Server {
             exporter: &exporter,
             security: &security,
         };
-        security.follow(applier.config());
+        security.follow(applier.config(), exporter.metrics().clone());
         signing_keys::follow(applier.config(), security.keys.clone()).await;
         let endpoints = endpoints::of_controller(&loaded.broker, &endpoints::ports(&bound.controller));
         let (metadata, access) =
@@ -133,15 +134,7 @@ impl Server {
         let settings = loaded.settings.clone();
         let shared = Shared { config, settings, cluster_id, image, controllers, clock, exporter, security };
         if matches!(metadata, Metadata::Quorum(_)) {
-            let (id, image) = (shared.config.node_id, shared.image.clone());
-            let controllers = Arc::new(ToController(shared.controllers.clone()));
-            tokio::spawn(controller_registration::register(
-                id,
-                applier.incarnation(),
-                endpoints,
-                controllers,
-                image,
-            ));
+            tokio::spawn(register_controller(shared.clone(), applier.incarnation(), endpoints));
         }
         let mut server = Self { shared, metadata, broker: None, dirs };
         if let Some(parts) = parts {
@@ -212,6 +205,20 @@ impl Server {
     }
 }
 
+/// Registers this controller. Its metadata is current afterwards, so a node without a broker checks its
+/// dynamic values then. A broker checks them when it joins.
+async fn register_controller(shared: Shared, incarnation: Uuid, endpoints: Vec<Endpoint>) {
+    let Shared { config, image, controllers, .. } = shared;
+    let controllers = Arc::new(ToController(controllers));
+    controller_registration::register(config.node_id, incarnation, endpoints, controllers, image.clone())
+        .await;
+    if !config.is_broker
+        && let Err(why) = dynamic_values::check(&config, &image.get())
+    {
+        health::halt(&why);
+    }
+}
+
 impl Metadata {
     /// Waits until this node can no longer follow the metadata. Returns the reason.
     async fn fault(&self) -> String {
@@ -257,6 +264,7 @@ impl MetadataStage<'_> {
             quorum,
             leader,
             peers: settings::peers(config, &security.controllers),
+            request_max_bytes: usize::try_from(config.sockets.request_max_bytes).unwrap_or(usize::MAX),
             image: image.clone(),
             kraft_version,
             metrics: exporter.metrics().clone(),
@@ -264,7 +272,8 @@ impl MetadataStage<'_> {
         if !config.is_controller {
             let feed = feed::start(
                 config,
-                (dirs.metadata.meta().directory_id.unwrap_or_default(), log),
+                dirs.metadata.meta().directory_id.unwrap_or_default(),
+                log,
                 cluster_id,
                 Box::new(move |image| applier.publish(image)),
                 exporter.metrics(),
@@ -285,7 +294,8 @@ impl MetadataStage<'_> {
         let reader = log.reader();
         let quorum = quorum::start(loaded, (dirs, log), cluster_id, measured, random(), publish, security)?;
         let mut status = quorum.handle.status();
-        // The active controller has all records. It must not wait for its registration, because a denied broker gives up.
+        // The active controller has all records. It must not wait for its registration, because a denied
+        // broker gives up.
         tokio::spawn(async move {
             if status.wait_for(|status| status.is_active).await.is_ok() {
                 applier.caught_up();

@@ -1,4 +1,4 @@
-//! Translates the configuration for coordinators and connections.
+//! Translates the configuration for coordinators, quotas and connections.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,6 +6,18 @@ use ottla_config::BrokerConfig;
 use ottla_coordinator::InternalTopic;
 use ottla_groups::GroupsConfig;
 use ottla_net::peer::{PeerOptions, PeerSecurity};
+use ottla_security::quotas::{Quotas, Window};
+
+/// Kafka's default of `replica.socket.receive.buffer.bytes`. The kernel's faster choice replaces it.
+const DEFAULT_RECEIVE_BUFFER: usize = 65_536;
+
+/// Returns the state of the clients' quotas at the start.
+pub(crate) fn quotas(config: &BrokerConfig) -> Quotas {
+    let quotas = &config.quotas;
+    let throttle_window =
+        Window { samples: quotas.throttle_time_samples, sample_ms: quotas.throttle_time_sample_ms };
+    Quotas::new(Window::new(quotas.samples, quotas.sample_seconds), throttle_window)
+}
 
 /// Returns limits and times of groups.
 pub(crate) fn groups(config: &BrokerConfig) -> GroupsConfig {
@@ -46,11 +58,98 @@ pub(crate) fn peers(config: &BrokerConfig, security: &Arc<PeerSecurity>) -> Peer
     PeerOptions {
         client_id: config.node_id.to_string().into(),
         request_timeout: Duration::from_millis(config.sockets.request_timeout_ms.into()),
-        setup_timeout: Duration::from_millis(
-            config.sockets.setup_timeout_ms.map_or(2_000, i64::unsigned_abs),
-        ),
+        setup_timeout: config.sockets.setup_timeout_ms.map_or(Duration::from_secs(2), millis),
+        setup_timeout_max: config.sockets.setup_timeout_max_ms.map(millis),
         backoff: (Duration::from_millis(20), Duration::from_millis(500)),
         security: security.clone(),
         ..PeerOptions::default()
+    }
+}
+
+/// Returns the settings for the connections of followers to their leaders.
+pub(crate) fn fetchers(config: &BrokerConfig, security: &Arc<PeerSecurity>) -> PeerOptions {
+    let (fetch, usual) = (&config.replica_fetch, PeerOptions::default());
+    let receive_buffer = usize::try_from(fetch.receive_buffer_bytes).ok();
+    PeerOptions {
+        client_id: format!("broker-{}-fetcher", config.node_id).into(),
+        request_timeout: millis(fetch.socket_timeout_ms.max(1).into()),
+        setup_timeout: config.sockets.setup_timeout_ms.map_or(usual.setup_timeout, millis),
+        setup_timeout_max: config.sockets.setup_timeout_max_ms.map(millis),
+        receive_buffer: receive_buffer.filter(|bytes| *bytes != DEFAULT_RECEIVE_BUFFER),
+        security: security.clone(),
+        ..usual
+    }
+}
+
+fn millis(ms: i64) -> Duration {
+    Duration::from_millis(ms.unsigned_abs())
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_config::{Inputs, load};
+    use ottla_net::peer::Peer;
+    use ottla_protocol::{
+        messages::HeartbeatRequest,
+        persisted::metadata::{ClientQuotaRecord, client_quota_record::EntityData},
+    };
+    use ottla_security::quotas::Kind;
+    use ottla_types::Millis;
+    use tokio::{net::TcpListener, time::Instant};
+
+    use super::*;
+
+    fn config(values: &[&str]) -> BrokerConfig {
+        let overrides: Vec<String> = values.iter().map(|value| (*value).to_owned()).collect();
+        load(&Inputs { overrides: &overrides, ..Inputs::default() }).expect("valid").broker
+    }
+
+    /// Sends three requests to a node that never answers. Returns their seconds on the paused clock.
+    async fn waits(options: PeerOptions) -> Vec<u64> {
+        let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let peer = Peer::new("127.0.0.1", silent.local_addr().expect("bound").port(), options);
+        let mut waits = Vec::new();
+        for _ in 0..3 {
+            let began = Instant::now();
+            assert!(peer.ask(0..=4, |_| HeartbeatRequest::default()).await.is_err());
+            waits.push(began.elapsed().as_secs());
+        }
+        waits
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn gives_up_when_a_configured_timeout_ends() {
+        let (setup, most) =
+            ("socket.connection.setup.timeout.ms=3000", "socket.connection.setup.timeout.max.ms=10000");
+        let (security, growing) = (Arc::default(), config(&[setup, most]));
+        assert_eq!(waits(peers(&config(&[]), &security)).await, [2, 2, 2]);
+        assert_eq!(waits(peers(&config(&["request.timeout.ms=1000"]), &security)).await, [1, 1, 1]);
+        assert_eq!(waits(peers(&config(&[setup]), &security)).await, [3, 3, 3]);
+        assert_eq!(waits(peers(&growing, &security)).await, [3, 6, 10]);
+        assert_eq!(waits(fetchers(&growing, &security)).await, [3, 6, 10]);
+    }
+
+    #[test]
+    fn fixes_a_followers_buffer_only_when_it_has_a_size() {
+        for (bytes, expected) in [(-1, None), (65_536, None), (1_000_000, Some(1_000_000))] {
+            let value = format!("replica.socket.receive.buffer.bytes={bytes}");
+            assert_eq!(fetchers(&config(&[&value]), &Arc::default()).receive_buffer, expected);
+        }
+    }
+
+    #[test]
+    fn forgets_throttle_times_when_their_window_ends() {
+        let ann = EntityData::default().with_entity_type("user".into()).with_entity_name(Some("ann".into()));
+        let quota = ClientQuotaRecord::default()
+            .with_entity(vec![ann])
+            .with_key(Kind::Produce.key().into())
+            .with_value(1.0);
+        let quotas = quotas(&config(&["metrics.num.samples=5", "metrics.sample.window.ms=100000"]));
+        quotas.update([quota].iter());
+        let client = quotas.client("ann", "app", Millis(0));
+        let usage = client.of(Kind::Produce).expect("has a quota");
+        usage.throttled(Millis(0), 7);
+        assert_eq!(usage.throttle_time(Millis(390_000)), 7.0);
+        assert!(usage.throttle_time(Millis(510_000)).is_nan());
     }
 }

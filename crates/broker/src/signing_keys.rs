@@ -1,10 +1,10 @@
-//! Loads the keys that sign OAuth tokens (`sasl.oauthbearer.jwks.endpoint.url`), and loads them again from time to time,
-//! because identity providers replace their keys.
+//! Loads the keys that sign OAuth tokens (`sasl.oauthbearer.jwks.endpoint.url`), and loads them again from
+//! time to time, because identity providers replace their keys.
 
 use std::{sync::Arc, time::Duration};
 
 use ottla_config::{BrokerConfig, KeySource, Location};
-use ottla_net::signing_keys;
+use ottla_login::signing_keys;
 use ottla_router::SigningKeys;
 use ottla_security::sasl::KeySets;
 use tokio::{
@@ -15,8 +15,8 @@ use tracing::{info, warn};
 
 /// Interval at which files are read again.
 const FILE_INTERVAL: Duration = Duration::from_secs(10);
-/// Minimum time between two requests to an identity provider because of unknown keys. Otherwise, clients with invalid
-/// tokens could cause many requests.
+/// Minimum time between two requests to an identity provider because of unknown keys. Otherwise, clients with
+/// invalid tokens could cause many requests.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A document with keys.

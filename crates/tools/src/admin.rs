@@ -9,7 +9,7 @@ mod transactions;
 pub(crate) use configs::{Config, Kind, Resource, show_synonym};
 pub(crate) use groups::{Committed, Group, Member, assigned};
 pub(crate) use offsets::Spec;
-pub(crate) use topics::{Partition, Topic, is_internal, topic_pattern};
+pub(crate) use topics::{Partition, Topic, topic_pattern};
 pub(crate) use transactions::{Abort, TransactionFilter};
 
 use std::collections::BTreeMap;

@@ -35,8 +35,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Client {
     connections: Connections<NodeId>,
-    /// The servers of `bootstrap.servers` or `bootstrap.controllers`. As in Kafka, their ids are -1, -2 and so
-    /// on.
+    /// The servers of `bootstrap.servers` or `bootstrap.controllers`. As in Kafka, their ids are -1, -2 and
+    /// so on.
     bootstrap: Vec<Address>,
     /// True if the client connects to controllers only.
     controllers: bool,
@@ -116,12 +116,12 @@ impl Client {
         })
     }
 
-    /// Sends a request and evaluates its response. `request` and `answer` get the version, which is the newest
-    /// that both sides support. `name` is the name of Kafka's call for error texts.
+    /// Sends a request and evaluates its response. `request` and `answer` get the version, which is the
+    /// newest that both sides support. `name` is the name of Kafka's call for error texts.
     ///
     /// # Errors
-    /// The error of `answer`, or the reason why there is no response. Errors that pass are only returned after
-    /// `default.api.timeout.ms`.
+    /// The error of `answer`, or the reason why there is no response. Retriable errors are only returned
+    /// after `default.api.timeout.ms`.
     pub(crate) async fn call<R: Request, T>(
         &self,
         name: &str,
@@ -148,7 +148,7 @@ impl Client {
         let mut backoff = BACKOFF;
         loop {
             match attempt(deadline.saturating_duration_since(Instant::now())).await {
-                Err(exception) if exception.passes && Instant::now() + backoff < deadline => {}
+                Err(exception) if exception.retriable && Instant::now() + backoff < deadline => {}
                 done => return done,
             }
             sleep(backoff).await;
@@ -159,7 +159,7 @@ impl Client {
     /// Sends a request once. Returns the version and the response.
     ///
     /// # Errors
-    /// The reason why there is no response. Unless the node does not know the API, the exception passes.
+    /// The reason why there is no response. Unless the node does not know the API, the error is retriable.
     pub(crate) async fn once<R: Request>(
         &self,
         name: &str,
@@ -169,7 +169,7 @@ impl Client {
     ) -> Result<(i16, R::Response), Exception> {
         let unreachable = || {
             let text = format!("Timed out waiting for a node assignment. Call: {name}");
-            Exception::from_code(ErrorCode::REQUEST_TIMED_OUT, Some(&text)).passing_if_retriable()
+            Exception::from_code(ErrorCode::REQUEST_TIMED_OUT, Some(&text)).retriable_as_in_java()
         };
         let peer = self.peer(to).await?.ok_or_else(unreachable)?;
         let error = match peer.ask_within(left.min(self.request_timeout), versions(R::KEY), request).await {
@@ -204,7 +204,8 @@ impl Client {
         }
     }
 
-    /// Closes the connection to a node, so that the next request does not wait for the answers to earlier ones.
+    /// Closes the connection to a node, so that the next request does not wait for the answers to earlier
+    /// ones.
     pub(crate) async fn disconnect(&self, to: To<'_>) {
         if let Ok(Some(peer)) = self.peer(to).await {
             peer.close();
@@ -285,8 +286,8 @@ impl Client {
     }
 }
 
-/// Returns the versions of an API that tools use. Some of the newest versions have topic ids in place of names.
-/// Some of the oldest have other fields. Kafka 3.0 has all first versions of this list.
+/// Returns the versions of an API that tools use. Some of the newest versions have topic ids in place of
+/// names. Some of the oldest have other fields. Kafka 3.0 has all first versions of this list.
 fn versions(key: i16) -> RangeInclusive<i16> {
     let (oldest, newest) = match key {
         api::PRODUCE | api::FETCH => (0, 12),

@@ -16,7 +16,7 @@ pub(crate) struct Exception {
     /// Kafka's error code; `NONE` for an error of the tool itself.
     pub code: ErrorCode,
     /// True if the same request can succeed soon, so that [`Client`](crate::client::Client) sends it again.
-    pub passes: bool,
+    pub retriable: bool,
     cause: Option<Box<Self>>,
 }
 
@@ -28,7 +28,7 @@ impl Exception {
 
     /// Returns an exception of any class.
     pub(crate) fn new(class: &'static str, message: impl Into<String>) -> Self {
-        Self { class, message: message.into(), code: ErrorCode::NONE, passes: false, cause: None }
+        Self { class, message: message.into(), code: ErrorCode::NONE, retriable: false, cause: None }
     }
 
     /// Returns the exception for a wrong argument.
@@ -42,17 +42,17 @@ impl Exception {
     }
 
     /// Returns the exception for an error code in a response. Without a message, the text is the default text
-    /// of the code. The exception [passes](Self::passes) if another node must be asked, or the node is loading.
+    /// of the code. The exception is retriable if another node must be asked, or the node is loading.
     pub(crate) fn from_code(code: ErrorCode, message: Option<&str>) -> Self {
         let (class, text) = errors::exception(code);
         let message = message.unwrap_or(text).to_owned();
-        let passes = [
+        let retriable = [
             ErrorCode::NOT_CONTROLLER,
             ErrorCode::NOT_COORDINATOR,
             ErrorCode::COORDINATOR_NOT_AVAILABLE,
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         ];
-        Self { class, message, code, passes: passes.contains(&code), cause: None }
+        Self { class, message, code, retriable: retriable.contains(&code), cause: None }
     }
 
     /// Returns `Ok` for `NONE`, and the exception for every other code.
@@ -89,10 +89,10 @@ impl Exception {
         Self { code: self.code, ..Self::new(class, self.full()).caused_by(self) }
     }
 
-    /// Lets the exception pass if Java's clients call it retriable. Other requests report such an error at once.
+    /// Marks the exception as retriable if Java's clients do. Other requests report such an error at once.
     #[must_use]
-    pub(crate) fn passing_if_retriable(mut self) -> Self {
-        self.passes = errors::is_retriable(self.code);
+    pub(crate) fn retriable_as_in_java(mut self) -> Self {
+        self.retriable = errors::is_retriable(self.code);
         self
     }
 

@@ -7,14 +7,14 @@ mod transactions;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use ottla_types::TopicPartition;
+use ottla_types::{TopicPartition, is_internal_topic};
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::{Instant, MissedTickBehavior, interval, sleep_until, timeout},
 };
 
 use crate::{
-    admin::{Spec, is_internal, topic_pattern},
+    admin::{Spec, topic_pattern},
     client::{Client, Settings, To},
     console::{self, Console},
     exception::{Exception, Exit},
@@ -69,7 +69,8 @@ static SYNTAX: Syntax = Syntax {
 const HEARTBEAT: Duration = Duration::from_secs(3);
 /// Longest time for the last commit and for leaving the group.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest time for a request that can be repeated later. Until then, the consumer reads and sends nothing else.
+/// Longest time for a request that can be repeated later. Until then, the consumer reads and sends nothing
+/// else.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Exit codes after Ctrl-C and SIGTERM, as a shell reports them.
 const INTERRUPTED: u8 = 130;
@@ -339,8 +340,8 @@ impl<'a> Run<'a> {
         Ok(0)
     }
 
-    /// Prints the records of a response. Returns true if there were any. Records that could not be written stay the
-    /// next ones of their partitions, so that they are not committed.
+    /// Prints the records of a response. Returns true if there were any. Records that could not be written
+    /// stay the next ones of their partitions, so that they are not committed.
     async fn print(&mut self, fetched: fetcher::Fetched, console: &mut Console) -> Result<bool, Exception> {
         let before = self.printed;
         let (limit, skips) = (self.limit, self.given.has("skip-message-on-error"));
@@ -412,7 +413,7 @@ impl<'a> Run<'a> {
         }
         let pattern = topic_pattern(self.given.value("include")?.unwrap_or_default())?;
         let topics = self.client.topics().await?.into_iter().map(|topic| topic.name);
-        Ok(topics.filter(|name| pattern.is_match(name) && !is_internal(name)).collect())
+        Ok(topics.filter(|name| pattern.is_match(name) && !is_internal_topic(name)).collect())
     }
 
     async fn partitions(&self, topics: &[String]) -> Result<Vec<TopicPartition>, Exception> {
@@ -429,8 +430,8 @@ impl<'a> Run<'a> {
         Ok(found.iter().flat_map(partitions).collect())
     }
 
-    /// Tells the coordinator that this consumer is alive. Joins again if the group is rebalancing. After an error that
-    /// passes, the next heartbeat goes on.
+    /// Tells the coordinator that this consumer is alive. Joins again if the group is rebalancing. After a
+    /// retriable error, the next heartbeat goes on.
     async fn heartbeat(&mut self) -> Result<(), Exception> {
         let Some(member) = &mut self.member else { return Ok(()) };
         if !self.must_join {
@@ -458,12 +459,14 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Commits and leaves the group. Gives up after [`CLOSE_TIMEOUT`]. Then the coordinator removes the member later.
+    /// Commits and leaves the group. Gives up after [`CLOSE_TIMEOUT`]. Then the coordinator removes the
+    /// member later.
     async fn close(&mut self) {
         let left = timeout(CLOSE_TIMEOUT, async {
             let Some(member) = &self.member else { return };
             if self.must_join {
-                // The coordinator answers in order, and the other members can delay its answer to this one for minutes.
+                // The coordinator answers in order, and the other members can delay its answer to this one
+                // for minutes.
                 self.client.disconnect(To::Group(&member.group)).await;
             } else {
                 self.commit().await;
@@ -480,10 +483,10 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Returns `None` for an error that passes, so that the caller tries again later.
+/// Returns `None` for a retriable error, so that the caller tries again later.
 fn later<T>(result: Result<T, Exception>) -> Result<Option<T>, Exception> {
     match result {
-        Err(error) if error.passes => Ok(None),
+        Err(error) if error.retriable => Ok(None),
         result => result.map(Some),
     }
 }

@@ -75,7 +75,7 @@ async fn delete(
             let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
             let partition =
                 partition.ok_or_else(|| Exception::illegal_argument("The response has no partition"))?;
-            Exception::check(partition.error_code, None).map_err(Exception::passing_if_retriable)?;
+            Exception::check(partition.error_code, None).map_err(Exception::retriable_as_in_java)?;
             Ok(partition.low_watermark)
         });
         let result = result.await;

@@ -3,10 +3,10 @@
 mod change;
 mod describe;
 
-use ottla_types::TopicId;
+use ottla_types::{TopicId, is_internal_topic};
 
 use crate::{
-    admin::{Topic, is_internal, topic_pattern},
+    admin::{Topic, topic_pattern},
     client::{Client, Settings},
     console::{self, Console},
     exception::{Exception, Exit},
@@ -172,7 +172,7 @@ async fn selected(client: &Client, given: &Given) -> Result<Vec<Topic>, Exceptio
     let mut topics = client.topics().await?;
     topics.retain(|topic| {
         wanted.as_ref().is_none_or(|wanted| wanted.is_match(&topic.name))
-            && !(given.has("exclude-internal") && is_internal(&topic.name))
+            && !(given.has("exclude-internal") && is_internal_topic(&topic.name))
     });
     Ok(topics)
 }

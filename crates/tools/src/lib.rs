@@ -1,18 +1,18 @@
-//! Kafka's command line tools, with the same arguments, output and exit codes. `kafka-topics` and its siblings
-//! are the `ottla` binary under another name, so they start in milliseconds.
+//! Kafka's command line tools, with the same arguments, output and exit codes. `kafka-topics` and its
+//! siblings are the `ottla` binary under another name, so they start in milliseconds.
 //!
 //! # Add a tool
 //!
 //! 1. Write a module `kafka_<name>` with `pub(crate) fn main(args: &[String], console: &mut Console) ->
 //!    Result<(), Exit>`, and add a line to `TOOLS`.
-//! 2. Describe the options in a `Syntax`. `SYNTAX.parse(args)?` applies the rules of joptsimple, the library of
-//!    most of Kafka's tools. It also handles `--help` and `--version`. A tool with subcommands has a `Program`
-//!    instead.
+//! 2. Describe the options in a `Syntax`. `SYNTAX.parse(args)?` applies the rules of joptsimple, the library
+//!    of most of Kafka's tools. It also handles `--help` and `--version`. A tool with subcommands has a
+//!    `Program` instead.
 //! 3. Read `--command-config` with `Settings::load`. Send requests with `Client::call`. Requests that several
 //!    tools need are functions of `Client` in `admin/`.
-//! 4. Return a Java exception where Kafka's tool throws one (`Exception`). If `main` returns it, the tool ends
-//!    like a Java program with an uncaught exception. Many tools catch exceptions and print them in their own
-//!    way: see `Exit`.
+//! 4. Return a Java exception where Kafka's tool throws one (`Exception`). If `main` returns it, the tool
+//!    ends like a Java program with an uncaught exception. Many tools catch exceptions and print them in
+//!    their own way: see `Exit`.
 //! 5. Print results with `Console::line`. Kafka often prints in the order of a `HashMap`: see `java`.
 //! 6. Write commands to `compat-tests/tests/tools/commands/kafka-<name>.txt`. The test runs them with Kafka's
 //!    tool and with this one, and compares what they print.
@@ -48,13 +48,19 @@ use std::{
     ffi::{OsStr, OsString},
     path::Path,
     process::ExitCode,
+    sync::OnceLock,
 };
+
+use ottla_config::Jvm;
 
 pub use console::{Console, print};
 use exception::Exit;
 
 /// Version of Kafka whose tools these are. `--version` prints it.
 const KAFKA_VERSION: &str = "4.4.0";
+
+/// Java's system properties, such as the default trust store. As in Java, they apply to the whole process.
+static JAVA: OnceLock<Jvm> = OnceLock::new();
 
 /// A command line tool.
 #[derive(Debug)]
@@ -101,8 +107,9 @@ impl Tool {
         TOOLS.iter().find(|tool| tool.name == name)
     }
 
-    /// Runs the tool with its arguments. Returns its exit code.
-    pub fn run(&self, args: &[OsString]) -> ExitCode {
+    /// Runs the tool with its arguments. Returns its exit code. `environment` may have options for Java.
+    pub fn run(&self, args: &[OsString], environment: &[(String, String)]) -> ExitCode {
+        JAVA.get_or_init(|| Jvm::read(environment));
         let args: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
         let mut console = Console::default();
         let code = match (self.main)(&args, &mut console) {

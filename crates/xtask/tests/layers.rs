@@ -13,9 +13,9 @@ const LAYERS: &[&[&str]] = &[
     &["types", "metrics"],
     &["machine", "protocol", "records"],
     &["metadata", "partition", "config"],
-    &["controller", "groups", "transactions", "security", "telemetry"],
+    &["controller", "groups", "transactions", "security", "pki", "telemetry"],
     &["storage", "raft", "net"],
-    &["replica"],
+    &["replica", "login"],
     &["cluster"],
     &["coordinator"],
     &["router", "exporter", "tools"],
@@ -39,6 +39,9 @@ const PURE: usize = 3;
 /// Libraries for I/O or async runtimes, which pure crates must not use.
 const IMPURE_DEPENDENCIES: &[&str] =
     &["tokio", "rocksdb", "raft", "rustls", "rustix", "socket2", "mio", "tokio-rustls", "libc", "nix"];
+
+/// Allowed exceptions. `pki` makes configurations of rustls, and opens no connection (ADR 0028).
+const PURE_USES: &[(&str, &str)] = &[("pki", "rustls")];
 
 /// Standard modules that pure crates must not use.
 const IMPURE_MODULES: &[&str] = &["std::fs", "std::net", "std::thread"];
@@ -93,7 +96,9 @@ fn pure_crates_use_nothing_impure() {
     let mut wrong = Vec::new();
     for Crate { name, dependencies } in crates().into_iter().filter(|c| is_pure(&c.name)) {
         for used in dependencies.iter().filter(|d| !d.dev && IMPURE_DEPENDENCIES.contains(&d.name.as_str())) {
-            wrong.push(format!("crates/{name}/Cargo.toml depends on {}", used.name));
+            if !PURE_USES.contains(&(name.as_str(), used.name.as_str())) {
+                wrong.push(format!("crates/{name}/Cargo.toml depends on {}", used.name));
+            }
         }
     }
     verdict(

@@ -49,10 +49,10 @@ pub fn load_config(
     load(&Inputs { file, environment, overrides, logins, files }).map_err(|errors| errors.to_string())
 }
 
-/// Reads a file for a config provider.
+/// Reads a file for a config provider. Unlike `server.properties`, Kafka reads such files as UTF-8.
 fn read(path: &Path) -> Result<String, String> {
     let bytes = read_small(path).map_err(|fault| format!("cannot read {}: {fault}", path.display()))?;
-    Ok(properties::decode(&bytes).into_owned())
+    Ok(String::from_utf8(bytes).unwrap_or_else(|invalid| properties::decode(invalid.as_bytes())))
 }
 
 /// Reads a small regular file. A dynamic value may name any path, also a device or a pipe without an end.
@@ -95,8 +95,8 @@ pub fn check_config(loaded: &Loaded) -> String {
     text
 }
 
-/// Returns the output of `--print-config`: one line `key=value` for each key that has a value. Passwords, and values of unknown
-/// keys, are hidden.
+/// Returns the output of `--print-config`: one line `key=value` for each key that has a value. Passwords, and
+/// values of unknown keys, are hidden.
 pub fn print_config(loaded: &Loaded) -> String {
     let layers = Layers::new(loaded.settings.clone(), Default::default(), Default::default());
     let lines = describe_broker(&layers).into_iter().filter_map(|entry| {

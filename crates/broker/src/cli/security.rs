@@ -3,17 +3,18 @@
 use std::sync::Arc;
 
 use ottla_config::{Loaded, SaslLogin, environment};
-use ottla_net::kerberos;
+use ottla_login::kerberos;
 use ottla_security::KerberosNames;
 use ottla_storage::MetaProperties;
 use ottla_types::Clock;
 
 use crate::{log_dirs::absolute, security::Security};
 
-/// Checks whether keys, certificates and the Kerberos library can be used. Call this before the process starts threads.
+/// Checks whether keys, certificates and the Kerberos library can be used. Call this before the process
+/// starts threads.
 ///
-/// `is_start` is true if the node starts now. Then this checks the certificates only for a node without data. Other nodes
-/// may have dynamic values that replace unusable ones, and the start checks them later.
+/// `is_start` is true if the node starts now. Then this checks the certificates only for a node without data.
+/// Other nodes may have dynamic values that replace unusable ones, and the start checks them later.
 ///
 /// # Errors
 /// The first setting or file that cannot be used, with the remedy.

@@ -6,11 +6,13 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tracing::{Level, Metadata};
 
-/// Prefixes of the loggers whose lines clients can cause without any permission.
-const LOGGERS: [&str; 3] = ["kafka.authorizer.logger", "ottla_router", "ottla_net"];
+/// Prefixes of the loggers whose lines clients can cause at any rate.
+const LOGGERS: [&str; 4] =
+    ["kafka.authorizer.logger", "ottla_router", "ottla_net", "ottla_coordinator::driver"];
 /// Length of a window in ms, and the bytes after which a logger writes no more lines in it.
 const WINDOW: (u128, usize) = (100, 6_000);
-/// Maximum length in bytes of a line of these loggers, and of other lines. Those can quote a client's names, too.
+/// Maximum length in bytes of a line of these loggers, and of other lines. Those can quote a client's names,
+/// too.
 const MAX_LINE: (usize, usize) = (1_500, 8_000);
 /// Time from the first line that is left out to the report of their number.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
@@ -50,12 +52,14 @@ impl Limits {
         }
         let runtime = (output.bytes >= WINDOW.1).then(Handle::try_current);
         let Some(Ok(runtime)) = runtime else { return true };
+        // A flood gets no new window before it pauses or is reported. So a slow request writes little, too.
+        output.window = window + 1;
         output.left_out += 1;
         if output.left_out == 1 {
             let outputs = Arc::clone(&self.0);
             runtime.spawn(async move {
                 tokio::time::sleep(REPORT_AFTER).await;
-                let count = std::mem::take(&mut outputs.lock().entry(logger).or_default().left_out);
+                let count = outputs.lock().remove(logger).map_or(0, |output| output.left_out);
                 tracing::warn!("Left out {count} lines of {logger}, because clients cause too many");
             });
         }
@@ -65,5 +69,28 @@ impl Limits {
     /// Counts a written line.
     pub(super) fn wrote(&self, logger: &'static str, bytes: usize) {
         self.0.lock().entry(logger).or_default().bytes += bytes;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Offers a line of 1000 bytes in each of these milliseconds. Returns the number of written lines.
+    fn offer(limits: &Limits, times: std::ops::Range<u64>) -> usize {
+        let admitted = times.filter(|ms| limits.admits("logger", Duration::from_millis(*ms)));
+        admitted.fold(0, |count, _| {
+            limits.wrote("logger", 1000);
+            count + 1
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_one_window_when_a_flood_lasts_longer() {
+        let limits = Limits::default();
+        assert_eq!(offer(&limits, 0..500), 6);
+        assert_eq!(offer(&limits, 700..900), 6, "the flood has paused");
+        tokio::time::sleep(2 * REPORT_AFTER).await;
+        assert_eq!(offer(&limits, 900..1000), 6, "the flood was reported");
     }
 }

@@ -10,8 +10,7 @@ use ottla_protocol::{
     persisted::metadata::{FeatureLevelRecord, UserScramCredentialRecord},
 };
 use ottla_raft::{Membership, Voter, VoterEndpoint, write_bootstrap};
-use ottla_storage::METADATA_TOPIC;
-use ottla_types::{Clock, SystemClock, TopicPartition};
+use ottla_types::{Clock, METADATA_TOPIC, SystemClock, TopicPartition};
 use rand::RngCore;
 use uuid::Uuid;
 

@@ -46,7 +46,7 @@ impl Client {
                 for topic in answer.topics {
                     for partition in topic.partitions {
                         Exception::check(partition.error_code, None)
-                            .map_err(Exception::passing_if_retriable)?;
+                            .map_err(Exception::retriable_as_in_java)?;
                         let at = TopicPartition::new(topic.name.as_str(), partition.partition_index);
                         offsets.insert(at, partition.offset);
                     }
@@ -60,7 +60,7 @@ impl Client {
     /// Returns the partitions of each leader.
     ///
     /// # Errors
-    /// A partition does not exist or has no leader. This can pass.
+    /// A partition does not exist or has no leader. This error is retriable.
     pub(crate) async fn leaders(
         &self,
         partitions: &[TopicPartition],
@@ -71,7 +71,7 @@ impl Client {
             let topic = topics.iter().find(|topic| *topic.name == *at.topic);
             let partition =
                 topic.and_then(|topic| topic.partitions.iter().find(|one| one.index == at.partition));
-            let missing = |code| Exception::from_code(code, None).passing_if_retriable();
+            let missing = |code| Exception::from_code(code, None).retriable_as_in_java();
             match partition {
                 None => return Err(missing(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)),
                 Some(partition) if partition.leader < 0 => {

@@ -46,11 +46,6 @@ pub(crate) struct Partition {
     pub last_known_elr: Option<Vec<NodeId>>,
 }
 
-/// True for topics that only brokers write to. Clients know them by name.
-pub(crate) fn is_internal(name: &str) -> bool {
-    ["__consumer_offsets", "__transaction_state", "__share_group_state"].contains(&name)
-}
-
 /// Returns the pattern for a list of topics. As in Kafka, commas separate alternatives, and blanks and
 /// surrounding quotes do not count.
 ///
@@ -83,18 +78,18 @@ impl Client {
         Ok(topics)
     }
 
-    /// Returns the leaders of all partitions of a topic. If there is no such topic, the brokers may create it.
-    /// Waits until all partitions have leaders.
+    /// Returns the leaders of all partitions of a topic. If there is no such topic, the brokers may create
+    /// it. Waits until all partitions have leaders.
     ///
     /// # Errors
-    /// The cluster's error, if it does not pass in time.
+    /// The cluster's error, if retries do not succeed in time.
     pub(crate) async fn leaders_for_writing(&self, name: &str) -> Result<Vec<NodeId>, Exception> {
         let request = |_| {
             let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(name)));
             MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(true)
         };
         self.call("metadata", To::Any, request, |_, answer| {
-            let check = |code| Exception::check(code, None).map_err(Exception::passing_if_retriable);
+            let check = |code| Exception::check(code, None).map_err(Exception::retriable_as_in_java);
             let Some((code, topic)) = from_metadata(answer).pop() else {
                 return check(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0).map(|()| Vec::new());
             };

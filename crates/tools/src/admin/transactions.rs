@@ -201,7 +201,7 @@ impl Client {
                 format!("InitProducerId request for transactionalId `{id}` failed due to unexpected error");
             let mut checked = Exception::check(answer.error_code, Some(&text));
             if let Err(exception) = &mut checked {
-                exception.passes |= exception.code == ErrorCode::CONCURRENT_TRANSACTIONS;
+                exception.retriable |= exception.code == ErrorCode::CONCURRENT_TRANSACTIONS;
             }
             checked
         })
@@ -209,8 +209,8 @@ impl Client {
     }
 }
 
-/// Returns the error of a partition in a DescribeProducers response. Without a fixed broker, a new leader can be
-/// asked.
+/// Returns the error of a partition in a DescribeProducers response. Without a fixed broker, a new leader can
+/// be asked.
 fn producers_error(at: &TopicPartition, code: i16, broker: Option<NodeId>) -> Result<(), Exception> {
     let text = match (ErrorCode(code), broker) {
         (ErrorCode::NOT_LEADER_OR_FOLLOWER, Some(id)) => {
@@ -220,7 +220,7 @@ fn producers_error(at: &TopicPartition, code: i16, broker: Option<NodeId>) -> Re
     };
     let mut checked = Exception::check(code, Some(&text));
     if let Err(exception) = &mut checked {
-        exception.passes |= exception.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+        exception.retriable |= exception.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
             || (exception.code == ErrorCode::NOT_LEADER_OR_FOLLOWER && broker.is_none());
     }
     checked
@@ -240,7 +240,7 @@ fn abort_error(abort: &Abort, code: i16) -> Result<(), Exception> {
     let mut checked =
         Exception::check(code, Some(&format!("WriteTxnMarkers request with {abort} failed {reason}")));
     if let Err(exception) = &mut checked {
-        exception.passes |= moved.contains(&exception.code);
+        exception.retriable |= moved.contains(&exception.code);
     }
     checked
 }

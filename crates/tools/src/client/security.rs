@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use ottla_config::{SaslLogin, SecurityProtocol, StoreConfig, TlsConfig};
+use ottla_config::{
+    Jvm, REVOCATION_LISTS, SaslLogin, SecurityProtocol, StoreConfig, TlsConfig, TokenSource, java_trim,
+};
+use ottla_login::SystemCredentials;
 use ottla_net::{
     Tls,
     peer::{Login, PeerSecurity},
@@ -10,7 +13,7 @@ use ottla_net::{
 use ottla_types::SystemClock;
 
 use super::settings::{Settings, config};
-use crate::{exception::Exception, random::random};
+use crate::{JAVA, exception::Exception, random::random};
 
 impl Settings {
     /// Returns the protection of connections. Reads the files with keys and certificates.
@@ -18,6 +21,7 @@ impl Settings {
     /// # Errors
     /// The setting or the file that cannot be used.
     pub(super) fn security(&self) -> Result<PeerSecurity, Exception> {
+        let java = JAVA.get_or_init(Jvm::default);
         let name = self.get("security.protocol").unwrap_or("PLAINTEXT");
         let protocol = SecurityProtocol::parse(name).ok_or_else(|| {
             config(format!(
@@ -30,22 +34,32 @@ impl Settings {
                 let unusable = |error: ottla_net::TlsError| {
                     Exception::new("org.apache.kafka.common.KafkaException", error.problem())
                 };
-                Some(Tls::new("client", self.tls(), false).map_err(unusable)?)
+                Some(Tls::new("client", java.apply(self.tls()), false).map_err(unusable)?)
             }
             _ => None,
         };
         let login = match protocol.sasl() {
             true => {
-                let login = SaslLogin::of_client(&|key| self.text(key)).map_err(config)?;
-                Some(Login::new(Arc::new(login), Arc::new(SystemClock::new()), random()))
+                let credentials = SystemCredentials::new(Arc::new(SystemClock::new()));
+                Some(Login::new(Arc::new(self.login(java)?), credentials, random()))
             }
             false => None,
         };
         Ok(PeerSecurity::new(tls, login))
     }
 
+    fn login(&self, java: &Jvm) -> Result<SaslLogin, Exception> {
+        let mut login = SaslLogin::of_client(&|key| self.text(key)).map_err(config)?;
+        if let SaslLogin::Bearer(bearer) = &mut login
+            && let TokenSource::Provider(provider) = &mut bearer.source
+        {
+            provider.tls = java.apply(provider.tls.clone());
+        }
+        Ok(login)
+    }
+
     fn tls(&self) -> TlsConfig {
-        let whole = |key: &str| self.get(key).map(|text| text.trim().to_owned());
+        let whole = |key: &str| self.get(key).map(|text| java_trim(text).to_owned());
         let list = |key: &str, default: &str| {
             let items = self.get(key).unwrap_or(default).split(',').map(str::trim);
             items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
@@ -55,6 +69,7 @@ impl Settings {
             key: self.text("ssl.keystore.key"),
             key_password: self.text("ssl.key.password"),
             trust_store: StoreConfig::of_trust(whole),
+            revocation_lists: list(REVOCATION_LISTS, ""),
             protocols: list("ssl.enabled.protocols", "TLSv1.2,TLSv1.3"),
             cipher_suites: list("ssl.cipher.suites", ""),
             // An empty value turns the check off.
@@ -67,7 +82,7 @@ impl Settings {
 
     /// Returns a value, or `None` if it is empty.
     fn text(&self, key: &str) -> Option<String> {
-        self.get(key).map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned)
+        self.get(key).map(java_trim).filter(|text| !text.is_empty()).map(str::to_owned)
     }
 }
 
@@ -79,6 +94,22 @@ mod tests {
         let mut settings = Settings::default();
         settings.set_all(pairs);
         settings.security().err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn gives_javas_trust_store_to_the_identity_provider() {
+        let oauth = "org.apache.kafka.common.security.oauthbearer.OAuthBearer";
+        let mut settings = Settings::default();
+        settings.set_all(&[
+            "sasl.mechanism=OAUTHBEARER",
+            "sasl.oauthbearer.token.endpoint.url=https://login/token",
+            &format!("sasl.jaas.config={oauth}LoginModule required clientId=a clientSecret=b;"),
+            &format!("sasl.login.callback.handler.class={oauth}LoginCallbackHandler"),
+        ]);
+        let java = Jvm::read(&[("KAFKA_OPTS".into(), "-Djavax.net.ssl.trustStore=/java".into())]);
+        let Ok(SaslLogin::Bearer(login)) = settings.login(&java) else { panic!("no token") };
+        let TokenSource::Provider(provider) = login.source else { panic!("no provider") };
+        assert_eq!(provider.tls.trust_store.location.as_deref(), Some("/java"));
     }
 
     #[test]
@@ -104,6 +135,7 @@ mod tests {
             (&["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=PLAIN"], "'KafkaClient' entry"),
             (&["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=PLAIN", &half], "username and password"),
             (&["security.protocol=SSL", "ssl.truststore.location=/missing"], "/missing"),
+            (&["security.protocol=SSL", "ottla.ssl.crl.location=/missing"], "/missing cannot be read"),
         ] {
             let error = error(pairs).expect("is refused");
             assert!(error.contains(text), "{error}");

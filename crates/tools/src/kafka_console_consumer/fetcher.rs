@@ -172,7 +172,7 @@ impl<'a> Fetcher<'a> {
     /// [`recover`](Self::recover).
     ///
     /// # Errors
-    /// An error of `each`, or an error of a partition that does not pass.
+    /// An error of `each`, or an error of a partition that is not retriable.
     pub(super) fn consume(
         &mut self,
         fetched: Fetched,
@@ -180,12 +180,13 @@ impl<'a> Fetcher<'a> {
     ) -> Result<Failed, Exception> {
         let Fetched((id, answer)) = fetched;
         self.busy.retain(|busy| *busy != id);
-        let answer =
-            match answer.and_then(|answer| Exception::check(answer.error_code, None).map(|()| answer)) {
-                Ok(answer) => answer,
-                Err(error) if error.passes => return Ok(Failed { needs_leaders: true, ..Failed::default() }),
-                Err(error) => return Err(error),
-            };
+        let answer = match answer
+            .and_then(|answer| Exception::check(answer.error_code, None).map(|()| answer))
+        {
+            Ok(answer) => answer,
+            Err(error) if error.retriable => return Ok(Failed { needs_leaders: true, ..Failed::default() }),
+            Err(error) => return Err(error),
+        };
         let mut failed = Failed::default();
         for topic in &answer.responses {
             for partition in &topic.partitions {
@@ -194,8 +195,8 @@ impl<'a> Fetcher<'a> {
                     ErrorCode::NONE => self.consume_partition(&at, partition, &mut each)?,
                     ErrorCode::OFFSET_OUT_OF_RANGE => failed.out_of_range.push(at),
                     code => {
-                        let error = Exception::from_code(code, None).passing_if_retriable();
-                        if !error.passes {
+                        let error = Exception::from_code(code, None).retriable_as_in_java();
+                        if !error.retriable {
                             return Err(error);
                         }
                         failed.needs_leaders = true;
@@ -211,11 +212,11 @@ impl<'a> Fetcher<'a> {
         self.positions.extend(first);
     }
 
-    /// Looks up leaders and offsets again after errors of a response. If that fails with an error that passes, the next
-    /// fetch has the same error, and this is repeated then.
+    /// Looks up leaders and offsets again after errors of a response. If that fails with a retriable error,
+    /// the next fetch has the same error, and this is repeated then.
     ///
     /// # Errors
-    /// An error that does not pass.
+    /// An error that is not retriable.
     pub(super) async fn recover(&mut self, failed: Failed) -> Result<(), Exception> {
         if let Some(offsets) = soon(self.reset(&failed.out_of_range)).await? {
             self.positions.extend(offsets);

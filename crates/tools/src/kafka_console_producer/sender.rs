@@ -181,9 +181,9 @@ impl<'a> Sender<'a> {
                 let results = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
                 let mut results =
                     results.map(|one| Exception::check(one.error_code, one.error_message.as_deref()));
-                results.try_for_each(|result| result.map_err(Exception::passing_if_retriable))
+                results.try_for_each(|result| result.map_err(Exception::retriable_as_in_java))
             });
-            if written.as_ref().is_err_and(|error| error.passes) {
+            if written.as_ref().is_err_and(|error| error.retriable) {
                 // The partition may have another leader.
                 if let Ok(leaders) = self.client.leaders_for_writing(self.topic).await
                     && let Some(leader) = leaders.get(at)

@@ -7,7 +7,7 @@ use ottla_protocol::messages::{
     describe_quorum_request::{PartitionData as AskedPartition, TopicData as AskedTopic},
     describe_quorum_response::{Node, PartitionData, ReplicaState},
 };
-use ottla_types::{Clock, SystemClock, show_id};
+use ottla_types::{Clock, METADATA_TOPIC, SystemClock, show_id};
 
 use crate::{
     admin::topic_name,
@@ -16,9 +16,6 @@ use crate::{
     exception::Exception,
     table,
 };
-
-/// Topic of the metadata log.
-const TOPIC: &str = "__cluster_metadata";
 
 /// The state of the quorum, with the leader among the voters.
 struct Quorum {
@@ -30,7 +27,7 @@ struct Quorum {
 impl Quorum {
     async fn ask(client: &Client) -> Result<Self, Exception> {
         let request = |_| {
-            let topic = AskedTopic::default().with_topic_name(topic_name(TOPIC));
+            let topic = AskedTopic::default().with_topic_name(topic_name(METADATA_TOPIC));
             DescribeQuorumRequest::default()
                 .with_topics(vec![topic.with_partitions(vec![AskedPartition::default()])])
         };
@@ -106,8 +103,8 @@ pub(super) async fn status(client: &Client, console: &mut Console) -> Result<(),
     Ok(())
 }
 
-/// Returns how far the slowest voter is behind the leader, in records and in milliseconds. The time is -1 if it
-/// is unknown.
+/// Returns how far the slowest voter is behind the leader, in records and in milliseconds. The time is -1 if
+/// it is unknown.
 fn largest_lag(voters: &[ReplicaState], leader: usize) -> (i64, i64) {
     let ahead = &voters[leader];
     let Some((slowest, behind)) = voters.iter().enumerate().min_by_key(|(_, voter)| voter.log_end_offset)

@@ -10,6 +10,9 @@ const VAGUE: &[&str] =
 /// The maximum number of characters in a function's name.
 const MAX_NAME: usize = 60;
 
+/// The maximum number of characters in a line of Rust comments. rustfmt has the same limit for code.
+const MAX_COMMENT: usize = 110;
+
 /// Returns the path and text of all Rust files and of the Python files in `compat-tests`.
 fn texts() -> Vec<(String, String)> {
     let rust = sources().into_iter().filter(|s| !s.is_generated()).map(|s| (s.path, s.text));
@@ -57,4 +60,19 @@ fn function_names_are_short() {
         }
     }
     verdict(&format!("A function's name has at most {MAX_NAME} characters:"), &wrong);
+}
+
+#[test]
+fn comments_are_not_wider_than_code() {
+    let mut wrong = Vec::new();
+    for (path, text) in texts().iter().filter(|(path, _)| path.ends_with(".rs")) {
+        for (line, number) in text.lines().zip(1..) {
+            // Rows of tables cannot be wrapped.
+            let is_text = comment(path, line).is_some_and(|text| !text.starts_with('|'));
+            if is_text && line.chars().count() > MAX_COMMENT {
+                wrong.push(format!("{path}:{number}"));
+            }
+        }
+    }
+    verdict(&format!("A line of comments has at most {MAX_COMMENT} characters:"), &wrong);
 }
