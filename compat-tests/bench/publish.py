@@ -4,6 +4,7 @@ import datetime
 import os
 import statistics
 import subprocess
+from pathlib import Path
 
 from bench import chart, system
 from bench.run import KAFKA_VERSION
@@ -27,14 +28,19 @@ def origin() -> str:
     return f"Commit {commit() or 'unknown'}, {datetime.date.today()}, {system.machine()}."
 
 
+def replace(page: Path, mark: str, text: str) -> None:
+    """Replaces the text between the lines `<!-- mark -->` and `<!-- end -->` on a page."""
+    begin, end = f"<!-- {mark} -->\n", "\n<!-- end -->"
+    before, _, rest = page.read_text().partition(begin)
+    if end not in rest:
+        raise SystemExit(f"{page} has no place for the table. Add the lines {begin.strip()} and {end.strip()}")
+    page.write_text(f"{before}{begin}{text}\n{rest[rest.index(end) :]}")
+
+
 def write(suite: str, origin: str, text: str, seen: Values) -> None:
     """Replaces the text between the suite's marks on the page. Draws the chart if the suite has its rows."""
-    begin, end = f"<!-- scripts/bench {suite} -->\n", "\n<!-- end -->"
-    before, _, rest = PAGE.read_text().partition(begin)
-    if end not in rest:
-        raise SystemExit(f"{PAGE} has no place for the table. Add the lines {begin.strip()} and {end.strip()}")
     rounds = max(number for by in seen.values() for values in by.values() for number, _ in values)
-    PAGE.write_text(f"{before}{begin}Kafka {KAFKA_VERSION}, rounds: {rounds}. {text}\n{rest[rest.index(end) :]}")
+    replace(PAGE, f"scripts/bench {suite}", f"Kafka {KAFKA_VERSION}, rounds: {rounds}. {text}")
     if chart.ROWS.keys() <= seen.keys():
         medians = {row: {name: statistics.median(of.values()) for name, of in seen[row].items()} for row in chart.ROWS}
         PAGE.with_suffix(".svg").write_text(chart.svg(medians, f"Kafka {KAFKA_VERSION}. {origin}"))

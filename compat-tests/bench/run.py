@@ -13,7 +13,7 @@ from bench import client, system
 from bench.table import Values
 from harness import settings
 from harness.nodes.broker import Broker
-from harness.nodes.certificates import Authority, key_store, trust_store
+from harness.nodes.certificates import CA, key_store, trust_store
 from harness.nodes.cluster import Cluster
 from harness.ports import free_port
 
@@ -90,13 +90,13 @@ class Single(Brokers):
 
     def use_tls(self) -> None:
         """Adds a listener with TLS before the start. The client then connects to that one."""
-        authority, properties = Authority(self.broker.directory / "certificates"), self.broker.properties
-        self.certificate, self.tls_port = authority.issue("server"), free_port()
-        self.access = {"brokers": f"{self.broker.host}:{self.tls_port}", "ca": authority.certificate}
+        ca, properties = CA(self.broker.directory / "certificates"), self.broker.properties
+        self.certificate, self.tls_port = ca.issue("server"), free_port()
+        self.access = {"brokers": f"{self.broker.host}:{self.tls_port}", "ca": ca.certificate}
         for key in ("listeners", "advertised.listeners"):
             properties[key] += f",SSL://{self.access['brokers']}"
         properties["listener.security.protocol.map"] += ",SSL:SSL"
-        properties |= key_store(self.certificate) | trust_store(authority)
+        properties |= key_store(self.certificate) | trust_store(ca)
 
     def first_ack(self, topic: str, *options: str, keep: bool = False) -> dict:
         """Lets the client start the broker, and returns the time until the first acknowledged record."""

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness import settings
-from harness.nodes.certificates import Authority
+from harness.nodes.certificates import CA
 from harness.nodes.containers import IMAGE, docker
 
 CACHE = settings.CACHE / "containers"
@@ -32,10 +32,10 @@ def tagged():
 
 @pytest.fixture(scope="module")
 def certificates(tmp_path_factory) -> Path:
-    """A directory with a certificate authority, and a key store for the broker with the password `secret`."""
-    authority = Authority(tmp_path_factory.mktemp("certificates"))
-    authority.pkcs12(authority.issue("broker"), "secret")
-    return authority.directory
+    """A directory with a CA, and a key store for the broker with the password `secret`."""
+    ca = CA(tmp_path_factory.mktemp("certificates"))
+    ca.pkcs12(ca.issue("broker"), "secret")
+    return ca.directory
 
 
 @pytest.mark.timeout(600)

@@ -52,8 +52,8 @@ def _emulated_fetch(run: Run, enabled: bool) -> float:
     records = dict(topic="tls", size=1024, count=run.scaled(50_000))
     suites, properties = {"SSL": "TLS_AES_256_GCM_SHA384"}, {"ottla.ssl.kernel.enable": str(enabled).lower()}
     with tempfile.TemporaryDirectory(prefix="bench-") as directory:
-        broker, authority, addresses = vm.with_tls(Path(directory, "broker"), suites, properties)
-        consume = client.command("consume", dict(records, brokers=addresses["SSL"], ca=authority.certificate))
+        broker, ca, addresses = vm.with_tls(Path(directory, "broker"), suites, properties)
+        consume = client.command("consume", dict(records, brokers=addresses["SSL"], ca=ca.certificate))
         try:
             client.result(client.command("produce", dict(records, brokers=broker.start().bootstrap, acks=1)))
             # The first run warms up the emulator.

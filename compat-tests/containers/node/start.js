@@ -1,5 +1,5 @@
 // Starts the image with Testcontainers for Node: with and without KRaft, with and without SASL. Writes a record and reads it.
-// CERTIFICATES has the broker's key store and the authority's certificate.
+// CERTIFICATES has the broker's key store and the CA's certificate.
 const fs = require("fs");
 const path = require("path");
 const { KafkaContainer } = require("@testcontainers/kafka");

@@ -20,7 +20,7 @@ from harness import settings
 from harness.clients import rdkafka
 from harness.clients.jvm import Jvm, Outcome
 from harness.nodes import certificates, sasl
-from harness.nodes.certificates import Authority, Certificate
+from harness.nodes.certificates import CA, Certificate
 from harness.nodes.identity import PACKAGE
 from harness.nodes.kerberos import REALM, Kdc
 from harness.waiting import until
@@ -30,7 +30,7 @@ TOOLS = "org.apache.kafka.tools."
 
 @dataclass(frozen=True)
 class Login:
-    """The credentials of a client. It uses SASL if it has a mechanism, and TLS if it has an authority."""
+    """The credentials of a client. It uses SASL if it has a mechanism, and TLS if it has a CA."""
 
     mechanism: str = ""
     user: str = ""
@@ -41,13 +41,13 @@ class Login:
     #: The Kerberos server that knows `user`, and the service for which the client requests a ticket.
     kdc: Kdc | None = None
     service: str = "kafka"
-    authority: Authority | None = None
+    ca: CA | None = None
     certificate: Certificate | None = None
 
     @property
     def protocol(self) -> str:
         """Returns the value of security.protocol."""
-        return ("SASL_" if self.mechanism else "") + ("SSL" if self.authority else "PLAINTEXT")
+        return ("SASL_" if self.mechanism else "") + ("SSL" if self.ca else "PLAINTEXT")
 
 
 @dataclass
@@ -72,7 +72,7 @@ class Librdkafka(RealClient):
 
     def config(self) -> dict:
         login = self.login
-        tls = certificates.librdkafka(login.authority, login.certificate) if login.authority else {}
+        tls = certificates.librdkafka(login.ca, login.certificate) if login.ca else {}
         own = sasl.librdkafka(login.mechanism, login.user, login.secret) if login.mechanism else {}
         if login.mechanism == "OAUTHBEARER":
             own = {"sasl.mechanism": login.mechanism, "oauth_cb": lambda _: (login.secret, time.time() + 3600)}
@@ -135,7 +135,7 @@ class Java(RealClient):
 
     def config(self) -> dict[str, str]:
         login, config = self.login, {"security.protocol": self.login.protocol}
-        config |= certificates.trust_store(login.authority) if login.authority else {}
+        config |= certificates.trust_store(login.ca) if login.ca else {}
         config |= certificates.key_store(login.certificate) if login.certificate else {}
         if not login.mechanism:
             return config
@@ -196,8 +196,8 @@ class KafkaPython(RealClient):
                 return login.secret
 
         config = {"bootstrap_servers": self.bootstrap, "security_protocol": login.protocol}
-        if login.authority:
-            config["ssl_cafile"] = str(login.authority.certificate)
+        if login.ca:
+            config["ssl_cafile"] = str(login.ca.certificate)
         if login.certificate:
             config |= {"ssl_certfile": str(login.certificate.certificate), "ssl_keyfile": str(login.certificate.key)}
         if login.mechanism:
@@ -256,9 +256,9 @@ class Kafkajs(RealClient):
             "KAFKAJS_NO_PARTITIONER_WARNING": "1",
             "NODE_NO_WARNINGS": "1",
         }
-        if login.authority:
+        if login.ca:
             own = {"cert": login.certificate.certificate, "key": login.certificate.key} if login.certificate else {}
-            files = {"ca": login.authority.certificate, **own}
+            files = {"ca": login.ca.certificate, **own}
             environment["KAFKAJS_SSL"] = json.dumps({key: path.read_text() for key, path in files.items()})
         if login.mechanism:
             own = (

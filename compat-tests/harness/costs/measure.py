@@ -1,32 +1,37 @@
-"""Measures what one request costs the broker's process, from the files in /proc."""
+"""Measures what one request costs the broker's process. Nothing here relies on the broker's own metrics."""
 
-import contextlib
-import os
 import re
+import time
 from dataclasses import dataclass
 from pathlib import Path
 
 from harness.costs import state
+from harness.costs.probe import Probe
 from harness.costs.shapes import Shape
 from harness.costs.values import Known
-from harness.nodes.sasl import SaslBroker
 from harness.wire.connection import Connection
-from harness.wire.requests import API_VERSIONS
 
-#: The limits for one request. The response does not count as memory.
-THREAD_MS, MEMORY, LOG = 20, 64_000_000, 16_000
-#: The broker is killed if a response takes more seconds.
-_PATIENCE = 5
+#: The limits for one request. The response counts as memory, so that a response with repetitions is no excuse.
+WORKER_MS, MEMORY, LOG = 20, 64_000_000, 16_000
+#: The probe needs a single worker. With a fixed threshold, glibc's allocator returns most free memory at once.
+ENVIRONMENT = ("TOKIO_WORKER_THREADS=1", "MALLOC_TRIM_THRESHOLD_=131072")
+#: The broker starts again when it has grown by more bytes. A request could use them unseen, so they count as its own.
+_KEPT = 12_000_000
+#: The most repetitions of a request whose result may be noise.
+_REPETITIONS = 2
+#: Seconds after which the rate limit of the log has forgotten earlier requests.
+_LOG_WINDOW = 0.1
 
 
 @dataclass
 class Cost:
     """The cost of one request. Sizes are in bytes."""
 
-    shape: str
+    shape: Shape
+    client: state.Client
+    #: The longest time in which the only worker served no other client.
+    worker_ms: float = 0
     cpu_ms: float = 0
-    #: The time of the busiest thread. No worker was kept for longer.
-    thread_ms: float = 0
     memory: int = 0
     response: int = 0
     log: int = 0
@@ -34,89 +39,88 @@ class Cost:
     failure: str = ""
 
     @property
-    def shares(self) -> tuple[float, float, float]:
-        """Returns time, memory and log as shares of their limits."""
-        return self.thread_ms / THREAD_MS, (self.memory - self.response) / MEMORY, self.log / LOG
-
-    @property
     def badness(self) -> float:
         """Returns a number that is above 1 if the request is above a limit."""
-        return float("inf") if self.failure else max(self.shares)
+        return float("inf") if self.failure else max(self.worker_ms / WORKER_MS, self.memory / MEMORY, self.log / LOG)
 
 
 class Meter:
-    """Sends requests one at a time. Starts the broker again if it ends or hangs."""
+    """Sends requests one at a time. Starts the broker again if it ends, hangs or keeps memory."""
 
-    def __init__(self, broker: SaslBroker, known: Known):
+    def __init__(self, broker: state.StatefulBroker, known: Known):
         self.broker, self.known = broker, known
-        self._connections: dict[str, Connection] = {}
-        self._buffer = bytearray(1 << 20)
+        self._connections: dict[state.Client, Connection] = {}
+        self._probe = Probe(broker)
+        # The creation of the state has left free memory behind.
+        self._restart()
 
-    def measure(self, user: str, shape: Shape) -> Cost:
-        if user not in self._connections:
-            self._connections[user] = state.log_in(self.broker, user)
-            self._connections[user].socket.settimeout(_PATIENCE)
-        connection, cost, frame = self._connections[user], Cost(shape.text), shape.request.frame()
-        self._file("clear_refs").write_text("5")
-        memory, log, before = self._peak(), self.broker.log_file.stat().st_size, self._times()
+    def measure(self, client: state.Client, shape: Shape) -> Cost:
+        """Repeats a request whose probe may have waited for a processor, or whose log lines may have been left out."""
+        cost = self._once(client, shape)
+        for _ in range(_REPETITIONS):
+            if cost.failure or not WORKER_MS < cost.worker_ms < 5 * WORKER_MS:
+                break
+            again = self._once(client, shape)
+            cost.failure = again.failure
+            # A repetition proves nothing if the first request has already done the work.
+            if again.cpu_ms < 0.75 * cost.cpu_ms:
+                break
+            cost.worker_ms = min(cost.worker_ms, again.worker_ms)
+        if not cost.failure and LOG / 2 < cost.log <= LOG:
+            time.sleep(_LOG_WINDOW)
+            again = self._once(client, shape)
+            cost.log, cost.failure = max(cost.log, again.log), again.failure
+        return cost
+
+    def _once(self, client: state.Client, shape: Shape) -> Cost:
+        if client not in self._connections:
+            self._connections[client] = self.broker.log_in(client)
+        cost, frame = Cost(shape, client), shape.request.frame()
+        Path(f"/proc/{self.broker.pid}/clear_refs").write_text("5")  # resets VmHWM
+        before, log, cpu = memory(self.broker), self.broker.log_file.stat().st_size, self._cpu_ms()
         try:
-            cost.response = self._exchange(connection, frame)
-            # The next response comes after the broker has cleaned up.
-            self._exchange(connection, API_VERSIONS.frame())
+            try:
+                cost.response = self._probe.exchange(self._connections[client], frame)
+            except ConnectionError:
+                self._connections.pop(client).close()
+            self._probe.settle()
+            after = memory(self.broker)
+            cost.cpu_ms = self._cpu_ms() - cpu
+            cost.memory = after["VmHWM"] - before["VmRSS"] + max(before["RssAnon"] - self._at_start, 0)
         except TimeoutError:
-            cost.failure = f"no response in {_PATIENCE} s"
-        except ConnectionError:
-            self._connections.pop(user).close()
-            cost.failure = "" if self._answers() else "the broker ended"
-        spent = [(time - before.get(thread, 0)) / 1e6 for thread, time in self._times().items()]
-        cost.cpu_ms, cost.thread_ms = sum(spent), max(spent, default=0)
-        cost.memory = max(self._peak() - memory, 0)
-        cost.log = self.broker.log_file.stat().st_size - log
-        if cost.failure:
+            cost.failure = "no response"
+        except (OSError, KeyError):
+            cost.failure = "the broker ended"
+        # Without CPU time, a wait of the probe comes from other processes on the machine.
+        cost.worker_ms = min(self._probe.longest * 1000, cost.cpu_ms)
+        with self.broker.log_file.open("rb") as file:
+            file.seek(log)
+            written = file.read()
+        cost.log, cost.failure = len(written), "a panic" if b"panicked at" in written else cost.failure
+        if cost.failure or after["RssAnon"] - self._at_start > _KEPT:
             self._restart()
         return cost
 
-    def _exchange(self, connection: Connection, frame: bytes) -> int:
-        """Sends a frame, drops the response, and returns its size."""
-        connection.write(frame)
-        head = b""
-        while len(head) < 4:
-            head += self._buffer[: self._receive(connection, 4 - len(head))]
-        size = left = int.from_bytes(head)
-        while left:
-            left -= self._receive(connection, min(left, len(self._buffer)))
-        return size
-
-    def _receive(self, connection: Connection, most: int) -> int:
-        if count := connection.socket.recv_into(self._buffer, most):
-            return count
-        raise ConnectionResetError
-
-    def _answers(self) -> bool:
-        with contextlib.suppress(OSError, AssertionError), Connection(self.broker) as connection:
-            return bool(connection.ask(*API_VERSIONS))
-        return False
-
     def _restart(self) -> None:
-        while self._connections:
-            self._connections.popitem()[1].close()
+        self.close()
         self.broker.kill()
         self.broker.log_file.write_text("")
-        self.broker.start()
-        with Connection(self.broker) as connection:
-            state.wait_for_coordinators(connection, self.known)
+        state.wait_until_loaded(self.broker.start(), self.known)
+        self._probe = Probe(self.broker)
+        self._probe.settle()
+        self._at_start = memory(self.broker)["RssAnon"]
 
-    def _file(self, name: str) -> Path:
-        return Path(f"/proc/{self.broker.pid}/{name}")
+    def close(self) -> None:
+        while self._connections:
+            self._connections.popitem()[1].close()
+        self._probe.connection.close()
 
-    def _peak(self) -> int:
-        found = re.search(r"VmHWM:\s*(\d+)", self._file("status").read_text())
-        return int(found[1]) * 1024 if found else 0
+    def _cpu_ms(self) -> float:
+        # This is the id of the process's CPU clock, as clock_getcpuclockid(3) returns it.
+        return time.clock_gettime(~self.broker.pid << 3 | 2) * 1000
 
-    def _times(self) -> dict[str, int]:
-        """Returns the nanoseconds that each thread has run."""
-        times, tasks = {}, self._file("task")
-        for thread in os.listdir(tasks):
-            with contextlib.suppress(OSError, IndexError), open(f"{tasks}/{thread}/schedstat", "rb", 0) as file:
-                times[thread] = int(file.read(100).split()[0])
-        return times
+
+def memory(broker) -> dict[str, int]:
+    """Returns the sizes of /proc/PID/status in bytes. VmHWM is the peak of VmRSS."""
+    found = re.findall(r"(VmHWM|VmRSS|RssAnon):\s*(\d+) kB", Path(f"/proc/{broker.pid}/status").read_text())
+    return {name: int(size) * 1024 for name, size in found}

@@ -6,9 +6,11 @@ import string
 import struct
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from functools import cache
 from typing import NamedTuple
 
-from harness.costs.values import VARIANTS, Known, Usual, empty, existing
+from harness.costs.special import special
+from harness.costs.values import FOR_REAL, NO_MEMBER, VARIANTS, Known, Usual, empty, existing
 from harness.wire.connection import Connection, Request
 from harness.wire.encoding import Writer  # noqa: TID251
 from harness.wire.schema import NO_ID, Field, api_names, messages
@@ -16,10 +18,17 @@ from harness.wire.schema import NO_ID, Field, api_names, messages
 #: The largest body. With its header, a request has at most 100 kB.
 SIZE = 99_900
 #: Patterns as a piece and its repetitions: short ones pass a limit of the length, but are large when compiled.
-_PATTERNS = [(r"\p{Any}", 30), (r"\p{Any}", 140), (r"\p{Any}", 4000), (r"\w{200}", 4), (r"(.*a?){500}", 2)]
+_PATTERNS = [
+    *((r"\p{Any}", count) for count in (2, 30, 4000)),
+    (r"\pL{10}", 2),
+    ("[Ā-Ӿ]", 500),
+    (r"\w{200}", 4),
+    (r"(.*a?){500}", 2),
+]
 #: Values that stand for a name in an encoded item, by type.
 _MARKS = {"string": "@#@", "int32": 0x7A5B3C1D, "int64": 0x7A5B3C1D, "uuid": "QCNA" + "B" * 17 + "A"}
 _NAMES = ["".join(name).encode() for name in itertools.product(string.ascii_lowercase + string.digits, repeat=3)]
+_REAL = ", not only validated"
 
 #: The fields from the body down to one field.
 Path = tuple[Field, ...]
@@ -30,6 +39,8 @@ class Shape(NamedTuple):
 
     text: str
     request: Request
+    #: The limit with which it was built, in bytes.
+    size: int = SIZE
 
 
 def served(connection: Connection) -> dict[str, range]:
@@ -42,7 +53,16 @@ def served(connection: Connection) -> dict[str, range]:
     return found
 
 
-def shapes(api: str, versions: range, known: Known, size: int = SIZE) -> Iterator[Shape]:
+def shapes(api: str, versions: range, known: Known, size: int = SIZE) -> list[Shape]:
+    """Returns all shapes of an API. Each size has the same shapes, in the same order."""
+    built = [*_from_schema(api, versions, known, size)]
+    for text, request in special(api, known, size):
+        built.append(Shape(f"v{request.version}: {text}", request._replace(body=request.encoded()), size))
+    # Requests that change or name everything come last, because they may leave no work for the others.
+    return sorted(built, key=lambda shape: (shape.text.endswith(_REAL), shape.text.endswith("existing")))
+
+
+def _from_schema(api: str, versions: range, known: Known, size: int) -> Iterator[Shape]:
     """Yields the shapes of the newest version, and of each older version with other arrays or strings."""
     for variant in VARIANTS.get(api, [{}]):
         seen = set()
@@ -58,7 +78,7 @@ def shapes(api: str, versions: range, known: Known, size: int = SIZE) -> Iterato
             chosen = [path for path in paths if path in new or path[-1].is_array and path[0].name in beside]
             label = "".join(f", {key}={value}" for key, value in list(variant.items())[:1])
             for text, body in builder.all(chosen):
-                yield Shape(f"v{version}{label}: {text}", Request(api, version, body))
+                yield Shape(f"v{version}{label}: {text}", Request(api, version, body), size)
 
 
 def _paths(fields: tuple[Field, ...], version: int, above: Path = ()) -> Iterator[Path]:
@@ -81,7 +101,7 @@ class _Builder:
 
     def __init__(self, api: str, usual: Usual, size: int):
         self.schema, self.usual, self.size, self.version = messages(api)[0], usual, size, usual.version
-        self.flexible = self.version in self.schema.flexible
+        self.api, self.flexible = api, self.version in self.schema.flexible
         self.long = "n" * min(32_000, size // 4)
 
     def all(self, paths: list[Path]) -> Iterator[tuple[str, bytes]]:
@@ -89,6 +109,16 @@ class _Builder:
         for path in paths:
             for text, body in self._arrays(path) if path[-1].is_array else self._strings(path):
                 yield f"{_name(path)} {text}", body
+        if any(each.name in FOR_REAL and self.version in each.versions for each in self.schema.fields):
+            real = self._with(FOR_REAL)
+            yield f"usual{_REAL}", self.schema.encode(self.version, real.usual.struct(self.schema.fields))
+            for path in (path for path in paths if len(path) == 1 and path[0].is_array):
+                for text, body in real._arrays(path):
+                    if text.endswith(("distinct", "existing")):
+                        yield f"{_name(path)} {text}{_REAL}", body
+
+    def _with(self, values: dict) -> "_Builder":
+        return _Builder(self.api, replace(self.usual, variant=self.usual.variant | values), self.size)
 
     def _strings(self, path: Path) -> Iterator[tuple[str, bytes]]:
         each = path[-1]
@@ -101,7 +131,7 @@ class _Builder:
         in_config = each.name == "Value" and self.usual.variant.get("Configs.Name") == "match"
         if in_config or "Pattern" in each.name or "Regex" in each.name:
             for piece, wanted in _PATTERNS:
-                count = min(wanted, len(self.long) // len(piece))
+                count = min(wanted, len(self.long) // len(piece.encode()))
                 pattern = "client_id=" * in_config + "(?i)" + piece * count
                 yield f"`(?i)` and {count} × `{piece}`", self._body(path, pattern)
 
@@ -113,14 +143,24 @@ class _Builder:
         if blank != same:
             yield self._fill(path, "empty", itertools.repeat(blank))
         key = self._key(each, item)
-        named = lambda value: self._item(each, item | {key.name: value} if each.fields else value)
+        named = cache(lambda value: self._item(each, item | {key.name: value} if each.fields else value))
         if key:
-            yield self._fill(path, "distinct", _distinct(named(_MARKS[key.item]), key.item))
+            yield self._fill(path, "distinct", _distinct(named(_MARKS[key.item]), key.item, self.size))
         if self._body(path, [], self.long) != self._body(path, []):
-            items = _distinct(named(_MARKS[key.item]), key.item) if key else itertools.repeat(same)
+            items = _distinct(named(_MARKS[key.item]), key.item, self.size) if key else itertools.repeat(same)
             yield self._fill(path, "below a long name", items, self.long)
         if key and (things := existing(key, self.usual.known)):
             yield self._fill(path, "existing", map(named, things))
+            # A coordinator may store its id once for each partition.
+            beside = [*self.schema.fields, *(one for above in path[:-1] for one in above.fields)]
+            for one in beside:
+                if (
+                    one.kind == "string"
+                    and one.entity in ("groupId", "transactionalId")
+                    and self.version in one.versions
+                ):
+                    long = self._with(NO_MEMBER | {one.name.removeprefix("V3AndBelow"): self.long})
+                    yield long._fill(path, f"existing, with a long {one.name}", map(named, things))
 
     def _key(self, each: Field, item) -> Field | None:
         """Returns the field that tells the items of an array apart."""
@@ -160,11 +200,12 @@ class _Builder:
         return f"{len(taken)} {text}", start + b"".join(taken) + without[end:]
 
 
-def _distinct(item: bytes, kind: str) -> Iterator[bytes]:
+def _distinct(item: bytes, kind: str, size: int) -> Iterator[bytes]:
     """Yields an encoded item with other names or numbers in the place of its mark."""
     if kind.startswith("int"):
         before, _, after = item.partition(struct.pack(">i", _MARKS[kind]))
         return (before + number.to_bytes(4) + after for number in itertools.count())
     mark = _MARKS[kind].encode() if kind == "string" else base64.b64decode(_MARKS[kind][:4])
     before, _, after = item.partition(mark)
-    return (before + name + after for name in _NAMES)
+    # Each size has other names, because a larger request may have created its own.
+    return (before + name + after for name in _NAMES[size // 5 :])

@@ -1,76 +1,120 @@
 """A broker with much state, a user with all permissions and a user without any."""
 
+import re
 from pathlib import Path
+from typing import NamedTuple
 
-from harness.costs.values import Known
+from harness.costs.bombs import MIB, value_bomb
+from harness.costs.values import RECOMPRESSED, Known
 from harness.nodes import acls, sasl
+from harness.ports import free_port
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection, Request
 from harness.wire.raw import build_batch
 
-TOPICS, PARTITIONS, GROUPS, TRANSACTIONS, PRODUCERS, ACLS = 200, 100, 100, 200, 500, 1000
+#: The first topic has PARTITIONS partitions, and the others have one. USERS have quotas and SCRAM credentials.
+TOPICS, PARTITIONS, GROUPS, TRANSACTIONS, PRODUCERS, ACLS, USERS = 1000, 2000, 100, 200, 500, 1000, 500
 DENIED, ALLOWED = "denied", "allowed"
+#: The listeners with SASL.
+BROKER, CONTROLLER = "SASL", "OPERATORS"
 _PASSWORD = "secret"
 _LONG_MS = 600_000
 
 
-def new_broker(directory: Path, memory: int) -> sasl.SaslBroker:
-    """Returns a broker that ends if it needs more than `memory` bytes."""
-    properties = {
-        "authorizer.class.name": acls.PROPERTIES["authorizer.class.name"],
-        "super.users": "User:ANONYMOUS",
-        "delegation.token.secret.key": _PASSWORD,
-        "offsets.topic.num.partitions": "2",
-        "transaction.state.log.num.partitions": "2",
-        "log.initial.task.delay.ms": "3600000",
-    }
-    users = sasl.listener("SASL", (ALLOWED, _PASSWORD), {ALLOWED: _PASSWORD, DENIED: _PASSWORD}, ("PLAIN",))
-    broker = sasl.SaslBroker(directory, properties | users)
-    broker.prefix = ("prlimit", f"--data={memory}", "--core=0")
-    return broker
+class Client(NamedTuple):
+    """A user on a listener."""
+
+    user: str
+    listener: str = BROKER
 
 
-def log_in(broker: sasl.SaslBroker, user: str) -> Connection:
-    """Returns a connection of a user."""
-    connection = Connection(broker.secure)
-    connection.ask("SaslHandshake", 1, {"Mechanism": "PLAIN"})
-    _ask(connection, [Request("SaslAuthenticate", 1, {"AuthBytes": f"\0{user}\0{_PASSWORD}"})])
-    return connection
+class StatefulBroker(sasl.SaslBroker):
+    """A broker with ACLs, which runs during a `with` block. Clients of its PLAINTEXT listener may do everything."""
+
+    def __init__(self, directory: Path):
+        super().__init__(directory)
+        self.ports, self.http_port = {BROKER: self.secure.port, CONTROLLER: free_port()}, free_port()
+        self.properties["listeners"] += f",{CONTROLLER}://{self.host}:{self.ports[CONTROLLER]}"
+        self.properties["controller.listener.names"] += f",{CONTROLLER}"
+        self.properties["listener.security.protocol.map"] += f",{CONTROLLER}:SASL_PLAINTEXT"
+        for name in self.ports:
+            users = dict.fromkeys((ALLOWED, DENIED), _PASSWORD)
+            self.properties |= sasl.listener(name, (ALLOWED, _PASSWORD), users, ("PLAIN",))
+        self.properties |= {
+            "authorizer.class.name": acls.PROPERTIES["authorizer.class.name"],
+            "super.users": "User:ANONYMOUS",
+            "delegation.token.secret.key": _PASSWORD,
+            "offsets.topic.num.partitions": "2",
+            "transaction.state.log.num.partitions": "2",
+            "log.initial.task.delay.ms": "3600000",
+            "ottla.http.address": f"{self.host}:{self.http_port}",
+        }
+        self.write_config()
+
+    def log_in(self, client: Client) -> Connection:
+        """Returns a connection of a client."""
+        connection = Connection(self, port=self.ports[client.listener])
+        connection.ask("SaslHandshake", 1, {"Mechanism": "PLAIN"})
+        _ask(connection, [Request("SaslAuthenticate", 1, {"AuthBytes": f"\0{client.user}\0{_PASSWORD}"})])
+        return connection
+
+    def __enter__(self) -> "StatefulBroker":
+        return self.start()
+
+    def __exit__(self, *_) -> None:
+        self.kill()
 
 
-def fill(broker: sasl.SaslBroker) -> Known:
-    """Creates topics, producers, groups, transactions and ACLs."""
-    names = lambda prefix, count: [f"{prefix}{number:03}" for number in range(count)]
-    known = Known(names("t", TOPICS), [], names("g", GROUPS), names("x", TRANSACTIONS), PARTITIONS)
-    counts = dict.fromkeys(known.topics, 1) | {known.topics[0]: PARTITIONS}
+def fill(broker: StatefulBroker, divisor: int = 1) -> Known:
+    """Creates topics, records, producers, groups, transactions, users and ACLs. `divisor` makes them fewer."""
+    names = lambda prefix, count: [f"{prefix}{number:03}" for number in range(count // divisor)]
+    known = Known(names("t", TOPICS), [], names("g", GROUPS), names("x", TRANSACTIONS), PARTITIONS // divisor)
+    known.chosen["ClusterId"] = broker.cluster_id
+    counts = dict.fromkeys(known.topics, 1) | {known.topics[0]: known.partitions}
     with Connection(broker) as connection:
-        _acls(connection)
-        new = [{"Name": name, "NumPartitions": count, "ReplicationFactor": 1} for name, count in counts.items()]
-        [created] = _ask(connection, [Request("CreateTopics", 7, {"Topics": new, "timeoutMs": 60_000})])
-        ids = {topic["Name"]: topic["TopicId"] for topic in created["Topics"]}
-        known.topic_ids = [ids[name] for name in known.topics]
-        wait_for_coordinators(connection, known)
-        _producers(connection, known.topics[0])
+        _acls(connection, names("t", ACLS))
+        _users(connection, names("u", USERS))
+        _topics(connection, known, counts)
+        wait_until_loaded(broker, known)
+        _records(connection, known, PRODUCERS // divisor)
         _groups(connection, known, counts)
         _transactions(connection, known, counts)
     return known
 
 
-def wait_for_coordinators(connection: Connection, known: Known) -> None:
-    """Waits until groups and transactions are loaded."""
+def wait_until_loaded(broker: StatefulBroker, known: Known) -> None:
+    """Waits until groups and transactions are loaded. Notes the broker's epoch."""
     probes = [
         *(Request("FindCoordinator", 3, {"Key": "any", "KeyType": kind}) for kind in (0, 1)),
         *(Request(api, 0) for api in ("ListGroups", "ListTransactions")),
-        requests.list_offsets(5, known.topics[-1], -1),
     ]
-    for probe in probes:
-        until(probe.api, lambda: not _errors(connection.ask(*probe)))
+    with Connection(broker) as connection:
+        for probe in probes:
+            until(probe.api, lambda: not _errors(connection.ask(*probe)))
+    known.chosen["BrokerEpoch"] = int(re.findall(r"with broker epoch (\d+)", broker.log)[-1])
 
 
-def _acls(connection: Connection) -> None:
+def _topics(connection: Connection, known: Known, counts: dict[str, int]) -> None:
+    new = [{"Name": name, "NumPartitions": count, "ReplicationFactor": 1} for name, count in counts.items()]
+    gzip = new[-1] | {"Name": RECOMPRESSED, "Configs": [{"Name": "compression.type", "Value": "gzip"}]}
+    # Later versions return all configs, and Python needs seconds to decode them.
+    _ask(connection, [Request("CreateTopics", 4, {"Topics": [*new, gzip], "timeoutMs": 60_000})])
+    ids = {topic["Name"]: topic["TopicId"] for topic in connection.ask("Metadata", 12, {"Topics": None})["Topics"]}
+    known.topic_ids = [ids[name] for name in known.topics]
+
+
+def _users(connection: Connection, users: list[str]) -> None:
+    quota = [{"Key": "producer_byte_rate", "Value": 1e9}]
+    quotas = [{"Entity": [{"EntityType": "user", "EntityName": user}], "Ops": quota} for user in users]
+    secret = {"Mechanism": 1, "Iterations": 4096, "Salt": bytes(16), "SaltedPassword": bytes(32)}
+    _ask(connection, [Request("AlterClientQuotas", 1, {"Entries": quotas})])
+    _ask(connection, [Request("AlterUserScramCredentials", 0, {"Upsertions": [secret | {"Name": u} for u in users]})])
+
+
+def _acls(connection: Connection, topics: list[str]) -> None:
     whole = [acls.acl("all", kind, acls_name, "*") for kind, acls_name in _RESOURCES.items()]
-    others = [acls.acl("read", "topic", f"t{number:03}", "*") for number in range(ACLS)]
+    others = [acls.acl("read", "topic", topic, "*") for topic in topics]
     creations = [one | {"Principal": f"User:{ALLOWED}"} for one in whole]
     creations += [one | {"Principal": "User:other"} for one in others]
     _ask(connection, [Request("CreateAcls", 3, {"Creations": creations})])
@@ -79,10 +123,17 @@ def _acls(connection: Connection) -> None:
 _RESOURCES = dict.fromkeys(acls.KINDS, "*") | {"cluster": "kafka-cluster"}
 
 
-def _producers(connection: Connection, topic: str) -> None:
+def _records(connection: Connection, known: Known, producers: int) -> None:
+    """Writes to some partitions of the first topic. The first partition has a bomb and many producers."""
+    topic = known.topics[0]
+    _ask(connection, [requests.produce(8, topic, value_bomb("zstd", 64 * MIB), Acks=1)])
+    _ask(
+        connection,
+        [requests.produce(8, topic, build_batch([b"a"]), at, Acks=1) for at in range(known.partitions // 10)],
+    )
     init = Request("InitProducerId", 1, {"TransactionalId": None})
     until("producer ids", lambda: not _errors(connection.ask(*init)))
-    ids = [answer["ProducerId"] for answer in _ask(connection, [init] * PRODUCERS)]
+    ids = [answer["ProducerId"] for answer in _ask(connection, [init] * producers)]
     batches = [build_batch([b"a"], producer_id=one, epoch=0, sequence=0) for one in ids]
     _ask(connection, [requests.produce(8, topic, batch, Acks=1) for batch in batches])
 
@@ -94,9 +145,9 @@ def _groups(connection: Connection, known: Known, counts: dict[str, int]) -> Non
     topics = [{"Name": name, "Partitions": offsets(count)} for name, count in counts.items()]
     _ask(connection, [*commits, Request("OffsetCommit", 8, {"GroupId": known.groups[0], "Topics": topics})])
     # Half of the groups stay empty, so that they can be deleted.
-    active = known.groups[: GROUPS // 2]
+    active = known.groups[: len(known.groups) // 2]
     joined = _ask(connection, [requests.join_group(3, one, requests.subscription(topic), _LONG_MS) for one in active])
-    given = requests.assignment(topic, list(range(PARTITIONS)))
+    given = requests.assignment(topic, list(range(known.partitions)))
     _ask(connection, [requests.sync_group(3, one, j, {j["MemberId"]: given}) for one, j in zip(active, joined)])
     generation = joined[0]["GenerationId"]
     known.chosen |= {"MemberId": joined[0]["MemberId"], "GenerationId": generation}
@@ -104,7 +155,9 @@ def _groups(connection: Connection, known: Known, counts: dict[str, int]) -> Non
 
 
 def _transactions(connection: Connection, known: Known, counts: dict[str, int]) -> None:
-    bodies = [{"TransactionalId": name, "TransactionTimeoutMs": _LONG_MS} for name in known.transactions]
+    # A pattern takes longer to match a long id.
+    names = [*known.transactions, "a" * 10_000]
+    bodies = [{"TransactionalId": name, "TransactionTimeoutMs": _LONG_MS} for name in names]
     first = _ask(connection, [Request("InitProducerId", 1, body) for body in bodies])[0]
     producer = {key: first[key] for key in ("ProducerId", "ProducerEpoch")}
     topics = [{"Name": name, "Partitions": list(range(count))} for name, count in counts.items()]

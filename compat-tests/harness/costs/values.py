@@ -5,6 +5,9 @@ from dataclasses import dataclass, field
 from harness.wire.raw import build_batch
 from harness.wire.schema import NO_ID, Field, default
 
+#: A topic whose batches the broker compresses again.
+RECOMPRESSED = "recompressed"
+
 
 @dataclass
 class Known:
@@ -15,7 +18,7 @@ class Known:
     groups: list[str]
     transactions: list[str]
     partitions: int
-    #: Values that the broker has chosen, by field: the first group's member and the first transaction's producer.
+    #: Values that the broker has chosen, by field: its ids, a group's member and a transaction's producer.
     chosen: dict = field(default_factory=dict)
 
 
@@ -29,7 +32,7 @@ _BY_NAME = {
     "ClientSoftwareVersion": "1",
     "ConfigurationKeys": "retention.ms",
     "ControllerId": 7,
-    "Count": 1000,
+    "Count": 2100,
     "CurrentLeaderEpoch": -1,
     "EntityType": "user",
     "Feature": "transaction.version",
@@ -94,9 +97,15 @@ VARIANTS = {
     "ListOffsets": [{"Timestamp": -1}, {"Timestamp": 1}],
     "DescribeQuorum": [{"TopicName": "__cluster_metadata"}],
     "DeleteTopics": [{"Topics.Name": None}],
-    "Metadata": [{}, {"TopicId": NO_ID}],
+    "Metadata": [{}, {"TopicId": NO_ID}, {"AllowAutoTopicCreation": True, "TopicId": NO_ID}],
+    "FetchSnapshot": [{"Topics.Name": "__cluster_metadata"}],
+    **dict.fromkeys(("AlterPartition", "AllocateProducerIds", "AssignReplicasToDirs"), [{"BrokerId": 1}]),
     "Produce": [{"TransactionalId": None}],
 }
+#: Values that let a request change something.
+FOR_REAL = {"ValidateOnly": False, "validateOnly": False}
+#: Values of a client that is in no group.
+NO_MEMBER = {"GenerationId": -1, "GenerationIdOrMemberEpoch": -1, "MemberId": ""}
 #: Arrays that narrow a request, or contradict other fields. They are empty unless a shape fills them.
 _EMPTY = {"StateFilters", "ProducerIdFilters", "StatesFilter", "TypesFilter", "ForgottenTopicsData", "Assignments"}
 _PARTITIONS = {"Partition", "Partitions", "PartitionIndex", "PartitionIndexes", "Index"}

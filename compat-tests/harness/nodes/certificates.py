@@ -4,8 +4,8 @@ import subprocess
 from pathlib import Path
 
 
-class Authority:
-    """A certificate authority with its own directory.
+class CA:
+    """A certificate authority (CA) with its own directory.
 
     `keys` is the curve of all keys, or their number of bits for RSA. `signing` has openssl's options for signatures.
     """
@@ -32,7 +32,7 @@ class Authority:
         """Creates a certificate for `CN=name,O=Ottla` with these alternative names.
 
         `more` has further extensions, one in each line.
-        `issuer` is an intermediate authority that signs instead of this one.
+        `issuer` is an intermediate CA that signs instead of this one.
         """
         made = Certificate(
             self.directory / f"{name}.crt", self.directory / f"{name}.key", self.directory / f"{name}.pem"
@@ -141,7 +141,7 @@ class Authority:
 
 
 class Certificate:
-    """Files of a certificate, of its private key, and of both together with the authority's certificate."""
+    """Files of a certificate, of its private key, and of both together with the CA's certificate."""
 
     def __init__(self, certificate: Path, key: Path, store: Path):
         self.certificate, self.key, self.store = certificate, key, store
@@ -152,16 +152,16 @@ def key_store(certificate: Certificate) -> dict[str, str]:
     return {"ssl.keystore.type": "PEM", "ssl.keystore.location": str(certificate.store)}
 
 
-def trust_store(authority: Authority) -> dict[str, str]:
+def trust_store(ca: CA) -> dict[str, str]:
     """Returns the properties of Kafka's brokers and Java clients for the certificates that they trust."""
-    return {"ssl.truststore.type": "PEM", "ssl.truststore.location": str(authority.certificate)}
+    return {"ssl.truststore.type": "PEM", "ssl.truststore.location": str(ca.certificate)}
 
 
-def librdkafka(authority: Authority, certificate: Certificate | None = None) -> dict[str, str]:
+def librdkafka(ca: CA, certificate: Certificate | None = None) -> dict[str, str]:
     """Returns the properties of librdkafka."""
     own = (
         {"ssl.certificate.location": str(certificate.certificate), "ssl.key.location": str(certificate.key)}
         if certificate
         else {}
     )
-    return {"security.protocol": "SSL", "ssl.ca.location": str(authority.certificate), **own}
+    return {"security.protocol": "SSL", "ssl.ca.location": str(ca.certificate), **own}

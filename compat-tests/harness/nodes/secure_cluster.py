@@ -5,7 +5,7 @@ from pathlib import Path
 from harness import settings
 from harness.nodes import sasl
 from harness.nodes.acls import PROPERTIES, acl, denials
-from harness.nodes.certificates import Authority, key_store, librdkafka, trust_store
+from harness.nodes.certificates import CA, key_store, librdkafka, trust_store
 from harness.nodes.cluster import Cluster, Node
 from harness.waiting import until
 from harness.wire.connection import Connection, Place
@@ -23,7 +23,7 @@ class SecureCluster(Cluster):
     users of SCRAM yet. All clients of the harness are the user `app`."""
 
     def __init__(self, directory: Path, layout: str = "3", overrides: dict[str, str] | None = None, **options):
-        self.authority = Authority(Path(directory) / "ca")
+        self.ca = CA(Path(directory) / "ca")
         self.login = self.login_of("app")
         super().__init__(
             directory,
@@ -31,8 +31,8 @@ class SecureCluster(Cluster):
             **options,
             overrides={
                 "listener.security.protocol.map": "CONTROLLER:SASL_SSL,PLAINTEXT:SASL_SSL",
-                **key_store(self.authority.issue("node")),
-                **trust_store(self.authority),
+                **key_store(self.ca.issue("node")),
+                **trust_store(self.ca),
                 "sasl.mechanism.inter.broker.protocol": SCRAM,
                 "sasl.mechanism.controller.protocol": "PLAIN",
                 **sasl.listener("PLAINTEXT", NODE, USERS, ("PLAIN", SCRAM)),
@@ -46,9 +46,7 @@ class SecureCluster(Cluster):
 
     def login_of(self, user: str) -> dict[str, str]:
         """Returns librdkafka's settings for a user."""
-        return (
-            sasl.librdkafka("PLAIN", user, USERS[user]) | librdkafka(self.authority) | {"security.protocol": "SASL_SSL"}
-        )
+        return sasl.librdkafka("PLAIN", user, USERS[user]) | librdkafka(self.ca) | {"security.protocol": "SASL_SSL"}
 
     def format_options(self, node: Node) -> list[str]:
         user = ["--add-scram", f"{SCRAM}=[name={NODE[0]},password={NODE[1]}]"]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from harness import settings
 from harness.nodes.broker import Broker
-from harness.nodes.certificates import Authority, key_store, trust_store
+from harness.nodes.certificates import CA, key_store, trust_store
 from harness.ports import free_port
 
 #: Modules for the network card, for TLS and for its ciphers. The kernel loads the ciphers when it needs them.
@@ -119,16 +119,16 @@ class VirtualBroker(Broker):
 
 
 def with_tls(directory: Path, suites: dict[str, str], overrides: dict[str, str] | None = None):
-    """Returns a broker that is not started, its certificate authority, and the addresses of its listeners with TLS.
+    """Returns a broker that is not started, its CA, and the addresses of its listeners with TLS.
     `suites` has the cipher suite of each listener."""
     broker = VirtualBroker(directory, {"ottla.tail.cache.bytes": "0", **(overrides or {})})
-    authority = Authority(broker.directory / "ca")
+    ca = CA(broker.directory / "ca")
     addresses = {name: f"{broker.host}:{free_port()}" for name in suites}
     for name, address in addresses.items():
         for key in ("listeners", "advertised.listeners"):
             broker.properties[key] += f",{name}://{address}"
         broker.properties["listener.security.protocol.map"] += f",{name}:SSL"
         broker.properties[f"listener.name.{name.lower()}.ssl.cipher.suites"] = suites[name]
-    broker.properties |= key_store(authority.issue("server")) | trust_store(authority)
+    broker.properties |= key_store(ca.issue("server")) | trust_store(ca)
     broker.write_config()
-    return broker, authority, addresses
+    return broker, ca, addresses

@@ -5,22 +5,22 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import settings
 from harness.clients.rdkafka import QUICK, Deliveries
-from harness.nodes.certificates import Authority, key_store, librdkafka, trust_store
+from harness.nodes.certificates import CA, key_store, librdkafka, trust_store
 from harness.waiting import until
 
 
 def test_survives_failover_over_tls(new_cluster, tmp_path):
-    authority = Authority(tmp_path / "ca")
+    ca = CA(tmp_path / "ca")
     cluster = new_cluster(
         "3",
         overrides={
             "listener.security.protocol.map": "CONTROLLER:SSL,PLAINTEXT:SSL",
             "ssl.client.auth": "required",
-            **key_store(authority.issue("node")),
-            **trust_store(authority),
+            **key_store(ca.issue("node")),
+            **trust_store(ca),
         },
     ).start()
-    config = {"bootstrap.servers": cluster.bootstrap, **QUICK, **librdkafka(authority, authority.issue("client"))}
+    config = {"bootstrap.servers": cluster.bootstrap, **QUICK, **librdkafka(ca, ca.issue("client"))}
     admin = AdminClient(config)
     admin.create_topics([NewTopic("t", 6, 3)], request_timeout=settings.PATIENCE)["t"].result(settings.PATIENCE)
 

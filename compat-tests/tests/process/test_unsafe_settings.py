@@ -6,10 +6,12 @@ import pytest
 
 from harness import settings
 from harness.clients.rdkafka import create_topic
+from harness.nodes import chains
 from harness.nodes.broker import STARTED, Broker
-from harness.nodes.certificates import Authority, key_store, librdkafka
+from harness.nodes.certificates import CA, key_store, librdkafka
 from harness.ports import free_port
 from harness.waiting import until
+from harness.wire import requests
 from harness.wire.connection import Connection, Place
 
 OWN = pytest.mark.only("ottla", reason="Kafka runs Java code, and has no --check-config")
@@ -24,11 +26,13 @@ def check(broker: Broker, **environment: str) -> tuple[int, str]:
 
 @OWN
 @pytest.mark.parametrize("variable", ["KAFKA_OPTS", "JAVA_TOOL_OPTIONS"])
-def test_refuses_start_when_java_checks_revocation(new_broker, variable):
+def test_refuses_start_when_revocation_has_no_lists(new_broker, variable):
     broker = new_broker()
+    chains.add_listener(broker)
     options = "-Djavax.net.ssl.trustStorePassword=hunter2 -Dcom.sun.net.ssl.checkRevocation="
     status, output = check(broker, **{variable: f"{options}true"})
-    assert status == 1 and f"{variable}: -Dcom.sun.net.ssl.checkRevocation" in output and "hunter2" not in output
+    assert status == 1 and "-Dcom.sun.net.ssl.checkRevocation" in output and "hunter2" not in output
+    assert "Set ottla.ssl.crl.location" in output
     assert check(broker, **{variable: f"{options}false"})[0] == 0
 
 
@@ -66,12 +70,28 @@ def test_warns_when_mistakes_leave_a_listener_open(new_broker):
     assert "listener.name.typo.ssl.client.auth has no effect: its prefix matches no listener" in output
 
 
+@pytest.mark.only("ottla", reason="Kafka does not warn")
+def test_warns_when_a_new_listener_takes_unsigned_tokens(new_broker):
+    broker = new_broker().start()
+    module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;"
+    values = {
+        "listeners": f"{broker.properties['listeners']},OPEN://{broker.host}:{free_port()}",
+        "listener.security.protocol.map": f"{broker.properties['listener.security.protocol.map']},OPEN:SASL_PLAINTEXT",
+        "listener.name.open.sasl.enabled.mechanisms": "OAUTHBEARER",
+        "listener.name.open.oauthbearer.sasl.jaas.config": module,
+    }
+    with Connection(broker) as connection:
+        [response] = connection.ask(*requests.alter_configs(4, "1", values))["Responses"]
+    assert response["ErrorCode"] == 0, response
+    until("the warning", lambda: "listener OPEN accepts unsigned OAuth tokens" in broker.log)
+
+
 def test_trusts_javas_store_when_no_other_is_set(new_broker, tmp_path):
-    authority, other = Authority(tmp_path / "ca"), Authority(tmp_path / "other", "Other CA")
+    ca, other = CA(tmp_path / "ca"), CA(tmp_path / "other", "Other CA")
     store = tmp_path / "trust.p12"
     keytool = ["keytool", "-importcert", "-noprompt", "-storepass", "secret", "-keystore", store]
-    subprocess.run([*keytool, "-file", authority.certificate], check=True, capture_output=True)
-    broker, port = new_broker({**key_store(authority.issue("server")), "ssl.client.auth": "required"}), free_port()
+    subprocess.run([*keytool, "-file", ca.certificate], check=True, capture_output=True)
+    broker, port = new_broker({**key_store(ca.issue("server")), "ssl.client.auth": "required"}), free_port()
     for key in ("listeners", "advertised.listeners"):
         broker.properties[key] += f",SSL://{broker.host}:{port}"
     broker.properties["listener.security.protocol.map"] += ",SSL:SSL"
@@ -79,15 +99,15 @@ def test_trusts_javas_store_when_no_other_is_set(new_broker, tmp_path):
     broker.options = f"-Djavax.net.ssl.trustStore={store} -Djavax.net.ssl.trustStorePassword=secret"
     broker.start()
 
-    def accepts(issuer: Authority) -> bool:
-        place = Place(broker.host, port, librdkafka(authority, issuer.issue("ann")))
+    def accepts(issuer: CA) -> bool:
+        place = Place(broker.host, port, librdkafka(ca, issuer.issue("ann")))
         try:
             with Connection(place) as connection:
                 return connection.ask("ApiVersions", 0)["ErrorCode"] == 0
         except (OSError, AssertionError):
             return False
 
-    assert accepts(authority) and not accepts(other)
+    assert accepts(ca) and not accepts(other)
 
 
 @OWN
@@ -105,6 +125,7 @@ def test_refuses_start_when_metadata_has_a_tiered_topic(new_broker):
     broker.write_config()
     controller.start()
     create_topic(broker.start().bootstrap, "tiered", config={"remote.storage.enable": "true"})
+    until("the error of the running broker", lambda: "Topic tiered uses tiered storage" in broker.log)
     assert broker.terminate() == 0
     broker.spawn()
     until("the end of the second start", lambda: not broker.alive() or broker.log.count(STARTED) > 1)

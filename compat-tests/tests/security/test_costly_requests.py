@@ -47,12 +47,13 @@ def test_quotes_a_part_when_a_topic_name_is_huge(broker):
 
 
 def test_cuts_a_log_line_when_it_quotes_a_huge_name(new_broker):
-    broker = new_broker().start()
+    broker = new_broker({"k" * 20_000: "1"}).start()
     new = {"TransactionalId": "x" * 20_000, "TransactionTimeoutMs": 9000, "ProducerId": -1, "ProducerEpoch": -1}
     with Connection(broker) as client:
         client.ask("FindCoordinator", 3, {"Key": "x", "KeyType": 1})
         until("a producer id", lambda: client.ask("InitProducerId", 4, new)["ErrorCode"] == 0)
     assert 8000 < max(map(len, broker.log.splitlines())) < 8100
+    assert 1500 < max(len(line) for line in broker.log.splitlines() if "Initialized transactionalId" in line) < 1600
 
 
 def test_counts_denials_when_it_leaves_their_lines_out(new_broker):
@@ -79,3 +80,11 @@ def test_refuses_a_token_when_its_owner_has_too_many(tmp_path):
     finally:
         broker.kill()
     assert codes == [0] * 66 + [POLICY_VIOLATION] * 4
+
+
+def test_writes_each_line_whole_when_its_level_is_debug(new_broker):
+    broker, groups = new_broker(PROPERTIES), ["g" * 30_000, *(f"g{number}" for number in range(2000))]
+    broker.prefix = ("env", "OTTLA_LOG=info,kafka.authorizer.logger=debug")
+    with Connection(broker.start()) as client:
+        client.ask("DescribeGroups", 5, {"Groups": groups})
+    until("a line for each group", lambda: set(re.findall(r"Group:LITERAL:(\w+) for", broker.log)) == set(groups))

@@ -9,7 +9,7 @@ import pytest
 from confluent_kafka import Producer
 
 from harness.clients.rdkafka import QUICK, Deliveries, consumer, create_topic
-from harness.nodes.certificates import Authority, key_store, trust_store
+from harness.nodes.certificates import CA, key_store, trust_store
 from harness.nodes.sasl import SaslBroker
 from harness.ports import free_port
 from harness.waiting import until
@@ -29,12 +29,12 @@ pytestmark = pytest.mark.timeout(600)
 def attacked(tmp_path):
     """A broker with the listeners PLAINTEXT, SASL and SSL. `tls` is the port of the last one."""
     broker = SaslBroker(tmp_path / "broker", {"connection.failed.authentication.delay.ms": "0"})
-    authority = Authority(tmp_path / "ca")
+    ca = CA(tmp_path / "ca")
     broker.tls = free_port()
     for key in ("listeners", "advertised.listeners"):
         broker.properties[key] += f",SSL://{broker.host}:{broker.tls}"
     broker.properties["listener.security.protocol.map"] += ",SSL:SSL"
-    broker.properties |= key_store(authority.issue("server")) | trust_store(authority)
+    broker.properties |= key_store(ca.issue("server")) | trust_store(ca)
     broker.write_config()
     yield broker.start()
     alive, log = broker.alive(), broker.log

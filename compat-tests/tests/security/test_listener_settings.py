@@ -7,7 +7,7 @@ import pytest
 from harness.clients import rdkafka
 from harness.nodes import sasl, view
 from harness.nodes.acls import PROPERTIES, acl, denials
-from harness.nodes.certificates import Authority, key_store, librdkafka, trust_store
+from harness.nodes.certificates import CA, key_store, librdkafka, trust_store
 from harness.ports import free_port
 from harness.waiting import until
 from harness.wire.connection import Connection, Place
@@ -28,17 +28,12 @@ LISTENERS = {
 @pytest.fixture(scope="module")
 def secured(tmp_path_factory):
     """A broker with these listeners, one with SASL, and an authorizer. Resources without ACLs are open to all."""
-    authority = Authority(tmp_path_factory.mktemp("ca"))
+    ca = CA(tmp_path_factory.mktemp("ca"))
     broker = sasl.SaslBroker(
         tmp_path_factory.mktemp("settings"),
-        {
-            **PROPERTIES,
-            **key_store(authority.issue("server")),
-            **trust_store(authority),
-            "transaction.state.log.num.partitions": "1",
-        },
+        {**PROPERTIES, **key_store(ca.issue("server")), **trust_store(ca), "transaction.state.log.num.partitions": "1"},
     )
-    broker.authority, broker.ports = authority, {name: free_port() for name in LISTENERS}
+    broker.ca, broker.ports = ca, {name: free_port() for name in LISTENERS}
     for name, own in LISTENERS.items():
         for key in ("listeners", "advertised.listeners"):
             broker.properties[key] += f",{name}://{broker.host}:{broker.ports[name]}"
@@ -52,7 +47,7 @@ def secured(tmp_path_factory):
 
 
 def place(broker, listener: str, certificate=None) -> Place:
-    return Place(broker.host, broker.ports[listener], librdkafka(broker.authority, certificate))
+    return Place(broker.host, broker.ports[listener], librdkafka(broker.ca, certificate))
 
 
 def accepts(broker, listener: str, certificate=None) -> bool:
@@ -74,7 +69,7 @@ def test_acls_apply_to_mapped_name_of_certificate(secured, unique):
     rules = [acl("describe", "topic", name, "*") | {"Principal": f"User:{user}"} for user in ("ANN", "CN=ben,O=Ottla")]
     created = Connection(secured).ask("CreateAcls", 3, {"Creations": rules})
     assert not any(result["ErrorCode"] for result in created["Results"])
-    ann, ben = (Connection(place(secured, "NAMES", secured.authority.issue(user))) for user in ("ann", "ben"))
+    ann, ben = (Connection(place(secured, "NAMES", secured.ca.issue(user))) for user in ("ann", "ben"))
     denied = lambda client: denials(client.ask("Metadata", 9, {"Topics": [{"Name": name}]}))
     until("the denial", lambda: denied(ben))
     assert not denied(ann)
@@ -101,8 +96,8 @@ def test_speaks_only_listed_cipher_suites(secured, options, accepted):
 
 
 def test_changes_trust_store_without_restart(secured, tmp_path):
-    other = Authority(tmp_path, "Other CA")
-    old, new = secured.authority.issue("client"), other.issue("client")
+    other = CA(tmp_path, "Other CA")
+    old, new = secured.ca.issue("client"), other.issue("client")
     seen = lambda: [accepts(secured, "TRUST", certificate) for certificate in (old, new)]
     assert seen() == [True, False]
     change(secured, {f"listener.name.trust.{key}": value for key, value in trust_store(other).items()})
@@ -111,7 +106,7 @@ def test_changes_trust_store_without_restart(secured, tmp_path):
 
 @pytest.mark.only("ottla", reason="Kafka's open listeners keep this setting")
 def test_demands_certificates_without_restart(secured):
-    key, certificate = "listener.name.auth.ssl.client.auth", secured.authority.issue("client")
+    key, certificate = "listener.name.auth.ssl.client.auth", secured.ca.issue("client")
     assert accepts(secured, "AUTH")
     change(secured, {key: "required"})
     until("the refusal", lambda: not accepts(secured, "AUTH"))

@@ -1,7 +1,10 @@
 """OAUTHBEARER: clients authenticate with tokens of an identity provider. test_sasl_clients.py tries every client."""
 
+import itertools
+import socket
 import subprocess
 import time
+from contextlib import ExitStack
 
 import pytest
 from confluent_kafka.admin import AdminClient
@@ -11,6 +14,7 @@ from harness.clients import rdkafka
 from harness.clients.logins import Librdkafka, Login
 from harness.nodes import sasl
 from harness.nodes.identity import CLIENT, PACKAGE, Provider
+from harness.waiting import until
 
 TOPICS = "org.apache.kafka.tools.TopicCommand"
 BASE = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER", **rdkafka.QUICK}
@@ -98,3 +102,49 @@ def test_own_tools(signed, provider, tmp_path):
         done = subprocess.run(command, capture_output=True, text=True, timeout=settings.PATIENCE)
         assert done.returncode == status, done.stdout + done.stderr
     assert "invalid_client" in done.stdout + done.stderr
+
+
+@pytest.mark.long
+@pytest.mark.only("ottla", reason="Kafka does not start without a token")
+@pytest.mark.parametrize(
+    "scheme, keys, cause",
+    [
+        ("http", {"read.timeout.ms": 10, "retry.backoff.ms": 0}, "it does not answer in time"),
+        (
+            "https",
+            {"connect.timeout.ms": 10, "retry.backoff.ms": 3_600_000, "retry.backoff.max.ms": 1},
+            "cannot connect in time",
+        ),
+    ],
+    ids=["read-and-first-wait", "connect-and-longest-wait"],
+)
+def test_asks_a_silent_provider_often_when_waits_are_short(signed, new_broker, scheme, keys, cause):
+    """With the default of the timeout or of the wait, attempts soon come only every ten seconds."""
+    with socket.create_server(("127.0.0.1", 0)) as silent, ExitStack() as attempts:
+        url = f"{scheme}://127.0.0.1:{silent.getsockname()[1]}/token"
+        own, module = "listener.name.controller.oauthbearer", f"{PACKAGE}.OAuthBearerLoginModule"
+        broker = new_broker({f"sasl.login.{key}": str(value) for key, value in keys.items()})
+        broker.properties |= {
+            "process.roles": "broker",
+            "node.id": "2",
+            "listeners": f"PLAINTEXT://{broker.bootstrap}",
+            "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
+            # No login succeeds, so any listener with this mechanism can be the controller.
+            "controller.quorum.voters": f"1@{signed.secure_bootstrap}",
+            "sasl.mechanism.controller.protocol": "OAUTHBEARER",
+            f"{own}.sasl.jaas.config": f'{module} required clientId="{CLIENT[0]}" clientSecret="{CLIENT[1]}";',
+            f"{own}.sasl.login.callback.handler.class": f"{PACKAGE}.OAuthBearerLoginCallbackHandler",
+            "sasl.oauthbearer.token.endpoint.url": url,
+            "controller.quorum.retry.backoff.ms": "0",
+            "reconnect.backoff.ms": "5",
+            "reconnect.backoff.max.ms": "10",
+        }
+        broker.options = f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}"
+        broker.write_config()
+        broker.begin()
+        silent.settimeout(settings.PATIENCE)
+        # The connections stay open, so that only a timeout ends an attempt.
+        counts = (count for count in itertools.count(1) if attempts.enter_context(silent.accept()[0]))
+        more_than_default = 10 + settings.PATIENCE / 10
+        until("many attempts", lambda: next(counts) > more_than_default)
+        until("the cause in the log", lambda: cause in broker.log)

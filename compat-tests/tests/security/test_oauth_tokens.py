@@ -96,6 +96,18 @@ def test_refuses_token_when_a_claim_is_malformed(signed, provider, case):
     assert not accepts(signed, provider.token(**MALFORMED[case]))
 
 
+@pytest.mark.long
+def test_refuses_endless_token_when_sessions_are_limited(provider, tmp_path):
+    """Kafka accepts the token, although it could be used for ever."""
+    broker = SaslBroker(tmp_path, provider.listener("SASL") | {"connections.max.reauth.ms": "3600000"})
+    broker.options = provider.allow()
+    try:
+        assert accepts(broker.start(), provider.token())
+        assert accepts(broker, provider.token(exp=NOW * 1000)) == (settings.TARGET == "kafka")
+    finally:
+        broker.kill()
+
+
 def test_refuses_token_when_a_claim_is_repeated(signed, provider):
     assert not accepts(signed, provider.sign(provider.claims()[:-1] + ', "sub": "ann"}'))
 

@@ -17,7 +17,7 @@ from harness.clients.jvm import Jvm
 from harness.clients.logins import Java, Kafkajs, KafkaPython, Kcat, Librdkafka, Login, RealClient
 from harness.nodes import sasl
 from harness.nodes.acls import PROPERTIES
-from harness.nodes.certificates import Authority, key_store
+from harness.nodes.certificates import CA, key_store
 from harness.nodes.identity import Provider
 from harness.nodes.kerberos import Kdc
 from harness.ports import free_port
@@ -42,7 +42,7 @@ class Secured:
     def __init__(self, new_directory, stack: ExitStack):
         self.kdc = stack.enter_context(closing(Kdc(new_directory("kdc"))))
         self.provider = stack.enter_context(closing(Provider(new_directory("provider"))))
-        self.authority = Authority(new_directory("ca"))
+        self.ca = CA(new_directory("ca"))
         self.broker = broker = sasl.SaslBroker(new_directory("sasl"))
         self.addresses = {"SASL_PLAINTEXT": broker.secure_bootstrap, "SASL_SSL": f"{broker.host}:{free_port()}"}
         directory = new_directory("java")
@@ -70,7 +70,7 @@ class Secured:
                 [*sasl.MECHANISMS, "OAUTHBEARER", "GSSAPI"]
             )
         broker.properties |= (
-            key_store(self.authority.issue("server"))
+            key_store(self.ca.issue("server"))
             | PROPERTIES
             | {
                 "allow.everyone.if.no.acl.found": "false",
@@ -110,11 +110,7 @@ class Secured:
 
     def client(self, kind: type[RealClient], protocol: str, login: Login) -> RealClient:
         """Returns a client of the listener with this protocol."""
-        return kind(
-            self.addresses[protocol],
-            replace(login, authority=self.authority if protocol == "SASL_SSL" else None),
-            self.jvm,
-        )
+        return kind(self.addresses[protocol], replace(login, ca=self.ca if protocol == "SASL_SSL" else None), self.jvm)
 
 
 @pytest.fixture(scope="module")

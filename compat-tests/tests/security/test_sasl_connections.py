@@ -2,6 +2,7 @@
 
 import pytest
 
+from harness import settings
 from harness.nodes import sasl
 from harness.waiting import until
 from harness.wire.connection import Connection, Request
@@ -12,15 +13,18 @@ UNSUPPORTED_MECHANISM, ILLEGAL_STATE, FAILED = 33, 34, 58
 LIFETIME = 3_600_000
 #: The same time for tests that wait for the end of a session.
 BRIEF = 1000
+#: A password that server.properties has in UTF-8, and the text that Kafka reads there.
+ACCENTED = "voilà"
+LATIN_1 = ACCENTED.encode().decode("latin-1")
 
 
 @pytest.fixture(scope="module")
 def secured(tmp_path_factory):
-    """A broker with two users of PLAIN. Their sessions have a limited lifetime."""
+    """A broker with three users of PLAIN. Their sessions have a limited lifetime."""
     broker = sasl.SaslBroker(
         tmp_path_factory.mktemp("sasl"), {"listener.name.sasl.plain.connections.max.reauth.ms": str(LIFETIME)}
     )
-    users = {broker.user: broker.password, "ben": "secret"}
+    users = {broker.user: broker.password, "ben": "secret", "dora": ACCENTED}
     broker.properties |= sasl.listener("SASL", (broker.user, broker.password), users, ("PLAIN",))
     broker.write_config()
     yield broker.start()
@@ -77,9 +81,16 @@ def test_tokens_without_header(secured):
         assert connection.closed()
 
 
+def test_reads_password_as_latin_1_when_it_is_not_ascii(secured):
+    for password, error in (LATIN_1, 0), (ACCENTED, FAILED):
+        with Connection(secured.secure) as connection:
+            handshake(connection)
+            assert authenticate(connection, f"\0dora\0{password}".encode())[0] == error
+
+
 @pytest.mark.only("ottla", reason="Kafka's open listeners keep their settings")
 def test_new_users_of_an_open_listener_can_log_in(secured):
-    users = {secured.user: secured.password, "ben": "secret", "cleo": "new"}
+    users = {secured.user: secured.password, "ben": "secret", "cleo": "new", "dora": LATIN_1}
     value = sasl.module("PLAIN", secured.user, secured.password, users)
     config = {"Name": "listener.name.sasl.plain.sasl.jaas.config", "Value": value, "ConfigOperation": 0}
     resource = {"ResourceType": 4, "ResourceName": "1", "Configs": [config]}
@@ -115,6 +126,18 @@ def test_other_requests_during_the_exchange(secured):
     with Connection(secured.secure) as connection:
         handshake(connection)
         assert handshake(connection)[0] == ILLEGAL_STATE
+        assert connection.closed()
+
+
+def test_closes_when_a_request_interrupts_a_new_login(secured):
+    """Kafka sends an error before it closes the connection (docs/differences.md)."""
+    with Connection(secured.secure) as connection:
+        handshake(connection)
+        assert authenticate(connection, token(secured))[0] == 0
+        assert handshake(connection)[0] == 0
+        connection.send(Request("ListGroups", 0))
+        if settings.TARGET == "kafka":
+            assert connection.response() == {"ErrorCode": ILLEGAL_STATE, "Groups": []}
         assert connection.closed()
 
 

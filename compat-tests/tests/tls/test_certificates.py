@@ -7,17 +7,17 @@ import pytest
 
 from harness import settings
 from harness.nodes.broker import Broker
-from harness.nodes.certificates import Authority, Certificate, key_store
+from harness.nodes.certificates import CA, Certificate, key_store
 from harness.ports import free_port
 from harness.waiting import until
 
 pytestmark = pytest.mark.xdist_group("certificates")
 
-CA = "basicConstraints=critical,CA:TRUE"
+IS_CA = "basicConstraints=critical,CA:TRUE"
 POLICY = "certificatePolicies=critical,1.2.3.4"
 PSS = ("-sigopt", "rsa_padding_mode:pss", "-sigopt")
-#: The keys and signatures of each trusted authority.
-AUTHORITIES = {
+#: The keys and signatures of each trusted CA.
+CAS = {
     "usual": ("P-256", ()),
     "p256-sha512": ("P-256", ("-sha512",)),
     "p384-sha512": ("P-384", ("-sha512",)),
@@ -26,16 +26,16 @@ AUTHORITIES = {
     "pss-longest-salt": (2048, (*PSS, "rsa_pss_saltlen:max")),
     "pss-default-salt": (2048, (*PSS, "rsa_pss_saltlen:20")),
 }
-#: The extensions of each certificate in a chain, from the highest intermediate authority down to the client.
+#: The extensions of each certificate in a chain, from the highest intermediate CA down to the client.
 ACCEPTED = {
-    "authority": [CA],
-    "authority-at-end-of-path": [f"{CA},pathlen:0", CA],
+    "ca": [IS_CA],
+    "ca-at-end-of-path": [f"{IS_CA},pathlen:0", IS_CA],
     "critical-policy": [POLICY],
-    "critical-policy-of-issuer": [f"{CA}\n{POLICY}", POLICY],
+    "critical-policy-of-issuer": [f"{IS_CA}\n{POLICY}", POLICY],
     "any-usage": ["extendedKeyUsage=anyExtendedKeyUsage"],
-    "issuer-for-servers": [f"{CA}\nextendedKeyUsage=serverAuth", ""],
+    "issuer-for-servers": [f"{IS_CA}\nextendedKeyUsage=serverAuth", ""],
     "all-usages": [
-        f"{CA}\nkeyUsage=keyCertSign",
+        f"{IS_CA}\nkeyUsage=keyCertSign",
         "keyUsage=digitalSignature\nextendedKeyUsage=clientAuth\nnsCertType=client",
     ],
 }
@@ -43,18 +43,18 @@ REFUSED = {
     "only-encipherment": ["keyUsage=keyEncipherment"],
     "only-servers": ["extendedKeyUsage=serverAuth"],
     "netscape-server": ["nsCertType=server"],
-    "issuer-may-not-sign": [f"{CA}\nkeyUsage=digitalSignature", ""],
-    "issuer-is-no-authority": ["basicConstraints=CA:FALSE", CA],
-    "authority-only-signs-certificates": [f"{CA}\nkeyUsage=keyCertSign"],
-    "path-too-long": [f"{CA},pathlen:0", CA, CA],
-    "name-not-permitted": [f"{CA}\nnameConstraints=critical,permitted;DNS:example.com", CA],
+    "issuer-may-not-sign": [f"{IS_CA}\nkeyUsage=digitalSignature", ""],
+    "issuer-is-no-ca": ["basicConstraints=CA:FALSE", IS_CA],
+    "ca-only-signs-certificates": [f"{IS_CA}\nkeyUsage=keyCertSign"],
+    "path-too-long": [f"{IS_CA},pathlen:0", IS_CA, IS_CA],
+    "name-not-permitted": [f"{IS_CA}\nnameConstraints=critical,permitted;DNS:example.com", IS_CA],
     "critical-policy-with-qualifier": [
         "certificatePolicies=critical,@policy\n[policy]\npolicyIdentifier=1.2.3.4\nCPS=http://example.com"
     ],
     "unknown-critical-extension": [f"{POLICY}\n1.2.3.4=critical,ASN1:NULL"],
 }
 #: MUTUAL demands certificates of clients. The others have unusual key stores.
-LISTENERS = ["MUTUAL", "AUTHORITY", "LARGECURVE", "JCEKS"]
+LISTENERS = ["MUTUAL", "CA", "LARGECURVE", "JCEKS"]
 #: ApiVersions of version 0, with the correlation id 7.
 REQUEST = b"\0\0\0\x0a\0\x12\0\0\0\0\0\x07\xff\xff"
 
@@ -62,14 +62,14 @@ versions = pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVe
 
 
 class Secure:
-    """A broker that trusts all of AUTHORITIES."""
+    """A broker that trusts all of CAS."""
 
     def __init__(self, directory):
-        self.authorities = {name: Authority(directory / name, name, *kind) for name, kind in AUTHORITIES.items()}
+        self.cas = {name: CA(directory / name, name, *kind) for name, kind in CAS.items()}
         self.trusted = directory / "trusted.pem"
-        self.trusted.write_text("".join(one.certificate.read_text() for one in self.authorities.values()))
+        self.trusted.write_text("".join(one.certificate.read_text() for one in self.cas.values()))
         self.ports = {name: free_port() for name in LISTENERS}
-        usual = self.authorities["usual"]
+        usual = self.cas["usual"]
         server = usual.issue("server")
         addresses = ",".join(f"{name}://127.0.0.1:{port}" for name, port in self.ports.items())
         protocols = ",".join(f"{name}:SSL" for name in LISTENERS)
@@ -83,8 +83,8 @@ class Secure:
             "ssl.truststore.type": "PEM",
             "ssl.truststore.location": str(self.trusted),
             "listener.name.mutual.ssl.client.auth": "required",
-            **own("authority", key_store(usual.issue("unusual-server", more=f"{CA}\n{POLICY}"))),
-            **own("largecurve", key_store(self.authorities["p521-sha512"].issue("server"))),
+            **own("ca", key_store(usual.issue("unusual-server", more=f"{IS_CA}\n{POLICY}"))),
+            **own("largecurve", key_store(self.cas["p521-sha512"].issue("server"))),
             **own(
                 "jceks",
                 {
@@ -101,7 +101,7 @@ class Secure:
         """Returns the last certificate of a new chain."""
         last = None
         for depth, more in enumerate(extensions):
-            last = self.authorities["usual"].issue(f"{name}-{depth}", more=more, issuer=last)
+            last = self.cas["usual"].issue(f"{name}-{depth}", more=more, issuer=last)
         return last
 
     def ask(self, listener: str, version: ssl.TLSVersion, certificate: Certificate | None = None) -> None:
@@ -148,11 +148,11 @@ def test_refuses_client_when_an_extension_forbids_it(secure, version, case):
 
 
 @versions
-@pytest.mark.parametrize("kind", AUTHORITIES)
-def test_accepts_signature_only_of_the_true_authority(secure, tmp_path, version, kind):
-    secure.ask("MUTUAL", version, secure.authorities[kind].issue("client"))
-    impostor = Authority(tmp_path, kind, *AUTHORITIES[kind])
-    secure.assert_refuses(version, impostor.issue("client", more=CA))
+@pytest.mark.parametrize("kind", CAS)
+def test_accepts_signature_only_of_the_true_ca(secure, tmp_path, version, kind):
+    secure.ask("MUTUAL", version, secure.cas[kind].issue("client"))
+    impostor = CA(tmp_path, kind, *CAS[kind])
+    secure.assert_refuses(version, impostor.issue("client", more=IS_CA))
 
 
 @versions

@@ -40,7 +40,7 @@ pytestmark = [
 @pytest.fixture(scope="module")
 def machine(tmp_path_factory):
     overrides = {"listener.name.old.ssl.enabled.protocols": "TLSv1.2"}
-    broker, authority, addresses = vm.with_tls(tmp_path_factory.mktemp("kernel") / "broker", SUITES, overrides)
+    broker, ca, addresses = vm.with_tls(tmp_path_factory.mktemp("kernel") / "broker", SUITES, overrides)
     try:
         broker.begin()
         broker.wait_started(3 * settings.PATIENCE)
@@ -50,14 +50,14 @@ def machine(tmp_path_factory):
             [{"value": value} for value in VALUES],
             batch_size=100_000,
         )
-        yield SimpleNamespace(broker=broker, authority=authority, addresses=addresses)
+        yield SimpleNamespace(broker=broker, ca=ca, addresses=addresses)
         assert broker.alive() and "panicked at" not in broker.log, broker.tail()
     finally:
         broker.kill()
 
 
 def read(machine, listener: str) -> list[bytes]:
-    config = librdkafka(machine.authority) | {"max.partition.fetch.bytes": 300_000}
+    config = librdkafka(machine.ca) | {"max.partition.fetch.bytes": 300_000}
     return [message.value() for message in read_all(machine.addresses[listener], "records", **config)]
 
 
@@ -74,7 +74,7 @@ def test_responses_are_whole_when_the_client_reads_late(machine):
     """The responses are larger than the buffers of the sockets, so the kernel takes only parts of them at a time."""
     host, port = machine.addresses["SMALL"].split(":")
     asked = requests.fetch(11, "records")
-    with Connection(Place(host, int(port), librdkafka(machine.authority))) as connection:
+    with Connection(Place(host, int(port), librdkafka(machine.ca))) as connection:
         first = connection.ask(*asked)
         assert len(requests.only_partition(first, "records")["Records"]) > 500_000
         connection.send(*[asked] * 20)
@@ -86,16 +86,14 @@ def test_tls_1_2_and_producers_stay_without_the_kernel(machine):
     before = machine.broker.encrypted_connections()
     assert read(machine, "OLD") == VALUES
     name = create_topic(machine.broker.bootstrap, "written")
-    produce(
-        machine.addresses["LARGE"], name, [{"value": value} for value in VALUES[:5]], **librdkafka(machine.authority)
-    )
+    produce(machine.addresses["LARGE"], name, [{"value": value} for value in VALUES[:5]], **librdkafka(machine.ca))
     assert machine.broker.encrypted_connections() == before
 
 
 def test_java_client_reads_all_when_it_changes_keys(machine, tmp_path):
     """Java asks for new keys after 128 GiB. Here it does so after 1 MiB."""
     (tmp_path / "security").write_text("jdk.tls.keyLimits=AES/GCM/NoPadding KeyUpdate 2^20\n")
-    pairs = {"security.protocol": "SSL", "max.partition.fetch.bytes": 300_000, **trust_store(machine.authority)}
+    pairs = {"security.protocol": "SSL", "max.partition.fetch.bytes": 300_000, **trust_store(machine.ca)}
     (tmp_path / "client").write_text("".join(f"{key}={value}\n" for key, value in pairs.items()))
     assert read(machine, "LARGE") == VALUES
     before = machine.broker.encrypted_connections()

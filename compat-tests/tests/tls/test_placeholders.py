@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from harness.nodes.certificates import Authority
+from harness.nodes.certificates import CA
 from harness.ports import free_port
 from harness.waiting import until
 from harness.wire.connection import Connection
@@ -23,12 +23,9 @@ class Site:
     def __init__(self, directory, broker):
         self.broker, self.port, self.secrets = broker, free_port(), directory / "secrets"
         self.secrets.write_text("".join(f"{key}={value}\n" for key, value in SECRETS.items()))
-        authority, self.stores = (
-            Authority(directory / "ca"),
-            {name: directory / f"{name}.p12" for name in ("old", "new")},
-        )
+        ca, self.stores = (CA(directory / "ca"), {name: directory / f"{name}.p12" for name in ("old", "new")})
         for name, store in self.stores.items():
-            export = ["openssl", "pkcs12", "-export", "-in", authority.issue("server").store, "-out", store]
+            export = ["openssl", "pkcs12", "-export", "-in", ca.issue("server").store, "-out", store]
             subprocess.run([*export, "-passout", f"pass:{SECRETS[name]}"], check=True)
         for key in ("listeners", "advertised.listeners"):
             broker.properties[key] += f",SSL://127.0.0.1:{self.port}"

@@ -11,7 +11,7 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from harness import settings
 from harness.clients.logins import Java, Kafkajs, KafkaPython, Librdkafka, Login
 from harness.clients.rdkafka import QUICK, Deliveries, consumer, create_topic
-from harness.nodes.certificates import Authority, key_store, librdkafka, trust_store
+from harness.nodes.certificates import CA, key_store, librdkafka, trust_store
 from harness.ports import free_port
 from harness.waiting import until
 
@@ -26,17 +26,14 @@ class Secure:
     """A broker with a listener for each situation, and the certificates of broker and clients."""
 
     def __init__(self, directory, new_broker):
-        self.authority = Authority(directory / "ca")
-        self.stranger = Authority(directory / "stranger", "Stranger")
-        self.server, self.client = self.authority.issue("server"), self.authority.issue("client")
+        self.ca = CA(directory / "ca")
+        self.stranger = CA(directory / "stranger", "Stranger")
+        self.server, self.client = self.ca.issue("server"), self.ca.issue("client")
         self.ports = {name: free_port() for name in LISTENERS}
         addresses = ",".join(f"{name}://127.0.0.1:{port}" for name, port in self.ports.items())
         protocols = ",".join(f"{name}:SSL" for name in LISTENERS)
         broker = new_broker()
-        other, expired = (
-            self.authority.issue("other", "DNS:other.example"),
-            self.authority.issue("expired", expired=True),
-        )
+        other, expired = (self.ca.issue("other", "DNS:other.example"), self.ca.issue("expired", expired=True))
         #: Certificates of clients that MUTUAL must refuse.
         self.refused = {"missing": None, "stranger": self.stranger.issue("client"), "expired": expired}
         own = lambda name, properties: {f"listener.name.{name}.{key}": value for key, value in properties.items()}
@@ -45,7 +42,7 @@ class Secure:
             "advertised.listeners": f"{broker.properties['advertised.listeners']},{addresses}",
             "listener.security.protocol.map": f"{broker.properties['listener.security.protocol.map']},{protocols}",
             **key_store(self.server),
-            **trust_store(self.authority),
+            **trust_store(self.ca),
             "listener.name.mutual.ssl.client.auth": "required",
             "listener.name.old.ssl.enabled.protocols": "TLSv1.2",
             **own("otherhost", key_store(other)),
@@ -54,7 +51,7 @@ class Secure:
                 "twokeys",
                 {
                     "ssl.keystore.type": "PKCS12",
-                    "ssl.keystore.location": str(self.authority.two_keys("secret")),
+                    "ssl.keystore.location": str(self.ca.two_keys("secret")),
                     "ssl.keystore.password": "secret",
                 },
             ),
@@ -68,11 +65,7 @@ class Secure:
     def java(self, directory, certificate=None):
         """Returns a file with the properties of a Java client."""
         file = directory / "client.properties"
-        pairs = {
-            "security.protocol": "SSL",
-            **trust_store(self.authority),
-            **(key_store(certificate) if certificate else {}),
-        }
+        pairs = {"security.protocol": "SSL", **trust_store(self.ca), **(key_store(certificate) if certificate else {})}
         file.write_text("".join(f"{key}={value}\n" for key, value in pairs.items()))
         return str(file)
 
@@ -96,7 +89,7 @@ def topic(secure, unique) -> str:
 @pytest.mark.parametrize("listener", ["SSL", "MUTUAL", "OLD"])
 def test_librdkafka(secure, unique, listener):
     name, sizes = topic(secure, unique), [1, 16_000, 17_000, 100_000, 900_000]
-    config = {"bootstrap.servers": secure.at(listener), **QUICK, **librdkafka(secure.authority, secure.client)}
+    config = {"bootstrap.servers": secure.at(listener), **QUICK, **librdkafka(secure.ca, secure.client)}
     client, reports = Producer(config | {"message.max.bytes": 1_000_000}), Deliveries()
     for size in sizes * 5:
         client.produce(name, bytes([size % 251]) * size, on_delivery=reports)
@@ -104,7 +97,7 @@ def test_librdkafka(secure, unique, listener):
     reader = consumer(
         secure.at(listener),
         unique("group"),
-        **{k.replace(".", "_"): v for k, v in librdkafka(secure.authority, secure.client).items()},
+        **{k.replace(".", "_"): v for k, v in librdkafka(secure.ca, secure.client).items()},
     )
     reader.subscribe([name])
     seen = []
@@ -129,7 +122,7 @@ def test_kafka_python(secure, unique, listener):
     config = {
         "bootstrap_servers": secure.at(listener),
         "security_protocol": "SSL",
-        "ssl_cafile": str(secure.authority.certificate),
+        "ssl_cafile": str(secure.ca.certificate),
         "ssl_certfile": str(secure.client.certificate),
         "ssl_keyfile": str(secure.client.key),
     }
@@ -146,7 +139,7 @@ def test_kafka_python(secure, unique, listener):
 
 @pytest.mark.parametrize("listener", ["SSL", "MUTUAL"])
 def test_kafkajs(secure, unique, listener):
-    login = Login(authority=secure.authority, certificate=secure.client)
+    login = Login(ca=secure.ca, certificate=secure.client)
     Kafkajs(secure.at(listener), login).exchange(topic(secure, unique))
 
 
@@ -154,7 +147,7 @@ def test_kafkajs(secure, unique, listener):
 @pytest.mark.parametrize("kind", [Librdkafka, Java, KafkaPython, Kafkajs])
 def test_refuses_client_certificate(secure, tools, kind, case):
     """A client gets an alert or only a closed connection, so the reason comes from the broker's log."""
-    login = Login(authority=secure.authority, certificate=secure.refused[case])
+    login = Login(ca=secure.ca, certificate=secure.refused[case])
     failures = lambda: secure.broker.log.count("(SSL handshake failed)")
     before = failures()
     assert kind(secure.at("MUTUAL"), login, tools).refusal()
@@ -162,19 +155,19 @@ def test_refuses_client_certificate(secure, tools, kind, case):
 
 
 @pytest.mark.parametrize(
-    "listener, authority, reason",
+    "listener, ca, reason",
     [
         ("SSL", "stranger", "certificate verify failed"),
-        ("OTHERHOST", "authority", "certificate verify failed"),
-        ("EXPIRED", "authority", "certificate verify failed"),
+        ("OTHERHOST", "ca", "certificate verify failed"),
+        ("EXPIRED", "ca", "certificate verify failed"),
     ],
 )
-def test_client_refuses_broker(secure, listener, authority, reason):
-    assert reason in Librdkafka(secure.at(listener), Login(authority=getattr(secure, authority))).refusal()
+def test_client_refuses_broker(secure, listener, ca, reason):
+    assert reason in Librdkafka(secure.at(listener), Login(ca=getattr(secure, ca))).refusal()
 
 
 def test_speaks_only_enabled_protocols(secure):
-    newest = librdkafka(secure.authority) | {"ssl.cipher.suites": "ECDHE-ECDSA-AES128-GCM-SHA256"}
+    newest = librdkafka(secure.ca) | {"ssl.cipher.suites": "ECDHE-ECDSA-AES128-GCM-SHA256"}
     AdminClient({"bootstrap.servers": secure.at("OLD"), **newest}).list_topics(timeout=settings.PATIENCE)
     asked = ["openssl", "s_client", "-connect", secure.at("OLD"), "-tls1_3"]
     assert subprocess.run(asked, stdin=subprocess.DEVNULL, capture_output=True).returncode != 0
@@ -239,7 +232,7 @@ def test_changes_certificate_without_restart(secure, tools, tmp_path):
     before = serial()
     refused = alter(["--add-config", f"listener.name.ssl.ssl.keystore.location={tmp_path}/missing"])
     assert refused.status == 1 and f"SSL keystore {tmp_path}/missing" in refused.out + refused.err
-    new = Authority(tmp_path / "new").issue("server")
+    new = CA(tmp_path / "new").issue("server")
     alter(
         ["--add-config", f"listener.name.ssl.ssl.keystore.location={new.store},listener.name.ssl.ssl.keystore.type=PEM"]
     ).ok()
@@ -251,8 +244,8 @@ def test_changes_certificate_without_restart(secure, tools, tmp_path):
 @pytest.mark.only("ottla", reason="Kafka reads dynamic values at the start only if a metadata snapshot has them")
 def test_starts_with_dynamic_certificate_alone(new_broker, tools, tmp_path):
     """The file that server.properties names may be gone, and a new listener with TLS is open again."""
-    authority, ports = Authority(tmp_path / "ca"), [free_port(), free_port()]
-    old, new = authority.issue("server"), Authority(tmp_path / "new").issue("server")
+    ca, ports = CA(tmp_path / "ca"), [free_port(), free_port()]
+    old, new = ca.issue("server"), CA(tmp_path / "new").issue("server")
     broker = new_broker()
     listeners = f"{broker.properties['listeners']},SSL://127.0.0.1:{ports[0]}"
     broker.properties |= {

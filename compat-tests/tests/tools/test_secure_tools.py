@@ -8,7 +8,7 @@ from harness import settings
 from harness.checks.commands import start
 from harness.clients import rdkafka
 from harness.nodes import sasl
-from harness.nodes.certificates import Authority, key_store, trust_store
+from harness.nodes.certificates import CA, key_store, trust_store
 
 pytestmark = pytest.mark.xdist_group("tools")
 
@@ -19,18 +19,18 @@ MECHANISM = "SCRAM-SHA-512"
 def secured(tmp_path_factory):
     """A broker with TLS and SCRAM. Clients need a certificate, too."""
     directory = tmp_path_factory.mktemp("secure-tools")
-    authority = Authority(directory / "ca")
+    ca = CA(directory / "ca")
     broker = sasl.SaslBroker(
         directory / "broker",
         {
             "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL:SASL_SSL",
             "listener.name.sasl.ssl.client.auth": "required",
-            **key_store(authority.issue("server")),
-            **trust_store(authority),
+            **key_store(ca.issue("server")),
+            **trust_store(ca),
         },
     ).start()
     sasl.add_scram(rdkafka.admin(broker.bootstrap), broker.user, broker.password)
-    broker.authority, broker.client = authority, authority.issue("client")
+    broker.ca, broker.client = ca, ca.issue("client")
     yield broker
     broker.kill()
 
@@ -42,10 +42,11 @@ def run(
     name: str = "kafka-topics",
     arguments: tuple[str, ...] = ("--list",),
     stdin: str = "",
+    has_trust_store: bool = True,
 ) -> tuple[int, str]:
     """Runs a tool with the right settings and these changes. Returns its exit status and everything that it printed."""
     config = tmp_path / "client.properties"
-    stores = key_store(broker.client) | trust_store(broker.authority)
+    stores = key_store(broker.client) | (trust_store(broker.ca) if has_trust_store else {})
     login = sasl.java(MECHANISM, broker.user, broker.password).replace("SASL_PLAINTEXT", "SASL_SSL")
     config.write_text(
         "".join([login, *(f"{key}={value}\n" for key, value in stores.items()), *(f"{line}\n" for line in changes)])
@@ -84,6 +85,16 @@ def test_tools_name_the_reason_of_a_refused_login(secured, tmp_path):
 
 
 def test_tools_check_the_certificate_of_the_broker(secured, tmp_path):
-    stranger = Authority(tmp_path / "stranger", "Stranger")
+    stranger = CA(tmp_path / "stranger", "Stranger")
     status, out = run(secured, tmp_path, f"ssl.truststore.location={stranger.certificate}")
     assert status == 1 and "SslAuthenticationException: SSL handshake failed" in out
+
+
+@pytest.mark.long
+def test_tools_trust_javas_store_when_no_other_is_set(secured, tmp_path, monkeypatch):
+    store = tmp_path / "trust.p12"
+    keytool = ["keytool", "-importcert", "-noprompt", "-storepass", "secret", "-keystore", store]
+    subprocess.run([*keytool, "-file", secured.ca.certificate], check=True, capture_output=True)
+    monkeypatch.setenv("KAFKA_OPTS", f"-Djavax.net.ssl.trustStore={store} -Djavax.net.ssl.trustStorePassword=secret")
+    status, out = run(secured, tmp_path, has_trust_store=False)
+    assert status == 0, out

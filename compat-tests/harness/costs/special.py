@@ -1,0 +1,56 @@
+"""Expensive requests that no schema reveals, because their cost depends on a special value."""
+
+from collections.abc import Iterator
+
+from harness.costs.bombs import CODECS, MIB, header_bomb, most_zeros, value_bomb
+from harness.costs.values import RECOMPRESSED, Known
+from harness.wire import requests
+from harness.wire.connection import Request
+from harness.wire.schema import message
+
+#: The most zeros and headers of a request, so that a run stays short. More of them only take more CPU time.
+_ZEROS, _HEADERS = 80 * MIB, 2_000_000
+#: Bytes for each partition of a request with many bombs.
+_SMALL_BOMB = 400
+#: The number of subscriptions with a costly pattern.
+_SUBSCRIPTIONS = 10
+
+
+def special(api: str, known: Known, size: int) -> Iterator[tuple[str, Request]]:
+    """Yields requests of at most `size` bytes, each with its description."""
+    if api == "Produce":
+        yield from _bombs(known, size)
+    if api == "Fetch":
+        yield "of the metadata log, usual", requests.fetch(12, "__cluster_metadata", limit=8 * MIB)
+    if api == "ListOffsets":
+        yield "the highest timestamp of a partition", requests.list_offsets(7, known.topics[0], -3)
+    if api == "AlterConfigs":
+        match = {"Name": "match", "Value": r"client_id=(?i)\p{Any}\p{Any}"}
+        names = [f"costly{number}" for number in range(_SUBSCRIPTIONS)]
+        resources = [{"ResourceType": 16, "ResourceName": name, "Configs": [match]} for name in names]
+        yield f"{len(names)} subscriptions with costly patterns", Request(api, 2, {"Resources": resources})
+
+
+def _bombs(known: Known, size: int) -> Iterator[tuple[str, Request]]:
+    topic, room = known.topics[0], size - 50
+    one = lambda batch, topic=topic: requests.produce(8, topic, batch, Acks=1)
+    count = min(known.partitions, room // _SMALL_BOMB)
+    for codec in CODECS:
+        # The broker holds a frame with a large window in memory, up to 64 MiB.
+        zeros = min(most_zeros(codec, room), _ZEROS if CODECS[codec].joins else 63 * MIB)
+        yield f"a value of {zeros // 1000} kB in {codec}", one(value_bomb(codec, zeros))
+        headers = min(most_zeros(codec, room // 2) // 2, _HEADERS)
+        yield f"{headers} headers in {codec}", one(header_bomb(codec, headers, room // 2 - 100))
+        zeros = min(most_zeros(codec, room // count - 8), _ZEROS // count, MIB)
+        partitions = [{"Index": index, "Records": value_bomb(codec, zeros)} for index in range(count)]
+        body = {"Acks": 1, "TopicData": [{"Name": topic, "PartitionData": partitions}]}
+        yield f"{count} partitions with {zeros // 1000} kB in {codec}", Request("Produce", 8, body)
+    zeros = min(most_zeros("zstd", room), 15 * MIB)
+    yield f"{zeros // 1000} kB in zstd for a topic with gzip", one(value_bomb("zstd", zeros), RECOMPRESSED)
+
+
+def envelope(request: Request, user: str) -> Request:
+    """Returns the request as a broker forwards it for a user."""
+    principal = b"\0\0" + message("DefaultPrincipalData").encode(0, {"Type": "User", "Name": user})
+    body = {"RequestData": request.frame()[4:], "RequestPrincipal": principal, "ClientHostAddress": b"\x7f\0\0\1"}
+    return Request("Envelope", 0, body)
