@@ -158,3 +158,10 @@ proptest! {
         let _ = decompress(codec, &compressed, 1 << 20);
     }
 }
+
+#[test]
+fn writes_a_small_window_when_the_zstd_level_is_high() {
+    let frame = compress(Codec::Zstd, Some(22), &text(1000));
+    // RFC 8878: this frame has a window field, whose upper five bits are the exponent above 1 KiB.
+    assert_eq!((frame[4] & 0x20, frame[5]), (0, 13 << 3));
+}

@@ -17,6 +17,8 @@ const KEEP: usize = 4 << 20;
 /// piece.
 const WINDOW_MAX: u64 = 1 << WINDOW_LOG_MAX;
 const WINDOW_LOG_MAX: u32 = 23;
+/// Highest level that needs no larger window.
+const SMALL_WINDOW_LEVEL: i32 = 19;
 /// Maximum decompressed size of a frame with a larger window, in bytes. Larger frames are refused.
 const PIECE_MAX: usize = 48 << 20;
 const FRAME_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
@@ -152,6 +154,10 @@ impl Encoder {
         let _ = context.reset(ResetDirective::SessionAndParameters);
         let _ = context
             .set_parameter(CParameter::CompressionLevel(level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL)));
+        if level.is_some_and(|level| level > SMALL_WINDOW_LEVEL) {
+            // With a larger window, our own decoder could refuse the frame.
+            let _ = context.set_parameter(CParameter::WindowLog(WINDOW_LOG_MAX));
+        }
         Self { out, context }
     }
 
