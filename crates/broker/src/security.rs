@@ -223,7 +223,7 @@ impl Secure {
         if fallback == settings(layers) {
             return Err(refused);
         }
-        let secure = Self::with(wanted, fallback)?;
+        let Ok(secure) = Self::with(wanted, fallback) else { return Err(refused) };
         error!(
             "The dynamic TLS settings are unusable, so the key store of the configuration file is in use: {refused}"
         );

@@ -248,14 +248,16 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
         Ok(())
     }
 
-    /// Waits until a call may begin, and sends earlier responses meanwhile. A long request is dropped if its
-    /// client has left. Others still run, because a client with `acks=0` may have left on purpose.
+    /// Waits until a call may begin, and sends earlier responses meanwhile. A long request is dropped if it
+    /// is the last one of a client that has left. Others still run, because a client with `acks=0` may have
+    /// left on purpose.
     async fn turn(&mut self, work: Work) -> Result<Turn, End> {
         let transport = self.transport;
+        let is_last = self.arrived.is_empty() && self.reader.is_empty();
         let left = || async {
             loop {
                 sleep(LEFT_CHECK_INTERVAL).await;
-                if transport.has_left() {
+                if transport.has_left() && transport.unread() == 0 {
                     return End::Peer;
                 }
             }
@@ -266,7 +268,7 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
                 biased;
                 turn = self.shared.turn(work) => return Ok(turn),
                 Some(answer) = self.answers.next() => answer,
-                end = left(), if work == Work::Long => return Err(end),
+                end = left(), if work == Work::Long && is_last => return Err(end),
             };
             send_ready(self.shared, transport, &mut self.answers, answer).await?;
             self.awaited = Instant::now();

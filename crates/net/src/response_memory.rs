@@ -27,9 +27,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The kinds of responses. Each has its own budget.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
-    /// Responses without records.
+    /// Responses to other requests than Fetch.
     Encoded,
-    /// Responses with records. Many consumers may share the same records, so these delay no request.
+    /// Responses to Fetch. Many consumers may share the same records, so these delay no request.
     Records,
 }
 
@@ -65,7 +65,7 @@ impl ResponseMemory {
     pub(crate) fn count(self: &Arc<Self>, frame: &Frame) -> Option<Counted> {
         let in_memory = frame.0.iter().filter(|part| matches!(part, Part::Bytes(_)));
         let bytes = Some(in_memory.map(Part::len).sum()).filter(|bytes| *bytes >= COUNTED_MIN)?;
-        // Only records are parts of their own.
+        // Only the responses to Fetch have several parts.
         let kind = if frame.0.len() > 1 { Kind::Records } else { Kind::Encoded };
         self.used[kind as usize].fetch_add(bytes, Ordering::SeqCst);
         self.counts.bytes.add(bytes as i64);

@@ -338,6 +338,10 @@ fn recompresses(records: &[u8], rules: &ProduceRules<'_>) -> bool {
 /// Validates a batch. If the batch decompresses to more than usual, validates it in [`LONG_CHECKS`], so
 /// that other tasks can run.
 fn check(records: &Bytes, rules: ProduceRules<'_>) -> Result<Validated, Refusal> {
+    if rules.origin == validate::Origin::Coordinator {
+        // A coordinator holds its lock, so it must not wait for the batches of clients.
+        return check_produce(records, &rules);
+    }
     let expected = (records.len() as u64).saturating_mul(USUAL_RATIO).saturating_add(4096);
     if expected >= rules.max_uncompressed_bytes
         || (expected > LONG_COMPRESSION && recompresses(records, &rules))

@@ -54,10 +54,10 @@ impl Handler for ListOffsets {
     type Response = ListOffsetsResponse;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=11;
 
-    /// A search by time is long, because it may read much from the disk.
+    /// A search by time is long, because it may read much from the disk. A large request may have one.
     fn work(&self, request: RawRequest<'_>) -> Work {
         let Some((request, version)) = request.decode_if_small::<ListOffsetsRequest>() else {
-            return Work::Large;
+            return Work::Long;
         };
         let searches = |partition: &ListOffsetsPartition| {
             matches!(

@@ -365,6 +365,10 @@ impl Gather {
             split = at;
             frame.0.extend(records);
         }
+        if frame.0.is_empty() {
+            // With two parts, the response counts as records. Other responses then cannot displace it.
+            frame.0.push(Part::Bytes(rest.split_to(4)));
+        }
         frame.0.push(Part::Bytes(rest));
         Ok(frame)
     }
