@@ -276,6 +276,10 @@ impl Sample<'_> {
             // or empty.
             let outer = std::mem::take(&mut self.out);
             self.field(field, if fill == Fill::Some { Fill::All } else { fill });
+            if matches!(field.kind, Kind::Struct(_)) && field.may_be_null(self.version) {
+                // In a tagged field, the presence is a varint. There 0 is null.
+                self.out[0] = 1;
+            }
             let value = std::mem::replace(&mut self.out, outer);
             self.uvarint(u32::from(field.tag));
             self.uvarint(value.len() as u32);

@@ -184,7 +184,13 @@ impl Reader {
     }
 
     fn field(self, field: &Field, buf: &mut Bytes) -> anyhow::Result<Json> {
-        self.value(field.kind, field.label.meaning, field.may_be_null(self.version), buf)
+        let nullable = field.may_be_null(self.version);
+        match field.kind {
+            Kind::Struct(shape) if nullable && field.is_tagged(self.version) => {
+                if wire::get_tagged_presence(buf)? { self.structure(shape, buf) } else { Ok(Json::Null) }
+            }
+            kind => self.value(kind, field.label.meaning, nullable, buf),
+        }
     }
 
     fn value(

@@ -155,6 +155,11 @@ pub(crate) fn get_presence<B: ByteBuf>(buf: &mut B, allowed: bool) -> Result<boo
     Ok(present)
 }
 
+/// Reads the presence of a nullable structure in a tagged field. There it is a varint, and 0 is null.
+pub(crate) fn get_tagged_presence<B: ByteBuf>(buf: &mut B) -> Result<bool> {
+    Ok(get_uvarint(buf)? != 0)
+}
+
 /// Reads the number of tags in a section.
 pub(crate) fn get_tag_count<B: ByteBuf>(buf: &mut B) -> Result<u32> {
     let count = get_uvarint(buf)?;

@@ -147,6 +147,11 @@ pub(crate) fn put_presence<S: Sink>(out: &mut S, present: bool, nullable: bool) 
     Ok(())
 }
 
+/// Writes the presence of a nullable structure in a tagged field. There it is a varint, and 0 is null.
+pub(crate) fn put_tagged_presence<S: Sink>(out: &mut S, present: bool) {
+    out.uvarint(u32::from(present));
+}
+
 /// The known tags of a structure. They are collected first, because their count comes before them.
 #[derive(Default)]
 pub(crate) struct Tags {

@@ -112,7 +112,7 @@ wire::structure! {
         /// The classic member metadata which includes the supported protocols of the consumer if it uses the classic protocol. The metadata is null if the consumer uses the consumer protocol.
         ///
         /// May be null. Tag 0.
-        classic_member_metadata / with_classic_member_metadata: Option<ClassicMemberMetadata> = None;
+        classic_member_metadata / with_classic_member_metadata: Option<ClassicMemberMetadata> = Some(Default::default());
     }
 }
 
@@ -134,9 +134,13 @@ impl Wire for ConsumerGroupMemberMetadataValue {
         wire::put_string(out, self.server_assignor.as_deref(), true, true)?;
 
         let mut tags = wire::Tags::default();
-        if self.classic_member_metadata.is_some() {
+        if self
+            .classic_member_metadata
+            .as_ref()
+            .is_none_or(|value| *value != ClassicMemberMetadata::default())
+        {
             let value = tags.open();
-            wire::put_presence(value, self.classic_member_metadata.is_some(), true)?;
+            wire::put_tagged_presence(value, self.classic_member_metadata.is_some());
             if let Some(value_) = &self.classic_member_metadata {
                 value_.write(value, version)?;
             }
@@ -157,14 +161,14 @@ impl Wire for ConsumerGroupMemberMetadataValue {
         let subscribed_topic_regex = wire::get_nullable_string(buf, true, true)?;
         let rebalance_timeout_ms = wire::get_i32(buf)?;
         let server_assignor = wire::get_nullable_string(buf, true, true)?;
-        let mut classic_member_metadata: Option<ClassicMemberMetadata> = None;
+        let mut classic_member_metadata: Option<ClassicMemberMetadata> = Some(Default::default());
         let mut unknown_tagged_fields = BTreeMap::new();
 
         for _ in 0..wire::get_tag_count(buf)? {
             let (tag, size) = wire::get_tag(buf)?;
             match tag {
                 0 => {
-                    classic_member_metadata = if wire::get_presence(buf, true)? {
+                    classic_member_metadata = if wire::get_tagged_presence(buf)? {
                         Some(ClassicMemberMetadata::read(buf, version)?)
                     } else {
                         None

@@ -112,6 +112,9 @@ fn get(scope: &Scope<'_>, field: &Field) -> Result<String> {
                 format!("wire::get_array(buf, {flexible}, {item})?")
             }
         }
+        Type::Struct(name) if null && field.tag.is_some() => format!(
+            "if wire::get_tagged_presence(buf)? {{ Some({name}::read(buf, version)?) }} else {{ None }}"
+        ),
         Type::Struct(name) if null => format!(
             "if wire::get_presence(buf, {nullable})? {{ Some({name}::read(buf, version)?) }} else {{ None }}"
         ),

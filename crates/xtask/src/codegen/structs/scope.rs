@@ -89,6 +89,9 @@ impl Scope<'_> {
     /// Returns the default value of a field.
     pub(super) fn default(&self, field: &Field) -> Result<String> {
         let value = match (&field.default, field.nullable.is_empty()) {
+            // Kafka's generator ignores a null without quotes. A structure then defaults to an empty one, and
+            // null must be written. For arrays, Kafka treats null and empty alike.
+            (Some(Value::Null), _) if matches!(field.ty, Type::Struct(_)) => None,
             (Some(Value::Null), _) => return Ok("None".to_owned()),
             (Some(Value::String(text)), false) if text == "null" => return Ok("None".to_owned()),
             (Some(value), _) => {

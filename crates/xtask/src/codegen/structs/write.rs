@@ -82,6 +82,10 @@ fn put(scope: &Scope<'_>, field: &Field, sink: &str, value: &str) -> Result<Stri
             let nullable = if null { nullable } else { "false".to_owned() };
             format!("wire::put_array({sink}, {slice}, {flexible}, {nullable}, |out, item| {{ {item} }})?;")
         }
+        Type::Struct(_) if null && field.tag.is_some() => format!(
+            "wire::put_tagged_presence({sink}, {value}.is_some());\n\
+             if let Some(value_) = &{value} {{ value_.write({sink}, version)?; }}"
+        ),
         Type::Struct(_) if null => format!(
             "wire::put_presence({sink}, {value}.is_some(), {nullable})?;\n\
              if let Some(value_) = &{value} {{ value_.write({sink}, version)?; }}"
