@@ -1,37 +1,24 @@
 //! Requests to the active controller, and its address.
 
+mod active;
+mod catch_up;
+mod channel;
+mod own;
+mod search;
+
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use ottla_config::BrokerConfig;
 use ottla_controller::Controller;
 use ottla_metadata::{Endpoint, Image, ImageCell};
-use ottla_protocol::messages::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
-    ControllerRegistrationRequest, ControllerRegistrationResponse,
-};
 use ottla_raft::Handle;
 pub use ottla_raft::observer::ControllerAddress;
-use ottla_types::{ErrorCode, NodeId};
+use ottla_types::NodeId;
 use tokio::sync::watch;
 
-/// Answer of the active controller. The error means that no active controller answered.
-pub type Answer<'a, R> = BoxFuture<'a, Result<R, ErrorCode>>;
-
-/// Sends requests of this node to the active controller, on this node or another one.
-pub trait ActiveController: Send + Sync + 'static {
-    /// Registers this broker.
-    fn register_broker(&self, request: BrokerRegistrationRequest) -> Answer<'_, BrokerRegistrationResponse>;
-
-    /// Sends a heartbeat of this broker.
-    fn heartbeat(&self, request: BrokerHeartbeatRequest) -> Answer<'_, BrokerHeartbeatResponse>;
-
-    /// Registers this controller.
-    fn register_controller(
-        &self,
-        request: ControllerRegistrationRequest,
-    ) -> Answer<'_, ControllerRegistrationResponse>;
-}
+pub use active::{ActiveController, ControllerAccess, KRaftVersion, Question};
+pub use channel::Channel;
+pub use own::{OwnRequest, has_not_controller, is_not_controller};
 
 /// Watches the address of the active controller. `None` if this node is the active controller, or if the
 /// address is unknown.

@@ -23,7 +23,7 @@ pub async fn register(
     node_id: i32,
     incarnation: Uuid,
     endpoints: Vec<Endpoint>,
-    controller: Arc<dyn ActiveController>,
+    controller: ActiveController,
     image: Arc<ImageCell>,
 ) {
     let listeners = endpoints.iter().map(|at| {
@@ -49,7 +49,7 @@ pub async fn register(
     };
     let mut wait = RETRY.0;
     loop {
-        match controller.register_controller(request.clone()).await {
+        match controller.send(request.clone()).await {
             Ok(answer) if answer.error_code == 0 => {
                 let mut watch = image.watch();
                 if tokio::time::timeout(Duration::from_secs(5), watch.until(is_registered)).await.is_ok() {

@@ -7,7 +7,7 @@
 //! - [`endpoints`]: advertised addresses;
 //! - [`failed_dirs`]: decides when failed log dirs end the process;
 //! - [`feed`]: how a broker without the controller role follows the metadata;
-//! - [`quorum`]: messages between controllers;
+//! - [`quorum`]: this node's member of the metadata quorum, and messages between controllers;
 //! - [`presence`]: how the active controller notices lost brokers;
 //! - [`neighbours`]: how brokers notice lost brokers;
 //! - [`Losses`]: delays responses that would name a lost broker, until the controller elects new leaders.

@@ -2,4 +2,7 @@
 //! voter.
 
 pub mod auto_join;
+mod member;
 pub mod transport;
+
+pub use member::{Quorum, submit};

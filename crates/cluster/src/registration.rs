@@ -36,7 +36,7 @@ const SHUTDOWN: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub struct Links {
     /// Sends requests to the active controller.
-    pub controller: Arc<dyn ActiveController>,
+    pub controller: ActiveController,
     /// The metadata image that this node has applied.
     pub image: Arc<ImageCell>,
     /// This broker's replicas.
@@ -67,7 +67,7 @@ pub async fn register(
     let mut wait = RETRY.0;
     let mut logged = ErrorCode::NONE;
     loop {
-        let code = match links.controller.register_broker(request.clone()).await {
+        let code = match links.controller.send(request.clone()).await {
             Ok(answer) if answer.error_code == 0 => {
                 let epoch = answer.broker_epoch;
                 info!(
@@ -234,7 +234,7 @@ impl Registration {
             .with_log_dirs(replicas.online_dir_ids());
         let mut wait = RETRY.0;
         loop {
-            let code = match controller.register_broker(request.clone()).await {
+            let code = match controller.send(request.clone()).await {
                 Ok(answer) => ErrorCode(answer.error_code),
                 Err(code) => code,
             };
@@ -268,7 +268,7 @@ impl Registration {
         drop(image);
         // The field is sent even without reports, so that the controller knows that it can wait for them.
         request.unknown_tagged_fields.insert(REPORTS_TAG, encode_reports(&replicas.log_reports()));
-        match controller.heartbeat(request).await {
+        match controller.send(request).await {
             Ok(answer) => match ErrorCode(answer.error_code) {
                 ErrorCode::NONE => Ok(answer),
                 code @ (ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED) => bail!(

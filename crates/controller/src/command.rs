@@ -1,5 +1,6 @@
 //! Commands that the controller decides, and its answers.
 
+use ottla_machine::{Ask, Rules};
 use ottla_protocol::messages::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterClientQuotasRequest,
     AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest,
@@ -18,6 +19,8 @@ use ottla_protocol::messages::{
 };
 use ottla_security::{Principal, quotas::Requester};
 use ottla_types::{Millis, NodeId};
+
+use crate::Controller;
 
 /// A command. Each command that carries a request gets the [`Answer`] of the same name.
 #[derive(Clone, Debug, PartialEq)]
@@ -160,4 +163,98 @@ pub enum Answer {
     CreateToken(CreateDelegationTokenResponse),
     RenewToken(RenewDelegationTokenResponse),
     ExpireToken(ExpireDelegationTokenResponse),
+}
+
+impl Rules for Controller {
+    type Command = Command;
+    type Answer = Answer;
+}
+
+ottla_machine::asks! { Controller;
+    AllocateProducerIdsRequest => Answer::AllocateProducerIds(AllocateProducerIdsResponse),
+        |it| Command::AllocateProducerIds(it);
+    AlterClientQuotasRequest => Answer::AlterClientQuotas(AlterClientQuotasResponse),
+        |it| Command::AlterClientQuotas(it);
+    AlterConfigsRequest => Answer::AlterConfigs(AlterConfigsResponse), |it| Command::AlterConfigs(it);
+    AlterPartitionRequest => Answer::AlterPartition(AlterPartitionResponse), |it| Command::AlterPartition(it);
+    AlterPartitionReassignmentsRequest
+        => Answer::AlterPartitionReassignments(AlterPartitionReassignmentsResponse),
+        |it| Command::AlterPartitionReassignments(it);
+    AlterUserScramCredentialsRequest => Answer::AlterScramCredentials(AlterUserScramCredentialsResponse),
+        |it| Command::AlterScramCredentials(it);
+    AssignReplicasToDirsRequest => Answer::AssignReplicasToDirs(AssignReplicasToDirsResponse),
+        |it| Command::AssignReplicasToDirs(it);
+    BrokerHeartbeatRequest => Answer::BrokerHeartbeat(BrokerHeartbeatResponse),
+        |it| Command::BrokerHeartbeat(it);
+    BrokerRegistrationRequest => Answer::RegisterBroker(BrokerRegistrationResponse),
+        |it| Command::RegisterBroker(it);
+    ControllerRegistrationRequest => Answer::RegisterController(ControllerRegistrationResponse),
+        |it| Command::RegisterController(it);
+    CreateAclsRequest => Answer::CreateAcls(CreateAclsResponse), |it| Command::CreateAcls(it);
+    CreatePartitionsRequest => Answer::CreatePartitions(CreatePartitionsResponse),
+        |it| Command::CreatePartitions(it);
+    CreateTopicsRequest => Answer::CreateTopics(CreateTopicsResponse), |it| Command::CreateTopics(it);
+    DeleteAclsRequest => Answer::DeleteAcls(DeleteAclsResponse), |it| Command::DeleteAcls(it);
+    DeleteTopicsRequest => Answer::DeleteTopics(DeleteTopicsResponse), |it| Command::DeleteTopics(it);
+    ElectLeadersRequest => Answer::ElectLeaders(ElectLeadersResponse), |it| Command::ElectLeaders(it);
+    IncrementalAlterConfigsRequest => Answer::IncrementalAlterConfigs(IncrementalAlterConfigsResponse),
+        |it| Command::IncrementalAlterConfigs(it);
+    ListPartitionReassignmentsRequest
+        => Answer::ListPartitionReassignments(ListPartitionReassignmentsResponse),
+        |it| Command::ListPartitionReassignments(it);
+    UnregisterBrokerRequest => Answer::UnregisterBroker(UnregisterBrokerResponse),
+        |it| Command::UnregisterBroker(it);
+    UnregisterControllerRequest => Answer::UnregisterController(UnregisterControllerResponse),
+        |it| Command::UnregisterController(it);
+    ByClient<CreateDelegationTokenRequest> => Answer::CreateToken(CreateDelegationTokenResponse),
+        |it| Command::CreateToken(it.request, it.client);
+    ByClient<ExpireDelegationTokenRequest> => Answer::ExpireToken(ExpireDelegationTokenResponse),
+        |it| Command::ExpireToken(it.request, it.client);
+    ByClient<RenewDelegationTokenRequest> => Answer::RenewToken(RenewDelegationTokenResponse),
+        |it| Command::RenewToken(it.request, it.client);
+    FeatureUpdate => Answer::UpdateFeatures(UpdateFeaturesResponse),
+        |it| Command::UpdateFeatures(it.request, it.kraft_version);
+}
+
+/// A request whose result depends on its sender.
+#[derive(Debug)]
+pub struct ByClient<R> {
+    /// The request.
+    pub request: R,
+    /// The sender.
+    pub client: Principal,
+}
+
+/// The question for [`Command::UpdateFeatures`].
+#[derive(Debug)]
+pub struct FeatureUpdate {
+    /// The request.
+    pub request: UpdateFeaturesRequest,
+    /// The current level of `kraft.version`.
+    pub kraft_version: i16,
+}
+
+/// A question that a client's quota may limit. See [`Command::Metered`].
+#[derive(Debug)]
+pub struct Metered<Q> {
+    /// The question.
+    pub question: Q,
+    /// The client. `None` if no quota applies.
+    pub client: Option<Requester>,
+}
+
+impl<Q: Ask<Controller>> Ask<Controller> for Metered<Q> {
+    type Answer = Q::Answer;
+
+    fn command(self) -> Command {
+        let command = self.question.command();
+        match self.client {
+            Some(client) => Command::Metered(client, Box::new(command)),
+            None => command,
+        }
+    }
+
+    fn answer(answer: Answer) -> Option<Q::Answer> {
+        Q::answer(answer)
+    }
 }

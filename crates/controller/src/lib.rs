@@ -63,7 +63,7 @@ use uuid::Uuid;
 use partitions::ChangedPartitions;
 
 pub use brokers::{SoftState, check_features, registration_refusal};
-pub use command::{Answer, Command};
+pub use command::{Answer, ByClient, Command, FeatureUpdate, Metered};
 pub use configs::{apply_config_operation, check_config_operations, named_twice};
 pub use placement::{PlacementSpec, UsableBroker, place};
 pub use producer_ids::BLOCK_LEN as PRODUCER_ID_BLOCK_LEN;

@@ -83,11 +83,11 @@ pub const RELEASES: [Release; 27] = [
 pub const LATEST: Release = RELEASES[RELEASES.len() - 1];
 
 /// Features that a new cluster begins with: name, first level of `metadata.version`, and feature level. Ottla
-/// does not serve share and streams groups yet. Their features are missing here, because clients would use
-/// finalized features.
-const FEATURES: [(&str, i16, i16); 3] = [
+/// does not serve share groups yet. Their feature is missing here, because clients would use it.
+const FEATURES: [(&str, i16, i16); 4] = [
     (feature::ELIGIBLE_LEADER_REPLICAS_VERSION, 26, 1),
     (feature::GROUP_VERSION, 22, 1),
+    (feature::STREAMS_VERSION, 29, 1),
     (feature::TRANSACTION_VERSION, 24, 2),
 ];
 
@@ -151,7 +151,10 @@ mod tests {
         };
         assert_eq!(of("3.9"), "metadata.version=21");
         assert_eq!(of("4.0-IV1"), "metadata.version=23 group.version=1");
-        let full = "eligible.leader.replicas.version=1 group.version=1 transaction.version=2";
+        let full =
+            "eligible.leader.replicas.version=1 group.version=1 streams.version=1 transaction.version=2";
+        assert!(!of("4.2-IV0").contains("streams"));
+        assert_eq!(of("4.2"), format!("metadata.version=29 {full}"));
         assert_eq!(of("4.3"), format!("metadata.version=30 {full}"));
         assert_eq!(of("4.4"), format!("metadata.version=33 {full}"));
     }

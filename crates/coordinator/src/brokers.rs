@@ -15,6 +15,8 @@ use ottla_protocol::{
 };
 use ottla_types::NodeId;
 
+use crate::MarkerWriter;
+
 /// Maximum size in bytes of the buffers that are kept for later large responses.
 const KEPT_BUFFERS: usize = 1 << 20;
 
@@ -37,14 +39,10 @@ pub trait Brokers: Send + Sync + 'static {
     ) -> BoxFuture<'static, Option<AddPartitionsToTxnResponse>>;
 }
 
-/// Writes markers to partitions that this broker leads.
-pub type OwnMarkers =
-    dyn Fn(WriteTxnMarkersRequest) -> BoxFuture<'static, Option<WriteTxnMarkersResponse>> + Send + Sync;
-
-/// Sends requests to the inter-broker listeners of other brokers. Markers for this broker need no connection.
+/// Sends requests to the inter-broker listeners of brokers.
 pub struct ClusterBrokers {
-    node_id: NodeId,
-    own_markers: Box<OwnMarkers>,
+    /// This broker, whose markers need no connection.
+    own: Option<(NodeId, MarkerWriter)>,
     listener: Arc<str>,
     connections: Connections<NodeId>,
     /// Connections for markers only. Answers of a connection come in order, and a marker waits until the
@@ -53,13 +51,18 @@ pub struct ClusterBrokers {
 }
 
 impl ClusterBrokers {
-    /// The first request to a broker opens the connection. `node_id` is this broker, `listener` the name of
-    /// the inter-broker listener.
+    /// The first request to a broker opens the connection. `listener` names the inter-broker listener.
     #[must_use]
-    pub fn new(node_id: NodeId, own_markers: Box<OwnMarkers>, listener: &str, options: PeerOptions) -> Self {
+    pub fn new(listener: &str, options: PeerOptions) -> Self {
         let connections = Connections::new(options.clone(), KEPT_BUFFERS);
         let marker_connections = Connections::new(options, KEPT_BUFFERS);
-        Self { node_id, own_markers, listener: listener.into(), connections, marker_connections }
+        Self { own: None, listener: listener.into(), connections, marker_connections }
+    }
+
+    /// Writes the markers for this broker, `node_id`, without a connection.
+    #[must_use]
+    pub fn writing_here(self, node_id: NodeId, writer: MarkerWriter) -> Self {
+        Self { own: Some((node_id, writer)), ..self }
     }
 
     /// Sends a request in the highest common version from `versions`.
@@ -96,8 +99,10 @@ impl Brokers for ClusterBrokers {
         broker: NodeId,
         request: WriteTxnMarkersRequest,
     ) -> BoxFuture<'static, Option<WriteTxnMarkersResponse>> {
-        if broker == self.node_id {
-            return (self.own_markers)(request);
+        if let Some((node_id, writer)) = &self.own
+            && *node_id == broker
+        {
+            return writer.write(request).map(Some).boxed();
         }
         self.ask(&self.marker_connections, image, broker, 1..=2, request)
     }
@@ -132,12 +137,11 @@ mod tests {
         let mut image = Image::new();
         image.apply(&Fact::at_level(broker, i16::MAX));
 
-        let own_markers = Box::new(|_| futures::future::ready(None).boxed());
         // Longer than the test waits, so that no timeout opens the second connection.
         let patience = Duration::from_secs(600);
         let options =
             PeerOptions { request_timeout: patience, setup_timeout: patience, ..PeerOptions::default() };
-        let brokers = ClusterBrokers::new(1, own_markers, "B", options);
+        let brokers = ClusterBrokers::new("B", options);
         let markers = tokio::spawn(brokers.write_markers(&image, 2, WriteTxnMarkersRequest::default()));
         let joining = tokio::spawn(brokers.add_partitions(&image, 2, AddPartitionsToTxnRequest::default()));
         let mut accepted = Vec::new();

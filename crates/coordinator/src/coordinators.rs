@@ -9,7 +9,7 @@ use std::{
 };
 
 use ottla_groups::Groups;
-use ottla_machine::ShardState;
+use ottla_machine::{Ask, ShardState};
 use ottla_metadata::{Image, ImageCell};
 use ottla_metrics::RecentTimes;
 use ottla_replica::DiskState;
@@ -33,7 +33,7 @@ pub struct Coordinators<C: Kind = Groups> {
     initial_partitions: i32,
     pub(crate) world: Arc<World<C>>,
     shards: RwLock<Shards<C>>,
-    /// Held while an image is applied: images are applied one after the other.
+    /// Held while an image or a change of the parts is applied, so that all shards see one order.
     applying: Mutex<()>,
     closed: AtomicBool,
 }
@@ -90,23 +90,23 @@ impl<C: Kind> Coordinators<C> {
         coordinators
     }
 
-    /// Submits a command to the shard of its key: the group id or transactional id. Commands take effect in
+    /// Submits a question to the shard of its key: the group id or transactional id. Questions take effect in
     /// the order of the calls.
     #[must_use]
-    pub fn submit(&self, key: &str, command: C::Command) -> Pending<C::Answer> {
+    pub fn submit<Q: Ask<C>>(&self, key: &str, question: Q) -> Pending<Q::Answer> {
         let shard = {
             let shards = self.shards.read();
             shards.led.get(&partition_for_key(key, shards.partitions)).cloned()
         };
         let Some(shard) = shard else { return Pending::Now(Err(ErrorCode::NOT_COORDINATOR)) };
-        shard.submit(command)
+        shard.submit(question)
     }
 
-    /// Submits a command to the shard of a partition.
+    /// Submits a question to the shard of a partition.
     #[must_use]
-    pub fn submit_to(&self, partition: i32, command: C::Command) -> Pending<C::Answer> {
+    pub fn submit_to<Q: Ask<C>>(&self, partition: i32, question: Q) -> Pending<Q::Answer> {
         let shard = self.shards.read().led.get(&partition).cloned();
-        shard.map_or(Pending::Now(Err(ErrorCode::NOT_COORDINATOR)), |shard| shard.submit(command))
+        shard.map_or(Pending::Now(Err(ErrorCode::NOT_COORDINATOR)), |shard| shard.submit(question))
     }
 
     /// Returns the partition of the topic that a key belongs to.
@@ -147,12 +147,12 @@ impl<C: Kind> Coordinators<C> {
         &self.world.counts
     }
 
-    /// Submits a command to the shards of all partitions.
-    pub(crate) fn submit_to_all(&self, command: &C::Command) -> Vec<Pending<C::Answer>> {
+    /// Submits a question to the shards of all partitions.
+    pub(crate) fn submit_to_all<Q: Ask<C> + Clone>(&self, question: &Q) -> Vec<Pending<Q::Answer>> {
         let shards = self.shards.read().all();
         let submit = |shard: &Arc<Driver<C>>| match shard.is_stuck(DiskState::Stalls) {
             true => Pending::Now(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
-            false => shard.submit(command.clone()),
+            false => shard.submit(question.clone()),
         };
         shards.iter().map(submit).collect()
     }
@@ -164,9 +164,22 @@ impl<C: Kind> Coordinators<C> {
         let _applying = self.applying.lock();
         let before = self.world.image.get();
         self.world.image.publish(image.clone());
+        self.update_shards(image, C::on_change(&before, image));
+    }
+
+    /// Changes the shared parts. All shards get the command that `change` returns, also those that load.
+    pub(crate) fn change_parts(&self, change: impl FnOnce(&C::Parts) -> Option<C::Command>) {
+        let _applying = self.applying.lock();
+        if let Some(command) = change(&self.world.parts) {
+            self.update_shards(&self.world.image.get(), Some(command));
+        }
+    }
+
+    /// Opens and drops shards as the image says. Then passes the command to all shards.
+    fn update_shards(&self, image: &Arc<Image>, command: Option<C::Command>) {
         self.drop_hung_shards();
         self.follow_leadership(image);
-        if let Some(command) = C::on_change(&before, image) {
+        if let Some(command) = command {
             let shards = self.shards.read().all();
             shards.iter().for_each(|shard| shard.notify(command.clone()));
         }

@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
-use ottla_groups::Answer;
-use ottla_machine::{Ctx, DecisionOf, Shard, Token};
+use futures::{FutureExt, TryFutureExt, future::BoxFuture};
+use ottla_machine::{Ask, Ctx, DecisionOf, Shard, Token};
 use ottla_metadata::ImageCell;
 use ottla_metrics::RecentTimes;
 use ottla_net::blocking;
@@ -24,15 +24,14 @@ use crate::{Durable, Kind, TopicLog, timer::Alarm};
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// An answer, or the error code if this broker cannot give one.
-pub type Outcome<A = Answer> = Result<A, ErrorCode>;
+pub type Outcome<A> = Result<A, ErrorCode>;
 
-/// The outcome of a submitted command.
-#[derive(Debug)]
-pub enum Pending<A = Answer> {
+/// The outcome of a submitted question.
+pub enum Pending<A> {
     /// The outcome is known.
     Now(Outcome<A>),
-    /// The outcome follows. If the sender is dropped, this broker is no longer the coordinator.
-    Later(oneshot::Receiver<Outcome<A>>),
+    /// The outcome follows.
+    Later(BoxFuture<'static, Outcome<A>>),
 }
 
 impl<A> Pending<A> {
@@ -40,7 +39,7 @@ impl<A> Pending<A> {
     pub async fn outcome(self) -> Outcome<A> {
         match self {
             Self::Now(outcome) => outcome,
-            Self::Later(receiver) => receiver.await.unwrap_or(Err(ErrorCode::NOT_COORDINATOR)),
+            Self::Later(outcome) => outcome.await,
         }
     }
 }
@@ -142,20 +141,34 @@ impl<C: Kind> Driver<C> {
         }
     }
 
-    /// Decides on a command. Commands take effect in the order of the calls.
-    pub(crate) fn submit(self: &Arc<Self>, command: C::Command) -> Pending<C::Answer> {
+    /// Decides on a question. Questions take effect in the order of the calls.
+    pub(crate) fn submit<Q: Ask<C>>(self: &Arc<Self>, question: Q) -> Pending<Q::Answer> {
+        let typed = |answer: C::Answer| Q::answer(answer).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR);
         let Some(mut state) = self.lock_unless(DiskState::Hangs) else {
             return Pending::Now(Err(ErrorCode::NOT_COORDINATOR));
         };
         let state = &mut *state;
         let token = state.new_token();
-        match self.world.with_ctx(|ctx| state.shard.decide(ctx, token, command)) {
-            Ok(decision) => match self.carry_out(state, decision, Some(token)) {
-                Some(answer) => Pending::Now(Ok(answer)),
-                None => state.wait_for(token),
-            },
+        match self.decide(state, token, question.command()) {
+            Ok(Some(answer)) => Pending::Now(typed(answer)),
+            Ok(None) => {
+                // A dropped sender means that this broker is no longer the coordinator.
+                let answer = state.wait_for(token).unwrap_or_else(|_| Err(ErrorCode::NOT_COORDINATOR));
+                Pending::Later(answer.map(move |outcome| outcome.and_then(typed)).boxed())
+            }
             Err(error) => Pending::Now(Err(error)),
         }
+    }
+
+    /// Decides on a client's command. Returns the answer if it is due at once.
+    fn decide(
+        self: &Arc<Self>,
+        state: &mut State<C>,
+        token: Token,
+        command: C::Command,
+    ) -> Outcome<Option<C::Answer>> {
+        let decision = self.world.with_ctx(|ctx| state.shard.decide(ctx, token, command))?;
+        Ok(self.carry_out(state, decision, Some(token)))
     }
 
     /// Decides on an event that no client waits for.
@@ -276,14 +289,14 @@ impl<C: Kind> State<C> {
         Token(self.next_token)
     }
 
-    fn wait_for(&mut self, token: Token) -> Pending<C::Answer> {
+    fn wait_for(&mut self, token: Token) -> oneshot::Receiver<Outcome<C::Answer>> {
         let (sender, receiver) = oneshot::channel();
         // Removes the senders of clients that closed their connection.
         if self.waiting.len() >= 1024 && self.waiting.len().is_power_of_two() {
             self.waiting.retain(|_, sender| !sender.is_closed());
         }
         self.waiting.insert(token, sender);
-        Pending::Later(receiver)
+        receiver
     }
 
     /// Sends all answers that are due, and returns the one to `own`.

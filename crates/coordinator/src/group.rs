@@ -1,17 +1,41 @@
 //! Group coordinators, on `__consumer_offsets`.
 
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
-use ottla_groups::{Answer, Command, DeletedTopic, Groups, GroupsConfig, ListGroups, ListedGroup, Record};
-use ottla_metadata::{Image, TopicsDelta};
+use ottla_groups::{
+    Command, Groups, GroupsConfig, ListGroups, ListedGroup, MetadataChange, Record, Work, modern::Fact,
+};
+use ottla_metadata::Image;
 use ottla_metrics::Counter;
+use ottla_net::blocking::block_in_place;
 use ottla_types::{ErrorCode, OFFSETS_TOPIC};
+use parking_lot::Mutex;
+use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use crate::{Coordinators, Kind, driver::Driver};
 
+/// Maximum number of threads that run [`Work`], as in Kafka by default. Further work waits without a thread.
+const COMPUTATIONS: usize = 2;
+
+/// The parts that all group coordinators of this broker share.
+pub struct GroupParts {
+    /// The newest configuration. A shard starts with it.
+    config: Mutex<Arc<GroupsConfig>>,
+    /// One permit for each [`Work`] that may run.
+    pub(crate) computations: Semaphore,
+}
+
+impl GroupParts {
+    /// Returns the parts with the first configuration. [`Coordinators::reconfigure`] replaces it.
+    #[must_use]
+    pub fn new(config: GroupsConfig) -> Self {
+        Self { config: Mutex::new(Arc::new(config)), computations: Semaphore::new(COMPUTATIONS) }
+    }
+}
+
 impl Kind for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
-    type Parts = Arc<GroupsConfig>;
+    type Parts = GroupParts;
     type Counts = GroupCounts;
 
     fn count(counts: &GroupCounts, records: &[Record], asked: bool) {
@@ -20,25 +44,37 @@ impl Kind for Groups {
                 Record::Offset { .. } | Record::Pending { .. } => counts.commits.add(1),
                 Record::OffsetTombstone { .. } if asked => counts.deletions.add(1),
                 Record::Group { value, .. } if !value.members.is_empty() => counts.rebalances.add(1),
+                Record::Consumer(_, Fact::Epoch(Some(_))) => counts.consumer_rebalances.add(1),
+                Record::Streams(_, Fact::Epoch(Some(_))) => counts.streams_rebalances.add(1),
                 _ => {}
             }
         }
     }
 
-    fn new(config: &Arc<GroupsConfig>, _: &Image) -> Self {
-        Self::new(config.clone())
+    fn new(parts: &GroupParts, image: &Arc<Image>) -> Self {
+        let config = parts.config.lock().clone();
+        Self::new(config, image.clone())
     }
 
-    /// Returns the command that deletes the offsets of deleted topics.
-    fn on_change(before: &Image, image: &Image) -> Option<Command> {
-        let deleted = TopicsDelta::between(before, image).deleted;
-        let deleted: Vec<DeletedTopic> =
-            deleted.iter().map(|topic| DeletedTopic { name: topic.name.clone(), id: topic.id }).collect();
-        (!deleted.is_empty()).then_some(Command::TopicsDeleted(deleted))
+    fn on_change(before: &Image, image: &Arc<Image>) -> Option<Command> {
+        MetadataChange::between(before, image).map(|change| Command::Metadata(Arc::new(change)))
     }
 
-    fn start_work(_: &Arc<GroupsConfig>, _: &Arc<Driver<Self>>, work: Infallible) {
-        match work {}
+    fn start_work(_: &GroupParts, shard: &Arc<Driver<Self>>, work: Work) {
+        shard.world.runtime.spawn(compute(shard.clone(), work));
+    }
+}
+
+/// Runs work beside the workers and without the shard's lock. Then passes the result to the shard.
+async fn compute(shard: Arc<Driver<Groups>>, work: Work) {
+    let permit = shard.world.parts.computations.acquire().await;
+    let result = spawn_blocking(move || work.run()).await;
+    // The shard may wait for a hung disk. The work of other shards must not wait for that.
+    drop(permit);
+    // Fails if the runtime stops, or after a panic, which has written its own message.
+    if let Ok(command) = result {
+        // A large assignment has many records.
+        block_in_place(|| shard.notify(command));
     }
 }
 
@@ -49,8 +85,12 @@ pub struct GroupCounts {
     pub commits: Counter,
     /// Offsets that clients have deleted.
     pub deletions: Counter,
-    /// Rebalances after which each member had its assignment.
+    /// Rebalances of classic groups after which each member had its assignment.
     pub rebalances: Counter,
+    /// New epochs of consumer groups.
+    pub consumer_rebalances: Counter,
+    /// New epochs of Streams groups.
+    pub streams_rebalances: Counter,
 }
 
 /// The groups of this broker that pass a filter.
@@ -63,21 +103,33 @@ pub struct Listing {
 }
 
 impl Coordinators<Groups> {
+    /// Replaces the configuration of all shards, also of those that load later. An equal one has no effect.
+    pub fn reconfigure(&self, config: GroupsConfig) {
+        self.change_parts(|parts| {
+            let mut current = parts.config.lock();
+            if **current == config {
+                return None;
+            }
+            *current = Arc::new(config);
+            Some(Command::Reconfigure(current.clone()))
+        });
+    }
+
     /// Lists the groups of all shards, sorted by id. The shards decide before this function returns, so later
     /// requests of the client have no effect on the list.
     pub fn list(&self, filter: ListGroups) -> impl Future<Output = Listing> + use<> {
-        let shards = self.submit_to_all(&Command::ListGroups(filter));
+        let shards = self.submit_to_all(&filter);
         async move {
             let mut listing = Listing { error: ErrorCode::NONE, groups: Vec::new() };
             for pending in shards {
                 match pending.outcome().await {
-                    Ok(Answer::List(groups)) => listing.groups.extend(groups),
+                    Ok(groups) => listing.groups.extend(groups),
                     Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => {
                         listing.error = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
                     }
                     // Another broker leads the partition by now and lists its groups, or the partition cannot
                     // be read.
-                    _ => {}
+                    Err(_) => {}
                 }
             }
             listing.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));

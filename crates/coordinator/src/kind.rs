@@ -24,10 +24,10 @@ pub trait Kind:
     fn count(counts: &Self::Counts, records: &[Self::Record], asked: bool);
 
     /// Returns the coordinator of an empty partition.
-    fn new(parts: &Self::Parts, image: &Image) -> Self;
+    fn new(parts: &Self::Parts, image: &Arc<Image>) -> Self;
 
     /// Returns the command for every coordinator after the metadata changed from `before` to `image`.
-    fn on_change(before: &Image, image: &Image) -> Option<Self::Command>;
+    fn on_change(before: &Image, image: &Arc<Image>) -> Option<Self::Command>;
 
     /// Starts work, such as sending markers. The records that caused the work are durable. Results must come
     /// from another task, because this call holds the shard's lock.

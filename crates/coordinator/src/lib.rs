@@ -7,12 +7,14 @@
 //! the records are durable. An answer without records waits for all earlier records, so clients never see
 //! state that may be lost.
 //!
-//! One task per topic runs the timers of all its shards.
+//! One task per topic runs the timers of all its shards. Long computations of groups run on other threads,
+//! without the shard's lock.
 //!
 //! The leaders of partitions take part in transactions at two points:
 //!
 //! - Before the first batch of a transaction, a leader calls `join` of [`Coordinators`].
 //! - [`MarkerSender`] sends WriteTxnMarkers to the leaders at the end, until every partition has its marker.
+//!   Each leader writes its markers with a [`MarkerWriter`].
 //!
 //! Other crates have the rules (`groups`, `transactions`), the order of decisions and answers (`machine`),
 //! the wire versions (`router`) and the logs (`replica`).
@@ -25,21 +27,23 @@ mod internal_topic;
 mod kind;
 mod load;
 mod log;
+mod marker_writer;
 mod markers;
 mod replicas;
 mod timer;
 mod transaction;
 
-pub use brokers::{Brokers, ClusterBrokers, OwnMarkers};
+pub use brokers::{Brokers, ClusterBrokers};
 pub use coordinators::Coordinators;
 pub use driver::{Outcome, Pending};
-pub use group::{GroupCounts, Listing};
+pub use group::{GroupCounts, GroupParts, Listing};
 pub use internal_topic::InternalTopic;
 pub use kind::Kind;
 pub use log::{BatchIterator, Durable, TopicLog};
+pub use marker_writer::MarkerWriter;
 pub use markers::MarkerSender;
 pub use ottla_groups as groups;
-pub use ottla_machine::{Marker, ShardState};
+pub use ottla_machine::{Ask, ShardState};
 pub use ottla_transactions as transactions;
 pub use replicas::ReplicasLog;
 pub use transaction::TransactionParts;

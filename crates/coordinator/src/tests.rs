@@ -1,11 +1,13 @@
 //! Shards over a log in memory. The test decides when appends are durable.
 
+mod consumers;
 mod stalls;
 mod transactions;
 mod whole;
 
 use std::{
     collections::HashMap,
+    fmt::Debug,
     ops::Range,
     sync::{
         Arc,
@@ -15,11 +17,14 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::{FutureExt, future::BoxFuture};
 use ottla_groups::{
-    Answer, Command, CommitPartition, CommitTopic, DeletedTopic, FetchTopic, Groups, GroupsConfig, Heartbeat,
-    JoinGroup, ListGroups, OffsetCommit, OffsetFetch, Protocol, State, SyncGroup,
+    CommitPartition, CommitTopic, EndTransaction, FetchTopic, Groups, GroupsConfig, Heartbeat, JoinGroup,
+    ListGroups, OffsetCommit, OffsetCommitAnswer, OffsetFetch, OffsetFetchAnswer, Protocol, State, SyncGroup,
+    TxnOffsetCommit,
 };
-use ottla_machine::{Coordinator, Core, Ctx, Marker, Token};
+use ottla_machine::{Ask, Coordinator, Core, Ctx, Marker, Token};
+use ottla_metadata::Image;
 use ottla_records::Batch;
 use ottla_replica::Origin;
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, Offset, TopicId};
@@ -27,7 +32,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::{
-    BatchIterator, Durable, Outcome, Pending, TopicLog,
+    BatchIterator, Durable, GroupParts, Outcome, Pending, TopicLog,
     driver::{Driver, World},
     load::load,
 };
@@ -164,7 +169,7 @@ impl TopicLog for MemoryLog {
 fn world(log: &Arc<MemoryLog>) -> Arc<World<Groups>> {
     let mut drawn = 0;
     Arc::new(World {
-        parts: config(),
+        parts: GroupParts::new(config()),
         image: ottla_metadata::ImageCell::default(),
         log: log.clone(),
         clock: Arc::new(TestClock(tokio::time::Instant::now())),
@@ -179,12 +184,16 @@ fn world(log: &Arc<MemoryLog>) -> Arc<World<Groups>> {
     })
 }
 
-fn config() -> Arc<GroupsConfig> {
-    Arc::new(GroupsConfig { initial_rebalance_delay_ms: 0, ..GroupsConfig::default() })
+fn config() -> GroupsConfig {
+    GroupsConfig { initial_rebalance_delay_ms: 0, ..GroupsConfig::default() }
+}
+
+fn no_groups() -> Groups {
+    Groups::new(Arc::new(config()), Arc::new(Image::new()))
 }
 
 fn loaded(log: &Arc<MemoryLog>) -> Groups {
-    let mut groups = Groups::new(config());
+    let mut groups = no_groups();
     load(&**log, 0, &mut groups, || false).expect("the log is readable");
     groups
 }
@@ -203,26 +212,26 @@ fn open(log: &Arc<MemoryLog>) -> Arc<Driver<Groups>> {
     shard
 }
 
-fn commit(offset: i64) -> Command {
+fn commit(offset: i64) -> OffsetCommit {
     let partitions = vec![CommitPartition { partition: 0, offset, leader_epoch: -1, metadata: "".into() }];
-    Command::OffsetCommit(OffsetCommit {
+    OffsetCommit {
         group_id: "g".into(),
         generation_id: -1,
         member_id: "".into(),
         group_instance_id: None,
         retention_time_ms: None,
-        tells_unknown_group: true,
+        knows_member_epochs: true,
         topics: vec![CommitTopic { name: "t".into(), topic_id: TopicId::ZERO, partitions }],
-    })
+    }
 }
 
-fn fetch() -> Command {
+fn fetch() -> OffsetFetch {
     let topics = Some(vec![FetchTopic { name: "t".into(), topic_id: TopicId::ZERO, partitions: vec![0] }]);
-    Command::OffsetFetch(OffsetFetch { group_id: "g".into(), topics, require_stable: false })
+    OffsetFetch { group_id: "g".into(), member_id: None, member_epoch: -1, topics, require_stable: false }
 }
 
-fn join(member_id: &str) -> Command {
-    Command::JoinGroup(JoinGroup {
+fn join(member_id: &str) -> JoinGroup {
+    JoinGroup {
         group_id: "g".into(),
         member_id: member_id.into(),
         group_instance_id: None,
@@ -234,26 +243,39 @@ fn join(member_id: &str) -> Command {
         protocols: vec![Protocol { name: "range".into(), metadata: Bytes::new() }],
         requires_known_member_id: false,
         supports_skipping_assignment: true,
-    })
-}
-
-fn offset(outcome: Outcome) -> i64 {
-    match outcome {
-        Ok(Answer::OffsetFetch(fetched)) => fetched.topics[0].partitions[0].offset,
-        other => panic!("not an offset: {other:?}"),
     }
 }
 
-fn now(pending: Pending) -> Outcome {
+fn sync(member_id: &Arc<str>) -> SyncGroup {
+    SyncGroup {
+        group_id: "g".into(),
+        generation_id: 1,
+        member_id: member_id.clone(),
+        group_instance_id: None,
+        protocol_type: None,
+        protocol_name: None,
+        assignments: vec![(member_id.clone(), Bytes::from_static(b"all"))],
+    }
+}
+
+fn offset(outcome: Outcome<OffsetFetchAnswer>) -> i64 {
+    outcome.expect("an answer").topics[0].partitions[0].offset
+}
+
+fn commit_error(outcome: Outcome<OffsetCommitAnswer>) -> ErrorCode {
+    outcome.expect("an answer").error
+}
+
+fn now<A>(pending: Pending<A>) -> Outcome<A> {
     match pending {
         Pending::Now(outcome) => outcome,
         Pending::Later(_) => panic!("not answered yet"),
     }
 }
 
-fn later(pending: Pending) -> tokio::sync::oneshot::Receiver<Outcome> {
+fn later<A: Debug>(pending: Pending<A>) -> BoxFuture<'static, Outcome<A>> {
     match pending {
-        Pending::Later(receiver) => receiver,
+        Pending::Later(outcome) => outcome,
         Pending::Now(outcome) => panic!("answered too early: {outcome:?}"),
     }
 }
@@ -261,7 +283,7 @@ fn later(pending: Pending) -> tokio::sync::oneshot::Receiver<Outcome> {
 #[tokio::test(start_paused = true)]
 async fn answers_at_once_when_records_are_durable() {
     let shard = open(&MemoryLog::new());
-    assert!(matches!(now(shard.submit(commit(5))), Ok(Answer::OffsetCommit(_))));
+    assert_eq!(commit_error(now(shard.submit(commit(5)))), ErrorCode::NONE);
     assert_eq!(offset(now(shard.submit(fetch()))), 5);
 }
 
@@ -274,11 +296,11 @@ async fn answers_in_order_when_earlier_records_are_durable() {
     let mut second = later(shard.submit(commit(6)));
     let read = later(shard.submit(fetch()));
     tokio::task::yield_now().await;
-    assert!(second.try_recv().is_err());
+    assert!((&mut second).now_or_never().is_none());
     log.release();
-    assert!(matches!(first.await, Ok(Ok(Answer::OffsetCommit(_)))));
-    assert_eq!(offset(read.await.expect("answered")), 6);
-    assert!(second.try_recv().is_ok(), "answered before the later request");
+    assert_eq!(commit_error(first.await), ErrorCode::NONE);
+    assert_eq!(offset(read.await), 6);
+    assert!(second.now_or_never().is_some(), "answered before the later request");
     assert_eq!(offset(now(shard.submit(fetch()))), 6);
 }
 
@@ -286,11 +308,10 @@ async fn answers_in_order_when_earlier_records_are_durable() {
 async fn writes_transactions_in_batches_of_their_producer() {
     let log = MemoryLog::new();
     let shard = open(&log);
-    let Command::OffsetCommit(offsets) = commit(5) else { panic!("not a commit") };
-    now(shard.submit(Command::TxnOffsetCommit((7, 3), offsets))).expect("committed");
+    now(shard.submit(TxnOffsetCommit { producer: (7, 3), commit: commit(5) })).expect("committed");
     assert_eq!(offset(now(shard.submit(fetch()))), -1);
     let marker = Marker { commit: true, coordinator_epoch: 9, transaction_version: 2 };
-    now(shard.submit(Command::EndTransaction((7, 4), marker))).expect("ended");
+    now(shard.submit(EndTransaction { producer: (7, 4), marker })).expect("ended");
     let headers: Vec<_> = log.partitions.lock()[&0].batches.iter().map(|batch| batch.header).collect();
     let producers = headers.iter().map(|it| (it.producer_id, it.producer_epoch, it.is_control()));
     assert_eq!(producers.collect::<Vec<_>>(), [(7, 3, false), (7, 4, true)]);
@@ -309,10 +330,7 @@ async fn translates_the_error_when_the_log_refuses_records() {
     let log = MemoryLog::new();
     let shard = open(&log);
     *log.refuse.lock() = Some((0, ErrorCode::NOT_ENOUGH_REPLICAS));
-    let Ok(Answer::OffsetCommit(answer)) = now(shard.submit(commit(5))) else {
-        panic!("not the answer of a commit")
-    };
-    assert_eq!(answer.error, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    assert_eq!(commit_error(now(shard.submit(commit(5)))), ErrorCode::COORDINATOR_NOT_AVAILABLE);
     assert_eq!(offset(now(shard.submit(fetch()))), -1);
 }
 
@@ -323,7 +341,7 @@ async fn fails_waiting_requests_when_leadership_is_lost() {
     log.hold();
     let waiting = later(shard.submit(commit(5)));
     shard.close(ErrorCode::NOT_COORDINATOR);
-    assert_eq!(waiting.await, Ok(Err(ErrorCode::NOT_COORDINATOR)));
+    assert_eq!(waiting.await, Err(ErrorCode::NOT_COORDINATOR));
     assert_eq!(now(shard.submit(fetch())), Err(ErrorCode::NOT_COORDINATOR));
 }
 
@@ -333,22 +351,13 @@ async fn loads_the_records_of_the_previous_leader() {
     let shard = open(&log);
     let joined = later(shard.submit(join("")));
     shard.on_deadline();
-    let Ok(Ok(Answer::Join(joined))) = joined.await else { panic!("joined") };
-    let sync = SyncGroup {
-        group_id: "g".into(),
-        generation_id: 1,
-        member_id: joined.member_id.clone(),
-        group_instance_id: None,
-        protocol_type: None,
-        protocol_name: None,
-        assignments: vec![(joined.member_id.clone(), Bytes::from_static(b"all"))],
-    };
-    assert!(matches!(now(shard.submit(Command::SyncGroup(sync))), Ok(Answer::Sync(_))));
+    let joined = joined.await.expect("joined");
+    assert_eq!(now(shard.submit(sync(&joined.member_id))).expect("synced").error, ErrorCode::NONE);
     shard.close(ErrorCode::NOT_COORDINATOR);
 
     let next = Arc::new(Driver::new(0, 1, world(&log)));
     assert_eq!(now(next.submit(fetch())), Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
-    next.notify(Command::TopicsDeleted(vec![DeletedTopic { name: "t".into(), id: TopicId::ZERO }]));
+    next.notify(ottla_groups::Command::Reconfigure(Arc::new(config())));
     next.lead(loaded(&log));
     let heartbeat = Heartbeat {
         group_id: "g".into(),
@@ -356,28 +365,26 @@ async fn loads_the_records_of_the_previous_leader() {
         member_id: joined.member_id,
         group_instance_id: None,
     };
-    assert_eq!(now(next.submit(Command::Heartbeat(heartbeat))), Ok(Answer::Heartbeat(ErrorCode::NONE)));
-    let Ok(Answer::List(groups)) = now(next.submit(Command::ListGroups(ListGroups::default()))) else {
-        panic!("a list")
-    };
-    assert_eq!(groups.iter().map(|group| group.state).collect::<Vec<_>>(), [State::Stable]);
+    assert_eq!(now(next.submit(heartbeat)), Ok(ErrorCode::NONE));
+    let groups = now(next.submit(ListGroups::default())).expect("a list");
+    assert_eq!(groups.iter().map(|group| group.state).collect::<Vec<_>>(), [State::Stable.name()]);
 }
 
 /// Returns a commit that does not fit into one batch.
-fn large_commit() -> Command {
+fn large_commit() -> OffsetCommit {
     let metadata: Arc<str> = "x".repeat(4096).into();
     let partition =
         |partition| CommitPartition { partition, offset: 1, leader_epoch: -1, metadata: metadata.clone() };
-    let Command::OffsetCommit(mut large) = commit(1) else { unreachable!() };
+    let mut large = commit(1);
     large.topics[0].partitions = (0..300).map(partition).collect();
-    Command::OffsetCommit(large)
+    large
 }
 
 #[tokio::test(start_paused = true)]
 async fn appends_several_batches_when_records_are_many() {
     let log = MemoryLog::new();
     let shard = open(&log);
-    assert!(matches!(now(shard.submit(large_commit())), Ok(Answer::OffsetCommit(_))));
+    assert_eq!(commit_error(now(shard.submit(large_commit()))), ErrorCode::NONE);
     let batches = log.partitions.lock()[&0].batches.clone();
     assert_eq!(batches.iter().map(|batch| batch.header.records_count).sum::<i32>(), 300);
     assert!(batches.len() > 1 && batches.iter().all(|batch| batch.bytes.len() < 1 << 20));
@@ -385,10 +392,10 @@ async fn appends_several_batches_when_records_are_many() {
 
 #[test]
 fn joins_at_once_when_the_initial_delay_is_zero() {
-    let mut groups = Groups::new(config());
+    let mut groups = no_groups();
     let mut rng = || 1;
     let mut ctx = Ctx { now: Millis(0), wall: Millis(0), rng: &mut rng };
     groups.lead(&mut ctx);
-    groups.decide(&mut ctx, Token(0), join(""));
+    groups.decide(&mut ctx, Token(0), join("").command());
     assert_eq!(groups.deadline(), Some(Millis(0)));
 }

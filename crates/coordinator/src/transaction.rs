@@ -11,8 +11,8 @@ use ottla_protocol::{
     },
 };
 use ottla_transactions::{
-    Answer, Command, ListTransactions, ListedTransaction, Markers, Producer, ProducerIds, Transactions,
-    TransactionsConfig,
+    AddPartitions, Command, ListTransactions, ListedTransaction, Markers, Producer, ProducerIds,
+    Transactions, TransactionsConfig, VerifyPartitions,
 };
 use ottla_types::{ErrorCode, TRANSACTIONS_TOPIC, TopicPartition};
 use tokio::time::{Instant, sleep};
@@ -47,11 +47,11 @@ impl Kind for Transactions {
 
     fn count(_: &(), _: &[Self::Record], _: bool) {}
 
-    fn new(parts: &TransactionParts, image: &Image) -> Self {
+    fn new(parts: &TransactionParts, image: &Arc<Image>) -> Self {
         Self::new(parts.config, parts.producer_ids.clone(), version(image))
     }
 
-    fn on_change(before: &Image, image: &Image) -> Option<Command> {
+    fn on_change(before: &Image, image: &Arc<Image>) -> Option<Command> {
         (version(before) != version(image)).then(|| Command::SetVersion(version(image)))
     }
 
@@ -106,16 +106,12 @@ impl Coordinators<Transactions> {
             None => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
             Some(leader) if leader == self.node_id => {
                 let id = producer.transactional_id.clone();
-                let command = if adds {
-                    Command::AddPartitions { producer, partitions, client_version: 2, waits: true }
+                let pending = if adds {
+                    self.submit(&id, AddPartitions { producer, partitions, client_version: 2, waits: true })
                 } else {
-                    Command::VerifyPartitions { producer, partitions }
+                    self.submit(&id, VerifyPartitions { producer, partitions })
                 };
-                match self.submit(&id, command).outcome().await {
-                    Ok(Answer::Partitions(errors)) => Ok(errors),
-                    Ok(_) => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
-                    Err(error) => Err(error),
-                }
+                pending.outcome().await
             }
             Some(leader) => {
                 let request = to_wire(&producer, &partitions, adds);
@@ -137,15 +133,15 @@ impl Coordinators<Transactions> {
         &self,
         filter: ListTransactions,
     ) -> impl Future<Output = Result<Vec<ListedTransaction>, ErrorCode>> + use<> {
-        let shards = self.submit_to_all(&Command::List(filter));
+        let shards = self.submit_to_all(&filter);
         async move {
             let mut listed = Vec::new();
             for pending in shards {
                 match pending.outcome().await {
-                    Ok(Answer::Listed(transactions)) => listed.extend(transactions),
+                    Ok(transactions) => listed.extend(transactions),
                     Err(error @ ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => return Err(error),
                     // Another broker leads the partition by now, or the partition cannot be read.
-                    _ => {}
+                    Err(_) => {}
                 }
             }
             listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));

@@ -12,11 +12,13 @@
 //! - [`Replicated`] runs a [`Machine`] on the metadata quorum. Followers apply committed records too, so the
 //!   state outlives leadership.
 
+mod ask;
 mod leader;
 mod replicated;
 mod shard;
 mod timers;
 
+pub use ask::{Ask, Rules};
 pub use leader::{Core, DecisionOf};
 pub use replicated::{Machine, Replicated};
 pub use shard::{Coordinator, Marker, RecordError, Refusal, Shard, ShardState, Transactional};

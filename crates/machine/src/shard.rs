@@ -30,6 +30,12 @@ pub trait Coordinator: Core {
         None
     }
 
+    /// True if two neighbouring records of a decision must be in one batch, so that a crash keeps both or
+    /// none.
+    fn is_inseparable(_previous: &Self::Record, _next: &Self::Record) -> bool {
+        false
+    }
+
     /// Applies one record of the partition, in the order of the log. `producer` is set for records of a
     /// transaction.
     ///

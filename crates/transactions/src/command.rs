@@ -7,42 +7,19 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 
-use crate::{NO_EPOCH, NO_ID, State, Transaction};
+use crate::{NO_EPOCH, NO_ID, State, Transaction, Transactions};
 
 /// A request or event for the transactional ids of one partition.
 #[derive(Clone, Debug)]
 pub enum Command {
-    /// Answered with [`Answer::Producer`].
+    /// InitProducerId (22).
     InitProducerId(InitProducerId),
-    /// AddPartitionsToTxn and AddOffsetsToTxn. Answered with [`Answer::Partitions`].
-    AddPartitions {
-        /// The client.
-        producer: Producer,
-        /// The partitions to add.
-        partitions: Vec<TopicPartition>,
-        /// The `transaction.version` that the client uses: 0, or 2 if the partition's leader sends this
-        /// command.
-        client_version: i16,
-        /// True if the request waits for the end of the previous transaction. If false, the answer is
-        /// `CONCURRENT_TRANSACTIONS` at once.
-        waits: bool,
-    },
-    /// AddPartitionsToTxn with `verify_only` (KIP-890). Answered with [`Answer::Partitions`].
-    VerifyPartitions {
-        /// The client.
-        producer: Producer,
-        /// The partitions that must be in the transaction.
-        partitions: Vec<TopicPartition>,
-    },
-    /// EndTxn. Answered with [`Answer::Producer`].
-    End {
-        /// The client.
-        producer: Producer,
-        /// False for an abort.
-        commit: bool,
-        /// The `transaction.version` that the client uses: 0 or 2.
-        client_version: i16,
-    },
+    /// AddPartitionsToTxn (24) and AddOffsetsToTxn (25).
+    AddPartitions(AddPartitions),
+    /// AddPartitionsToTxn (24) with `verify_only`.
+    VerifyPartitions(VerifyPartitions),
+    /// EndTxn (26).
+    End(EndTxn),
     /// Partitions have their markers. `producer` is from the [`Markers`]. Not answered.
     MarkersWritten {
         /// The producer in the markers.
@@ -50,9 +27,9 @@ pub enum Command {
         /// The partitions with a marker, and those that no longer exist.
         partitions: Vec<TopicPartition>,
     },
-    /// DescribeTransactions, for one transactional id. Answered with [`Answer::Described`].
+    /// DescribeTransactions (65), for one transactional id.
     Describe(Arc<str>),
-    /// Answered with [`Answer::Listed`].
+    /// ListTransactions (66).
     List(ListTransactions),
     /// The cluster's `transaction.version` has changed. Not answered.
     SetVersion(i16),
@@ -60,6 +37,53 @@ pub enum Command {
     /// answered.
     Due(Arc<str>),
 }
+
+ottla_machine::asks! { Transactions;
+    InitProducerId => Answer::Producer(ProducerAnswer), |it| Command::InitProducerId(it);
+    AddPartitions => Answer::Partitions(Vec<ErrorCode>), |it| Command::AddPartitions(it);
+    VerifyPartitions => Answer::Partitions(Vec<ErrorCode>), |it| Command::VerifyPartitions(it);
+    EndTxn => Answer::Producer(ProducerAnswer), |it| Command::End(it);
+    DescribeTransaction => Answer::Described(Option<Transaction>), |it| Command::Describe(it.0);
+    ListTransactions => Answer::Listed(Vec<ListedTransaction>), |it| Command::List(it);
+}
+
+/// Adds partitions to the producer's transaction.
+#[derive(Clone, Debug)]
+pub struct AddPartitions {
+    /// The client.
+    pub producer: Producer,
+    /// The partitions to add.
+    pub partitions: Vec<TopicPartition>,
+    /// The `transaction.version` that the client uses: 0, or 2 if the partition's leader sends this command.
+    pub client_version: i16,
+    /// True if the request waits for the end of the previous transaction. If false, the answer is
+    /// `CONCURRENT_TRANSACTIONS` at once.
+    pub waits: bool,
+}
+
+/// Checks that the producer's transaction has these partitions (KIP-890).
+#[derive(Clone, Debug)]
+pub struct VerifyPartitions {
+    /// The client.
+    pub producer: Producer,
+    /// The partitions that must be in the transaction.
+    pub partitions: Vec<TopicPartition>,
+}
+
+/// Commits or aborts the producer's transaction.
+#[derive(Clone, Debug)]
+pub struct EndTxn {
+    /// The client.
+    pub producer: Producer,
+    /// False for an abort.
+    pub commit: bool,
+    /// The `transaction.version` that the client uses: 0 or 2.
+    pub client_version: i16,
+}
+
+/// Describes the transaction of this transactional id.
+#[derive(Clone, Debug)]
+pub struct DescribeTransaction(pub Arc<str>);
 
 /// InitProducerId (22) with a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +118,7 @@ pub struct ListTransactions {
     pub longer_than_ms: Option<i64>,
 }
 
-/// An answer. [`Command`] names the variant for each command.
+/// An answer. [`Ask`](ottla_machine::Ask) names the variant for each question.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// The producer to continue with.

@@ -31,7 +31,8 @@ mod transaction;
 mod transactions;
 
 pub use command::{
-    Answer, Command, InitProducerId, ListTransactions, ListedTransaction, Markers, Producer, ProducerAnswer,
+    AddPartitions, Answer, Command, DescribeTransaction, EndTxn, InitProducerId, ListTransactions,
+    ListedTransaction, Markers, Producer, ProducerAnswer, VerifyPartitions,
 };
 pub use markers::{MarkerQueue, Next, Unwritten};
 pub use producer_ids::ProducerIds;

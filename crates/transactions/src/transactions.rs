@@ -6,7 +6,10 @@ use bytes::Bytes;
 use ottla_machine::{Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, TimerQueue, Token};
 use ottla_types::{ErrorCode, Millis, ProducerId, TopicPartition};
 
-use crate::{Answer, Command, Markers, Producer, ProducerIds, Record, State, Transaction, query};
+use crate::{
+    AddPartitions, Answer, Command, EndTxn, Markers, Producer, ProducerIds, Record, State, Transaction,
+    VerifyPartitions, query,
+};
 
 /// A decision of the transaction coordinator.
 type Decided = DecisionOf<Transactions>;
@@ -116,13 +119,13 @@ impl Core for Transactions {
     fn decide(&mut self, ctx: &mut Ctx<'_>, from: Token, command: Command) -> Decided {
         match command {
             Command::InitProducerId(init) => self.init_producer_id(ctx, from, &init),
-            Command::AddPartitions { producer, partitions, client_version, waits } => {
+            Command::AddPartitions(AddPartitions { producer, partitions, client_version, waits }) => {
                 self.add_partitions(ctx, from, producer, partitions, client_version, waits)
             }
-            Command::VerifyPartitions { producer, partitions } => {
+            Command::VerifyPartitions(VerifyPartitions { producer, partitions }) => {
                 Decision::answer(from, Answer::Partitions(self.verify_partitions(&producer, &partitions)))
             }
-            Command::End { producer, commit, client_version } => {
+            Command::End(EndTxn { producer, commit, client_version }) => {
                 self.end(ctx, from, &producer, commit, client_version)
             }
             Command::MarkersWritten { producer, partitions } => {

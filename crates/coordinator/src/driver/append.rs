@@ -9,8 +9,8 @@ use ottla_types::{ErrorCode, LeaderEpoch, Millis};
 use super::Driver;
 use crate::{Durable, Kind};
 
-/// Size in bytes at which a batch ends and the next one begins. Kafka's default limit for a batch is twice
-/// this.
+/// Size in bytes at which a batch ends and the next one begins, except between inseparable records. Kafka's
+/// default limit for a batch is twice this.
 const BATCH_BYTES: usize = 512 << 10;
 
 impl<C: Kind> Driver<C> {
@@ -71,9 +71,12 @@ fn encode<C: Kind>(
             origin = Origin::Marker { coordinator_epoch, transaction_version };
         }
     }
-    let mut count = 0;
+    let mut count: usize = 0;
     for record in records {
-        if count > 0 && (builder.size_in_bytes() >= BATCH_BYTES || C::transaction(record) != transaction) {
+        let is_full = count > 0
+            && builder.size_in_bytes() >= BATCH_BYTES
+            && !C::is_inseparable(&records[count - 1], record);
+        if is_full || C::transaction(record) != transaction {
             break;
         }
         let (key, value) = C::encode(record).map_err(|_| ErrorCode::INVALID_REQUEST)?;

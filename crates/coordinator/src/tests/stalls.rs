@@ -11,14 +11,8 @@ async fn stalled() -> (Arc<MemoryLog>, Arc<Driver<Groups>>) {
     (log, shard)
 }
 
-fn commit_error(outcome: Result<Outcome, tokio::sync::oneshot::error::RecvError>) -> ErrorCode {
-    let Ok(Ok(Answer::OffsetCommit(answer))) = outcome else { panic!("not the answer of a commit") };
-    answer.error
-}
-
-fn fetch_error(outcome: Result<Outcome, tokio::sync::oneshot::error::RecvError>) -> ErrorCode {
-    let Ok(Ok(Answer::OffsetFetch(answer))) = outcome else { panic!("not the answer of a fetch") };
-    answer.error
+fn fetch_error(outcome: Outcome<OffsetFetchAnswer>) -> ErrorCode {
+    outcome.expect("an answer").error
 }
 
 /// Replicates all records.
@@ -37,7 +31,7 @@ async fn fails_only_the_commit_when_its_records_are_late() {
     let read = later(shard.submit(fetch()));
     assert_eq!(commit_error(first.await), ErrorCode::COORDINATOR_NOT_AVAILABLE);
     log.release();
-    assert_eq!(offset(read.await.expect("answered")), 5);
+    assert_eq!(offset(read.await), 5);
 }
 
 #[tokio::test(start_paused = true)]
@@ -90,9 +84,9 @@ async fn stays_small_when_clients_retry_during_a_stall() {
     tokio::task::yield_now().await;
     let mut read = later(shard.submit(fetch()));
     tokio::time::sleep(Duration::from_millis(1)).await;
-    assert!(read.try_recv().is_err(), "the offset is not durable");
+    assert!((&mut read).now_or_never().is_none(), "the offset is not durable");
     log.release();
-    assert_eq!(offset(read.await.expect("answered")), 9);
+    assert_eq!(offset(read.await), 9);
 }
 
 #[tokio::test(start_paused = true)]
@@ -104,8 +98,8 @@ async fn waits_for_accepted_records_when_later_ones_are_refused() {
     let commit = later(shard.submit(large_commit()));
     let mut read = later(shard.submit(fetch()));
     tokio::task::yield_now().await;
-    assert!(read.try_recv().is_err(), "the first batch is not durable");
+    assert!((&mut read).now_or_never().is_none(), "the first batch is not durable");
     log.release();
     assert_eq!(commit_error(commit.await), ErrorCode::COORDINATOR_NOT_AVAILABLE);
-    assert_eq!(offset(read.await.expect("answered")), 1);
+    assert_eq!(offset(read.await), 1);
 }

@@ -1,7 +1,6 @@
 //! Transaction coordinators, and the markers that they send to the leaders of partitions.
 
-use futures::{FutureExt, future::BoxFuture};
-use ottla_metadata::{Fact, Image};
+use ottla_metadata::Fact;
 use ottla_protocol::{
     StrBytes,
     messages::{
@@ -17,8 +16,8 @@ use ottla_protocol::{
     persisted::metadata::{MetadataRecord, RemoveTopicRecord},
 };
 use ottla_transactions::{
-    Answer, Command, InitProducerId, ListTransactions, Producer, ProducerIds, State, Transactions,
-    TransactionsConfig,
+    DescribeTransaction, EndTxn, InitProducerId, ListTransactions, Producer, ProducerAnswer, ProducerIds,
+    State, Transactions, TransactionsConfig,
 };
 use ottla_types::{NodeId, TRANSACTIONS_TOPIC, TopicPartition};
 
@@ -173,18 +172,18 @@ fn partitions() -> Vec<TopicPartition> {
 
 async fn begin(coordinators: &Coordinators<Transactions>) {
     let init = InitProducerId { transactional_id: "x".into(), timeout_ms: 60_000, expected: None };
-    let begun = coordinators.submit("x", Command::InitProducerId(init)).outcome().await;
-    assert!(matches!(begun, Ok(Answer::Producer(producer)) if producer.error.is_ok()));
+    let begun = coordinators.submit("x", init).outcome().await;
+    assert!(matches!(begun, Ok(producer) if producer.error.is_ok()));
     assert_eq!(coordinators.join(producer(0), partitions(), true).await, [ErrorCode::NONE; 2]);
 }
 
-fn commit(coordinators: &Coordinators<Transactions>) -> Pending<Answer> {
-    coordinators.submit("x", Command::End { producer: producer(0), commit: true, client_version: 2 })
+fn commit(coordinators: &Coordinators<Transactions>) -> Pending<ProducerAnswer> {
+    coordinators.submit("x", EndTxn { producer: producer(0), commit: true, client_version: 2 })
 }
 
 async fn state(coordinators: &Coordinators<Transactions>) -> State {
-    match coordinators.submit("x", Command::Describe("x".into())).outcome().await {
-        Ok(Answer::Described(Some(transaction))) => transaction.state,
+    match coordinators.submit("x", DescribeTransaction("x".into())).outcome().await {
+        Ok(Some(transaction)) => transaction.state,
         other => panic!("no transaction: {other:?}"),
     }
 }

@@ -1,25 +1,30 @@
 //! All coordinators of a broker: they follow the metadata and run timers.
 
-use ottla_metadata::{Fact, Image};
+use ottla_groups::DescribeGroup;
+use ottla_metadata::Fact;
 use ottla_protocol::{
     StrBytes,
     persisted::metadata::{MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord},
 };
 use ottla_types::OFFSETS_TOPIC;
 
-use super::*;
+use super::{
+    consumers::{beat, heartbeat},
+    *,
+};
 use crate::Coordinators;
 
 const OFFSETS_ID: TopicId = TopicId::METADATA;
 
-fn start(log: &Arc<MemoryLog>) -> Arc<Coordinators> {
+pub(super) fn start(log: &Arc<MemoryLog>) -> Arc<Coordinators> {
     let mut drawn = 0;
     let rng = Box::new(move || {
         drawn += 1;
         drawn
     });
     let clock = Arc::new(TestClock(tokio::time::Instant::now()));
-    Coordinators::start(1, 50, config(), log.clone(), clock, rng, tokio::runtime::Handle::current())
+    let parts = GroupParts::new(config());
+    Coordinators::start(1, 50, parts, log.clone(), clock, rng, tokio::runtime::Handle::current())
 }
 
 pub(super) fn with(image: &Arc<Image>, records: Vec<MetadataRecord>) -> Arc<Image> {
@@ -44,7 +49,7 @@ pub(super) fn partition(id: TopicId, index: i32, leader: i32, epoch: i32) -> Met
 }
 
 /// Returns an image in which broker 1 leads both partitions of the topic.
-fn offsets_topic() -> Arc<Image> {
+pub(super) fn offsets_topic() -> Arc<Image> {
     let records = vec![
         topic(OFFSETS_TOPIC, OFFSETS_ID),
         partition(OFFSETS_ID, 0, 1, 0),
@@ -53,12 +58,12 @@ fn offsets_topic() -> Arc<Image> {
     with(&Arc::new(Image::new()), records)
 }
 
-async fn ask(coordinators: &Coordinators, command: Command) -> Outcome {
-    coordinators.submit("g", command).outcome().await
+pub(super) async fn ask<Q: Ask<Groups>>(coordinators: &Coordinators, question: Q) -> Outcome<Q::Answer> {
+    coordinators.submit("g", question).outcome().await
 }
 
 /// Repeats a request until its outcome is not `error`. Returns this outcome.
-async fn when_no_longer(error: ErrorCode, coordinators: &Coordinators) -> Outcome {
+async fn when_no_longer(error: ErrorCode, coordinators: &Coordinators) -> Outcome<OffsetFetchAnswer> {
     for _ in 0..1000 {
         match ask(coordinators, fetch()).await {
             Err(same) if same == error => tokio::time::sleep(Duration::from_millis(50)).await,
@@ -69,7 +74,7 @@ async fn when_no_longer(error: ErrorCode, coordinators: &Coordinators) -> Outcom
 }
 
 /// Returns the first outcome after the load of the partition has succeeded or failed.
-async fn when_loaded(coordinators: &Coordinators) -> Outcome {
+async fn when_loaded(coordinators: &Coordinators) -> Outcome<OffsetFetchAnswer> {
     when_no_longer(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, coordinators).await
 }
 
@@ -86,13 +91,11 @@ async fn runs_timers_when_no_request_comes() {
     let coordinators = start(&MemoryLog::new());
     coordinators.apply_image(&offsets_topic());
     // Only the timer task notices that the initial delay is over.
-    let Ok(Answer::Join(joined)) = ask(&coordinators, join("")).await else { panic!("joined") };
+    let joined = ask(&coordinators, join("")).await.expect("joined");
     assert_eq!((joined.error, joined.generation_id), (ErrorCode::NONE, 1));
     let state = || async {
-        match ask(&coordinators, Command::DescribeGroup("g".into())).await {
-            Ok(Answer::Describe(Some(group))) => Some(group.state),
-            _ => None,
-        }
+        let described = ask(&coordinators, DescribeGroup("g".into())).await.expect("an answer");
+        described.ok().map(|group| group.state)
     };
     assert_eq!(state().await, Some(State::CompletingRebalance));
     tokio::time::sleep(Duration::from_secs(11)).await;
@@ -109,7 +112,7 @@ async fn loads_and_drops_partitions_when_leadership_moves() {
     let coordinators = start(&log);
     let image = offsets_topic();
     coordinators.apply_image(&image);
-    assert!(matches!(ask(&coordinators, commit(7)).await, Ok(Answer::OffsetCommit(_))));
+    assert_eq!(commit_error(ask(&coordinators, commit(7)).await), ErrorCode::NONE);
     let waiting = coordinators.submit("g", join(""));
     // Only the epoch changes. No other broker can have led, so the group goes on without a reload.
     let image = with(&image, vec![partition(OFFSETS_ID, 0, 1, 1), partition(OFFSETS_ID, 1, 1, 1)]);
@@ -146,7 +149,7 @@ async fn deletes_a_group_when_its_last_offset_is_deleted() {
     let id: TopicId = "g5L49SmvR8ONiDztWrwIuw".parse().expect("an id");
     let image = with(&offsets_topic(), vec![topic("t", id), partition(id, 0, 1, 0)]);
     coordinators.apply_image(&image);
-    assert!(matches!(ask(&coordinators, commit(7)).await, Ok(Answer::OffsetCommit(_))));
+    assert_eq!(commit_error(ask(&coordinators, commit(7)).await), ErrorCode::NONE);
     assert_eq!(offset(ask(&coordinators, fetch()).await), 7);
     let gone = MetadataRecord::RemoveTopic(RemoveTopicRecord::default().with_topic_id(id.0));
     // The timer task sleeps until the offset would expire.
@@ -163,7 +166,7 @@ async fn deletes_offsets_when_their_topic_is_deleted() {
     let id: TopicId = "g5L49SmvR8ONiDztWrwIuw".parse().expect("an id");
     let image = with(&offsets_topic(), vec![topic("t", id), partition(id, 0, 1, 0)]);
     coordinators.apply_image(&image);
-    assert!(matches!(ask(&coordinators, commit(7)).await, Ok(Answer::OffsetCommit(_))));
+    assert_eq!(commit_error(ask(&coordinators, commit(7)).await), ErrorCode::NONE);
     let gone = MetadataRecord::RemoveTopic(RemoveTopicRecord::default().with_topic_id(id.0));
     coordinators.apply_image(&with(&image, vec![gone]));
     assert_eq!(offset(ask(&coordinators, fetch()).await), -1);
@@ -175,7 +178,9 @@ async fn loads_only_when_all_records_are_replicated() {
     let coordinators = start(&log);
     let image = offsets_topic();
     coordinators.apply_image(&image);
-    assert!(matches!(ask(&coordinators, commit(7)).await, Ok(Answer::OffsetCommit(_))));
+    assert_eq!(commit_error(ask(&coordinators, commit(7)).await), ErrorCode::NONE);
+    let mut member = heartbeat("consumers");
+    beat(&coordinators, &mut member).await;
     let elsewhere = with(&image, vec![partition(OFFSETS_ID, 0, 2, 1), partition(OFFSETS_ID, 1, 2, 1)]);
     coordinators.apply_image(&elsewhere);
     // This broker leads again, and no follower has fetched from it yet.
@@ -184,8 +189,14 @@ async fn loads_only_when_all_records_are_replicated() {
     coordinators.apply_image(&back);
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(ask(&coordinators, fetch()).await, Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
+    // GROUP_ID_NOT_FOUND would be fatal for librdkafka (its issue 5541).
+    let refusal = ask(&coordinators, member.clone()).await.err();
+    assert_eq!(refusal, Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
     log.settled.send_replace(true);
     assert_eq!(offset(when_loaded(&coordinators).await), 7);
+    let epoch = member.member.member_epoch;
+    beat(&coordinators, &mut member).await;
+    assert_eq!(member.member.member_epoch, epoch);
 }
 
 #[tokio::test(start_paused = true)]
@@ -195,10 +206,10 @@ async fn retries_when_loading_fails() {
     let id: TopicId = "g5L49SmvR8ONiDztWrwIuw".parse().expect("an id");
     let image = with(&offsets_topic(), vec![topic("u", id), partition(id, 0, 1, 0)]);
     coordinators.apply_image(&image);
-    assert!(matches!(ask(&coordinators, commit(7)).await, Ok(Answer::OffsetCommit(_))));
-    let Command::OffsetCommit(mut doomed) = commit(8) else { unreachable!() };
+    assert_eq!(commit_error(ask(&coordinators, commit(7)).await), ErrorCode::NONE);
+    let mut doomed = commit(8);
     doomed.topics[0].name = "u".into();
-    assert!(ask(&coordinators, Command::OffsetCommit(doomed)).await.is_ok());
+    assert!(ask(&coordinators, doomed).await.is_ok());
     let elsewhere = with(&image, vec![partition(OFFSETS_ID, 0, 2, 1), partition(OFFSETS_ID, 1, 2, 1)]);
     coordinators.apply_image(&elsewhere);
 
@@ -216,7 +227,37 @@ async fn retries_when_loading_fails() {
     *log.unreadable.lock() = None;
     let found = when_no_longer(ErrorCode::NOT_COORDINATOR, &coordinators).await;
     assert_eq!(offset(found), 7);
-    let all = Command::OffsetFetch(OffsetFetch { group_id: "g".into(), topics: None, require_stable: false });
-    let Ok(Answer::OffsetFetch(all)) = ask(&coordinators, all).await else { panic!("offsets") };
+    let all = ask(&coordinators, OffsetFetch { topics: None, ..fetch() }).await.expect("offsets");
     assert_eq!(all.topics.iter().map(|topic| &*topic.name).collect::<Vec<_>>(), ["t"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reconfigures_shards_that_lead_load_or_come_later() {
+    let log = MemoryLog::new();
+    let coordinators = start(&log);
+    let limit = |bytes| GroupsConfig { offset_metadata_max_bytes: bytes, ..config() };
+    let commit_with_metadata = || async {
+        let mut commit = commit(7);
+        commit.topics[0].partitions[0].metadata = "xx".into();
+        ask(&coordinators, commit).await.expect("an answer").topics[0][0]
+    };
+    let led_by = |leader, epoch| {
+        let partitions = [0, 1].map(|index| partition(OFFSETS_ID, index, leader, epoch));
+        coordinators.apply_image(&with(&offsets_topic(), partitions.to_vec()));
+    };
+    coordinators.reconfigure(limit(1));
+    led_by(1, 0);
+    assert_eq!(commit_with_metadata().await, ErrorCode::OFFSET_METADATA_TOO_LARGE);
+    coordinators.reconfigure(limit(2));
+    assert_eq!(commit_with_metadata().await, ErrorCode::NONE);
+
+    led_by(2, 1);
+    log.settled.send_replace(false);
+    led_by(1, 2);
+    // The load has begun with the old limit.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    coordinators.reconfigure(limit(1));
+    log.settled.send_replace(true);
+    assert_eq!(offset(when_loaded(&coordinators).await), 7);
+    assert_eq!(commit_with_metadata().await, ErrorCode::OFFSET_METADATA_TOO_LARGE);
 }

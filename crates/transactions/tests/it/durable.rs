@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use ottla_machine::{Ctx, DecisionOf, Shard, Token};
 use ottla_transactions::{
-    Answer, Command, InitProducerId, Producer, ProducerIds, Transactions, TransactionsConfig,
+    AddPartitions, Answer, Command, EndTxn, InitProducerId, Producer, ProducerIds, Transactions,
+    TransactionsConfig,
 };
 use ottla_types::{Millis, TopicPartition};
 
@@ -43,14 +44,14 @@ fn hands_out_markers_when_the_outcome_is_durable() {
     );
     submit(
         &mut shard,
-        Command::AddPartitions {
+        Command::AddPartitions(AddPartitions {
             producer: producer.clone(),
             partitions: partitions.clone(),
             client_version: 2,
             waits: true,
-        },
+        }),
     );
-    submit(&mut shard, Command::End { producer, commit: true, client_version: 2 });
+    submit(&mut shard, Command::End(EndTxn { producer, commit: true, client_version: 2 }));
 
     shard.commit(2);
     assert_eq!(shard.poll_work(), None, "the outcome may still be lost");

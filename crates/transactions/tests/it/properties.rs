@@ -7,8 +7,8 @@ use std::{
 
 use ottla_machine::{Coordinator, Core, Ctx, DecisionOf, Token};
 use ottla_transactions::{
-    Answer, Command, InitProducerId, Markers, Producer, ProducerIds, Record, State, Transactions,
-    TransactionsConfig,
+    AddPartitions, Answer, Command, EndTxn, InitProducerId, Markers, Producer, ProducerIds, Record, State,
+    Transactions, TransactionsConfig,
 };
 use ottla_types::{ErrorCode, Millis, TopicPartition};
 use proptest::prelude::*;
@@ -113,7 +113,12 @@ impl World {
                 let Some(producer) = self.producer(client) else { return };
                 let partitions = vec![TopicPartition::new("t", partition)];
                 let client_version = self.version;
-                self.decide(Command::AddPartitions { producer, partitions, client_version, waits: true });
+                self.decide(Command::AddPartitions(AddPartitions {
+                    producer,
+                    partitions,
+                    client_version,
+                    waits: true,
+                }));
             }
             Event::End(client, commit) => self.end(client, commit),
             Event::Write(count) => {
@@ -148,7 +153,8 @@ impl World {
     fn end(&mut self, client: usize, commit: bool) {
         let Some(producer) = self.producer(client) else { return };
         let client_version = self.version;
-        let Some(Answer::Producer(answer)) = self.decide(Command::End { producer, commit, client_version })
+        let Some(Answer::Producer(answer)) =
+            self.decide(Command::End(EndTxn { producer, commit, client_version }))
         else {
             panic!("EndTxn is answered at once")
         };

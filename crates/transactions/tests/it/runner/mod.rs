@@ -7,8 +7,8 @@ use std::{collections::BTreeMap, error::Error, sync::Arc};
 use goldenscript::{ArgumentConsumer, Command as Line, Context};
 use ottla_machine::{Coordinator, Core, Ctx, Decision, Token};
 use ottla_transactions::{
-    Answer, Command, InitProducerId, ListTransactions, Producer, ProducerIds, Record, State, Transaction,
-    Transactions, TransactionsConfig,
+    AddPartitions, Answer, Command, EndTxn, InitProducerId, ListTransactions, Producer, ProducerIds, Record,
+    State, Transaction, Transactions, TransactionsConfig, VerifyPartitions,
 };
 use ottla_types::{ErrorCode, Millis, TopicPartition};
 
@@ -157,14 +157,14 @@ fn command(name: &str, args: &mut ArgumentConsumer<'_>) -> Result<Command> {
         "add" => {
             let waits = number(args, "wait", true)?;
             let (producer, partitions) = (producer(args)?, partitions(args)?);
-            Command::AddPartitions { producer, partitions, client_version, waits }
+            Command::AddPartitions(AddPartitions { producer, partitions, client_version, waits })
         }
         "verify" => {
             let (producer, partitions) = (producer(args)?, partitions(args)?);
-            Command::VerifyPartitions { producer, partitions }
+            Command::VerifyPartitions(VerifyPartitions { producer, partitions })
         }
         "commit" | "abort" => {
-            Command::End { producer: producer(args)?, commit: name == "commit", client_version }
+            Command::End(EndTxn { producer: producer(args)?, commit: name == "commit", client_version })
         }
         "describe" => Command::Describe(required(args.next_pos(), "NAME")?.into()),
         "list" => Command::List(ListTransactions {

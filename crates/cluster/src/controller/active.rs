@@ -1,0 +1,163 @@
+//! Sends requests to the active controller, on this node or another one.
+//!
+//! If this node is the active controller, a request needs no connection. Otherwise the request goes to the
+//! active controller's listener. If the controller is not active any more, this node tries the next one until
+//! the time limit.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use ottla_metadata::ImageCell;
+use ottla_metrics::Metrics;
+use ottla_net::peer::{Peer, PeerError, PeerOptions};
+use ottla_types::{ErrorCode, NodeId};
+use tokio::{sync::watch, time::timeout_at};
+use tracing::{debug, warn};
+
+use super::{
+    Channel, ControllerAddress,
+    search::{Search, Target},
+};
+use crate::{connections::Connections, quorum::Quorum};
+
+/// Wait before the next attempt, unless another controller becomes active sooner.
+pub(super) const RETRY: Duration = Duration::from_millis(20);
+/// Maximum size of the buffers that are kept for later large responses, in bytes. Further buffers are freed.
+const KEPT_BUFFERS: usize = 4 << 20;
+
+/// Parts that [`ActiveController`] needs to find the active controller.
+pub struct ControllerAccess {
+    /// Id of this node.
+    pub node_id: NodeId,
+    /// The metadata quorum, if this node is a controller.
+    pub quorum: Option<Arc<dyn Quorum>>,
+    /// Address of the active controller, if that is another node.
+    pub leader: watch::Receiver<Option<ControllerAddress>>,
+    /// Settings for connections.
+    pub peers: PeerOptions,
+    /// The metadata image that this node has applied.
+    pub image: Arc<ImageCell>,
+    /// Returns the level of `kraft.version`.
+    pub kraft_version: KRaftVersion,
+    /// Counters of this node.
+    pub metrics: Arc<Metrics>,
+}
+
+/// Returns the level of `kraft.version` that this node knows. The level is part of raft's state, not of the
+/// metadata image.
+pub type KRaftVersion = Arc<dyn Fn() -> i16 + Send + Sync>;
+
+/// Sends requests to the active controller. Clones share the connections.
+#[derive(Clone)]
+pub struct ActiveController(Arc<Inner>);
+
+pub(super) struct Inner {
+    pub(super) access: ControllerAccess,
+    pub(super) connections: Connections<Channel>,
+}
+
+/// A request for the active controller. After the answer `NOT_CONTROLLER`, the request is sent again.
+pub trait Question: Send + Sync + 'static {
+    /// The response.
+    type Answer: Send + 'static;
+
+    /// The connection that the request uses.
+    fn channel(&self) -> Channel;
+
+    /// True if the response waits until this node's image has the change.
+    fn changes_metadata(&self) -> bool;
+
+    /// Asks this node's controller, which gets the request before this method returns.
+    fn ask_here(&self, quorum: &dyn Quorum) -> BoxFuture<'static, Result<Self::Answer, ErrorCode>>;
+
+    /// Asks the controller on another node. The inner error is the controller's.
+    fn ask_peer(
+        &self,
+        peer: &Peer,
+    ) -> impl Future<Output = Result<Result<Self::Answer, ErrorCode>, PeerError>> + Send;
+}
+
+impl ActiveController {
+    /// Creates the sender. The first request opens a connection.
+    #[must_use]
+    pub fn new(access: ControllerAccess) -> Self {
+        let connections = Connections::new(access.peers.clone(), KEPT_BUFFERS);
+        Self(Arc::new(Inner { access, connections }))
+    }
+
+    /// Returns the parts that this sender was created with.
+    #[must_use]
+    pub fn access(&self) -> &ControllerAccess {
+        &self.0.access
+    }
+
+    /// Closes the connections to other controllers. The active controller then knows that this broker has
+    /// stopped.
+    pub fn close(&self) {
+        self.0.connections.retain(|_| false);
+    }
+
+    /// Asks until an active controller answers. If this node is the active controller, it gets the request
+    /// before this method returns. So requests keep the order of the calls.
+    ///
+    /// # Errors
+    /// `NOT_CONTROLLER` if no active controller was found in time. `REQUEST_TIMED_OUT` if the controller did
+    /// not answer. `UNSUPPORTED_VERSION` if the controller does not support the request.
+    pub fn find_answer<Q: Question>(
+        &self,
+        question: Q,
+    ) -> impl Future<Output = Result<Q::Answer, ErrorCode>> + Send + use<Q> {
+        let inner = self.0.clone();
+        let here = inner.active_quorum().map(|quorum| question.ask_here(&**quorum));
+        async move {
+            match here {
+                Some(here) => match here.await {
+                    Err(ErrorCode::NOT_CONTROLLER) => inner.search(&question).await,
+                    answer => answer,
+                },
+                None => inner.search(&question).await,
+            }
+        }
+    }
+}
+
+impl Inner {
+    /// Returns the quorum if this node is the active controller.
+    pub(super) fn active_quorum(&self) -> Option<&Arc<dyn Quorum>> {
+        self.access.quorum.as_ref().filter(|quorum| quorum.status().borrow().is_active)
+    }
+
+    async fn search<Q: Question>(&self, question: &Q) -> Result<Q::Answer, ErrorCode> {
+        let mut search = Search::new(self, question.channel());
+        loop {
+            let answer = match search.target()? {
+                Target::Here(quorum) => question.ask_here(quorum).await,
+                Target::Peer(address, peer) => {
+                    let answer = timeout_at(search.deadline, question.ask_peer(&peer)).await;
+                    let answer = answer.map_err(|_| ErrorCode::REQUEST_TIMED_OUT)?;
+                    answer.unwrap_or_else(|error| Err(code_of(&address, &error)))
+                }
+                Target::Unknown => Err(ErrorCode::NOT_CONTROLLER),
+            };
+            if answer.is_ok() && question.changes_metadata() {
+                self.catch_up().await;
+            }
+            if !matches!(answer, Err(ErrorCode::NOT_CONTROLLER)) {
+                return answer;
+            }
+            search.pause().await?;
+        }
+    }
+}
+
+/// Returns the code for a request without a response. `NOT_CONTROLLER` means that another attempt may
+/// succeed.
+fn code_of(address: &ControllerAddress, error: &PeerError) -> ErrorCode {
+    let ControllerAddress { id, host, port } = address;
+    if matches!(error, PeerError::Unsupported { .. } | PeerError::Encode(_)) {
+        warn!("The active controller, node {id} at {host}:{port}, does not support a request: {error}");
+        return ErrorCode::UNSUPPORTED_VERSION;
+    }
+    debug!("The active controller, node {id} at {host}:{port}, did not answer: {error}");
+    ErrorCode::NOT_CONTROLLER
+}

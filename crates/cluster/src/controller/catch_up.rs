@@ -1,0 +1,106 @@
+//! Waits until this node has applied a change that a controller on another node has confirmed.
+//!
+//! The controller's answer does not contain the change's offset in the metadata log. So this node then
+//! requests the log's high watermark, which is above the change, and waits until its image has every record
+//! below.
+
+use std::time::Duration;
+
+use futures::{FutureExt, TryFutureExt, future::BoxFuture};
+use ottla_net::peer::PeerError;
+use ottla_protocol::messages::{
+    DescribeQuorumRequest, DescribeQuorumResponse, TopicName,
+    describe_quorum_request::{PartitionData, TopicData},
+};
+use ottla_types::{ErrorCode, METADATA_TOPIC, Offset};
+use tokio::time::{sleep, timeout};
+use tracing::debug;
+
+use super::{
+    Channel,
+    active::{Inner, RETRY},
+};
+
+/// Longest time to hold back a response. After that, the client is answered though this node's image lacks
+/// the change.
+const LAG: Duration = Duration::from_secs(1);
+
+impl Inner {
+    /// Waits until this node's image has everything that is committed now. Boxed, so that all request types
+    /// share the code.
+    pub(super) fn catch_up(&self) -> BoxFuture<'_, ()> {
+        let caught_up = async {
+            if let Some(end) = self.high_watermark().await {
+                self.access.image.watch().until(|image| image.position.offset + 1 >= end).await;
+            }
+        };
+        let give_up = |_| {
+            self.access.metrics.catch_up_timeouts.add(1);
+            debug!("Answering a change before this node has applied it: the image lags by more than {LAG:?}");
+        };
+        timeout(LAG, caught_up).unwrap_or_else(give_up).boxed()
+    }
+
+    /// Requests the high watermark of the metadata log from the active controller. Returns `None` if the
+    /// controller refuses, or if this node is the active controller and so has every committed record.
+    async fn high_watermark(&self) -> Option<Offset> {
+        while self.active_quorum().is_none() {
+            let leader = self.access.leader.borrow().clone();
+            if let Some(at) = leader.filter(|at| at.id != self.access.node_id) {
+                let peer = self.connections.at(Channel::Clients, &at.host, at.port);
+                let answer = peer.ask::<DescribeQuorumRequest>(0..=2, |_| request()).await;
+                match answer.map(|(_, answer)| high_watermark_in(&answer)) {
+                    Ok(Ok(end)) => return Some(end),
+                    Ok(Err(code)) if code != ErrorCode::NOT_LEADER_OR_FOLLOWER => {
+                        debug!("Node {} refuses to describe the metadata quorum: {code}", at.id);
+                        return None;
+                    }
+                    Err(PeerError::Unsupported { .. }) => return None,
+                    // Another controller is active by now, or will be soon.
+                    Ok(Err(_)) | Err(_) => {}
+                }
+            }
+            sleep(RETRY).await;
+        }
+        None
+    }
+}
+
+fn request() -> DescribeQuorumRequest {
+    let topic = TopicData::default()
+        .with_topic_name(TopicName(METADATA_TOPIC.into()))
+        .with_partitions(vec![PartitionData::default()]);
+    DescribeQuorumRequest::default().with_topics(vec![topic])
+}
+
+fn high_watermark_in(answer: &DescribeQuorumResponse) -> Result<Offset, ErrorCode> {
+    let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
+    match (ErrorCode(answer.error_code), partition) {
+        (ErrorCode::NONE, Some(partition)) if partition.error_code == 0 => Ok(partition.high_watermark),
+        (ErrorCode::NONE, Some(partition)) => Err(ErrorCode(partition.error_code)),
+        (ErrorCode::NONE, None) => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        (code, _) => Err(code),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::messages::describe_quorum_response as response;
+
+    use super::*;
+
+    #[test]
+    fn reads_the_high_watermark_unless_refused() {
+        let answer = |of_all: i16, of_one: i16| {
+            let partition =
+                response::PartitionData::default().with_error_code(of_one).with_high_watermark(906);
+            let topic = response::TopicData::default().with_partitions(vec![partition]);
+            DescribeQuorumResponse::default().with_error_code(of_all).with_topics(vec![topic])
+        };
+        assert_eq!(high_watermark_in(&answer(0, 0)), Ok(906));
+        assert_eq!(high_watermark_in(&answer(0, 6)), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        assert_eq!(high_watermark_in(&answer(31, 0)), Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+        let none = DescribeQuorumResponse::default();
+        assert_eq!(high_watermark_in(&none), Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+    }
+}

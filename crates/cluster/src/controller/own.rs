@@ -1,0 +1,122 @@
+//! Requests that this node sends to the active controller for itself.
+
+use std::ops::RangeInclusive;
+
+use futures::{FutureExt, TryFutureExt, future::BoxFuture};
+use ottla_controller::Controller;
+use ottla_machine::Ask;
+use ottla_net::peer::{Peer, PeerError};
+use ottla_protocol::{
+    ErrorCodes, Request,
+    messages::{
+        AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionResponse,
+        AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest,
+        BrokerRegistrationRequest, ControllerRegistrationRequest, CreateTopicsRequest,
+    },
+};
+use ottla_replica::ControllerLink;
+use ottla_types::ErrorCode;
+
+use super::{ActiveController, Channel, Question};
+use crate::quorum::{Quorum, submit};
+
+/// A request that this node sends for itself.
+pub trait OwnRequest:
+    Request<Response: ErrorCodes + Send + 'static>
+    + Ask<Controller, Answer = <Self as Request>::Response>
+    + Clone
+    + Send
+    + Sync
+{
+    /// The versions that this node can send. Its handler serves the same versions.
+    const SENT_VERSIONS: RangeInclusive<i16>;
+    /// The connection that the request uses.
+    const CHANNEL: Channel;
+}
+
+/// Implements [`OwnRequest`]. Each line is `Request: versions, channel;`.
+macro_rules! own_requests {
+    ($($request:ident: $versions:expr, $channel:ident;)*) => {$(
+        impl OwnRequest for $request {
+            const SENT_VERSIONS: RangeInclusive<i16> = $versions;
+            const CHANNEL: Channel = Channel::$channel;
+        }
+    )*};
+}
+
+own_requests! {
+    BrokerRegistrationRequest: 0..=4, Membership;
+    BrokerHeartbeatRequest: 0..=2, Membership;
+    ControllerRegistrationRequest: 0..=0, Membership;
+    AlterPartitionRequest: 2..=3, Partitions;
+    AssignReplicasToDirsRequest: 0..=0, Partitions;
+    AllocateProducerIdsRequest: 0..=0, Partitions;
+    CreateTopicsRequest: 2..=7, Topics;
+}
+
+impl ActiveController {
+    /// Sends a request of this node itself.
+    ///
+    /// # Errors
+    /// Those of [`find_answer`](Self::find_answer).
+    pub fn send<R: OwnRequest>(
+        &self,
+        request: R,
+    ) -> impl Future<Output = Result<R::Response, ErrorCode>> + Send + use<R> {
+        self.find_answer(Own(request))
+    }
+}
+
+impl ControllerLink for ActiveController {
+    fn alter_partition(
+        &self,
+        request: AlterPartitionRequest,
+    ) -> BoxFuture<'_, Result<AlterPartitionResponse, ErrorCode>> {
+        Box::pin(self.send(request))
+    }
+
+    fn assign_dirs(
+        &self,
+        request: AssignReplicasToDirsRequest,
+    ) -> BoxFuture<'_, Result<AssignReplicasToDirsResponse, ErrorCode>> {
+        Box::pin(self.send(request))
+    }
+}
+
+/// A request of this node itself.
+struct Own<R>(R);
+
+impl<R: OwnRequest> Question for Own<R> {
+    type Answer = R::Response;
+
+    fn channel(&self) -> Channel {
+        R::CHANNEL
+    }
+
+    fn changes_metadata(&self) -> bool {
+        R::CHANNEL == Channel::Topics
+    }
+
+    fn ask_here(&self, quorum: &dyn Quorum) -> BoxFuture<'static, Result<R::Response, ErrorCode>> {
+        submit(quorum, self.0.clone()).map_err(|error| error.code).boxed()
+    }
+
+    async fn ask_peer(&self, peer: &Peer) -> Result<Result<R::Response, ErrorCode>, PeerError> {
+        let limit = R::CHANNEL.attempt_timeout();
+        let (_, response) = peer.ask_within::<R>(limit, R::SENT_VERSIONS, |_| self.0.clone()).await?;
+        Ok(if has_not_controller(&response) { Err(ErrorCode::NOT_CONTROLLER) } else { Ok(response) })
+    }
+}
+
+/// True if any part of a response says that its sender is not the active controller.
+pub fn has_not_controller(response: &impl ErrorCodes) -> bool {
+    let mut elsewhere = false;
+    response.error_codes(i16::MAX, &mut |code| elsewhere |= is_not_controller(code));
+    elsewhere
+}
+
+/// True if the code says that another node is the active controller. Requests about the quorum call it the
+/// leader.
+pub fn is_not_controller(code: i16) -> bool {
+    [ErrorCode::NOT_CONTROLLER, ErrorCode::NOT_LEADER_OR_FOLLOWER].contains(&ErrorCode(code))
+}

@@ -1,0 +1,80 @@
+//! Follows the active controller while one request looks for it. This code is the same for all request types.
+
+use futures::{FutureExt, future::BoxFuture};
+use ottla_net::peer::Peer;
+use ottla_raft::Status;
+use ottla_types::ErrorCode;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout_at},
+};
+
+use super::{
+    Channel, ControllerAddress,
+    active::{Inner, RETRY},
+};
+use crate::quorum::Quorum;
+
+/// The receiver of the next attempt.
+pub(super) enum Target<'a> {
+    /// This node is the active controller.
+    Here(&'a dyn Quorum),
+    /// Another node is the active controller.
+    Peer(ControllerAddress, Peer),
+    /// No active controller is known.
+    Unknown,
+}
+
+/// The attempts of one request.
+pub(super) struct Search<'a> {
+    inner: &'a Inner,
+    channel: Channel,
+    /// End of all attempts.
+    pub(super) deadline: Instant,
+    leader: watch::Receiver<Option<ControllerAddress>>,
+    status: Option<watch::Receiver<Status>>,
+}
+
+impl<'a> Search<'a> {
+    pub(super) fn new(inner: &'a Inner, channel: Channel) -> Self {
+        let deadline = Instant::now() + channel.timeout();
+        let status = inner.access.quorum.as_ref().map(|quorum| quorum.status());
+        Self { inner, channel, deadline, leader: inner.access.leader.clone(), status }
+    }
+
+    /// Returns the receiver of the next attempt, or `NOT_CONTROLLER` if no attempt can succeed any more.
+    pub(super) fn target(&mut self) -> Result<Target<'a>, ErrorCode> {
+        let address = self.leader.borrow_and_update().clone();
+        if let Some(status) = &mut self.status {
+            status.borrow_and_update();
+        }
+        if let Some(quorum) = self.inner.active_quorum() {
+            // The quorum's task has ended, so nothing changes its status any more.
+            quorum.status().has_changed().map_err(|_| ErrorCode::NOT_CONTROLLER)?;
+            return Ok(Target::Here(&**quorum));
+        }
+        let Some(address) = address.filter(|address| address.id != self.inner.access.node_id) else {
+            return Ok(Target::Unknown);
+        };
+        let peer = self.inner.connections.at(self.channel, &address.host, address.port);
+        Ok(Target::Peer(address, peer))
+    }
+
+    /// Waits until the next attempt is due. Returns `NOT_CONTROLLER` at the deadline.
+    pub(super) fn pause(&mut self) -> BoxFuture<'_, Result<(), ErrorCode>> {
+        let Self { leader, status, deadline, .. } = self;
+        let news = async move {
+            tokio::select! {
+                // After an error, the sender is gone and only the timer is left.
+                Ok(()) = leader.changed() => {}
+                Some(Ok(())) = changed(status.as_mut()) => {}
+                () = sleep(RETRY) => {}
+            }
+        };
+        timeout_at(*deadline, news).map(|ended| ended.map_err(|_| ErrorCode::NOT_CONTROLLER)).boxed()
+    }
+}
+
+async fn changed<T>(watch: Option<&mut watch::Receiver<T>>) -> Option<Result<(), watch::error::RecvError>> {
+    Some(watch?.changed().await)
+}

@@ -1,0 +1,152 @@
+//! Writes transaction markers to the partitions that this broker leads (KIP-98).
+//!
+//! A marker is a control batch. On `__consumer_offsets`, the group coordinator writes the marker, and the
+//! offsets of the transaction count from then on.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_groups::EndTransaction;
+use ottla_machine::Marker;
+use ottla_protocol::messages::{
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+    write_txn_markers_request::WritableTxnMarker,
+    write_txn_markers_response::{
+        WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+    },
+};
+use ottla_replica::{self as replica, ReplicaManager, Ticket, TransactionEnd};
+use ottla_types::{ErrorCode, OFFSETS_TOPIC};
+use tokio::time::{Instant, timeout_at};
+
+use crate::{Coordinators, Pending};
+
+/// Longest wait until the in-sync replicas have the markers. Partitions without them then get
+/// `REQUEST_TIMED_OUT`, and the transaction coordinator sends their markers again. The wait is limited,
+/// because the coordinator sends no other markers to this broker before the response.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Writes the markers of any broker's transaction coordinator.
+pub struct MarkerWriter {
+    replicas: Arc<ReplicaManager>,
+    groups: Arc<Coordinators>,
+}
+
+/// The marker of one partition.
+enum Written {
+    /// The replica has the marker, or has refused it.
+    Here(Result<Ticket, ErrorCode>),
+    /// The group coordinator writes the marker.
+    ByGroups(Pending<ErrorCode>),
+}
+
+impl MarkerWriter {
+    /// Returns a writer. `groups` write the markers of `__consumer_offsets`.
+    #[must_use]
+    pub fn new(replicas: Arc<ReplicaManager>, groups: Arc<Coordinators>) -> Self {
+        Self { replicas, groups }
+    }
+
+    /// Writes all markers of a request before it returns. The response is ready when all in-sync replicas
+    /// have the markers.
+    pub fn write(
+        &self,
+        request: WriteTxnMarkersRequest,
+    ) -> impl Future<Output = WriteTxnMarkersResponse> + Send + use<> {
+        let write = |marker: &WritableTxnMarker| -> Vec<Written> {
+            let partitions = marker
+                .topics
+                .iter()
+                .flat_map(|topic| topic.partition_indexes.iter().map(|index| (topic.name.as_str(), *index)));
+            partitions.map(|(topic, index)| self.write_one(topic, index, marker)).collect()
+        };
+        let written: Vec<Vec<Written>> = request.markers.iter().map(write).collect();
+        async move {
+            let deadline = Instant::now() + TIMEOUT;
+            let mut markers = Vec::with_capacity(written.len());
+            for (marker, written) in request.markers.into_iter().zip(written) {
+                let mut errors = Vec::with_capacity(written.len());
+                for partition in written {
+                    let error = timeout_at(deadline, partition.error()).await;
+                    errors.push(error.unwrap_or(ErrorCode::REQUEST_TIMED_OUT));
+                }
+                markers.push(result(marker, errors));
+            }
+            WriteTxnMarkersResponse::default().with_markers(markers)
+        }
+    }
+
+    /// Returns the response in which every partition of a request has this error.
+    #[must_use]
+    pub fn refusal(request: WriteTxnMarkersRequest, error: ErrorCode) -> WriteTxnMarkersResponse {
+        let refused = request.markers.into_iter().map(|marker| {
+            let partitions = marker.topics.iter().map(|topic| topic.partition_indexes.len()).sum();
+            result(marker, vec![error; partitions])
+        });
+        WriteTxnMarkersResponse::default().with_markers(refused.collect())
+    }
+
+    fn write_one(&self, topic: &str, partition: i32, wire: &WritableTxnMarker) -> Written {
+        let producer = (wire.producer_id.0, wire.producer_epoch);
+        let marker = Marker {
+            commit: wire.transaction_result,
+            coordinator_epoch: wire.coordinator_epoch,
+            transaction_version: wire.transaction_version.into(),
+        };
+        if producer.0 < 0 || producer.1 < 0 {
+            return Written::Here(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
+        }
+        if topic == OFFSETS_TOPIC {
+            return Written::ByGroups(self.groups.submit_to(partition, EndTransaction { producer, marker }));
+        }
+        let end = TransactionEnd {
+            marker: if marker.commit { replica::Marker::Commit } else { replica::Marker::Abort },
+            coordinator_epoch: marker.coordinator_epoch,
+        };
+        let replica = self.replicas.topic(topic).and_then(|topic| topic.partition(partition).cloned());
+        Written::Here(match replica {
+            Some(replica) => replica.end_transaction(producer, end, marker.transaction_version),
+            None if self.replicas.image().partition(topic, partition).is_some() => {
+                Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+            }
+            None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        })
+    }
+}
+
+impl Written {
+    /// Returns the result after all in-sync replicas have the marker.
+    async fn error(self) -> ErrorCode {
+        match self {
+            Self::Here(Err(error)) => error,
+            Self::Here(Ok(ticket)) => ticket.done().await,
+            Self::ByGroups(pending) => {
+                let (Ok(error) | Err(error)) = pending.outcome().await;
+                error_of_groups(error)
+            }
+        }
+    }
+}
+
+/// Returns the result of a marker. `errors` has the order of its partitions.
+fn result(marker: WritableTxnMarker, errors: Vec<ErrorCode>) -> WritableTxnMarkerResult {
+    let mut errors = errors.into_iter();
+    let topics = marker.topics.into_iter().map(|topic| {
+        let partitions = topic.partition_indexes.iter().zip(&mut errors).map(|(index, error)| {
+            WritableTxnMarkerPartitionResult::default().with_partition_index(*index).with_error_code(error.0)
+        });
+        let partitions = partitions.collect();
+        WritableTxnMarkerTopicResult::default().with_name(topic.name).with_partitions(partitions)
+    });
+    WritableTxnMarkerResult::default().with_producer_id(marker.producer_id).with_topics(topics.collect())
+}
+
+/// Translates errors of the group coordinator, which transaction coordinators do not expect. After
+/// NOT_LEADER_OR_FOLLOWER, transaction coordinators look for the new leader.
+fn error_of_groups(error: ErrorCode) -> ErrorCode {
+    match error {
+        ErrorCode::COORDINATOR_NOT_AVAILABLE
+        | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+        | ErrorCode::NOT_COORDINATOR => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        error => error,
+    }
+}
