@@ -3,11 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_types::{ErrorCode, TopicId};
+use ottla_types::{ApiError, ErrorCode, TopicId};
 
-use crate::{INVALID_OFFSET, LeavingMember, NO_GENERATION, State};
+use crate::{
+    GroupType, INVALID_OFFSET, LeavingMember, NO_GENERATION, State,
+    consumer::{ConsumerAnswer, DescribedConsumerGroup},
+    streams::{DescribedStreamsGroup, StreamsAnswer},
+};
 
-/// An answer. [`Command`](crate::Command) names the variant for each command.
+/// An answer. [`Ask`](ottla_machine::Ask) names the variant for each question.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// Answer to JoinGroup.
@@ -24,8 +28,18 @@ pub enum Answer {
     OffsetFetch(OffsetFetchAnswer),
     /// Answer to OffsetDelete.
     OffsetDelete(OffsetDeleteAnswer),
-    /// Answer to DescribeGroups; `None` for a group that does not exist.
-    Describe(Option<DescribedGroup>),
+    /// Answer to DescribeGroups.
+    Describe(Result<DescribedGroup, ApiError>),
+    /// Answer to ConsumerGroupHeartbeat.
+    ConsumerHeartbeat(Result<ConsumerAnswer, ApiError>),
+    /// Answer to ConsumerGroupDescribe.
+    ConsumerDescribe(Result<DescribedConsumerGroup, ApiError>),
+    /// Answer to StreamsGroupHeartbeat.
+    StreamsHeartbeat(Result<StreamsAnswer, ApiError>),
+    /// Answer to StreamsGroupDescribe.
+    StreamsDescribe(Result<DescribedStreamsGroup, ApiError>),
+    /// Answer to StreamsGroupTopologyDescriptionUpdate.
+    DescriptionUpdate(Result<(), ApiError>),
     /// Answer to ListGroups, sorted by group id.
     List(Vec<ListedGroup>),
     /// Answer to commands that return only an error code.
@@ -229,10 +243,12 @@ pub struct ListedGroup {
     pub group_id: Arc<str>,
     /// Empty for a group that never had a member.
     pub protocol_type: Arc<str>,
-    /// The state.
-    pub state: State,
-    /// `classic`.
-    pub group_type: &'static str,
+    /// The state, as Kafka's tools print it.
+    pub state: &'static str,
+    /// The type.
+    pub group_type: GroupType,
+    /// Number of members.
+    pub members: usize,
 }
 
 impl Answer {
@@ -248,7 +264,10 @@ impl Answer {
             Self::OffsetCommit(_) => Self::OffsetCommit(OffsetCommitAnswer { error, topics: Vec::new() }),
             Self::OffsetFetch(_) => Self::OffsetFetch(OffsetFetchAnswer { error, topics: Vec::new() }),
             Self::OffsetDelete(_) => Self::OffsetDelete(OffsetDeleteAnswer { error, topics: Vec::new() }),
-            Self::Describe(_) | Self::List(_) => self,
+            Self::ConsumerHeartbeat(_) => Self::ConsumerHeartbeat(Err(error.into())),
+            Self::StreamsHeartbeat(_) => Self::StreamsHeartbeat(Err(error.into())),
+            Self::DescriptionUpdate(_) => Self::DescriptionUpdate(Err(error.into())),
+            Self::Describe(_) | Self::ConsumerDescribe(_) | Self::StreamsDescribe(_) | Self::List(_) => self,
             Self::Done(_) => Self::Done(error),
         }
     }

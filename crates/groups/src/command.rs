@@ -3,60 +3,172 @@
 //! Strings and bytes of a command stay in the group after the request. The caller must copy them out of the
 //! network buffer.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{collections::HashSet, fmt, sync::Arc};
 
 use bytes::Bytes;
 use ottla_machine::Marker;
-use ottla_types::{ProducerEpoch, ProducerId, TopicId};
+use ottla_types::{ApiError, ErrorCode, ProducerEpoch, ProducerId, TopicId};
 
-/// A request or event for the groups of one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+use crate::{
+    Answer, DescribedGroup, Groups, GroupsConfig, JoinAnswer, LeaveAnswer, ListedGroup, MetadataChange,
+    OffsetCommitAnswer, OffsetDeleteAnswer, OffsetFetchAnswer, SyncAnswer,
+    consumer::{
+        ConsumerAnswer, ConsumerCommand, ConsumerHeartbeat, DescribeConsumerGroup, DescribedConsumerGroup,
+    },
+    modern::ModernTimer,
+    streams::{
+        DescribeStreamsGroup, DescribedStreamsGroup, StreamsAnswer, StreamsCommand, StreamsHeartbeat,
+        UpdateDescription,
+    },
+};
+
+/// A request or event for the groups of one partition. [`Ask`](ottla_machine::Ask) makes it from a question.
+#[derive(Clone, Debug)]
 pub enum Command {
-    /// Answered with [`Answer::Join`](crate::Answer::Join), when the join phase completes.
-    JoinGroup(JoinGroup),
-    /// Answered with [`Answer::Sync`](crate::Answer::Sync), when the leader's assignment is known.
-    SyncGroup(SyncGroup),
-    /// Answered with [`Answer::Heartbeat`](crate::Answer::Heartbeat).
-    Heartbeat(Heartbeat),
-    /// Answered with [`Answer::Leave`](crate::Answer::Leave).
-    LeaveGroup(LeaveGroup),
-    /// Answered with [`Answer::OffsetCommit`](crate::Answer::OffsetCommit).
-    OffsetCommit(OffsetCommit),
-    /// TxnOffsetCommit (28): the offsets take effect when the producer's transaction commits (KIP-447).
-    /// Answered with [`Answer::OffsetCommit`](crate::Answer::OffsetCommit).
-    TxnOffsetCommit((ProducerId, ProducerEpoch), OffsetCommit),
-    /// Ends the transaction of a producer in this partition (WriteTxnMarkers). Answered with
-    /// [`Answer::Done`](crate::Answer::Done).
-    EndTransaction((ProducerId, ProducerEpoch), Marker),
-    /// Answered with [`Answer::OffsetFetch`](crate::Answer::OffsetFetch).
-    OffsetFetch(OffsetFetch),
-    /// Answered with [`Answer::Describe`](crate::Answer::Describe).
-    DescribeGroup(Arc<str>),
-    /// Answered with [`Answer::List`](crate::Answer::List).
-    ListGroups(ListGroups),
-    /// Deletes the group of this id, if it has no members. Answered with
-    /// [`Answer::Done`](crate::Answer::Done).
-    DeleteGroup(Arc<str>),
-    /// Answered with [`Answer::OffsetDelete`](crate::Answer::OffsetDelete).
-    OffsetDelete(OffsetDelete),
-    /// These topics were deleted, so their committed offsets are deleted too. Answered with
-    /// [`Answer::Done`](crate::Answer::Done).
-    TopicsDeleted(Vec<DeletedTopic>),
+    /// A request of the classic protocol.
+    Classic(ClassicCommand),
+    /// A request or event for a consumer group.
+    Consumer(ConsumerCommand),
+    /// A request or event for a Streams group.
+    Streams(StreamsCommand),
+    /// A request about committed offsets.
+    Offsets(OffsetsCommand),
+    /// Lists groups of all types.
+    List(ListGroups),
+    /// Deletes a group of any type.
+    Delete(DeleteGroup),
+    /// The cluster's metadata has changed. Answered only if topics were deleted, when their offsets are gone
+    /// too.
+    Metadata(Arc<MetadataChange>),
+    /// The broker's configuration has changed. Not answered.
+    Reconfigure(Arc<GroupsConfig>),
     /// A timer has expired. Made by [`Core::due`](ottla_machine::Core::due), and not answered.
     Due(Timer),
 }
 
-/// Timers of the coordinator.
+/// A request of the classic protocol.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClassicCommand {
+    /// Answered when the join phase completes.
+    Join(JoinGroup),
+    /// Answered when the leader's assignment is known.
+    Sync(SyncGroup),
+    /// Heartbeat (12).
+    Heartbeat(Heartbeat),
+    /// LeaveGroup (13).
+    Leave(LeaveGroup),
+    /// DescribeGroups (15).
+    Describe(DescribeGroup),
+}
+
+/// A request about committed offsets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OffsetsCommand {
+    /// OffsetCommit (8).
+    Commit(OffsetCommit),
+    /// TxnOffsetCommit (28).
+    TxnCommit(TxnOffsetCommit),
+    /// WriteTxnMarkers (27).
+    EndTransaction(EndTransaction),
+    /// OffsetFetch (9).
+    Fetch(OffsetFetch),
+    /// OffsetDelete (47).
+    Delete(OffsetDelete),
+}
+
+ottla_machine::asks! { Groups;
+    JoinGroup => Answer::Join(JoinAnswer), |it| Command::Classic(ClassicCommand::Join(it));
+    SyncGroup => Answer::Sync(SyncAnswer), |it| Command::Classic(ClassicCommand::Sync(it));
+    Heartbeat => Answer::Heartbeat(ErrorCode), |it| Command::Classic(ClassicCommand::Heartbeat(it));
+    LeaveGroup => Answer::Leave(LeaveAnswer), |it| Command::Classic(ClassicCommand::Leave(it));
+    DescribeGroup => Answer::Describe(Result<DescribedGroup, ApiError>),
+        |it| Command::Classic(ClassicCommand::Describe(it));
+    ConsumerHeartbeat => Answer::ConsumerHeartbeat(Result<ConsumerAnswer, ApiError>),
+        |it| Command::Consumer(ConsumerCommand::Heartbeat(it));
+    DescribeConsumerGroup => Answer::ConsumerDescribe(Result<DescribedConsumerGroup, ApiError>),
+        |it| Command::Consumer(ConsumerCommand::Describe(it));
+    StreamsHeartbeat => Answer::StreamsHeartbeat(Result<StreamsAnswer, ApiError>),
+        |it| Command::Streams(StreamsCommand::Heartbeat(Box::new(it)));
+    DescribeStreamsGroup => Answer::StreamsDescribe(Result<DescribedStreamsGroup, ApiError>),
+        |it| Command::Streams(StreamsCommand::Describe(it));
+    UpdateDescription => Answer::DescriptionUpdate(Result<(), ApiError>),
+        |it| Command::Streams(StreamsCommand::UpdateDescription(it));
+    OffsetCommit => Answer::OffsetCommit(OffsetCommitAnswer), |it| Command::Offsets(OffsetsCommand::Commit(it));
+    TxnOffsetCommit => Answer::OffsetCommit(OffsetCommitAnswer),
+        |it| Command::Offsets(OffsetsCommand::TxnCommit(it));
+    EndTransaction => Answer::Done(ErrorCode), |it| Command::Offsets(OffsetsCommand::EndTransaction(it));
+    OffsetFetch => Answer::OffsetFetch(OffsetFetchAnswer), |it| Command::Offsets(OffsetsCommand::Fetch(it));
+    OffsetDelete => Answer::OffsetDelete(OffsetDeleteAnswer), |it| Command::Offsets(OffsetsCommand::Delete(it));
+    ListGroups => Answer::List(Vec<ListedGroup>), |it| Command::List(it);
+    DeleteGroup => Answer::Done(ErrorCode), |it| Command::Delete(it);
+}
+
+/// A long computation: the assignment of a large group, or the topics of regular expressions. The driver runs
+/// it without the shard's lock, and submits the resulting command. A group waits for that command.
+#[derive(Clone)]
+pub struct Work(pub(crate) Arc<dyn Fn() -> Command + Send + Sync>);
+
+impl Work {
+    /// Computes the result. May take seconds.
+    pub fn run(self) -> Command {
+        (self.0)()
+    }
+}
+
+impl fmt::Debug for Work {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Work")
+    }
+}
+
+/// Timers of the coordinator. Each begins with the id of its group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Timer {
-    /// Group and member id: the member's session, or the time to join with a handed-out member id.
-    Session(Arc<str>, Arc<str>),
-    /// The join phase of a group.
-    Join(Arc<str>),
-    /// The sync phase of a group.
-    Sync(Arc<str>),
+    /// A timer of a classic group.
+    Classic(Arc<str>, ClassicTimer),
+    /// A timer of a consumer group or Streams group.
+    Modern(Arc<str>, ModernTimer),
     /// The next check for expired offsets of a group. This check also deletes an empty group without offsets.
     Expiry(Arc<str>),
+    /// The next attempt to write the tombstones that the log lacks for a group.
+    Repair(Arc<str>),
+}
+
+/// Timers of a classic group.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum ClassicTimer {
+    /// The session of this member, or the time to join with this handed-out member id.
+    Session(Arc<str>),
+    /// The join phase.
+    Join,
+    /// The sync phase.
+    Sync,
+}
+
+/// Describes the classic group of this id. The error is `GROUP_ID_NOT_FOUND`, also for other types.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DescribeGroup(pub Arc<str>);
+
+/// Deletes the group of this id, if it has no members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeleteGroup(pub Arc<str>);
+
+/// Commits offsets that take effect when the producer's transaction commits (KIP-447).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TxnOffsetCommit {
+    /// The producer of the transaction.
+    pub producer: (ProducerId, ProducerEpoch),
+    /// The offsets.
+    pub commit: OffsetCommit,
+}
+
+/// Ends the transaction of a producer in this partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EndTransaction {
+    /// The producer of the transaction.
+    pub producer: (ProducerId, ProducerEpoch),
+    /// The outcome.
+    pub marker: Marker,
 }
 
 /// An assignment strategy that a member supports.
@@ -169,7 +281,7 @@ pub struct LeavingMember {
 pub struct OffsetCommit {
     /// The group; may be empty for old clients that use no groups.
     pub group_id: Arc<str>,
-    /// The member's generation; negative from tools and from consumers without group management.
+    /// The member's generation or epoch; negative from tools and from consumers without group management.
     pub generation_id: i32,
     /// Empty from tools and from consumers without group management.
     pub member_id: Arc<str>,
@@ -177,8 +289,9 @@ pub struct OffsetCommit {
     pub group_instance_id: Option<Arc<str>>,
     /// Time in milliseconds to keep the offsets; only in versions 2 to 4.
     pub retention_time_ms: Option<i64>,
-    /// Version 9: an unknown group is answered with `GROUP_ID_NOT_FOUND`.
-    pub tells_unknown_group: bool,
+    /// True if the client knows `GROUP_ID_NOT_FOUND` and `STALE_MEMBER_EPOCH`: from OffsetCommit 9 and
+    /// TxnOffsetCommit 6 on.
+    pub knows_member_epochs: bool,
     /// The offsets by topic.
     pub topics: Vec<CommitTopic>,
 }
@@ -212,6 +325,10 @@ pub struct CommitPartition {
 pub struct OffsetFetch {
     /// The group; may be empty.
     pub group_id: Arc<str>,
+    /// The member that asks (KIP-848). `None` from tools and before version 9.
+    pub member_id: Option<Arc<str>>,
+    /// The epoch of that member; -1 for none.
+    pub member_epoch: i32,
     /// The partitions to look up; `None` for all.
     pub topics: Option<Vec<FetchTopic>>,
     /// Return an error for offsets that an open transaction may replace (KIP-447).

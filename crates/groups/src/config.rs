@@ -1,5 +1,9 @@
 //! The part of the broker's configuration that the rules need.
 
+use std::sync::Arc;
+
+use crate::consumer::Assignor;
+
 /// Limits and times of the group coordinator. Each field is named after its configuration key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupsConfig {
@@ -21,6 +25,10 @@ pub struct GroupsConfig {
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`: shortest time between two expiry checks of a group.
     pub offsets_retention_check_interval_ms: i64,
+    /// `group.consumer.*`.
+    pub consumer: ConsumerConfig,
+    /// `group.streams.*`.
+    pub streams: StreamsConfig,
 }
 
 impl GroupsConfig {
@@ -40,6 +48,122 @@ impl Default for GroupsConfig {
             offset_metadata_max_bytes: 4_096,
             offsets_retention_ms: 10_080 * 60_000,
             offsets_retention_check_interval_ms: 600_000,
+            consumer: ConsumerConfig::default(),
+            streams: StreamsConfig::default(),
+        }
+    }
+}
+
+/// The broker's value of a setting, and the limits for the value of a single group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bounded {
+    /// The value for groups without their own.
+    pub value: i32,
+    /// The lowest value. A group with a lower one gets this one.
+    pub min: i32,
+    /// The highest value. A group with a higher one gets this one.
+    pub max: i32,
+}
+
+impl Bounded {
+    /// Returns the value for a group with the value `own`.
+    pub(crate) fn or_own(self, own: Option<i32>) -> i32 {
+        own.map_or(self.value, |own| own.min(self.max).max(self.min))
+    }
+}
+
+/// Settings that consumer groups and Streams groups both have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ModernConfig {
+    /// `session.timeout.ms`.
+    pub session_timeout_ms: Bounded,
+    /// `heartbeat.interval.ms`.
+    pub heartbeat_interval_ms: Bounded,
+    /// True if the operator has not set the interval. Small groups then get a shorter one (ADR 0030).
+    pub shortens_heartbeats: bool,
+    /// `assignment.interval.ms`: shortest time between two target assignments (KIP-1263).
+    pub assignment_interval_ms: Bounded,
+    /// `assignor.offload.enable`: large groups are assigned without the shard's lock.
+    pub offloads_assignor: bool,
+    /// `max.size`: maximum members of a group. Further members get `GROUP_MAX_SIZE_REACHED`.
+    pub max_size: usize,
+}
+
+impl Default for ModernConfig {
+    fn default() -> Self {
+        Self {
+            session_timeout_ms: Bounded { value: 45_000, min: 45_000, max: 60_000 },
+            heartbeat_interval_ms: Bounded { value: 5_000, min: 5_000, max: 15_000 },
+            shortens_heartbeats: true,
+            assignment_interval_ms: Bounded { value: 1_000, min: 0, max: 15_000 },
+            offloads_assignor: true,
+            max_size: i32::MAX as usize,
+        }
+    }
+}
+
+/// Settings of consumer groups (KIP-848).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerConfig {
+    /// Times and limits.
+    pub modern: ModernConfig,
+    /// `assignors`. The first one serves groups whose members name none.
+    pub assignors: Vec<Assignor>,
+    /// `migration.policy`.
+    pub migration_policy: MigrationPolicy,
+    /// `regex.refresh.interval.ms`: longest time until regular expressions are resolved again.
+    pub regex_refresh_interval_ms: i64,
+}
+
+impl Default for ConsumerConfig {
+    fn default() -> Self {
+        Self {
+            modern: ModernConfig::default(),
+            assignors: vec![Assignor::Uniform, Assignor::Range],
+            migration_policy: MigrationPolicy { upgrade: true, downgrade: true },
+            regex_refresh_interval_ms: 600_000,
+        }
+    }
+}
+
+/// Directions in which a group with members may change its protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MigrationPolicy {
+    /// A classic group may become a consumer group.
+    pub upgrade: bool,
+    /// A consumer group may become a classic group.
+    pub downgrade: bool,
+}
+
+/// Settings of Streams groups (KIP-1071).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StreamsConfig {
+    /// Times and limits.
+    pub modern: ModernConfig,
+    /// `initial.rebalance.delay.ms`: time that the first assignment waits for more members.
+    pub initial_rebalance_delay_ms: i32,
+    /// `num.standby.replicas`.
+    pub standby_replicas: Bounded,
+    /// `rack.aware.assignment.tags`.
+    pub rack_aware_tags: Vec<Arc<str>>,
+    /// `task.offset.interval.ms`.
+    pub task_offset_interval_ms: Bounded,
+    /// `acceptable.recovery.lag`, in records.
+    pub acceptable_recovery_lag: i64,
+    /// True if `topology.description.plugin.class` names Kafka's plug-in for memory (KIP-1331).
+    pub keeps_descriptions: bool,
+}
+
+impl Default for StreamsConfig {
+    fn default() -> Self {
+        Self {
+            modern: ModernConfig::default(),
+            initial_rebalance_delay_ms: 3_000,
+            standby_replicas: Bounded { value: 0, min: 0, max: 2 },
+            rack_aware_tags: Vec::new(),
+            task_offset_interval_ms: Bounded { value: 60_000, min: 15_000, max: i32::MAX },
+            acceptable_recovery_lag: 10_000,
+            keeps_descriptions: false,
         }
     }
 }

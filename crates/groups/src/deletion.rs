@@ -7,15 +7,23 @@ use std::{
 
 use ottla_types::{ErrorCode, TopicId};
 
-use crate::{OffsetDeleteTopic, Record, State, expiry, groups::Group, turn::Turn};
+use crate::{
+    GroupType, OffsetDeleteTopic, Record, expiry,
+    group::{Group, Members},
+    turn::Turn,
+};
 
 impl Group {
     /// Deletes the group and all its offsets. Returns `NON_EMPTY_GROUP` if the group has members.
     pub(crate) fn delete(&self, turn: &mut Turn<'_, '_>) -> ErrorCode {
-        if self.classic.state != State::Empty {
+        if !self.members.is_empty() {
             return ErrorCode::NON_EMPTY_GROUP;
         }
-        let (id, before) = (&self.classic.id, turn.records.len());
+        if self.members.group_type() == GroupType::Share {
+            // The group's state in `__share_group_state` would stay, and fence a later group of this id.
+            return ErrorCode::UNSUPPORTED_VERSION;
+        }
+        let (id, before) = (&self.id, turn.records.len());
         for (topic, partition) in self.offsets.stored() {
             self.delete_offset(turn, &topic, partition);
         }
@@ -23,7 +31,7 @@ impl Group {
             "The following groups were deleted: {id}. A total of {} offsets were removed.",
             turn.records.len() - before
         ));
-        turn.records.push(Record::GroupTombstone { group: id.clone() });
+        turn.records.extend(self.members.tombstones());
         ErrorCode::NONE
     }
 
@@ -36,15 +44,19 @@ impl Group {
         turn: &mut Turn<'_, '_>,
         topics: &[OffsetDeleteTopic],
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
-        if self.classic.state != State::Empty && !self.classic.has_consumers() {
-            return Err(ErrorCode::NON_EMPTY_GROUP);
+        match &self.members {
+            Members::Classic(group) if !self.members.is_empty() && !group.has_consumers() => {
+                return Err(ErrorCode::NON_EMPTY_GROUP);
+            }
+            Members::Share(_) => return Err(ErrorCode::GROUP_ID_NOT_FOUND),
+            _ => {}
         }
         let before = turn.records.len();
         let mut errors = Vec::with_capacity(topics.len());
         // A repeated partition gets one tombstone, so that a small request cannot fill the log.
         let mut seen = HashSet::new();
         for topic in topics {
-            if self.classic.is_subscribed_to(&topic.name) {
+            if self.members.is_subscribed_to(&topic.name) {
                 errors.push(ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC);
                 continue;
             }
@@ -73,14 +85,14 @@ impl Group {
     }
 
     fn delete_offset(&self, turn: &mut Turn<'_, '_>, topic: &Arc<str>, partition: i32) {
-        let (group, topic) = (self.classic.id.clone(), topic.clone());
+        let (group, topic) = (self.id.clone(), topic.clone());
         turn.records.push(Record::OffsetTombstone { group, topic, partition });
     }
 
     /// Schedules an expiry check if offsets were deleted. The check deletes an empty group without offsets.
     fn check_soon_if_deleted(&self, turn: &mut Turn<'_, '_>, before: usize) {
         if turn.records.len() > before {
-            expiry::check_within(turn, &self.classic.id, 0);
+            expiry::check_within(turn, &self.id, 0);
         }
     }
 }

@@ -6,7 +6,9 @@
 use std::sync::Arc;
 
 use crate::{
-    CommittedOffset, OffsetCommit, Record, State, Timer, classic::ClassicGroup, groups::Group, turn::Turn,
+    CommittedOffset, OffsetCommit, Record, State, Timer,
+    group::{Group, Members},
+    turn::Turn,
 };
 
 /// The time from which an offset's age counts.
@@ -17,15 +19,16 @@ enum Base<'a> {
     Emptied(Option<i64>),
     /// The commit, because the group never had members.
     Commit,
-    /// The commit. Offsets of these topics do not expire, because members subscribe to them.
-    Unread(&'a std::collections::BTreeSet<Arc<str>>),
+    /// The commit. Offsets of topics that these members subscribe to do not expire.
+    Unread(&'a Members),
 }
 
-fn base(group: &ClassicGroup) -> Base<'_> {
+fn base(members: &Members) -> Base<'_> {
+    let Members::Classic(group) = members else { return Base::Unread(members) };
     match (&group.protocol_type, group.state, &group.subscribed) {
         (None, _, _) => Base::Commit,
         (Some(_), State::Empty, _) => Base::Emptied(group.state_since_ms),
-        (Some(_), State::Stable, Some(topics)) => Base::Unread(topics),
+        (Some(_), State::Stable, Some(_)) => Base::Unread(members),
         _ => Base::Never,
     }
 }
@@ -34,7 +37,7 @@ fn base(group: &ClassicGroup) -> Base<'_> {
 fn expires_at(base: &Base<'_>, topic: &Arc<str>, offset: &CommittedOffset, retention_ms: i64) -> Option<i64> {
     let from = match base {
         Base::Never => return None,
-        Base::Unread(topics) if topics.contains(topic) => return None,
+        Base::Unread(members) if members.is_subscribed_to(topic) => return None,
         Base::Unread(_) | Base::Commit => offset.commit_timestamp_ms,
         Base::Emptied(since) => since.unwrap_or(offset.commit_timestamp_ms),
     };
@@ -58,19 +61,34 @@ pub(crate) fn check_within(turn: &mut Turn<'_, '_>, group: &Arc<str>, in_ms: i64
 }
 
 impl Group {
+    /// Returns the state that decides which offsets of a classic group expire. Modern groups ask for a check
+    /// when their topics change.
+    pub(crate) fn expiry_inputs(&self) -> Option<(State, i32)> {
+        if let Members::Classic(group) = &self.members { Some((group.state, group.generation)) } else { None }
+    }
+
+    /// True for a classic group that never had a member.
+    pub(crate) fn is_new(&self) -> bool {
+        self.expiry_inputs() == Some((State::Empty, 0))
+    }
+
+    /// True if the group has no members, and is of a type that expires.
+    fn is_idle(&self) -> bool {
+        self.members.is_empty() && !matches!(self.members, Members::Share(_))
+    }
+
     /// Replaces the time of the next expiry check. Cancels the check if nothing can expire.
     pub(crate) fn schedule_expiry(&self, turn: &mut Turn<'_, '_>) {
-        let timer = Timer::Expiry(self.classic.id.clone());
+        let timer = Timer::Expiry(self.id.clone());
         let retention_ms = turn.config.offsets_retention_ms;
-        let base = base(&self.classic);
+        let base = base(&self.members);
         let next = self
             .offsets
             .iter()
             .filter_map(|(topic, _, offset)| expires_at(&base, topic, offset, retention_ms));
         let next = next.min().map(|at| at.saturating_sub(turn.wall_ms()));
         // An empty group without offsets is deleted by the next check.
-        let next =
-            next.or_else(|| (self.offsets.is_empty() && self.classic.state == State::Empty).then_some(0));
+        let next = next.or_else(|| (self.offsets.is_empty() && self.is_idle()).then_some(0));
         match next {
             Some(in_ms) => {
                 let at = turn.after(in_ms.max(turn.config.offsets_retention_check_interval_ms));
@@ -84,20 +102,20 @@ impl Group {
     /// compared again.
     pub(crate) fn expire(&self, turn: &mut Turn<'_, '_>) {
         let now = turn.wall_ms();
-        let base = base(&self.classic);
+        let base = base(&self.members);
         let retention_ms = turn.config.offsets_retention_ms;
         let mut stays = false;
         for (topic, partition, offset) in self.offsets.iter() {
             let expired = expires_at(&base, topic, offset, retention_ms).is_some_and(|at| at <= now);
             if expired && !self.offsets.is_unstable(topic, partition) {
-                let (group, topic) = (self.classic.id.clone(), topic.clone());
+                let (group, topic) = (self.id.clone(), topic.clone());
                 turn.records.push(Record::OffsetTombstone { group, topic, partition });
             } else {
                 stays = true;
             }
         }
-        if !stays && self.classic.is_unused() && !self.offsets.has_unstable() {
-            turn.records.push(Record::GroupTombstone { group: self.classic.id.clone() });
+        if !stays && self.members.is_unused() && !self.offsets.has_unstable() {
+            turn.records.extend(self.members.tombstones());
         }
     }
 }

@@ -1,61 +1,55 @@
 //! All groups of one partition: finds the group of each command and runs the timers.
 
-use std::{collections::HashMap, convert::Infallible, sync::Arc};
+mod refusal;
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    mem,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use ottla_machine::{
-    Coordinator, Core, Ctx, Decision, DecisionOf, Marker, RecordError, TimerQueue, Token, Transactional,
+    Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, TimerQueue, Token, Transactional,
 };
-use ottla_types::{ErrorCode, Millis, ProducerEpoch, ProducerId};
+use ottla_metadata::Image;
+use ottla_types::{ApiError, ErrorCode, Millis, ProducerId};
+
+use refusal::Journal;
 
 use crate::{
-    Answer, Command, DeletedTopic, GroupSnapshot, GroupsConfig, Heartbeat, JoinAnswer, JoinGroup,
-    LeaveAnswer, LeaveGroup, LeftMember, OffsetCommit, OffsetCommitAnswer, OffsetDelete, OffsetDeleteAnswer,
-    OffsetFetch, OffsetFetchAnswer, Record, State, SyncAnswer, SyncGroup, Timer,
-    classic::ClassicGroup,
-    expiry,
-    offsets::{self, OffsetTable},
+    Answer, Command, GroupsConfig, MetadataChange, Record, Timer, Work,
+    catalog::Catalog,
+    group::{Group, Members},
     query,
     replay::OpenTransactions,
-    turn::Turn,
+    turn::{Shared, Turn, Undo},
 };
 
 /// A decision of the group coordinator.
-type Decided = DecisionOf<Groups>;
-
-/// One group and its offsets.
-#[derive(Clone, Debug)]
-pub(crate) struct Group {
-    pub(crate) classic: ClassicGroup,
-    pub(crate) offsets: OffsetTable,
-}
-
-impl Group {
-    fn new(id: Arc<str>) -> Self {
-        Self { classic: ClassicGroup::new(id), offsets: OffsetTable::default() }
-    }
-}
+pub(crate) type Decided = DecisionOf<Groups>;
 
 /// The groups of one partition of `__consumer_offsets`. A [`Shard`](ottla_machine::Shard) runs them.
 #[derive(Clone, Debug)]
 pub struct Groups {
-    config: Arc<GroupsConfig>,
     pub(crate) groups: HashMap<Arc<str>, Group>,
-    timers: TimerQueue<Timer>,
-    /// Log lines for operators. The driver takes them after every decision.
-    notes: Vec<String>,
+    pub(crate) shared: Shared,
     pub(crate) open: OpenTransactions,
+    /// Tombstones that the log lacks, by group. Their keys belong to an earlier type.
+    pub(crate) missing_tombstones: BTreeMap<Arc<str>, Vec<Record>>,
+    journal: Journal,
 }
 
 impl Groups {
-    /// Returns a coordinator without groups.
-    pub fn new(config: Arc<GroupsConfig>) -> Self {
+    /// Returns a coordinator without groups. [`Command::Metadata`] reports later images.
+    pub fn new(config: Arc<GroupsConfig>, image: Arc<Image>) -> Self {
+        let (catalog, timers) = (Catalog::new(image), TimerQueue::default());
         Self {
-            config,
             groups: HashMap::new(),
-            timers: TimerQueue::default(),
-            notes: Vec::new(),
+            shared: Shared { config, catalog, timers, notes: Vec::new(), work: Vec::new() },
             open: OpenTransactions::default(),
+            missing_tombstones: BTreeMap::new(),
+            journal: Journal::default(),
         }
     }
 
@@ -72,6 +66,104 @@ impl Groups {
     pub(crate) fn group_or_new(&mut self, id: &Arc<str>) -> &mut Group {
         self.groups.entry(id.clone()).or_insert_with(|| Group::new(id.clone()))
     }
+
+    /// Returns the members of a group, or `GROUP_ID_NOT_FOUND`.
+    pub(crate) fn members_of(&self, id: &str) -> Result<&Members, ApiError> {
+        let unknown = || ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} not found."));
+        self.groups.get(id).map(|group| &group.members).ok_or_else(unknown)
+    }
+
+    /// Runs `rule` on a group, which is created if it does not exist. An error undoes all changes.
+    pub(crate) fn change<R>(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        id: &Arc<str>,
+        rule: impl FnOnce(&mut Group, &mut Turn<'_, '_>) -> Result<R, ApiError>,
+    ) -> (Decided, Result<R, ApiError>) {
+        let mut turn = self.shared.turn(ctx);
+        let group = self.groups.entry(id.clone()).or_insert_with(|| {
+            turn.will_undo(Undo::Remove);
+            Group::new(id.clone())
+        });
+        let before = group.expiry_inputs();
+        let result = rule(group, &mut turn);
+        if group.expiry_inputs() != before || group.is_new() {
+            group.schedule_expiry(&mut turn);
+        }
+        let undo = mem::take(&mut turn.undo);
+        let mut journal = Journal { group: id.clone(), records: turn.records.len(), undo, repair: None };
+        if result.is_err() {
+            turn.records.clear();
+            turn.notes.clear();
+            journal.undo_from(0, &mut self.groups, &mut turn);
+        }
+        self.journal = journal;
+        (turn.finish(), result)
+    }
+
+    /// Runs `rule` on a group, if it exists.
+    pub(crate) fn on_group(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        id: &Arc<str>,
+        rule: impl FnOnce(&mut Group, &mut Turn<'_, '_>),
+    ) -> Decided {
+        if !self.groups.contains_key(id) {
+            return Decision::nothing();
+        }
+        let rule = |group: &mut Group, turn: &mut Turn<'_, '_>| {
+            rule(group, turn);
+            Ok(())
+        };
+        self.change(ctx, id, rule).0
+    }
+
+    fn on_metadata(&mut self, ctx: &mut Ctx<'_>, from: Token, change: &MetadataChange) -> Decided {
+        self.shared.catalog.apply(change);
+        let mut turn = self.shared.turn(ctx);
+        if !change.deleted.is_empty() {
+            let mut groups: Vec<&Group> = self.groups.values().collect();
+            groups.sort_by(|a, b| a.id.cmp(&b.id));
+            let ids: HashMap<&str, _> = change.deleted.iter().map(|topic| (&*topic.name, topic.id)).collect();
+            for group in groups {
+                group.delete_topics(&mut turn, &ids);
+            }
+            turn.answer(from, Answer::Done(ErrorCode::NONE));
+        }
+        turn.finish()
+    }
+
+    fn on_due(&mut self, ctx: &mut Ctx<'_>, timer: &Timer) -> Decided {
+        let (Timer::Classic(id, _) | Timer::Modern(id, _) | Timer::Expiry(id) | Timer::Repair(id)) = timer;
+        // Another timer that expired at the same time may have set this timer again.
+        if self.shared.timers.get(timer).is_some() {
+            return Decision::nothing();
+        } else if matches!(timer, Timer::Repair(_)) {
+            return self.repair(ctx, id);
+        }
+        self.on_group(ctx, id, |group, turn| match (timer, &mut group.members) {
+            (Timer::Classic(_, timer), Members::Classic(group)) => group.on_timer(turn, timer),
+            (Timer::Modern(_, timer), Members::Consumer(_)) => group.on_consumer_timer(turn, timer),
+            (Timer::Modern(_, timer), Members::Streams(group)) => group.on_timer(turn, timer),
+            (Timer::Expiry(_), _) => {
+                group.expire(turn);
+                group.schedule_expiry(turn);
+            }
+            _ => {}
+        })
+    }
+
+    /// Removes a group whose last tombstone the log has accepted.
+    fn remove_deleted(&mut self, id: &Arc<str>) {
+        if self.groups.get(id).is_some_and(|group| group.members.is_empty() && group.offsets.is_empty())
+            && let Some(group) = self.groups.remove(id)
+        {
+            self.shared.timers.cancel(&Timer::Expiry(id.clone()));
+            if let Members::Classic(group) = group.members {
+                group.cancel_timers(&mut self.shared.timers);
+            }
+        }
+    }
 }
 
 impl Core for Groups {
@@ -80,25 +172,28 @@ impl Core for Groups {
     type Answer = Answer;
 
     fn decide(&mut self, ctx: &mut Ctx<'_>, from: Token, command: Command) -> Decided {
+        self.journal.undo.clear();
+        self.journal.repair = None;
         match command {
-            Command::JoinGroup(join) => self.join(ctx, from, join),
-            Command::SyncGroup(sync) => self.sync(ctx, from, sync),
-            Command::Heartbeat(heartbeat) => self.heartbeat(ctx, from, &heartbeat),
-            Command::LeaveGroup(leave) => self.leave(ctx, from, leave),
-            Command::OffsetCommit(commit) => self.commit(ctx, from, &commit, None),
-            Command::TxnOffsetCommit(producer, commit) => self.commit(ctx, from, &commit, Some(producer)),
-            Command::EndTransaction(producer, marker) => self.end_transaction(ctx, from, producer, marker),
-            Command::OffsetFetch(fetch) => Decision::answer(from, Answer::OffsetFetch(self.fetch(&fetch))),
-            Command::DescribeGroup(id) => {
-                let described = self.groups.get(&id).map(|group| group.classic.describe());
-                Decision::answer(from, Answer::Describe(described))
-            }
-            Command::ListGroups(filter) => {
+            Command::Classic(command) => self.decide_classic(ctx, from, command),
+            Command::Consumer(command) => self.decide_consumer(ctx, from, command),
+            Command::Streams(command) => self.decide_streams(ctx, from, command),
+            Command::Offsets(command) => self.decide_offsets(ctx, from, command),
+            Command::List(filter) => {
                 Decision::answer(from, Answer::List(query::list(self.groups.values(), &filter)))
             }
-            Command::DeleteGroup(id) => self.delete_group(ctx, from, &id),
-            Command::OffsetDelete(delete) => self.delete_offsets(ctx, from, &delete),
-            Command::TopicsDeleted(topics) => self.topics_deleted(ctx, from, &topics),
+            Command::Delete(delete) => {
+                let mut turn = self.shared.turn(ctx);
+                let group = self.groups.get(&delete.0);
+                let error = group.map_or(ErrorCode::GROUP_ID_NOT_FOUND, |group| group.delete(&mut turn));
+                turn.answer(from, Answer::Done(error));
+                turn.finish()
+            }
+            Command::Metadata(change) => self.on_metadata(ctx, from, &change),
+            Command::Reconfigure(config) => {
+                self.shared.config = config;
+                Decision::nothing()
+            }
             Command::Due(timer) => self.on_due(ctx, &timer),
         }
     }
@@ -118,33 +213,36 @@ impl Core for Groups {
                 Record::OffsetTombstone { group, topic, partition } => {
                     self.remove_offset(&(group.clone(), topic.clone(), *partition));
                 }
-                Record::GroupTombstone { group } => {
-                    self.timers.cancel(&Timer::Expiry(group.clone()));
-                    let pending_joins = self.groups.remove(group).map(|group| group.classic.pending_joins);
-                    for member_id in pending_joins.into_iter().flatten() {
-                        self.timers.cancel(&Timer::Session(group.clone(), member_id));
-                    }
-                }
                 Record::Group { group, .. } => {
-                    if let Some(group) = self.groups.get_mut(group) {
-                        group.classic.is_logged();
+                    if let Some(Members::Classic(group)) =
+                        self.groups.get_mut(group).map(|it| &mut it.members)
+                    {
+                        group.is_logged();
                     }
                 }
+                // The decision has applied these already.
+                Record::GroupTombstone { .. }
+                | Record::Consumer(..)
+                | Record::Streams(..)
+                | Record::Share { .. } => {}
             }
+        }
+        if let Some(id) = records.last().and_then(Record::deleted_group) {
+            self.remove_deleted(id);
         }
     }
 
     fn deadline(&self) -> Option<Millis> {
-        self.timers.deadline()
+        self.shared.timers.deadline()
     }
 
     fn due(&mut self, now: Millis) -> Vec<Command> {
-        std::iter::from_fn(|| self.timers.pop_due(now)).map(Command::Due).collect()
+        std::iter::from_fn(|| self.shared.timers.pop_due(now)).map(Command::Due).collect()
     }
 }
 
 impl Coordinator for Groups {
-    type Work = Infallible;
+    type Work = Work;
     const NAME: &'static str = "GroupCoordinator";
 
     fn encode(record: &Record) -> Result<(Bytes, Option<Bytes>), RecordError> {
@@ -153,6 +251,10 @@ impl Coordinator for Groups {
 
     fn transaction(record: &Record) -> Option<Transactional> {
         record.transaction()
+    }
+
+    fn is_inseparable(previous: &Record, next: &Record) -> bool {
+        previous.is_inseparable_from(next)
     }
 
     fn load(
@@ -164,7 +266,7 @@ impl Coordinator for Groups {
         match (Record::decode(key, value)?, producer) {
             (Some(record), Some(producer)) => self.replay_transactional(producer, record),
             (Some(record), None) => self.replay(record),
-            // A record of a group type that this broker does not serve.
+            // A record of a newer broker.
             (None, _) => {}
         }
         Ok(())
@@ -175,263 +277,41 @@ impl Coordinator for Groups {
     }
 
     fn lead(&mut self, ctx: &mut Ctx<'_>) -> Decided {
-        let mut turn = turn(&self.config, &mut self.timers, &mut self.notes, ctx);
-        for group in self.groups.values_mut() {
-            group.classic.restart_sessions(&mut turn);
-            group.classic.shrink_if_too_large(&mut turn);
+        let mut turn = self.shared.turn(ctx);
+        for id in self.missing_tombstones.keys() {
+            turn.timers.set(Timer::Repair(id.clone()), turn.after(0));
+        }
+        // Sorted, so that a simulation is repeatable.
+        let mut groups: Vec<&mut Group> = self.groups.values_mut().collect();
+        groups.sort_by(|a, b| a.id.cmp(&b.id));
+        for group in groups {
+            group.members.start_timers(&mut turn);
+            match &mut group.members {
+                Members::Classic(group) => group.shrink_if_too_large(&mut turn),
+                Members::Consumer(group) => group.expel_second_owners(&mut turn),
+                Members::Streams(group) => group.start_leading(&mut turn),
+                Members::Share(_) => {}
+            }
             group.schedule_expiry(&mut turn);
         }
-        finish(turn)
+        turn.finish()
     }
 
-    /// Undoes changes of groups whose records the log refused, and turns the answers into errors.
     fn refused(&mut self, ctx: &mut Ctx<'_>, decision: Decided, error: ErrorCode) -> Decided {
-        let mut turn = turn(&self.config, &mut self.timers, &mut self.notes, ctx);
-        turn.answers
-            .extend(decision.answers.into_iter().map(|(token, answer)| (token, answer.failed(error))));
-        for record in &decision.records {
-            if let Record::Group { group, .. } = record
-                && let Some(group) = self.groups.get_mut(group)
-            {
-                group.classic.is_not_logged(&mut turn);
-            }
-        }
-        finish(turn)
+        self.undo(ctx, decision, error)
     }
 
     fn failed(answer: Answer, error: ErrorCode) -> Answer {
         answer.failed(error)
     }
 
-    fn take_work(&mut self) -> Vec<Infallible> {
-        Vec::new()
+    fn take_work(&mut self) -> Vec<Work> {
+        mem::take(&mut self.shared.work)
     }
 
     fn take_notes(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.notes)
+        mem::take(&mut self.shared.notes)
     }
-}
-
-/// One function per command. Each finds the group or answers that there is none; the rules are in other
-/// modules.
-impl Groups {
-    fn join(&mut self, ctx: &mut Ctx<'_>, from: Token, join: JoinGroup) -> Decided {
-        let refusal = if join.group_id.is_empty() {
-            Some(ErrorCode::INVALID_GROUP_ID)
-        } else if !self.config.allows_session(join.session_timeout_ms) {
-            Some(ErrorCode::INVALID_SESSION_TIMEOUT)
-        } else if !join.member_id.is_empty() && !self.groups.contains_key(&join.group_id) {
-            Some(ErrorCode::UNKNOWN_MEMBER_ID)
-        } else {
-            None
-        };
-        if let Some(error) = refusal {
-            return Decision::answer(from, Answer::Join(JoinAnswer::refusal(&join.member_id, error)));
-        }
-        let id = join.group_id.clone();
-        let is_new = !self.groups.contains_key(&id);
-        self.group_or_new(&id);
-        let mut decision = self.on_group(ctx, &id, |group, turn| group.classic.join(turn, from, join));
-        if is_new && decision.records.is_empty() {
-            // Kafka logs a new group as soon as a member wants to join, even if the member is refused. The
-            // next expiry check deletes the group if it is still empty.
-            let value = GroupSnapshot { state_since_ms: Some(ctx.wall.0), ..GroupSnapshot::default() };
-            decision.records.push(Record::Group { group: id, value });
-        }
-        decision
-    }
-
-    fn sync(&mut self, ctx: &mut Ctx<'_>, from: Token, sync: SyncGroup) -> Decided {
-        let id = sync.group_id.clone();
-        match self.find(&id) {
-            Ok(()) => self.on_group(ctx, &id, |group, turn| group.classic.sync(turn, from, sync)),
-            Err(error) => Decision::answer(from, Answer::Sync(SyncAnswer::refusal(error))),
-        }
-    }
-
-    fn heartbeat(&mut self, ctx: &mut Ctx<'_>, from: Token, heartbeat: &Heartbeat) -> Decided {
-        match self.find(&heartbeat.group_id) {
-            Ok(()) => self.on_group(ctx, &heartbeat.group_id, |group, turn| {
-                let error = group.classic.heartbeat(turn, heartbeat);
-                turn.answer(from, Answer::Heartbeat(error));
-            }),
-            Err(error) => Decision::answer(from, Answer::Heartbeat(error)),
-        }
-    }
-
-    fn leave(&mut self, ctx: &mut Ctx<'_>, from: Token, leave: LeaveGroup) -> Decided {
-        match self.find(&leave.group_id) {
-            Ok(()) => self.on_group(ctx, &leave.group_id, |group, turn| {
-                let members = group.classic.leave(turn, leave.members);
-                turn.answer(from, Answer::Leave(LeaveAnswer { error: ErrorCode::NONE, members }));
-            }),
-            Err(ErrorCode::UNKNOWN_MEMBER_ID) => {
-                let members = leave.members.into_iter().map(LeftMember::unknown).collect();
-                Decision::answer(from, Answer::Leave(LeaveAnswer { error: ErrorCode::NONE, members }))
-            }
-            Err(error) => Decision::answer(from, Answer::Leave(LeaveAnswer { error, members: Vec::new() })),
-        }
-    }
-
-    /// Checks that the group of a member's request exists. The errors are `INVALID_GROUP_ID` for an empty id
-    /// and `UNKNOWN_MEMBER_ID` for an unknown group.
-    fn find(&self, id: &Arc<str>) -> Result<(), ErrorCode> {
-        if id.is_empty() {
-            Err(ErrorCode::INVALID_GROUP_ID)
-        } else if self.groups.contains_key(id) {
-            Ok(())
-        } else {
-            Err(ErrorCode::UNKNOWN_MEMBER_ID)
-        }
-    }
-
-    /// Commits offsets. With a `producer`, the offsets take effect when the producer's transaction commits.
-    fn commit(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        from: Token,
-        commit: &OffsetCommit,
-        producer: Option<(ProducerId, ProducerEpoch)>,
-    ) -> Decided {
-        let valid = match self.groups.get(&commit.group_id) {
-            Some(group) => group.classic.validate_commit(commit, producer.is_some()),
-            // A tool or a consumer without group management commits. The first commit creates the group.
-            None if commit.generation_id < 0 => Ok(()),
-            None if commit.tells_unknown_group => Err(ErrorCode::GROUP_ID_NOT_FOUND),
-            None => Err(ErrorCode::ILLEGAL_GENERATION),
-        };
-        let mut turn = turn(&self.config, &mut self.timers, &mut self.notes, ctx);
-        let (error, topics) = match valid.and_then(|()| offsets::check_size(commit)) {
-            Err(error) => (error, Vec::new()),
-            Ok(()) => {
-                if let Some(group) = self.groups.get(&commit.group_id)
-                    && producer.is_none()
-                {
-                    group.classic.restart_session_after_commit(&mut turn, &commit.member_id);
-                }
-                let errors = offsets::commit(&mut turn, commit);
-                expiry::schedule_after_commit(&mut turn, commit);
-                (ErrorCode::NONE, errors)
-            }
-        };
-        if let Some(producer) = producer {
-            let offsets = std::mem::take(&mut turn.records).into_iter().map(Box::new);
-            turn.records.extend(offsets.map(|offset| Record::Pending { producer, offset }));
-        }
-        turn.answer(from, Answer::OffsetCommit(OffsetCommitAnswer { error, topics }));
-        finish(turn)
-    }
-
-    fn end_transaction(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        from: Token,
-        producer: (ProducerId, ProducerEpoch),
-        marker: Marker,
-    ) -> Decided {
-        let mut turn = turn(&self.config, &mut self.timers, &mut self.notes, ctx);
-        // Offsets in open transactions do not expire, so these groups may have no expiry check planned.
-        for group in self.open.groups(producer.0) {
-            expiry::check_within(&mut turn, group, 0);
-        }
-        turn.records.push(Record::TransactionEnd { producer, marker });
-        turn.answer(from, Answer::Done(ErrorCode::NONE));
-        finish(turn)
-    }
-
-    fn fetch(&self, fetch: &OffsetFetch) -> OffsetFetchAnswer {
-        let nothing = OffsetTable::default();
-        let offsets = self.groups.get(&fetch.group_id).map_or(&nothing, |group| &group.offsets);
-        let topics = match &fetch.topics {
-            Some(topics) => offsets.fetch(topics, fetch.require_stable),
-            None => offsets.fetch_all(fetch.require_stable),
-        };
-        OffsetFetchAnswer { error: ErrorCode::NONE, topics }
-    }
-
-    fn delete_group(&mut self, ctx: &mut Ctx<'_>, from: Token, id: &Arc<str>) -> Decided {
-        let mut turn = turn(&self.config, &mut self.timers, &mut self.notes, ctx);
-        let group = self.groups.get(id);
-        let error = group.map_or(ErrorCode::GROUP_ID_NOT_FOUND, |group| group.delete(&mut turn));
-        turn.answer(from, Answer::Done(error));
-        finish(turn)
-    }
-
-    fn delete_offsets(&mut self, ctx: &mut Ctx<'_>, from: Token, delete: &OffsetDelete) -> Decided {
-        let mut turn = turn(&self.config, &mut self.timers, &mut self.notes, ctx);
-        let deleted = match self.groups.get(&delete.group_id) {
-            _ if delete.group_id.is_empty() => Err(ErrorCode::INVALID_GROUP_ID),
-            None => Err(ErrorCode::GROUP_ID_NOT_FOUND),
-            Some(group) => group.delete_offsets(&mut turn, &delete.topics),
-        };
-        let answer = match deleted {
-            Ok(topics) => OffsetDeleteAnswer { error: ErrorCode::NONE, topics },
-            Err(error) => OffsetDeleteAnswer { error, topics: Vec::new() },
-        };
-        turn.answer(from, Answer::OffsetDelete(answer));
-        finish(turn)
-    }
-
-    fn topics_deleted(&mut self, ctx: &mut Ctx<'_>, from: Token, topics: &[DeletedTopic]) -> Decided {
-        let mut turn = turn(&self.config, &mut self.timers, &mut self.notes, ctx);
-        let mut groups: Vec<&Group> = self.groups.values().collect();
-        groups.sort_by(|a, b| a.classic.id.cmp(&b.classic.id));
-        let ids: HashMap<&str, _> = topics.iter().map(|topic| (&*topic.name, topic.id)).collect();
-        for group in groups {
-            group.delete_topics(&mut turn, &ids);
-        }
-        turn.answer(from, Answer::Done(ErrorCode::NONE));
-        finish(turn)
-    }
-
-    fn on_due(&mut self, ctx: &mut Ctx<'_>, timer: &Timer) -> Decided {
-        let (Timer::Session(id, _) | Timer::Join(id) | Timer::Sync(id) | Timer::Expiry(id)) = timer;
-        // Another timer that expired at the same time may have set this timer again.
-        if !self.groups.contains_key(id) || self.timers.get(timer).is_some() {
-            return Decision::nothing();
-        }
-        self.on_group(ctx, id, |group, turn| match timer {
-            Timer::Session(_, member_id) => group.classic.on_session_timeout(turn, member_id),
-            Timer::Join(_) => group.classic.on_join_timeout(turn),
-            Timer::Sync(_) => group.classic.on_sync_timeout(turn),
-            Timer::Expiry(_) => {
-                group.expire(turn);
-                group.schedule_expiry(turn);
-            }
-        })
-    }
-
-    /// Runs `rule` on an existing group. If the group's state changes, schedules the expiry check again,
-    /// because the state decides which offsets may expire.
-    fn on_group(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        id: &Arc<str>,
-        rule: impl FnOnce(&mut Group, &mut Turn<'_, '_>),
-    ) -> Decided {
-        let mut turn = turn(&self.config, &mut self.timers, &mut self.notes, ctx);
-        let group = self.groups.get_mut(id).expect("the caller has found the group");
-        let before = (group.classic.state, group.classic.generation);
-        rule(group, &mut turn);
-        let after = (group.classic.state, group.classic.generation);
-        if before != after || after == (State::Empty, 0) {
-            group.schedule_expiry(&mut turn);
-        }
-        finish(turn)
-    }
-}
-
-fn turn<'a, 'c>(
-    config: &'a GroupsConfig,
-    timers: &'a mut TimerQueue<Timer>,
-    notes: &'a mut Vec<String>,
-    ctx: &'a mut Ctx<'c>,
-) -> Turn<'a, 'c> {
-    Turn { config, timers, notes, ctx, records: Vec::new(), answers: Vec::new() }
-}
-
-fn finish(turn: Turn<'_, '_>) -> Decided {
-    Decision { records: turn.records, answers: turn.answers }
 }
 
 #[cfg(test)]

@@ -1,28 +1,34 @@
-//! The rules of the group coordinator for the classic protocol: members, generations, assignments and
-//! committed offsets.
+//! The rules of the group coordinator: members, assignments and committed offsets.
 //!
 //! [`Groups`] holds the groups of one partition of `__consumer_offsets`. It is pure: commands go in, records
 //! and answers come out, time is an argument. A [`Shard`](ottla_machine::Shard) connects it with the
 //! partition's log, in the broker and in the simulation. [`Record`] has Kafka's format.
 //!
-//! Most of a classic group is not in the log: members that join, waiting requests and timers. As in Kafka, a
-//! record of the group is written only when a generation becomes stable. A new coordinator starts with that
-//! record (KIP-62, KIP-345), and members of an unfinished rebalance join again. Offsets are different: they
-//! change only by [`Core::accept`](ottla_machine::Core::accept), after the log has them.
+//! A group has offsets, and members of one type:
 //!
-//! Not implemented: the consumer protocol of KIP-848, share groups and streams groups.
+//! - **Classic** groups let one member assign the partitions. Most of their state is not in the log. As in
+//!   Kafka, a record is written only when a generation becomes stable (KIP-62, KIP-345).
+//! - [`consumer`] groups (KIP-848) and [`streams`] groups (KIP-1071) get their assignments from the
+//!   coordinator. [`modern`] has the rules that they share. The log has all of their state.
+//! - **Share** groups (KIP-932) are not served. Their records are kept, and their ids stay reserved.
 
 mod answer;
+mod catalog;
 mod classic;
 mod command;
 mod config;
+pub mod consumer;
 mod deletion;
 mod expiry;
+mod group;
 mod groups;
+pub mod modern;
 mod offsets;
 mod query;
 mod record;
 mod replay;
+mod share;
+pub mod streams;
 mod turn;
 
 pub use answer::{
@@ -30,13 +36,16 @@ pub use answer::{
     LeaveAnswer, LeftMember, ListedGroup, OffsetCommitAnswer, OffsetDeleteAnswer, OffsetFetchAnswer,
     SyncAnswer,
 };
+pub use catalog::MetadataChange;
 pub use classic::{Member, State};
 pub use command::{
-    Command, CommitPartition, CommitTopic, DeletedTopic, FetchTopic, Heartbeat, JoinGroup, LeaveGroup,
-    LeavingMember, ListGroups, OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, Protocol,
-    SyncGroup, Timer,
+    ClassicCommand, ClassicTimer, Command, CommitPartition, CommitTopic, DeleteGroup, DeletedTopic,
+    DescribeGroup, EndTransaction, FetchTopic, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, ListGroups,
+    OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, OffsetsCommand, Protocol, SyncGroup, Timer,
+    TxnOffsetCommit, Work,
 };
-pub use config::GroupsConfig;
+pub use config::{Bounded, ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, StreamsConfig};
+pub use group::GroupType;
 pub use groups::Groups;
 pub use record::{CommittedOffset, GroupSnapshot, MemberSnapshot, Record, RecordError};
 

@@ -1,5 +1,7 @@
 //! Committed offsets of one group.
 
+mod requests;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

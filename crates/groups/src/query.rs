@@ -6,11 +6,8 @@ use bytes::Bytes;
 
 use crate::{
     DescribedGroup, DescribedMember, ListGroups, ListedGroup, Member, State, classic::ClassicGroup,
-    groups::Group,
+    group::Group,
 };
-
-/// The type of all groups in this crate.
-const CLASSIC: &str = "classic";
 
 impl ClassicGroup {
     /// Describes the group. Subscriptions are only shown for a stable group, as in Kafka. Assignments are
@@ -40,18 +37,10 @@ pub(crate) fn list<'a>(groups: impl Iterator<Item = &'a Group>, filter: &ListGro
     let matches = |wanted: &HashSet<String>, name: &str| {
         wanted.is_empty() || wanted.contains(&name.to_ascii_lowercase())
     };
-    if !matches(&filter.types, CLASSIC) {
-        return Vec::new();
-    }
     let mut listed: Vec<ListedGroup> = groups
-        .map(|group| &group.classic)
-        .filter(|group| matches(&filter.states, group.state.name()))
-        .map(|group| ListedGroup {
-            group_id: group.id.clone(),
-            protocol_type: group.protocol_type.clone().unwrap_or_default(),
-            state: group.state,
-            group_type: CLASSIC,
-        })
+        .filter(|group| matches(&filter.types, group.members.group_type().name()))
+        .map(|group| group.members.listed(&group.id))
+        .filter(|group| matches(&filter.states, group.state))
         .collect();
     listed.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     listed

@@ -7,6 +7,8 @@ pub use ottla_machine::RecordError;
 use ottla_machine::{Marker, Transactional};
 use ottla_types::{ProducerEpoch, ProducerId, TopicId};
 
+use crate::{GroupType, consumer::Consumer, modern::Fact, streams::Streams};
+
 mod format;
 
 /// One record about a group.
@@ -32,17 +34,30 @@ pub enum Record {
         /// The partition.
         partition: i32,
     },
-    /// The state of a group that became stable or empty.
+    /// The state of a classic group that became stable or empty.
     Group {
         /// The group.
         group: Arc<str>,
         /// The state.
         value: GroupSnapshot,
     },
-    /// A group was deleted.
+    /// A classic group was deleted, or has changed its type.
     GroupTombstone {
         /// The group.
         group: Arc<str>,
+    },
+    /// A record of the consumer group with this id.
+    Consumer(Arc<str>, Fact<Consumer>),
+    /// A record of the Streams group with this id.
+    Streams(Arc<str>, Fact<Streams>),
+    /// A record of a share group, as the log has it.
+    Share {
+        /// The group.
+        group: Arc<str>,
+        /// The key.
+        key: Bytes,
+        /// The value; `None` for a tombstone.
+        value: Option<Bytes>,
     },
     /// An offset in an open transaction. It takes effect when the transaction commits.
     Pending {
@@ -116,6 +131,54 @@ pub struct MemberSnapshot {
 }
 
 impl Record {
+    /// Returns the group and its type, if the record is about members. `None` for records about offsets.
+    pub(crate) fn about_members(&self) -> Option<(&Arc<str>, GroupType)> {
+        match self {
+            Self::Group { group, .. } | Self::GroupTombstone { group } => Some((group, GroupType::Classic)),
+            Self::Consumer(group, _) => Some((group, GroupType::Consumer)),
+            Self::Streams(group, _) => Some((group, GroupType::Streams)),
+            Self::Share { group, .. } => Some((group, GroupType::Share)),
+            _ => None,
+        }
+    }
+
+    /// Returns the group, if this is the last tombstone of a group. Further records follow after a change of
+    /// type.
+    pub(crate) fn deleted_group(&self) -> Option<&Arc<str>> {
+        match self {
+            Self::GroupTombstone { group }
+            | Self::Consumer(group, Fact::Epoch(None))
+            | Self::Streams(group, Fact::Epoch(None)) => Some(group),
+            _ => None,
+        }
+    }
+
+    /// True if the record has no value.
+    pub fn is_tombstone(&self) -> bool {
+        match self {
+            Self::OffsetTombstone { .. } | Self::GroupTombstone { .. } => true,
+            Self::Consumer(_, fact) => fact.is_tombstone(),
+            Self::Streams(_, fact) => fact.is_tombstone(),
+            Self::Share { value, .. } => value.is_none(),
+            _ => false,
+        }
+    }
+
+    /// True if this record and the next must be in one batch. A change of a group's members is atomic. Only a
+    /// target assignment may be split, because it counts from its last record on.
+    pub(crate) fn is_inseparable_from(&self, next: &Self) -> bool {
+        let is_target = |record: &Self| {
+            matches!(
+                record,
+                Self::Consumer(_, Fact::Target(_, Some(_))) | Self::Streams(_, Fact::Target(_, Some(_)))
+            )
+        };
+        match (self.about_members(), next.about_members()) {
+            (Some((one, _)), Some((other, _))) => one == other && !(is_target(self) && is_target(next)),
+            _ => false,
+        }
+    }
+
     /// Returns the transaction that the record belongs to.
     pub(crate) fn transaction(&self) -> Option<Transactional> {
         let ((producer_id, producer_epoch), marker) = match self {

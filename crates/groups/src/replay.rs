@@ -1,10 +1,13 @@
 //! Loads groups and offsets from the log. Also keeps the offsets of open transactions.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, mem, sync::Arc};
 
 use ottla_types::ProducerId;
 
-use crate::{CommittedOffset, Groups, Record, classic::ClassicGroup, groups::Group};
+use crate::{
+    CommittedOffset, GroupType, Groups, Record,
+    group::{Group, Members},
+};
 
 /// Offsets in open transactions, by producer (KIP-98). They take effect when the transaction commits, unless
 /// the log has a later offset by then.
@@ -55,14 +58,11 @@ impl Groups {
     /// Applies one record. Call this in the order of the log, before the coordinator leads.
     pub fn replay(&mut self, record: Record) {
         match record {
-            Record::Group { group, value } => {
-                self.group_or_new(&group).classic = ClassicGroup::restore(group.clone(), &value);
-            }
-            // The offsets of a deleted group remain until their own tombstones are replayed.
-            Record::GroupTombstone { group } => {
-                self.group_or_new(&group).classic = ClassicGroup::new(group.clone());
-                self.remove_if_empty(&group);
-            }
+            Record::Group { .. }
+            | Record::GroupTombstone { .. }
+            | Record::Consumer(..)
+            | Record::Streams(..)
+            | Record::Share { .. } => self.replay_members(record),
             Record::Offset { group, topic, partition, value } => {
                 self.committed((group, topic, partition), value)
             }
@@ -71,6 +71,34 @@ impl Groups {
             }
             Record::Pending { producer: (id, _), offset } => self.replay_transactional(id, *offset),
             Record::TransactionEnd { producer: (id, _), marker } => self.replay_marker(id, marker.commit),
+        }
+    }
+
+    /// Applies a record about members. Compaction and older brokers leave gaps in the log, so every order of
+    /// records must load (KAFKA-21117):
+    ///
+    /// - A value replaces members of another type. Offsets never decide the type (KAFKA-19862).
+    /// - A tombstone of another type changes nothing.
+    fn replay_members(&mut self, record: Record) {
+        let Some((id, group_type)) = record.about_members().map(|(id, it)| (id.clone(), it)) else { return };
+        let group = self.groups.entry(id.clone()).or_insert_with(|| Group::new(id.clone()));
+        if record.is_tombstone() {
+            if let Some(missing) = self.missing_tombstones.get_mut(&id) {
+                missing.retain(|tombstone| *tombstone != record);
+            }
+        } else if group.members.group_type() != group_type {
+            let former = mem::replace(&mut group.members, Members::new(group_type, &id));
+            if former.has_records() {
+                self.missing_tombstones.entry(id.clone()).or_default().extend(former.tombstones());
+            }
+        }
+        group.members.apply(record);
+        if !group.members.has_records() {
+            // The offsets of a deleted group remain until their own tombstones are replayed.
+            group.members = Members::new(GroupType::Classic, &id);
+            if group.offsets.is_empty() {
+                self.groups.remove(&id);
+            }
         }
     }
 
@@ -127,7 +155,10 @@ impl Groups {
 
     /// Removes a group without offsets if it was deleted, or if it never had members.
     fn remove_if_empty(&mut self, group: &Arc<str>) {
-        let nothing = |entry: &Group| entry.offsets.is_empty() && entry.classic.protocol_type.is_none();
+        let nothing = |entry: &Group| {
+            entry.offsets.is_empty()
+                && matches!(&entry.members, Members::Classic(it) if it.protocol_type.is_none())
+        };
         if self.groups.get(group).is_some_and(nothing) {
             self.groups.remove(group);
         }

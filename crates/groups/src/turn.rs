@@ -2,22 +2,71 @@
 
 use std::sync::Arc;
 
-use ottla_machine::{Ctx, TimerQueue, Token};
+use ottla_machine::{Ctx, DecisionOf, TimerQueue, Token};
 use ottla_types::{ErrorCode, Millis};
 
-use crate::{Answer, GroupsConfig, JoinAnswer, Record, SyncAnswer, Timer};
+use crate::{
+    Answer, Groups, GroupsConfig, JoinAnswer, Record, SyncAnswer, Timer, Work, catalog::Catalog,
+    group::Members,
+};
+
+/// The parts that all groups of a partition use.
+#[derive(Clone, Debug)]
+pub(crate) struct Shared {
+    pub(crate) config: Arc<GroupsConfig>,
+    pub(crate) catalog: Catalog,
+    pub(crate) timers: TimerQueue<Timer>,
+    /// Log lines for operators. The driver takes them after every decision.
+    pub(crate) notes: Vec<String>,
+    pub(crate) work: Vec<Work>,
+}
+
+impl Shared {
+    /// Begins a decision.
+    pub(crate) fn turn<'a, 'c>(&'a mut self, ctx: &'a mut Ctx<'c>) -> Turn<'a, 'c> {
+        let Self { config, catalog, timers, notes, work } = self;
+        let (records, answers, undo) = (Vec::new(), Vec::new(), Vec::new());
+        Turn { config, catalog, timers, notes, work, ctx, records, answers, undo }
+    }
+}
+
+/// The way back from one change of a group.
+#[derive(Clone, Debug)]
+pub(crate) enum Undo {
+    /// Applies this record, which has the former value of a key.
+    Apply(Record),
+    /// Restores the members from before a change of type.
+    Restore(Box<Members>),
+    /// Removes the group, which did not exist.
+    Remove,
+}
 
 /// One decision in progress.
 pub(crate) struct Turn<'a, 'c> {
     pub(crate) config: &'a GroupsConfig,
+    pub(crate) catalog: &'a mut Catalog,
     pub(crate) timers: &'a mut TimerQueue<Timer>,
     pub(crate) notes: &'a mut Vec<String>,
+    pub(crate) work: &'a mut Vec<Work>,
     pub(crate) ctx: &'a mut Ctx<'c>,
     pub(crate) records: Vec<Record>,
     pub(crate) answers: Vec<(Token, Answer)>,
+    /// Changes that took effect before the log has their records. The number is the index of the first
+    /// record.
+    pub(crate) undo: Vec<(usize, Undo)>,
 }
 
 impl Turn<'_, '_> {
+    /// Ends a decision that has nothing to undo.
+    pub(crate) fn finish(self) -> DecisionOf<Groups> {
+        ottla_machine::Decision { records: self.records, answers: self.answers }
+    }
+
+    /// Notes how to undo a change if the log refuses the next record.
+    pub(crate) fn will_undo(&mut self, undo: Undo) {
+        self.undo.push((self.records.len(), undo));
+    }
+
     /// Returns the wall clock for records, in milliseconds since the epoch.
     pub(crate) fn wall_ms(&self) -> i64 {
         self.ctx.wall.0

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use ottla_machine::TimerQueue;
 
 use super::{ClassicGroup, State};
-use crate::Timer;
+use crate::{ClassicTimer, Timer};
 
 impl ClassicGroup {
     /// Panics if an invariant is broken, and names it.
@@ -52,22 +52,25 @@ impl ClassicGroup {
             State::Empty | State::Stable => assert!(!joins && !syncs, "nobody waits in {:?}", self.state),
             State::PreparingRebalance => {
                 assert!(!syncs, "nobody waits for an assignment in the join phase");
-                assert!(waits(Timer::Join(self.id.clone())), "the join phase has a deadline");
+                assert!(waits(self.timer(ClassicTimer::Join)), "the join phase has a deadline");
             }
             State::CompletingRebalance => {
                 assert!(!joins, "nobody waits for a generation in the sync phase");
-                assert!(waits(Timer::Sync(self.id.clone())), "the sync phase has a deadline");
+                assert!(waits(self.timer(ClassicTimer::Sync)), "the sync phase has a deadline");
             }
         }
         for member in self.members.values() {
-            let session = waits(Timer::Session(self.id.clone(), member.id.clone()));
+            let session = waits(self.timer(ClassicTimer::Session(member.id.clone())));
             assert!(
                 session || member.may_skip_heartbeats(),
                 "a member without a waiting request has a session"
             );
         }
         for id in &self.pending_joins {
-            assert!(waits(Timer::Session(self.id.clone(), id.clone())), "an id that was handed out expires");
+            assert!(
+                waits(self.timer(ClassicTimer::Session(id.clone()))),
+                "an id that was handed out expires"
+            );
         }
     }
 }

@@ -6,7 +6,7 @@ use ottla_machine::Token;
 use ottla_types::ErrorCode;
 
 use super::{ClassicGroup, Member, State};
-use crate::{Answer, JoinAnswer, JoinGroup, Timer, turn::Turn};
+use crate::{Answer, ClassicTimer, JoinAnswer, JoinGroup, turn::Turn};
 
 impl ClassicGroup {
     /// Handles a JoinGroup. The caller has checked the limits of the session timeout.
@@ -61,7 +61,7 @@ impl ClassicGroup {
             }
             // KIP-394: if the client never gets this answer, the group has no new member, only an unused id.
             let session_end = turn.after(join.session_timeout_ms.into());
-            turn.timers.set(Timer::Session(self.id.clone(), member_id.clone()), session_end);
+            turn.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), session_end);
             turn.refuse_join(from, &member_id, ErrorCode::MEMBER_ID_REQUIRED);
             self.pending_joins.insert(member_id);
             return;
@@ -84,7 +84,7 @@ impl ClassicGroup {
         // A new member sends no heartbeats before its join is answered. This timer removes the member if its
         // client stops meanwhile.
         let patience = turn.after(turn.config.new_member_join_timeout_ms.into());
-        turn.timers.set(Timer::Session(self.id.clone(), member_id.clone()), patience);
+        turn.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), patience);
         self.insert(Member::joining(member_id, join, from));
         self.rebalance(turn, reason);
     }

@@ -12,14 +12,16 @@
 //! Each submodule has one set of rules: [`join`], [`statics`] (static members), [`rebalance`], [`sync`] and
 //! [`presence`] (heartbeats, sessions, leaving). This file has the data and the functions that they share.
 
+mod change;
 #[cfg(test)]
 mod check;
 mod join;
 mod member;
 mod presence;
 mod rebalance;
+mod requests;
 mod statics;
-mod subscription;
+pub(crate) mod subscription;
 mod sync;
 
 use std::{
@@ -34,7 +36,7 @@ pub use member::Member;
 use rebalance::InitialDelay;
 use statics::Replaced;
 
-use crate::{GroupSnapshot, JoinedMember, MemberSnapshot, Protocol};
+use crate::{ClassicTimer, GroupSnapshot, JoinedMember, MemberSnapshot, Protocol, Timer};
 
 /// State of a group, with Kafka's names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -63,7 +65,7 @@ impl State {
 }
 
 /// The protocol type of consumers. The coordinator reads the topics of their subscriptions.
-const CONSUMER: &str = "consumer";
+pub(crate) const CONSUMER: &str = "consumer";
 
 /// A group without its offsets.
 #[derive(Clone, Debug)]
@@ -95,6 +97,8 @@ pub(crate) struct ClassicGroup {
     replaced: Option<Replaced>,
     /// Topics that the consumers of a stable group read. `None` if they are unknown.
     pub(crate) subscribed: Option<BTreeSet<Arc<str>>>,
+    /// True from a change of type until the next generation. Members may still name protocols of their own.
+    is_converted: bool,
 }
 
 impl ClassicGroup {
@@ -118,6 +122,7 @@ impl ClassicGroup {
             initial_delay: None,
             replaced: None,
             subscribed: None,
+            is_converted: false,
         }
     }
 
@@ -162,6 +167,15 @@ impl ClassicGroup {
             state_since_ms: self.state_since_ms,
             members: self.members.values().map(picture).collect(),
         }
+    }
+
+    /// True if the group was logged. A group that only has offsets was not.
+    pub(crate) fn has_record(&self) -> bool {
+        self.state_since_ms.is_some() || self.protocol_type.is_some() || self.generation != 0
+    }
+
+    fn timer(&self, timer: ClassicTimer) -> Timer {
+        Timer::Classic(self.id.clone(), timer)
     }
 
     pub(crate) fn leader(&self) -> Arc<str> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_types::ErrorCode;
 
 use super::{ClassicGroup, State};
-use crate::{Heartbeat, LeavingMember, LeftMember, OffsetCommit, Timer, turn::Turn};
+use crate::{ClassicTimer, Heartbeat, LeavingMember, LeftMember, OffsetCommit, turn::Turn};
 
 impl ClassicGroup {
     /// Handles a heartbeat. The answer tells the member whether it must join again.
@@ -27,14 +27,7 @@ impl ClassicGroup {
 
     pub(super) fn restart_session(&self, turn: &mut Turn<'_, '_>, member_id: &Arc<str>) {
         let session_ms = i64::from(self.members[member_id].session_timeout_ms);
-        turn.timers.set(Timer::Session(self.id.clone(), member_id.clone()), turn.after(session_ms));
-    }
-
-    /// Starts the sessions of all members, after this coordinator has loaded them.
-    pub(crate) fn restart_sessions(&self, turn: &mut Turn<'_, '_>) {
-        for member_id in self.members.keys() {
-            self.restart_session(turn, member_id);
-        }
+        turn.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), turn.after(session_ms));
     }
 
     /// Removes a member whose session timed out, or a handed-out id that was not used.

@@ -6,7 +6,7 @@ use ottla_machine::Token;
 use ottla_types::ErrorCode;
 
 use super::{ClassicGroup, State};
-use crate::{Answer, Record, Timer, turn::Turn};
+use crate::{Answer, ClassicTimer, Record, turn::Turn};
 
 /// Delay of the first rebalance of an empty group, so that more members can join (KIP-134). The delay has one
 /// or more rounds.
@@ -40,7 +40,7 @@ impl ClassicGroup {
         if self.state == State::CompletingRebalance {
             self.fail_syncs(turn, ErrorCode::REBALANCE_IN_PROGRESS);
         }
-        turn.timers.cancel(&Timer::Sync(self.id.clone()));
+        turn.timers.cancel(&self.timer(ClassicTimer::Sync));
         let initial = self.state == State::Empty;
         self.enter(State::PreparingRebalance, turn.wall_ms());
         if initial {
@@ -48,7 +48,7 @@ impl ClassicGroup {
             let remaining_ms = (self.rebalance_timeout_ms() - delay_ms).max(0);
             self.initial_delay =
                 Some(InitialDelay { round_ms: delay_ms, remaining_ms, member_joined: false });
-            turn.timers.set(Timer::Join(self.id.clone()), turn.after(delay_ms));
+            turn.timers.set(self.timer(ClassicTimer::Join), turn.after(delay_ms));
         } else if self.all_have_joined() || self.members.is_empty() {
             // A group without members does not wait for clients that only got a member id.
             self.complete_join(turn);
@@ -78,19 +78,19 @@ impl ClassicGroup {
             delay.remaining_ms = (delay.remaining_ms - delay.round_ms).max(0);
             delay.round_ms = next_ms;
             delay.member_joined = false;
-            turn.timers.set(Timer::Join(self.id.clone()), turn.after(next_ms));
+            turn.timers.set(self.timer(ClassicTimer::Join), turn.after(next_ms));
             return;
         }
         self.complete_join(turn);
     }
 
     fn wait_for_joins(&mut self, turn: &mut Turn<'_, '_>) {
-        turn.timers.set(Timer::Join(self.id.clone()), turn.after(self.rebalance_timeout_ms()));
+        turn.timers.set(self.timer(ClassicTimer::Join), turn.after(self.rebalance_timeout_ms()));
     }
 
     /// Ends the join phase with a new generation. Removes members that have not joined, except static ones.
     fn complete_join(&mut self, turn: &mut Turn<'_, '_>) {
-        turn.timers.cancel(&Timer::Join(self.id.clone()));
+        turn.timers.cancel(&self.timer(ClassicTimer::Join));
         self.initial_delay = None;
         self.drop_absent(turn);
         if !self.members.is_empty() && !self.elect_joined_leader() {
@@ -99,6 +99,7 @@ impl ClassicGroup {
         }
         self.generation = self.generation.wrapping_add(1).max(0);
         self.pending_syncs.clear();
+        self.is_converted = false;
         self.protocol = self.choose_protocol();
         self.subscribed = self.read_subscriptions();
         if self.members.is_empty() {
@@ -111,7 +112,7 @@ impl ClassicGroup {
         let (id, generation, members) = (&self.id, self.generation, self.members.len());
         turn.notes.push(format!("Stabilized group {id} generation {generation} with {members} members"));
         self.answer_joins(turn);
-        turn.timers.set(Timer::Sync(self.id.clone()), turn.after(self.rebalance_timeout_ms()));
+        turn.timers.set(self.timer(ClassicTimer::Sync), turn.after(self.rebalance_timeout_ms()));
     }
 
     fn drop_absent(&mut self, turn: &mut Turn<'_, '_>) {
@@ -148,7 +149,7 @@ impl ClassicGroup {
 
     /// Removes a member with its timer, and fails its waiting requests.
     pub(super) fn remove(&mut self, turn: &mut Turn<'_, '_>, member_id: &Arc<str>) {
-        turn.timers.cancel(&Timer::Session(self.id.clone(), member_id.clone()));
+        turn.timers.cancel(&self.timer(ClassicTimer::Session(member_id.clone())));
         let Some(member) = self.take(member_id) else { return };
         self.fail_requests(turn, member.join, member.sync);
     }

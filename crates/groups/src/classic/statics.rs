@@ -6,7 +6,7 @@ use ottla_machine::Token;
 use ottla_types::ErrorCode;
 
 use super::{ClassicGroup, Member, State};
-use crate::{Answer, JoinGroup, Record, Timer, turn::Turn};
+use crate::{Answer, ClassicTimer, JoinGroup, Record, turn::Turn};
 
 /// The old state of a static member that came back. It is restored if the log refuses the record with the new
 /// id.
@@ -37,6 +37,10 @@ impl ClassicGroup {
         match self.state {
             State::Stable if self.protocol == self.choose_protocol() => {
                 self.replaced = replaced;
+                if self.is_converted {
+                    // The record of the downgrade had no subscription for this member.
+                    self.subscribed = self.read_subscriptions();
+                }
                 self.resume_static(turn, from, &new_id, &led_before, may_skip);
             }
             State::Stable => self.rebalance(turn, "a static member came back with other protocols"),
@@ -109,7 +113,7 @@ impl ClassicGroup {
             }
         }
         self.take(&former.new_id);
-        turn.timers.cancel(&Timer::Session(self.id.clone(), former.new_id));
+        turn.timers.cancel(&self.timer(ClassicTimer::Session(former.new_id)));
         self.insert(former.member);
         if former.led {
             self.leader = Some(id.clone());
@@ -124,7 +128,7 @@ impl ClassicGroup {
     fn rename_static(&mut self, turn: &mut Turn<'_, '_>, old_id: &Arc<str>, new_id: &Arc<str>) {
         let led = self.is_leader(old_id);
         let mut member = self.take(old_id).expect("an instance id stands for a member");
-        turn.timers.cancel(&Timer::Session(self.id.clone(), old_id.clone()));
+        turn.timers.cancel(&self.timer(ClassicTimer::Session(old_id.clone())));
         if let Some(waiting) = member.join.take() {
             turn.refuse_join(waiting, old_id, ErrorCode::FENCED_INSTANCE_ID);
         }

@@ -13,22 +13,26 @@ use ottla_protocol::text;
 /// is replaced.
 pub(super) fn topics(mut bytes: Bytes) -> Option<Vec<Arc<str>>> {
     bytes.try_get_i16().ok()?;
+    let topics = array(&mut bytes, string)?;
+    user_data(&mut bytes).map(|_| topics)
+}
+
+/// Reads a count (i32) and as many items. Memory grows only with the items that exist.
+pub(crate) fn array<T>(bytes: &mut Bytes, item: impl Fn(&mut Bytes) -> Option<T>) -> Option<Vec<T>> {
     let count = usize::try_from(bytes.try_get_i32().ok()?).ok()?;
-    // Every topic takes at least two bytes. A larger count is malformed, and no memory is reserved for it.
-    if count > bytes.len() / 2 {
-        return None;
-    }
-    let mut topics = Vec::with_capacity(count);
-    for _ in 0..count {
-        let length = usize::try_from(bytes.try_get_i16().ok()?).ok()?;
-        if length > bytes.len() {
-            return None;
-        }
-        topics.push(text::read(bytes.split_to(length)).as_str().into());
-    }
-    // A negative length stands for no user data.
-    let user_data = usize::try_from(bytes.try_get_i32().ok()?).unwrap_or(0);
-    (user_data <= bytes.len()).then_some(topics)
+    (0..count).map(|_| item(bytes)).collect()
+}
+
+/// Reads a length (i16) and a text. `None` also for a null text.
+pub(crate) fn string(bytes: &mut Bytes) -> Option<Arc<str>> {
+    let length = usize::try_from(bytes.try_get_i16().ok()?).ok()?;
+    (length <= bytes.len()).then(|| text::read(bytes.split_to(length)).as_str().into())
+}
+
+/// Reads a length (i32) and bytes. A negative length stands for no bytes.
+pub(crate) fn user_data(bytes: &mut Bytes) -> Option<Bytes> {
+    let length = usize::try_from(bytes.try_get_i32().ok()?).unwrap_or(0);
+    (length <= bytes.len()).then(|| bytes.split_to(length))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use ottla_machine::Token;
 use ottla_types::ErrorCode;
 
 use super::{ClassicGroup, State};
-use crate::{Answer, Record, SyncAnswer, SyncGroup, Timer, turn::Turn};
+use crate::{Answer, ClassicTimer, Record, SyncAnswer, SyncGroup, turn::Turn};
 
 impl ClassicGroup {
     /// Handles a SyncGroup. The leader's request carries the assignments of all members.
@@ -43,7 +43,12 @@ impl ClassicGroup {
         // KIP-559: a member that expects another protocol would misread the assignment.
         let differs = |said: &Option<Arc<str>>, known: &Option<Arc<str>>| said.is_some() && said != known;
         if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol_name, &self.protocol) {
-            return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+            // KAFKA-21858: the consumer group has confirmed the member's first protocol. Clients take
+            // `INCONSISTENT_GROUP_PROTOCOL` as fatal.
+            return Err(match self.is_converted {
+                true => ErrorCode::REBALANCE_IN_PROGRESS,
+                false => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
+            });
         }
         Ok(())
     }
@@ -87,7 +92,7 @@ impl ClassicGroup {
     fn has_synced(&mut self, turn: &mut Turn<'_, '_>, member_id: &str) {
         self.pending_syncs.remove(member_id);
         if self.pending_syncs.is_empty() {
-            turn.timers.cancel(&Timer::Sync(self.id.clone()));
+            turn.timers.cancel(&self.timer(ClassicTimer::Sync));
         }
     }
 

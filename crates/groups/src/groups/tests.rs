@@ -3,10 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use ottla_machine::Ask;
 use proptest::prelude::*;
 
 use super::*;
-use crate::{CommitPartition, CommitTopic, LeavingMember, OffsetDeleteTopic, Protocol};
+use crate::{
+    ClassicCommand, CommitPartition, CommitTopic, DeleteGroup, Heartbeat, JoinGroup, LeaveGroup,
+    LeavingMember, OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, OffsetFetchAnswer, Protocol,
+    SyncAnswer, SyncGroup, classic::ClassicGroup,
+};
+
+fn classic(group: &Group) -> &ClassicGroup {
+    let Members::Classic(group) = &group.members else { panic!("all requests are classic") };
+    group
+}
 
 /// One random step: a request, passing time, a refused record or a restart. `member` is an index of the known
 /// member ids, and `instance` one of three instance ids.
@@ -66,7 +76,10 @@ struct World {
 impl World {
     fn new() -> Self {
         Self {
-            groups: Groups::new(Arc::new(GroupsConfig { max_size: 5, ..GroupsConfig::default() })),
+            groups: Groups::new(
+                Arc::new(GroupsConfig { max_size: 5, ..GroupsConfig::default() }),
+                Arc::default(),
+            ),
             now: 0,
             drawn: 0,
             asked: BTreeMap::new(),
@@ -92,11 +105,12 @@ impl World {
         result
     }
 
-    fn ask(&mut self, command: Command) -> Vec<Answer> {
+    fn ask(&mut self, question: impl Ask<Groups>) -> Vec<Answer> {
+        let command = question.command();
         let token = Token(self.next);
         self.next += 1;
         self.asked.insert(token, self.now);
-        if matches!(command, Command::JoinGroup(_)) {
+        if matches!(command, Command::Classic(ClassicCommand::Join(_))) {
             self.joins.insert(token);
         }
         self.turn(token, command)
@@ -145,7 +159,7 @@ impl World {
 
     fn check(&self) {
         for group in self.groups.groups.values() {
-            group.classic.check(&self.groups.timers);
+            classic(group).check(&self.groups.shared.timers);
         }
     }
 
@@ -166,7 +180,7 @@ impl World {
             Move::Join { member, instance, protocols, old, rebalance_ms } => {
                 let member_id = member.map(|number| self.member(number).0).unwrap_or_default();
                 let offers = ["range", "rr"].iter().enumerate().filter(|(at, _)| protocols & (1 << at) != 0);
-                self.ask(Command::JoinGroup(JoinGroup {
+                self.ask(JoinGroup {
                     group_id: "g".into(),
                     member_id,
                     group_instance_id: instance.map(|number| format!("i{number}").into()),
@@ -180,20 +194,20 @@ impl World {
                         .collect(),
                     requires_known_member_id: !old,
                     supports_skipping_assignment: !old,
-                }));
+                });
             }
             Move::Sync { member, stale } => self.sync(member, stale),
             Move::Heartbeat { member } => {
                 let (member_id, generation_id) = self.member(member);
                 let heartbeat =
                     Heartbeat { group_id: "g".into(), generation_id, member_id, group_instance_id: None };
-                assert_eq!(self.ask(Command::Heartbeat(heartbeat)).len(), 1);
+                assert_eq!(self.ask(heartbeat).len(), 1);
             }
             Move::Leave { member, instance } => {
                 let group_instance_id = instance.map(|number| format!("i{number}").into());
                 let member_id = if instance.is_some() { Arc::from("") } else { self.member(member).0 };
                 let members = vec![LeavingMember { member_id, group_instance_id }];
-                self.ask(Command::LeaveGroup(LeaveGroup { group_id: "g".into(), members }));
+                self.ask(LeaveGroup { group_id: "g".into(), members });
             }
             Move::Commit { member, partition } => self.commit(member, partition),
             Move::Delete => self.delete(),
@@ -211,8 +225,8 @@ impl World {
         let generation_id = generation_id - i32::from(stale);
         let word = format!("{generation_id} by {member_id} at {}", self.next);
         let all = self.members.iter().map(|(id, _, _)| (id.clone(), Bytes::from(word.clone()))).collect();
-        let before = self.groups.groups.get("g").map(|group| group.classic.generation);
-        let answers = self.ask(Command::SyncGroup(SyncGroup {
+        let before = self.groups.groups.get("g").map(|group| classic(group).generation);
+        let answers = self.ask(SyncGroup {
             group_id: "g".into(),
             generation_id,
             member_id,
@@ -220,7 +234,7 @@ impl World {
             protocol_type: None,
             protocol_name: None,
             assignments: all,
-        }));
+        });
         for answer in answers {
             if let Answer::Sync(SyncAnswer { error: ErrorCode::NONE, assignment, .. }) = answer {
                 let word = String::from_utf8(assignment.to_vec()).expect("our own words");
@@ -238,20 +252,20 @@ impl World {
         let offset = i64::try_from(self.next).expect("few moves");
         let metadata = Arc::from("");
         let partitions = vec![CommitPartition { partition, offset, leader_epoch: -1, metadata }];
-        self.ask(Command::OffsetCommit(OffsetCommit {
+        self.ask(OffsetCommit {
             group_id: "g".into(),
             generation_id,
             member_id,
             group_instance_id: None,
             retention_time_ms: None,
-            tells_unknown_group: true,
+            knows_member_epochs: true,
             topics: vec![CommitTopic { name: "t".into(), topic_id: ottla_types::TopicId::ZERO, partitions }],
-        }));
+        });
     }
 
     fn delete(&mut self) {
-        let has_members = self.groups.groups.get("g").is_some_and(|group| !group.classic.members.is_empty());
-        let answers = self.ask(Command::DeleteGroup("g".into()));
+        let has_members = self.groups.groups.get("g").is_some_and(|group| !classic(group).members.is_empty());
+        let answers = self.ask(DeleteGroup("g".into()));
         if answers == [Answer::Done(ErrorCode::NONE)] {
             assert!(!has_members, "a group with members stays");
             assert!(!self.groups.groups.contains_key("g"));
@@ -263,17 +277,23 @@ impl World {
 
     fn delete_offset(&mut self, partition: i32) {
         let topics = vec![OffsetDeleteTopic { name: "t".into(), partitions: vec![partition] }];
-        self.ask(Command::OffsetDelete(OffsetDelete { group_id: "g".into(), topics }));
+        self.ask(OffsetDelete { group_id: "g".into(), topics });
     }
 
     fn offsets(groups: &Groups) -> OffsetFetchAnswer {
-        groups.fetch(&OffsetFetch { group_id: "g".into(), topics: None, require_stable: false })
+        groups.fetch(&OffsetFetch {
+            group_id: "g".into(),
+            member_id: None,
+            member_epoch: -1,
+            topics: None,
+            require_stable: false,
+        })
     }
 
     /// Replaces the coordinator by one that loads the log, and compares the offsets of both. Forgets waiting
     /// requests, because the driver fails them.
     fn restart(&mut self) {
-        let mut groups = Groups::new(self.groups.config.clone());
+        let mut groups = Groups::new(self.groups.shared.config.clone(), Arc::default());
         for record in &self.log {
             groups.replay(record.clone());
         }
@@ -281,7 +301,7 @@ impl World {
         self.groups = groups;
         self.asked.clear();
         self.joins.clear();
-        self.highest = self.groups.groups.get("g").map_or(0, |group| group.classic.generation);
+        self.highest = self.groups.groups.get("g").map_or(0, |group| classic(group).generation);
         // A generation without a record may be used again for other assignments.
         self.assignments.retain(|generation, _| *generation <= self.highest);
         self.with_ctx(Groups::lead);
@@ -301,7 +321,7 @@ proptest! {
         // Without further requests, all waiting requests are answered and the group becomes empty.
         world.pass(LONGEST_WAIT_MS + 400_000);
         prop_assert!(world.asked.is_empty(), "left without an answer: {:?}", world.asked);
-        prop_assert!(world.groups.groups.values().all(|group| group.classic.members.is_empty()));
+        prop_assert!(world.groups.groups.values().all(|group| classic(group).members.is_empty()));
         // Finally the offsets expire, and no timer is left.
         world.pass(2 * 10_080 * 60_000);
         prop_assert!(world.groups.is_empty());

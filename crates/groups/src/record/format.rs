@@ -1,5 +1,8 @@
 //! Kafka's encoding of the records. Writes what Kafka 4.4 writes, and reads what every older broker wrote.
 
+mod consumer;
+mod streams;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,8 +12,8 @@ use ottla_protocol::{
         control::{ControlType, EndTxnMarker, encode_marker},
         offsets::{
             GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue,
-            decode_key, decode_versioned, encode_key, encode_versioned, group_metadata_value::MemberMetadata,
-            read_version,
+            Record as Stored, decode_key, decode_versioned, encode_key, encode_versioned,
+            group_metadata_value::MemberMetadata, read_version,
         },
         versioned::RecordKey,
     },
@@ -18,6 +21,7 @@ use ottla_protocol::{
 use ottla_types::TopicId;
 
 use super::{CommittedOffset, GroupSnapshot, MemberSnapshot, Record, RecordError};
+use crate::modern::MemberState;
 
 /// Version of a group's value. Older brokers cannot read the versions after it (KIP-915).
 const GROUP_VERSION: i16 = 3;
@@ -45,6 +49,9 @@ impl Record {
             }
             Self::Group { group, value } => (group_key(group)?, Some(encode_group(value)?)),
             Self::GroupTombstone { group } => (group_key(group)?, None),
+            Self::Consumer(group, fact) => consumer::encode(bytes(group), fact)?,
+            Self::Streams(group, fact) => streams::encode(bytes(group), fact)?,
+            Self::Share { key, value, .. } => (key.clone(), value.clone()),
             Self::Pending { offset, .. } => offset.try_encode()?,
             Self::TransactionEnd { marker, .. } => {
                 let kind = if marker.commit { ControlType::Commit } else { ControlType::Abort };
@@ -54,7 +61,7 @@ impl Record {
         })
     }
 
-    /// Decodes a record. Returns `None` for records of other group types.
+    /// Decodes a record. Returns `None` for types of record that Kafka 4.4 does not have.
     ///
     /// # Errors
     /// If key or value are malformed or have an unknown version.
@@ -76,10 +83,43 @@ impl Record {
                 let key: GroupMetadataKey = decode_key(key)?;
                 decode_group(text(&key.group), value)?
             }
-            _ => return Ok(None),
+            other if Stored::names(other).is_none() => return Ok(None),
+            _ => return Ok(decode_modern(Stored::decode(key, value)?, key, value)),
         };
         Ok(Some(record))
     }
+}
+
+/// Returns a record of a consumer group, Streams group or share group. `stored` is the decoded key and value.
+fn decode_modern(stored: Stored, key: &[u8], value: Option<&[u8]>) -> Option<Record> {
+    let group = match &stored {
+        Stored::ShareGroupMetadata(key, _) => &key.group_id,
+        Stored::ShareGroupMemberMetadata(key, _) => &key.group_id,
+        Stored::ShareGroupTargetAssignmentMetadata(key, _) => &key.group_id,
+        Stored::ShareGroupTargetAssignmentMember(key, _) => &key.group_id,
+        Stored::ShareGroupCurrentMemberAssignment(key, _) => &key.group_id,
+        Stored::ShareGroupStatePartitionMetadata(key, _) => &key.group_id,
+        _ => return consumer::decode(&stored, value).or_else(|| streams::decode(&stored)),
+    };
+    let (key, value) = (Bytes::copy_from_slice(key), value.map(Bytes::copy_from_slice));
+    Some(Record::Share { group: text(group), key, value })
+}
+
+/// Returns a member's state from its number. `first` is the number of the first state. An unknown number
+/// counts as the last state, so the member's assignment is computed again.
+fn member_state(number: i8, first: i8) -> MemberState {
+    match number.wrapping_sub(first) {
+        0 => MemberState::Stable,
+        1 => MemberState::Unrevoked,
+        _ => MemberState::Unreleased,
+    }
+}
+
+/// Returns partitions with the epochs of their assignment. Brokers before Kafka 4.3 wrote no such epochs.
+fn with_epochs(partitions: &[i32], epochs: Option<&Vec<i32>>, member_epoch: i32) -> Vec<(i32, i32)> {
+    let epochs = epochs.filter(|epochs| epochs.len() == partitions.len());
+    let epoch = |index: usize| epochs.map_or(member_epoch.max(0), |epochs| epochs[index]);
+    partitions.iter().enumerate().map(|(index, partition)| (*partition, epoch(index))).collect()
 }
 
 fn bytes(text: &str) -> StrBytes {

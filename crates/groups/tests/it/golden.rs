@@ -1,4 +1,4 @@
-//! Golden scripts for the rules of the classic protocol: commands go in, records and answers come out.
+//! Golden scripts for the rules of groups: commands go in, records and answers come out.
 //!
 //! The scripts are in `tests/golden/`. `UPDATE_GOLDENFILES=1` writes the actual output into them. Commands:
 //!
@@ -13,7 +13,7 @@
 //! - `fetch TOKEN GROUP [stable=true] [id=] [TOPIC:PARTITION...]`
 //! - `describe TOKEN GROUP`, `list TOKEN [states=...] [types=...]`
 //! - `delete TOKEN GROUP`, `delete-offsets TOKEN GROUP TOPIC:PARTITION...`
-//! - `delete-topics TOKEN [id=] TOPIC...`: reports deleted topics.
+//! - `delete-topics TOKEN [id=] TOPIC`: reports a deleted topic.
 //! - `tick MS`: lets time pass. Each timer runs at its own time.
 //! - `restart`: another coordinator loads the log.
 //! - `txn PRODUCER GROUP TOPIC:PARTITION:OFFSET`, `marker PRODUCER commit|abort`: write transactional records
@@ -21,6 +21,18 @@
 //! - `delete-offset GROUP TOPIC:PARTITION`: writes a tombstone to the log.
 //! - `refuse CODE`: the log refuses the next records.
 //! - `deadline`, `log`: print the next timer, or the log.
+//!
+//! Commands for consumer groups and Streams groups. The token is the member id. `t0` is partition 0 of topic
+//! `t`, `A0` an active task and `S0` its standby copy. Without an epoch, a heartbeat joins.
+//!
+//! - `beat TOKEN GROUP [epoch=] [topics=] [regex=] [assignor=] [owned=] [instance=] [rebalance=]
+//!   [denied=TOPIC]`
+//! - `streams TOKEN GROUP [epoch=] [source=TOPIC] [store=TOPIC] [process=] [owned=] [host=] [shutdown=true]`
+//! - `describe-consumers TOKEN GROUP`, `describe-streams TOKEN GROUP`, `description TOKEN GROUP [bytes=]`
+//! - `topic NAME PARTITIONS`, `drop-topic NAME`, `group-config GROUP KEY VALUE`: change the metadata.
+//! - `work`: finishes the computations that the coordinator has asked for.
+//! - `forget TEXT`: removes the records with this text from the log, as a compaction or a fault does.
+//! - `share GROUP`: writes a share group to the log. `records on|off`: prints records, or only answers.
 //!
 //! Member ids are printed as `m1`, `m2` and so on, in the order in which they were assigned. Scripts can use
 //! these names.

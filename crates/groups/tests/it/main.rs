@@ -1,4 +1,6 @@
 //! The integration tests of this crate. They are one program, because each program takes time to link.
 
+mod cluster;
 mod golden;
+mod loaded;
 mod runner;

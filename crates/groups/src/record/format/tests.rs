@@ -106,7 +106,7 @@ fn writes_version_1_when_an_offset_has_an_expiry_time() {
 
 #[test]
 fn skips_other_group_types_and_refuses_malformed_bytes() {
-    assert_eq!(Record::decode(&[0, 3, 0, 1, b'g'], Some(&[0, 0])), Ok(None));
+    assert_eq!(Record::decode(&[0, 99, 0, 1, b'g'], Some(&[0, 0])), Ok(None));
     assert!(Record::decode(&[], None).is_err());
     assert!(Record::decode(&[0, 2, 0, 9, b'g'], None).is_err());
     assert!(Record::decode(&[0, 2, 0, 1, b'g'], Some(&[0, 9])).is_err());

@@ -1,23 +1,30 @@
 //! Runs the commands of the scripts on a coordinator with a log in memory.
 
+mod modern;
 mod show;
+mod show_modern;
 
 use std::{collections::BTreeMap, error::Error, sync::Arc};
 
 use bytes::Bytes;
 use goldenscript::{ArgumentConsumer, Command as Line, Context};
 use ottla_groups::{
-    Answer, Command, CommitPartition, CommitTopic, DeletedTopic, FetchTopic, Groups, GroupsConfig, Heartbeat,
-    JoinGroup, LeaveGroup, LeavingMember, ListGroups, OffsetCommit, OffsetDelete, OffsetDeleteTopic,
-    OffsetFetch, Protocol, Record, SyncGroup,
+    Answer, Command, CommitPartition, CommitTopic, DeleteGroup, DescribeGroup, EndTransaction, FetchTopic,
+    Groups, GroupsConfig, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, ListGroups, OffsetCommit,
+    OffsetDelete, OffsetDeleteTopic, OffsetFetch, Protocol, Record, SyncGroup, TxnOffsetCommit, Work,
 };
-use ottla_machine::{Coordinator, Core, Ctx, Decision, Marker, Token};
+use ottla_machine::{Ask, Coordinator, Core, Ctx, Decision, Marker, Token};
 use ottla_types::{ErrorCode, Millis, TopicId};
+
+use crate::cluster::{self, Cluster};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// Wall clock at the start of every script, in milliseconds.
 const EPOCH_MS: i64 = 1_000_000;
+
+/// The token of events that no client waits for.
+const UNASKED: Token = Token(u64::MAX);
 
 /// One entry of the log.
 enum Entry {
@@ -49,6 +56,11 @@ pub(crate) struct Conversation {
     /// Member ids in the order in which they were assigned.
     members: Vec<String>,
     refuse: Option<ErrorCode>,
+    cluster: Cluster,
+    /// Computations that have not run yet.
+    work: Vec<Work>,
+    /// True if records are not printed.
+    is_quiet: bool,
 }
 
 impl goldenscript::Runner for Conversation {
@@ -91,10 +103,21 @@ impl goldenscript::Runner for Conversation {
                 Some(at) => format!("in {} ms\n", at.0 - self.now),
                 None => "none\n".to_owned(),
             },
-            "log" => self.log.iter().map(|entry| show::entry(entry, &self.members)).collect(),
+            "log" => self.log.iter().map(|entry| show::entry(entry, self)).collect(),
+            "topic" | "drop-topic" | "group-config" | "work" | "records" | "forget" | "share" => {
+                self.event(&line.name, &mut args)?
+            }
+            "delete-topics" => {
+                let token = self.token(required(args.next_pos(), "TOKEN")?);
+                let (id, name) =
+                    (args.take_key("id").map(str::parse).transpose()?, required(args.next_pos(), "TOPIC")?);
+                self.cluster.grow(name, 1, Some(id.unwrap_or(0)));
+                let deleted = self.cluster.delete(name).ok_or("the topic exists")?;
+                self.decide(token, deleted)
+            }
             _ => {
                 let token = self.token(required(args.next_pos(), "TOKEN")?);
-                let command = self.command(&line.name, &mut args)?;
+                let command = self.command(&line.name, &self.tokens[&token.0], &mut args)?;
                 self.decide(token, command)
             }
         };
@@ -125,8 +148,8 @@ fn list(value: Option<&str>) -> Vec<String> {
 
 impl Conversation {
     fn core(&mut self) -> &mut Groups {
-        let config = Arc::new(self.config.clone());
-        self.groups.get_or_insert_with(|| Groups::new(config))
+        let (config, image) = (Arc::new(self.config.clone()), self.cluster.image.clone());
+        self.groups.get_or_insert_with(|| Groups::new(config, image))
     }
 
     fn token(&mut self, name: &str) -> Token {
@@ -143,6 +166,7 @@ impl Conversation {
         config.offsets_retention_ms = number(args, "retention", config.offsets_retention_ms)?;
         let check = config.offsets_retention_check_interval_ms;
         config.offsets_retention_check_interval_ms = number(args, "check", check)?;
+        modern::configure(config, args)?;
         Ok(String::new())
     }
 
@@ -153,54 +177,41 @@ impl Conversation {
         known.map_or_else(|| name.into(), |id| id.as_str().into())
     }
 
-    fn command(&self, name: &str, args: &mut ArgumentConsumer<'_>) -> Result<Command> {
-        let rest = |args: &mut ArgumentConsumer<'_>| {
-            std::iter::from_fn(|| args.next_pos().map(str::to_owned)).collect::<Vec<String>>()
-        };
+    fn command(&self, name: &str, sender: &str, args: &mut ArgumentConsumer<'_>) -> Result<Command> {
+        if name == "list" {
+            let (states, types) = (list(args.take_key("states")), list(args.take_key("types")));
+            return Ok(ListGroups::new(states.iter().map(String::as_str), types.iter().map(String::as_str))
+                .command());
+        } else if name == "end" {
+            let producer = (required(args.next_pos(), "PRODUCER")?.parse()?, 0);
+            let commit = required(args.next_pos(), "commit|abort")? == "commit";
+            let marker = Marker { commit, coordinator_epoch: 0, transaction_version: 2 };
+            return Ok(EndTransaction { producer, marker }.command());
+        }
+        let group: Arc<str> = required(args.next_pos(), "GROUP")?.into();
         Ok(match name {
-            "list" => {
-                let (states, types) = (list(args.take_key("states")), list(args.take_key("types")));
-                Command::ListGroups(ListGroups::new(
-                    states.iter().map(String::as_str),
-                    types.iter().map(String::as_str),
-                ))
+            "join" => self.join(group, args)?.command(),
+            "sync" => self.sync(group, args)?.command(),
+            "heartbeat" => Heartbeat {
+                group_id: group,
+                generation_id: number(args, "generation", -1)?,
+                member_id: self.member(args.take_key("member").unwrap_or_default()),
+                group_instance_id: args.take_key("instance").map(Into::into),
             }
-            "delete-topics" => {
-                let id = topic_id(number(args, "id", 0u128)?);
-                let deleted = |topic: &String| DeletedTopic { name: topic.as_str().into(), id };
-                Command::TopicsDeleted(rest(args).iter().map(deleted).collect())
-            }
-            "end" => {
-                let producer = required(args.next_pos(), "PRODUCER")?.parse()?;
-                let commit = required(args.next_pos(), "commit|abort")? == "commit";
-                let marker = Marker { commit, coordinator_epoch: 0, transaction_version: 2 };
-                Command::EndTransaction((producer, 0), marker)
-            }
-            _ => {
-                let group: Arc<str> = required(args.next_pos(), "GROUP")?.into();
-                match name {
-                    "join" => Command::JoinGroup(self.join(group, args)?),
-                    "sync" => Command::SyncGroup(self.sync(group, args)?),
-                    "heartbeat" => Command::Heartbeat(Heartbeat {
-                        group_id: group,
-                        generation_id: number(args, "generation", -1)?,
-                        member_id: self.member(args.take_key("member").unwrap_or_default()),
-                        group_instance_id: args.take_key("instance").map(Into::into),
-                    }),
-                    "leave" => Command::LeaveGroup(self.leave(group, args)),
-                    "commit" => match args.take_key("txn") {
-                        Some(producer) => {
-                            Command::TxnOffsetCommit((producer.parse()?, 0), self.commit(group, args)?)
-                        }
-                        None => Command::OffsetCommit(self.commit(group, args)?),
-                    },
-                    "fetch" => Command::OffsetFetch(self.fetch(group, args)?),
-                    "describe" => Command::DescribeGroup(group),
-                    "delete" => Command::DeleteGroup(group),
-                    "delete-offsets" => Command::OffsetDelete(delete_offsets(group, args)?),
-                    other => return Err(format!("no such command: {other}").into()),
+            .command(),
+            "leave" => self.leave(group, args).command(),
+            "commit" => match args.take_key("txn") {
+                Some(producer) => {
+                    TxnOffsetCommit { producer: (producer.parse()?, 0), commit: self.commit(group, args)? }
+                        .command()
                 }
-            }
+                None => self.commit(group, args)?.command(),
+            },
+            "fetch" => self.fetch(group, args)?.command(),
+            "describe" => DescribeGroup(group).command(),
+            "delete" => DeleteGroup(group).command(),
+            "delete-offsets" => delete_offsets(group, args)?.command(),
+            other => self.modern_command(other, sender, group, args)?,
         })
     }
 
@@ -230,7 +241,7 @@ impl Conversation {
     fn sync(&self, group_id: Arc<str>, args: &mut ArgumentConsumer<'_>) -> Result<SyncGroup> {
         let give = |given: &String| {
             let (member, assignment) = given.split_once(':').unwrap_or((given, ""));
-            (self.member(member), Bytes::copy_from_slice(assignment.as_bytes()))
+            (self.member(member), assignment_of(assignment))
         };
         Ok(SyncGroup {
             group_id,
@@ -266,33 +277,41 @@ impl Conversation {
             match topics.last_mut().filter(|last| last.name == topic) {
                 Some(last) => last.partitions.push(partition),
                 None => topics.push(CommitTopic {
+                    topic_id: self.cluster.image.topic(&topic).map_or(topic_id(id), |topic| topic.id),
                     name: topic,
-                    topic_id: topic_id(id),
                     partitions: vec![partition],
                 }),
             }
         }
-        let tells_unknown_group = version >= 9;
+        let knows_member_epochs = version >= 9;
         Ok(OffsetCommit {
             group_id,
             generation_id,
             member_id,
             group_instance_id,
             retention_time_ms,
-            tells_unknown_group,
+            knows_member_epochs,
             topics,
         })
     }
 
     fn fetch(&self, group_id: Arc<str>, args: &mut ArgumentConsumer<'_>) -> Result<OffsetFetch> {
         let require_stable = args.take_key("stable").is_some();
+        let member_id = args.take_key("member").map(|name| self.member(name));
+        let member_epoch = number(args, "epoch", -1)?;
         let id = number(args, "id", 0u128)?;
         let mut topics: Vec<FetchTopic> = Vec::new();
         while let Some(wanted) = args.next_pos() {
             let (name, partition) = parse_partition(wanted)?;
             topics.push(FetchTopic { name, topic_id: topic_id(id), partitions: vec![partition] });
         }
-        Ok(OffsetFetch { group_id, topics: Some(topics).filter(|topics| !topics.is_empty()), require_stable })
+        Ok(OffsetFetch {
+            group_id,
+            member_id,
+            member_epoch,
+            topics: Some(topics).filter(|topics| !topics.is_empty()),
+            require_stable,
+        })
     }
 
     fn transactional(&self, producer: i64, group: &Arc<str>, offset: &str) -> Result<Vec<Entry>> {
@@ -342,11 +361,20 @@ impl Conversation {
             }
         }
         self.core().accept(&decision.records);
-        let mut out: String =
-            decision.records.iter().map(|record| show::record(record, &self.members)).collect();
+        let work = self.core().take_work();
+        self.work.extend(work);
+        let mut out: String = decision
+            .records
+            .iter()
+            .filter(|_| !self.is_quiet)
+            .map(|record| show::record(record, self))
+            .collect();
         for (token, answer) in &decision.answers {
+            if *token == UNASKED {
+                continue;
+            }
             let name = self.tokens.get(&token.0).expect("answers go to tokens that were given");
-            out.push_str(&show::answer(name, answer, &self.members));
+            out.push_str(&show::answer(name, answer, self));
         }
         self.log.extend(decision.records.into_iter().map(Entry::from));
         out
@@ -359,7 +387,7 @@ impl Conversation {
             self.now = self.now.max(at.0);
             let now = Millis(self.now);
             for command in self.core().due(now) {
-                let output = self.decide(Token(u64::MAX), command);
+                let output = self.decide(UNASKED, command);
                 out.extend(output.lines().map(|line| format!("@{} {line}\n", now.0)));
             }
         }
@@ -368,7 +396,8 @@ impl Conversation {
     }
 
     fn restart(&mut self) -> String {
-        let mut groups = Groups::new(Arc::new(self.config.clone()));
+        let mut groups = Groups::new(Arc::new(self.config.clone()), self.cluster.image.clone());
+        self.work.clear();
         for entry in &self.log {
             match entry {
                 Entry::Plain(record) => groups.replay(through_bytes(record)),
@@ -390,18 +419,19 @@ fn through_bytes(record: &Record) -> Record {
     Record::decode(&key, value.as_deref()).expect("our own bytes").expect("our own kind")
 }
 
-/// Encodes `+a+b` as a consumer's subscription to the topics a and b.
+/// Encodes `+a+b` as a consumer's subscription to the topics a and b. `+a/a0/a1` also owns two partitions.
 fn metadata_of(text: &str) -> Bytes {
-    let Some(topics) = text.strip_prefix('+') else { return Bytes::copy_from_slice(text.as_bytes()) };
-    let topics: Vec<&str> = topics.split('+').collect();
-    let mut out = vec![0, 0];
-    out.extend((topics.len() as i32).to_be_bytes());
-    for topic in topics {
-        out.extend((topic.len() as i16).to_be_bytes());
-        out.extend(topic.as_bytes());
-    }
-    out.extend((-1i32).to_be_bytes());
-    out.into()
+    let Some(text) = text.strip_prefix('+') else { return Bytes::copy_from_slice(text.as_bytes()) };
+    let (topics, owned) = text.split_once('/').map_or((text, None), |(topics, owned)| (topics, Some(owned)));
+    let owned = owned.map(|owned| modern::partitions(owned.split('/')));
+    cluster::subscription(&topics.split('+').collect::<Vec<_>>(), owned.as_deref())
+}
+
+/// Encodes `/a0/a1` as a consumer's assignment. User data may follow a `!`.
+fn assignment_of(text: &str) -> Bytes {
+    let Some(text) = text.strip_prefix('/') else { return Bytes::copy_from_slice(text.as_bytes()) };
+    let (partitions, user_data) = text.split_once('!').unwrap_or((text, ""));
+    cluster::assignment(&modern::partitions(partitions.split('/')), user_data)
 }
 
 fn topic_id(id: u128) -> TopicId {

@@ -5,17 +5,18 @@ use std::fmt::Write;
 use ottla_groups::{Answer, JoinAnswer, Record};
 use ottla_types::ErrorCode;
 
-use super::{EPOCH_MS, Entry};
+use super::{Conversation, EPOCH_MS, Entry, show_modern};
+use crate::cluster;
 
-pub(super) fn entry(entry: &Entry, members: &[String]) -> String {
+pub(super) fn entry(entry: &Entry, talk: &Conversation) -> String {
     match entry {
-        Entry::Plain(plain) => record(plain, members),
-        Entry::Transactional(producer, written) => format!("txn {producer} {}", record(written, members)),
+        Entry::Plain(plain) => record(plain, talk),
+        Entry::Transactional(producer, written) => format!("txn {producer} {}", record(written, talk)),
         Entry::Marker(producer, committed) => format!("marker {producer} committed={committed}\n"),
     }
 }
 
-pub(super) fn record(record: &Record, members: &[String]) -> String {
+pub(super) fn record(record: &Record, talk: &Conversation) -> String {
     let text = match record {
         Record::Offset { group, topic, partition, value } => {
             let mut text = format!("log offset {group} {topic}:{partition} = {}", value.offset);
@@ -41,8 +42,7 @@ pub(super) fn record(record: &Record, members: &[String]) -> String {
             let _ = write!(text, " protocol={} leader={}", or_none(&value.protocol), or_none(&value.leader));
             let _ = write!(text, " since={since}");
             for member in &value.members {
-                let _ =
-                    write!(text, " {}={:?}", member.member_id, String::from_utf8_lossy(&member.assignment));
+                let _ = write!(text, " {}={:?}", member.member_id, assignment(&member.assignment));
                 if let Some(instance) = &member.group_instance_id {
                     let _ = write!(text, "({instance})");
                 }
@@ -50,22 +50,31 @@ pub(super) fn record(record: &Record, members: &[String]) -> String {
             text
         }
         Record::GroupTombstone { group } => format!("log group {group} gone"),
+        Record::Consumer(group, fact) => {
+            format!("log consumer {group} {}", show_modern::fact(fact, &talk.cluster.image))
+        }
+        Record::Streams(group, fact) => {
+            format!("log streams {group} {}", show_modern::fact(fact, &talk.cluster.image))
+        }
+        Record::Share { group, key, value } => {
+            format!("log share {group} type {}{}", key[1], if value.is_some() { "" } else { " gone" })
+        }
         Record::Pending { producer: (id, epoch), offset } => {
-            return format!("txn {id}/{epoch} {}", self::record(offset, members));
+            return format!("txn {id}/{epoch} {}", self::record(offset, talk));
         }
         Record::TransactionEnd { producer: (id, epoch), marker } => {
             format!("marker {id}/{epoch} committed={}", marker.commit)
         }
     };
-    finish(text, members)
+    finish(text, &talk.members)
 }
 
-pub(super) fn answer(to: &str, answer: &Answer, members: &[String]) -> String {
+pub(super) fn answer(to: &str, answer: &Answer, talk: &Conversation) -> String {
     let text = match answer {
         Answer::Join(join) => joined(join),
         Answer::Sync(sync) if sync.error == ErrorCode::NONE => {
             let (kind, name) = (or_none(&sync.protocol_type), or_none(&sync.protocol_name));
-            format!("sync {:?} type={kind} protocol={name}", String::from_utf8_lossy(&sync.assignment))
+            format!("sync {:?} type={kind} protocol={name}", assignment(&sync.assignment))
         }
         Answer::Sync(sync) => format!("sync {}", sync.error.name()),
         Answer::Heartbeat(error) => format!("heartbeat {}", error.name()),
@@ -100,8 +109,8 @@ pub(super) fn answer(to: &str, answer: &Answer, members: &[String]) -> String {
             let errors: Vec<&str> = delete.topics.iter().map(|error| error.name()).collect();
             format!("delete-offsets {} {}", delete.error.name(), errors.join(" "))
         }
-        Answer::Describe(None) => "describe no such group".to_owned(),
-        Answer::Describe(Some(group)) => {
+        Answer::Describe(Err(_)) => "describe no such group".to_owned(),
+        Answer::Describe(Ok(group)) => {
             let mut text = format!("describe {} type={:?}", group.state.name(), group.protocol_type);
             let _ = write!(text, " protocol={:?}", group.protocol);
             for member in &group.members {
@@ -117,15 +126,16 @@ pub(super) fn answer(to: &str, answer: &Answer, members: &[String]) -> String {
                     " {}:{}:{}:{}",
                     group.group_id,
                     group.protocol_type,
-                    group.state.name(),
-                    group.group_type
+                    group.state,
+                    group.group_type.name()
                 )
             });
             format!("list{}", shown.collect::<String>())
         }
         Answer::Done(error) => format!("done {}", error.name()),
+        modern => show_modern::answer(modern, &talk.cluster.image),
     };
-    finish(format!("{to} <- {text}"), members)
+    finish(format!("{to} <- {text}"), &talk.members)
 }
 
 fn joined(join: &JoinAnswer) -> String {
@@ -150,6 +160,14 @@ fn joined(join: &JoinAnswer) -> String {
 
 fn or_none(text: &Option<std::sync::Arc<str>>) -> &str {
     text.as_deref().unwrap_or("-")
+}
+
+/// Shows a consumer's assignment as its partitions, and other bytes as text.
+fn assignment(bytes: &[u8]) -> String {
+    match cluster::assigned(bytes) {
+        Some(partitions) => partitions.iter().map(|(topic, index)| format!("/{topic}{index}")).collect(),
+        None => String::from_utf8_lossy(bytes).into_owned(),
+    }
 }
 
 fn finish(text: String, members: &[String]) -> String {

@@ -1,0 +1,140 @@
+//! The cluster's metadata, as groups see it: topics, their hashes, and group configs.
+
+use std::{collections::HashMap, str::FromStr, sync::Arc};
+
+use ottla_metadata::{ConfigResource, Image, ResourceType, Topic, TopicsDelta};
+use twox_hash::XxHash3_64;
+
+use crate::DeletedTopic;
+
+/// A change of the metadata that matters to groups. It is computed once for all shards.
+#[derive(Clone, Debug)]
+pub struct MetadataChange {
+    image: Arc<Image>,
+    /// Topics that were created or deleted, or that have other partitions or replicas.
+    reshaped: Vec<Arc<str>>,
+    /// True if a regular expression may match other topics now.
+    affects_regexes: bool,
+    pub(crate) deleted: Vec<DeletedTopic>,
+}
+
+impl MetadataChange {
+    /// Compares two images. Returns `None` if only leaders, in-sync replicas or the like have changed.
+    pub fn between(before: &Image, image: &Arc<Image>) -> Option<Self> {
+        let TopicsDelta { created, changed, deleted } = TopicsDelta::between(before, image);
+        let has_same_replicas = |old: &Topic, new: &Topic| {
+            old.iter().map(|(_, it)| &it.replicas).eq(new.iter().map(|(_, it)| &it.replicas))
+        };
+        let moved = changed.iter().filter(|(old, new)| !has_same_replicas(old, new)).map(|(_, new)| new);
+        let reshaped: Vec<_> =
+            created.iter().chain(&deleted).chain(moved).map(|it| it.name.clone()).collect();
+        let affects_regexes =
+            !created.is_empty() || !deleted.is_empty() || !Arc::ptr_eq(&before.security, &image.security);
+        let is_same = reshaped.is_empty()
+            && !affects_regexes
+            && Arc::ptr_eq(&before.configs, &image.configs)
+            && Arc::ptr_eq(&before.brokers, &image.brokers);
+        let deleted = deleted.iter().map(|it| DeletedTopic { name: it.name.clone(), id: it.id }).collect();
+        (!is_same).then(|| Self { image: image.clone(), reshaped, affects_regexes, deleted })
+    }
+}
+
+/// The newest metadata. A group compares the versions with those that it has seen, so no change is lost.
+#[derive(Clone, Debug)]
+pub(crate) struct Catalog {
+    pub(crate) image: Arc<Image>,
+    /// Grows when the hash of a topic may have changed.
+    pub(crate) topics_version: u64,
+    /// Grows when a regular expression may match other topics.
+    pub(crate) names_version: u64,
+    /// Hashes of existing topics that groups have asked for.
+    hashes: HashMap<Arc<str>, u64>,
+}
+
+impl Catalog {
+    pub(crate) fn new(image: Arc<Image>) -> Self {
+        Self { image, topics_version: 0, names_version: 0, hashes: HashMap::new() }
+    }
+
+    pub(crate) fn apply(&mut self, change: &MetadataChange) {
+        self.image = change.image.clone();
+        self.topics_version += u64::from(!change.reshaped.is_empty());
+        self.names_version += u64::from(change.affects_regexes);
+        for name in &change.reshaped {
+            self.hashes.remove(name);
+        }
+    }
+
+    /// Returns the value that a group has for `key`. The controller has checked its form.
+    pub(crate) fn group_value<T: FromStr>(&self, group: &Arc<str>, key: &str) -> Option<T> {
+        let resource = ConfigResource { kind: ResourceType::GROUP, name: group.clone() };
+        self.image.configs.get(&resource).get(key)?.trim().parse().ok()
+    }
+
+    /// Returns Kafka's hash of the existing topics among `names`, which are sorted (KIP-1101). With the same
+    /// hash, a group moves between Kafka and Ottla without a new assignment.
+    pub(crate) fn hash<'a>(&mut self, names: impl IntoIterator<Item = &'a Arc<str>>) -> i64 {
+        let mut bytes = Vec::new();
+        for topic in names.into_iter().filter_map(|name| self.image.topic(name)) {
+            let hash = self.hashes.entry(topic.name.clone()).or_insert_with(|| hash_of(topic, &self.image));
+            bytes.extend(hash.to_le_bytes());
+        }
+        if bytes.is_empty() { 0 } else { XxHash3_64::oneshot(&bytes).cast_signed() }
+    }
+}
+
+/// Returns the hash of a topic's id, name, partitions and racks. Numbers are little-endian.
+fn hash_of(topic: &Topic, image: &Image) -> u64 {
+    // Java's length of a string, and the string as UTF-16 with that length behind it.
+    let length = |text: &str| (text.encode_utf16().count() as i32).to_le_bytes();
+    let put_text = |bytes: &mut Vec<u8>, text: &str| {
+        bytes.extend(text.encode_utf16().flat_map(u16::to_le_bytes).chain(length(text)));
+    };
+    let (high, low) = topic.id.0.as_u64_pair();
+    // The first byte is the version of this layout.
+    let mut bytes = vec![0];
+    bytes.extend(high.to_le_bytes().into_iter().chain(low.to_le_bytes()));
+    put_text(&mut bytes, &topic.name);
+    bytes.extend(topic.partition_count().to_le_bytes());
+    for (index, partition) in topic.iter() {
+        bytes.extend(index.to_le_bytes());
+        let racks = partition.replicas.iter().filter_map(|id| image.broker(*id)?.rack.as_deref());
+        let mut racks: Vec<&str> = racks.collect();
+        racks.sort_unstable();
+        for rack in racks {
+            bytes.extend(length(rack));
+            put_text(&mut bytes, rack);
+        }
+    }
+    XxHash3_64::oneshot(&bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::Fact;
+    use ottla_protocol::persisted::metadata::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
+
+    use super::*;
+
+    #[test]
+    fn hashes_topics_and_racks_as_kafka_does() {
+        let (mut image, topic_id) = (Image::new(), uuid::Uuid::from_u128(7));
+        for (broker_id, rack) in [(1, Some("bü")), (2, None), (3, Some("a"))] {
+            let broker = RegisterBrokerRecord { broker_id, rack: rack.map(Into::into), ..Default::default() };
+            image.apply(&Fact::at_level(broker, i16::MAX));
+        }
+        image.apply(&Fact::at_level(
+            TopicRecord { name: "orders".into(), topic_id, ..Default::default() },
+            i16::MAX,
+        ));
+        for partition_id in 0..2 {
+            let partition =
+                PartitionRecord { topic_id, partition_id, replicas: vec![1, 2, 3], ..Default::default() };
+            image.apply(&Fact::at_level(partition, i16::MAX));
+        }
+        let mut catalog = Catalog::new(Arc::new(image));
+        // The number comes from hash4j, the library that Kafka uses.
+        assert_eq!(catalog.hash(&["missing".into(), "orders".into()]), 1_876_667_393_706_757_873);
+        assert_eq!(catalog.hash(&["missing".into()]), 0);
+    }
+}

@@ -1,0 +1,155 @@
+//! Requests of the classic protocol. They go to classic groups, and to classic members of consumer groups.
+
+use std::sync::Arc;
+
+use ottla_machine::{Ctx, Decision, Token};
+use ottla_types::{ApiError, ErrorCode};
+
+use crate::{
+    Answer, ClassicCommand, DescribedGroup, GroupSnapshot, GroupType, Groups, Heartbeat, JoinAnswer,
+    JoinGroup, LeaveAnswer, LeaveGroup, LeftMember, Record, SyncAnswer, SyncGroup,
+    group::{Group, Members},
+    groups::Decided,
+    turn::Turn,
+};
+
+impl Groups {
+    pub(crate) fn decide_classic(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: Token,
+        command: ClassicCommand,
+    ) -> Decided {
+        match command {
+            ClassicCommand::Join(join) => self.join(ctx, from, join),
+            ClassicCommand::Sync(sync) => self.sync(ctx, from, sync),
+            ClassicCommand::Heartbeat(heartbeat) => self.heartbeat(ctx, from, &heartbeat),
+            ClassicCommand::Leave(leave) => self.leave(ctx, from, leave),
+            ClassicCommand::Describe(group) => {
+                Decision::answer(from, Answer::Describe(self.describe(&group.0)))
+            }
+        }
+    }
+
+    fn join(&mut self, ctx: &mut Ctx<'_>, from: Token, join: JoinGroup) -> Decided {
+        let (id, member_id) = (join.group_id.clone(), join.member_id.clone());
+        let refuse = |error| Decision::answer(from, Answer::Join(JoinAnswer::refusal(&member_id, error)));
+        let members = self.groups.get(&id).map(|group| &group.members);
+        match members {
+            _ if id.is_empty() => return refuse(ErrorCode::INVALID_GROUP_ID),
+            _ if !self.shared.config.allows_session(join.session_timeout_ms) => {
+                return refuse(ErrorCode::INVALID_SESSION_TIMEOUT);
+            }
+            Some(Members::Classic(_)) => {}
+            Some(Members::Consumer(group)) if !group.is_empty() => {}
+            Some(other) if other.group_type() == GroupType::Share || !other.is_empty() => {
+                let refusal = JoinAnswer::refusal(&Arc::default(), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+                return Decision::answer(from, Answer::Join(refusal));
+            }
+            _ if !member_id.is_empty() => return refuse(ErrorCode::UNKNOWN_MEMBER_ID),
+            _ => {}
+        }
+        let is_new = members.is_none();
+        self.group_or_new(&id);
+        match self.change(ctx, &id, |group, turn| group.join(turn, from, join, is_new)) {
+            (decision, Ok(())) => decision,
+            (_, Err(error)) => refuse(error.code),
+        }
+    }
+
+    fn sync(&mut self, ctx: &mut Ctx<'_>, from: Token, sync: SyncGroup) -> Decided {
+        let id = sync.group_id.clone();
+        match self.find(&id) {
+            Ok(()) => self.on_group(ctx, &id, |group, turn| match &mut group.members {
+                Members::Classic(group) => group.sync(turn, from, sync),
+                Members::Consumer(group) => {
+                    let answer = group.classic_sync(turn, sync).unwrap_or_else(SyncAnswer::refusal);
+                    turn.answer(from, Answer::Sync(answer));
+                }
+                _ => turn.refuse_sync(from, ErrorCode::UNKNOWN_MEMBER_ID),
+            }),
+            Err(error) => Decision::answer(from, Answer::Sync(SyncAnswer::refusal(error))),
+        }
+    }
+
+    fn heartbeat(&mut self, ctx: &mut Ctx<'_>, from: Token, heartbeat: &Heartbeat) -> Decided {
+        match self.find(&heartbeat.group_id) {
+            Ok(()) => self.on_group(ctx, &heartbeat.group_id, |group, turn| {
+                let error = match &mut group.members {
+                    Members::Classic(group) => group.heartbeat(turn, heartbeat),
+                    Members::Consumer(group) => group.classic_heartbeat(turn, heartbeat),
+                    _ => ErrorCode::UNKNOWN_MEMBER_ID,
+                };
+                turn.answer(from, Answer::Heartbeat(error));
+            }),
+            Err(error) => Decision::answer(from, Answer::Heartbeat(error)),
+        }
+    }
+
+    fn leave(&mut self, ctx: &mut Ctx<'_>, from: Token, leave: LeaveGroup) -> Decided {
+        let left = |members| Answer::Leave(LeaveAnswer { error: ErrorCode::NONE, members });
+        let unknown = |leave: LeaveGroup| leave.members.into_iter().map(LeftMember::unknown).collect();
+        let id = leave.group_id.clone();
+        match self.find(&id) {
+            Ok(()) => self.on_group(ctx, &id, |group, turn| {
+                let members = match &mut group.members {
+                    Members::Classic(group) => group.leave(turn, leave.members),
+                    Members::Consumer(_) => group.leave_consumer_group(turn, leave.members),
+                    _ => unknown(leave),
+                };
+                turn.answer(from, left(members));
+            }),
+            Err(ErrorCode::UNKNOWN_MEMBER_ID) => Decision::answer(from, left(unknown(leave))),
+            Err(error) => Decision::answer(from, Answer::Leave(LeaveAnswer { error, members: Vec::new() })),
+        }
+    }
+
+    fn describe(&self, id: &Arc<str>) -> Result<DescribedGroup, ApiError> {
+        match self.members_of(id)? {
+            Members::Classic(group) => Ok(group.describe()),
+            _ => Err(GroupType::Classic.mismatch(id)),
+        }
+    }
+
+    /// Checks that the group of a member's request exists. The errors are `INVALID_GROUP_ID` for an empty id
+    /// and `UNKNOWN_MEMBER_ID` for an unknown group.
+    fn find(&self, id: &Arc<str>) -> Result<(), ErrorCode> {
+        if id.is_empty() {
+            Err(ErrorCode::INVALID_GROUP_ID)
+        } else if self.groups.contains_key(id) {
+            Ok(())
+        } else {
+            Err(ErrorCode::UNKNOWN_MEMBER_ID)
+        }
+    }
+}
+
+impl Group {
+    /// Handles a JoinGroup. A group of another type without members becomes a classic group.
+    fn join(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        from: Token,
+        join: JoinGroup,
+        mut is_new: bool,
+    ) -> Result<(), ApiError> {
+        if self.members.group_type() != GroupType::Classic {
+            if !self.members.is_empty() {
+                return self.join_consumer_group(turn, from, join);
+            }
+            self.change_type(turn, Members::new(GroupType::Classic, &self.id));
+            is_new = true;
+        }
+        let before = turn.records.len();
+        if let Members::Classic(group) = &mut self.members {
+            group.join(turn, from, join);
+        }
+        if is_new && turn.records.len() == before {
+            // Kafka logs a new group as soon as a member wants to join, even if the member is refused. The
+            // next expiry check deletes the group if it is still empty.
+            let value = GroupSnapshot { state_since_ms: Some(turn.wall_ms()), ..GroupSnapshot::default() };
+            turn.records.push(Record::Group { group: self.id.clone(), value });
+        }
+        Ok(())
+    }
+}

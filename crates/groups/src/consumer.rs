@@ -1,0 +1,218 @@
+//! Consumer groups (KIP-848). [`modern`](crate::modern) has the rules for epochs and assignments.
+
+mod assignor;
+mod classic_members;
+mod embedded;
+mod heartbeat;
+mod migration;
+mod regexes;
+mod types;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    mem,
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use ottla_metadata::{Image, Topic};
+use ottla_types::{TopicId, TopicPartitionId};
+
+use assignor::Subscriber;
+use regexes::Refresh;
+pub use types::{
+    Assignor, ClassicDetails, Consumer, ConsumerAnswer, ConsumerCommand, ConsumerFact, ConsumerHeartbeat,
+    DescribeConsumerGroup, DescribedConsumerGroup, Resolved, ResolvedRegex, Subscription, TopicFilter,
+};
+
+use crate::{
+    Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
+    modern::{self, Assigned, Fact, Keys, MemberView, ModernGroup, Profile, Rules},
+    turn::Turn,
+};
+
+type ConsumerGroup = ModernGroup<Consumer>;
+
+/// The subscriptions of a consumer group. The counts are numbers of members.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Subscriptions {
+    topics: BTreeMap<Arc<str>, usize>,
+    regexes: BTreeMap<Arc<str>, usize>,
+    assignors: BTreeMap<Arc<str>, usize>,
+    resolved: BTreeMap<Arc<str>, Arc<ResolvedRegex>>,
+    old_topics: Option<Bytes>,
+    refresh: Refresh,
+    /// True after the log has refused records. The record of a classic group may have been too large.
+    skips_downgrade: bool,
+}
+
+impl Subscriptions {
+    /// Returns the topics of all members by name, without those that do not exist.
+    fn existing_topics(&self, image: &Image) -> BTreeMap<Arc<str>, Arc<Topic>> {
+        // Members may name far more topics than the cluster has.
+        let named: Vec<&Arc<Topic>> = if self.topics.len() > image.topics.len() {
+            image.topics.iter().filter(|topic| self.topics.contains_key(&topic.name)).collect()
+        } else {
+            self.topics.keys().filter_map(|name| image.topic(name)).collect()
+        };
+        let matched =
+            self.resolved.values().flat_map(|regex| &regex.topics).filter_map(|name| image.topic(name));
+        named.into_iter().chain(matched).map(|topic| (topic.name.clone(), topic.clone())).collect()
+    }
+
+    /// Returns the hash of the topics of all members.
+    fn hash(&self, turn: &mut Turn<'_, '_>) -> i64 {
+        let topics = self.existing_topics(&turn.catalog.image);
+        turn.catalog.hash(topics.keys())
+    }
+
+    /// Returns the assignor that most members prefer, or the broker's first one.
+    fn assignor(&self, config: &GroupsConfig) -> Assignor {
+        let votes = |assignor: &Assignor| self.assignors.get(assignor.name()).copied().unwrap_or(0);
+        config.consumer.assignors.iter().copied().rev().max_by_key(votes).unwrap_or(Assignor::Uniform)
+    }
+}
+
+impl ConsumerGroup {
+    pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
+        self.own.topics.contains_key(topic) || self.own.resolved.values().any(|it| it.topics.contains(topic))
+    }
+}
+
+fn count(counts: &mut BTreeMap<Arc<str>, usize>, key: &Arc<str>, comes: bool) {
+    let count = counts.entry(key.clone()).or_default();
+    *count = if comes { *count + 1 } else { count.saturating_sub(1) };
+    if *count == 0 {
+        counts.remove(key);
+    }
+}
+
+impl Rules for Consumer {
+    type State = Subscriptions;
+    const TYPE: GroupType = GroupType::Consumer;
+    const KEYS: Keys = Keys {
+        session_timeout: "consumer.session.timeout.ms",
+        heartbeat_interval: "consumer.heartbeat.interval.ms",
+        assignment_interval: "consumer.assignment.interval.ms",
+        offload: "consumer.assignor.offload.enable",
+    };
+
+    fn config(config: &GroupsConfig) -> &ModernConfig {
+        &config.consumer.modern
+    }
+
+    fn record(group: Arc<str>, fact: Fact<Self>) -> Record {
+        Record::Consumer(group, fact)
+    }
+
+    fn command(assigned: Assigned<Self>) -> Command {
+        Command::Consumer(ConsumerCommand::Assigned(assigned))
+    }
+
+    fn apply(state: &mut Subscriptions, own: ConsumerFact) -> ConsumerFact {
+        match own {
+            ConsumerFact::Regex(regex, topics) => {
+                let former = modern::replace(&mut state.resolved, &regex, topics);
+                ConsumerFact::Regex(regex, former)
+            }
+            ConsumerFact::OldTopics(value) => {
+                ConsumerFact::OldTopics(mem::replace(&mut state.old_topics, value))
+            }
+        }
+    }
+
+    fn own_records(state: &Subscriptions) -> Vec<[ConsumerFact; 2]> {
+        let regexes = (state.resolved.iter()).map(|(regex, topics)| {
+            [Some(topics.clone()), None].map(|it| ConsumerFact::Regex(regex.clone(), it))
+        });
+        let old =
+            state.old_topics.iter().map(|value| [Some(value.clone()), None].map(ConsumerFact::OldTopics));
+        regexes.chain(old).collect()
+    }
+
+    fn recount(state: &mut Subscriptions, former: Option<&Subscription>, new: Option<&Subscription>) {
+        let has_same_topics = former.map(|it| &it.topics) == new.map(|it| &it.topics);
+        for (subscription, comes) in [(former, false), (new, true)] {
+            let Some(Subscription { topics, regex, assignor, .. }) = subscription else { continue };
+            if !has_same_topics {
+                topics.iter().for_each(|topic| count(&mut state.topics, topic, comes));
+            }
+            assignor.iter().for_each(|name| count(&mut state.assignors, name, comes));
+            if !regex.is_empty() {
+                count(&mut state.regexes, regex, comes);
+            }
+        }
+    }
+
+    fn forget(state: &mut Subscriptions) {
+        state.refresh.repeat();
+    }
+
+    fn clean_up(group: &mut ConsumerGroup, turn: &mut Turn<'_, '_>, _: &[Arc<str>]) -> i64 {
+        group.drop_unused_regexes(turn);
+        group.own.hash(turn)
+    }
+
+    fn assignor(group: &ConsumerGroup, turn: &Turn<'_, '_>) -> modern::Assignor<Self> {
+        let (image, resolved) = (turn.catalog.image.clone(), group.own.resolved.clone());
+        let topics = group.own.existing_topics(&image);
+        let size = topics.values().map(|topic| topic.partitions.len() + group.len()).sum();
+        // Names of missing topics cost time too.
+        let size = group.profiles.values().map(|it| it.details.topics.len()).sum::<usize>().max(size);
+        let assignor = group.own.assignor(turn.config);
+        modern::Assignor {
+            size,
+            assign: Box::new(move |members| assign(assignor, members, &resolved, &image)),
+        }
+    }
+
+    fn classic_session_ms(profile: &Profile<Self>) -> Option<i32> {
+        profile.details.classic.as_ref().map(|classic| classic.session_timeout_ms)
+    }
+
+    fn wants(state: &Subscriptions, image: &Image, profile: &Profile<Self>, unit: &TopicPartitionId) -> bool {
+        image.topic_by_id(unit.topic).is_some_and(|topic| {
+            profile.details.topics.contains(&topic.name)
+                || state
+                    .resolved
+                    .get(&profile.details.regex)
+                    .is_some_and(|it| it.topics.contains(&topic.name))
+        })
+    }
+
+    fn must_wait(group: &ConsumerGroup, member_id: &str, unit: &TopicPartitionId) -> bool {
+        group.other_holders(member_id, unit).next().is_some()
+    }
+
+    fn reader(_: &Subscriptions, topic: &CommitTopic, partition: i32) -> Option<TopicPartitionId> {
+        Some(TopicPartitionId { topic: topic.topic_id, partition })
+    }
+}
+
+/// Runs an assignor. Members with equal subscriptions share one list of topic ids.
+fn assign(
+    assignor: Assignor,
+    members: &[MemberView<Consumer>],
+    resolved: &BTreeMap<Arc<str>, Arc<ResolvedRegex>>,
+    image: &Image,
+) -> Vec<BTreeSet<TopicPartitionId>> {
+    let (mut partitions, mut lists) = (BTreeMap::new(), HashMap::<_, Arc<[TopicId]>>::new());
+    let mut ids_of = |subscription: &Subscription| {
+        let matched = resolved.get(&subscription.regex).into_iter().flat_map(|regex| &regex.topics);
+        let topics = subscription.topics.iter().chain(matched).filter_map(|name| image.topic(name));
+        let topics: BTreeMap<_, _> = topics.map(|topic| (topic.id, topic.partition_count())).collect();
+        partitions.extend(&topics);
+        topics.into_keys().collect()
+    };
+    let topics: Vec<Arc<[TopicId]>> = (members.iter().map(|member| &member.profile.details))
+        .map(|it| lists.entry((&it.topics, &it.regex)).or_insert_with(|| ids_of(it)).clone())
+        .collect();
+    let subscribers: Vec<Subscriber<'_>> = (members.iter().zip(&topics))
+        .map(|(member, topics)| Subscriber {
+            instance_id: member.profile.instance_id.as_deref(),
+            topics,
+            previous: &member.target,
+        })
+        .collect();
+    assignor.assign(&subscribers, &partitions)
+}

@@ -1,0 +1,178 @@
+//! The uniform assignor.
+//!
+//! Members keep their partitions, and free ones go to the subscriber with the fewest. Then partitions move
+//! until no subscriber has at least two fewer than an owner. With equal subscriptions, no member both gives
+//! and takes. So the number of moves is the minimum.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
+    mem,
+};
+
+use ottla_types::{TopicId, TopicPartitionId};
+
+use super::Subscriber;
+
+/// The partitions of all topics that have the same subscribers. Members are indexes.
+#[derive(Default)]
+struct Pool {
+    subscribers: Vec<usize>,
+    free: Vec<TopicPartitionId>,
+    /// The partitions of each owner. An owner gives up the last one first.
+    held: BTreeMap<usize, Vec<TopicPartitionId>>,
+}
+
+/// A member and the number of its partitions in all pools.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Load {
+    partitions: usize,
+    member: usize,
+}
+
+/// Returns the partitions of each member.
+pub(super) fn assign(
+    members: &[Subscriber<'_>],
+    partitions: &BTreeMap<TopicId, i32>,
+) -> Vec<BTreeSet<TopicPartitionId>> {
+    let mut pools = make_pools(members, partitions);
+    let mut loads = vec![0; members.len()];
+    for (&member, held) in pools.iter().flat_map(|pool| &pool.held) {
+        loads[member] += held.len();
+    }
+    // Partitions with few possible owners go first. The others can then fill the gaps.
+    pools.sort_by_key(|pool| pool.subscribers.len());
+    for pool in &mut pools {
+        pool.hand_out_free(&mut loads);
+    }
+    level_all(&mut pools, &mut loads);
+
+    let mut targets = vec![Vec::new(); members.len()];
+    for (member, held) in pools.into_iter().flat_map(|pool| pool.held) {
+        targets[member].extend(held);
+    }
+    targets.into_iter().map(BTreeSet::from_iter).collect()
+}
+
+/// Returns the pools, with each partition at its last owner.
+fn make_pools(members: &[Subscriber<'_>], partitions: &BTreeMap<TopicId, i32>) -> Vec<Pool> {
+    // Members with equal subscriptions form a class. Its topics are visited only once.
+    let mut classes: BTreeMap<&[TopicId], Vec<usize>> = BTreeMap::new();
+    for (member, subscriber) in members.iter().enumerate() {
+        classes.entry(subscriber.topics).or_default().push(member);
+    }
+    let mut classes_of: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
+    for (class, &topics) in classes.keys().enumerate() {
+        for &topic in topics {
+            classes_of.entry(topic).or_default().push(class);
+        }
+    }
+    let classes: Vec<Vec<usize>> = classes.into_values().collect();
+
+    let owners = last_owners(members, partitions);
+    let mut pools: BTreeMap<Vec<usize>, Pool> = BTreeMap::new();
+    for (topic, readers) in classes_of {
+        let pool = pools.entry(readers).or_insert_with_key(|readers| Pool {
+            subscribers: readers.iter().flat_map(|&class| &classes[class]).copied().collect(),
+            ..Pool::default()
+        });
+        for (partition, owner) in (0..).zip(owners.get(&topic).into_iter().flatten()) {
+            let id = TopicPartitionId { topic, partition };
+            match *owner {
+                Some(member) => pool.held.entry(member).or_default().push(id),
+                None => pool.free.push(id),
+            }
+        }
+    }
+    // Topics differ in traffic. With this order, an owner gives up a part of each topic.
+    for held in pools.values_mut().flat_map(|pool| pool.held.values_mut()) {
+        held.sort_by_key(|id| id.partition);
+    }
+    pools.into_values().collect()
+}
+
+/// Returns for each partition the first subscriber that has it in its last target.
+fn last_owners(
+    members: &[Subscriber<'_>],
+    partitions: &BTreeMap<TopicId, i32>,
+) -> BTreeMap<TopicId, Vec<Option<usize>>> {
+    let mut owners: BTreeMap<TopicId, Vec<Option<usize>>> = partitions
+        .iter()
+        .map(|(&topic, &count)| (topic, vec![None; usize::try_from(count).unwrap_or(0)]))
+        .collect();
+    for (member, subscriber) in members.iter().enumerate() {
+        for id in subscriber.previous {
+            if subscriber.topics.binary_search(&id.topic).is_ok()
+                && let Ok(index) = usize::try_from(id.partition)
+                && let Some(owner) = owners.get_mut(&id.topic).and_then(|topic| topic.get_mut(index))
+            {
+                *owner = owner.or(Some(member));
+            }
+        }
+    }
+    owners
+}
+
+/// Levels the pools until no partition moves. The loop ends, because each move lowers the sum of the
+/// squared loads.
+fn level_all(pools: &mut [Pool], loads: &mut [usize]) {
+    let mut pools_of = vec![Vec::new(); loads.len()];
+    for (index, pool) in pools.iter().enumerate() {
+        for &member in &pool.subscribers {
+            pools_of[member].push(index);
+        }
+    }
+    let mut uneven: Vec<usize> = (0..pools.len()).collect();
+    while !uneven.is_empty() {
+        let mut changed = BTreeSet::new();
+        for &index in &uneven {
+            pools[index].level(loads, &mut changed);
+        }
+        uneven = changed.into_iter().flat_map(|member| &pools_of[member]).copied().collect();
+        uneven.sort_unstable();
+        uneven.dedup();
+    }
+}
+
+impl Load {
+    fn of(member: usize, loads: &[usize]) -> Self {
+        Self { partitions: loads[member], member }
+    }
+}
+
+impl Pool {
+    /// Returns the subscribers, with the lowest load on top.
+    fn takers(&self, loads: &[usize]) -> BinaryHeap<Reverse<Load>> {
+        self.subscribers.iter().map(|&member| Reverse(Load::of(member, loads))).collect()
+    }
+
+    fn hand_out_free(&mut self, loads: &mut [usize]) {
+        let mut takers = self.takers(loads);
+        for id in mem::take(&mut self.free) {
+            let Some(Reverse(taker)) = takers.pop() else { return };
+            self.held.entry(taker.member).or_default().push(id);
+            loads[taker.member] += 1;
+            takers.push(Reverse(Load::of(taker.member, loads)));
+        }
+    }
+
+    /// Moves partitions from the highest load to the lowest. Adds both members of each move to `changed`.
+    fn level(&mut self, loads: &mut [usize], changed: &mut BTreeSet<usize>) {
+        // A move leaves an old entry in the other heap. The loop ends before such an entry is used.
+        let mut takers = self.takers(loads);
+        let mut givers: BinaryHeap<Load> = self.held.keys().map(|&member| Load::of(member, loads)).collect();
+        while let Some(giver) = givers.pop()
+            && let Some(&Reverse(taker)) = takers.peek()
+            && giver.partitions >= taker.partitions + 2
+        {
+            let Some(id) = self.held.get_mut(&giver.member).and_then(Vec::pop) else { continue };
+            self.held.entry(taker.member).or_default().push(id);
+            loads[giver.member] -= 1;
+            loads[taker.member] += 1;
+            changed.extend([giver.member, taker.member]);
+            givers.push(Load::of(giver.member, loads));
+            takers.pop();
+            takers.push(Reverse(Load::of(taker.member, loads)));
+        }
+    }
+}

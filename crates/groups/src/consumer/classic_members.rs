@@ -1,0 +1,221 @@
+//! Members of a consumer group that use the classic protocol.
+//!
+//! Such a member is always a follower, and its generation is its member epoch. Each JoinGroup is one step of
+//! its reconciliation. A heartbeat tells it to join when it can take the next step.
+
+use std::{collections::HashMap, sync::Arc};
+
+use ottla_machine::Token;
+use ottla_types::{ApiError, ErrorCode};
+
+use super::{
+    ClassicDetails, ConsumerGroup,
+    embedded::{ClassicSubscription, write_assignment},
+};
+use crate::{
+    Answer, Heartbeat, JoinAnswer, JoinGroup, LeavingMember, LeftMember, Protocol, SyncAnswer, SyncGroup,
+    classic::CONSUMER,
+    group::{Group, Members},
+    modern::{Admission, MemberHeartbeat, MemberState},
+    turn::Turn,
+};
+
+impl Group {
+    /// Handles a JoinGroup for a consumer group with members.
+    pub(crate) fn join_consumer_group(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        from: Token,
+        join: JoinGroup,
+    ) -> Result<(), ApiError> {
+        let inconsistent = || ApiError::from(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+        let Members::Consumer(group) = &mut self.members else { return Err(inconsistent()) };
+        let policy = turn.config.consumer.migration_policy;
+        if !(policy.upgrade || policy.downgrade) || &*join.protocol_type != CONSUMER {
+            return Err(inconsistent());
+        } else if !join.is_encodable() {
+            return Err(ErrorCode::UNKNOWN_SERVER_ERROR.into());
+        }
+        let protocol = group.shared_protocol(&join.protocols).ok_or_else(inconsistent)?;
+        let subscription = ClassicSubscription::read(join.protocols[0].metadata.clone(), &turn.catalog.image);
+        let subscription = subscription.ok_or_else(inconsistent)?;
+        let replaced =
+            group.static_member(join.group_instance_id.as_ref()).filter(|_| join.member_id.is_empty());
+        match replaced.cloned() {
+            Some(old) if group.may_downgrade_without(turn, std::slice::from_ref(&old), 1) => {
+                let is_settled =
+                    group.is_settled() && group.profiles[&old].details.topics == subscription.topics;
+                self.downgrade_for_static_member(turn, from, join, &protocol, is_settled);
+            }
+            _ => {
+                let answer = group.classic_join(turn, join, &subscription)?;
+                turn.answer(from, Answer::Join(answer));
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles a LeaveGroup for a consumer group. Tools remove members of both protocols with it.
+    pub(crate) fn leave_consumer_group(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        all: Vec<LeavingMember>,
+    ) -> Vec<LeftMember> {
+        let Members::Consumer(group) = &self.members else {
+            return all.into_iter().map(LeftMember::unknown).collect();
+        };
+        let (mut ids, mut left) = (Vec::new(), Vec::with_capacity(all.len()));
+        for LeavingMember { member_id, group_instance_id } in all {
+            let by_instance =
+                group.static_member(group_instance_id.as_ref()).filter(|_| member_id.is_empty());
+            let id = by_instance.unwrap_or(&member_id);
+            let found = group.check_member(id, group_instance_id.as_ref());
+            ids.extend(found.is_ok().then(|| id.clone()));
+            left.push(LeftMember {
+                member_id,
+                group_instance_id,
+                error: found.err().unwrap_or(ErrorCode::NONE),
+            });
+        }
+        ids.sort();
+        ids.dedup();
+        if !ids.is_empty() {
+            self.remove_consumers(turn, &ids, "it has left");
+        }
+        left
+    }
+}
+
+impl ConsumerGroup {
+    /// Returns the first of `protocols` that all classic members support.
+    pub(super) fn shared_protocol(&self, protocols: &[Protocol]) -> Option<Arc<str>> {
+        // By name: the number of members in a row that support the protocol.
+        let mut counts: HashMap<&str, usize> = protocols.iter().map(|it| (&*it.name, 0)).collect();
+        let mut members = 0;
+        for classic in self.profiles.values().filter_map(|profile| profile.details.classic.as_ref()) {
+            for offer in &classic.protocols {
+                if let Some(count) = counts.get_mut(&*offer.name).filter(|count| **count == members) {
+                    *count += 1;
+                }
+            }
+            members += 1;
+        }
+        protocols.iter().map(|it| &it.name).find(|name| counts[&***name] == members).cloned()
+    }
+
+    fn classic_join(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        join: JoinGroup,
+        subscription: &ClassicSubscription,
+    ) -> Result<JoinAnswer, ApiError> {
+        let (is_new, is_static) = (join.member_id.is_empty(), join.group_instance_id.is_some());
+        let prefix = join.group_instance_id.as_ref().unwrap_or(&join.client_id);
+        let member = MemberHeartbeat {
+            member_id: if is_new { turn.new_member_id(prefix) } else { join.member_id },
+            group_id: join.group_id,
+            member_epoch: 0,
+            instance_id: join.group_instance_id,
+            rack_id: subscription.rack_id.clone(),
+            rebalance_timeout_ms: Some(join.rebalance_timeout_ms),
+            client_id: join.client_id,
+            client_host: join.client_host,
+        };
+        let id = &member.member_id;
+        if is_static && !is_new {
+            self.check_member(id, member.instance_id.as_ref())?;
+        }
+        self.make_room(turn, &member, Admission::Classic)?;
+        if is_new && !is_static && join.requires_known_member_id {
+            return Ok(JoinAnswer::refusal(id, ErrorCode::MEMBER_ID_REQUIRED));
+        }
+        let protocol_name = join.protocols.first().map(|protocol| protocol.name.clone());
+        let classic =
+            ClassicDetails { session_timeout_ms: join.session_timeout_ms, protocols: join.protocols };
+        let resubscribed = self.subscribe(turn, &member, |details| {
+            (details.topics, details.regex) = (subscription.topics.clone(), Arc::default());
+            details.classic = Some(Arc::new(classic));
+        });
+        self.assign(turn);
+        self.reconcile(turn, id, Some(&subscription.owned), resubscribed);
+        self.restart_session(turn, id);
+        // The time to join becomes the time to sync.
+        self.cancel_rebalance_timer(turn, id);
+        self.start_rebalance_timer(turn, id);
+        let (generation_id, protocol_type) = (self.current(id).epoch, Some(CONSUMER.into()));
+        Ok(JoinAnswer {
+            generation_id,
+            protocol_type,
+            protocol_name,
+            ..JoinAnswer::refusal(id, ErrorCode::NONE)
+        })
+    }
+
+    /// Handles the SyncGroup of a classic member.
+    pub(crate) fn classic_sync(
+        &self,
+        turn: &mut Turn<'_, '_>,
+        sync: SyncGroup,
+    ) -> Result<SyncAnswer, ErrorCode> {
+        let SyncGroup { member_id: id, protocol_type, protocol_name, .. } = sync;
+        let protocol = self.check_classic(&id, sync.group_instance_id.as_ref(), sync.generation_id)?;
+        if protocol_type.as_deref().is_some_and(|it| it != CONSUMER) {
+            return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+        }
+        let current = self.current(&id);
+        if protocol_name.as_ref().is_some_and(|name| *name != protocol.name) {
+            // Before an upgrade, the classic group may have chosen another of the member's protocols.
+            let offers = self.profiles[&id].details.classic.iter().flat_map(|classic| &classic.protocols);
+            if offers.into_iter().all(|offer| Some(&offer.name) != protocol_name.as_ref()) {
+                return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+            }
+        }
+        if current.epoch < self.target_epoch() && current.state != MemberState::Unrevoked {
+            self.start_rebalance_timer(turn, &id);
+            return Err(ErrorCode::REBALANCE_IN_PROGRESS);
+        }
+        self.cancel_rebalance_timer(turn, &id);
+        self.restart_session(turn, &id);
+        let assignment = write_assignment(current.assigned.keys(), &protocol.metadata, &turn.catalog.image);
+        Ok(SyncAnswer { error: ErrorCode::NONE, protocol_type, protocol_name, assignment })
+    }
+
+    /// Handles the heartbeat of a classic member.
+    pub(crate) fn classic_heartbeat(&mut self, turn: &mut Turn<'_, '_>, heartbeat: &Heartbeat) -> ErrorCode {
+        let id = &heartbeat.member_id;
+        if let Err(error) =
+            self.check_classic(id, heartbeat.group_instance_id.as_ref(), heartbeat.generation_id)
+        {
+            return error;
+        }
+        self.restart_session(turn, id);
+        // The group may have only classic members, if it must not be downgraded.
+        self.follow_topics(turn, false);
+        self.assign(turn);
+        let current = self.current(id);
+        let can_go_on = match current.state {
+            _ if current.epoch < self.target_epoch() => true,
+            MemberState::Unrevoked => true,
+            MemberState::Unreleased => !self.is_blocked(id),
+            MemberState::Stable => false,
+        };
+        if !can_go_on {
+            return ErrorCode::NONE;
+        }
+        self.start_rebalance_timer(turn, id);
+        ErrorCode::REBALANCE_IN_PROGRESS
+    }
+
+    /// Checks the sender of a classic request. Returns its preferred protocol.
+    fn check_classic(
+        &self,
+        id: &str,
+        instance_id: Option<&Arc<str>>,
+        generation: i32,
+    ) -> Result<&Protocol, ErrorCode> {
+        let classic = self.check_member(id, instance_id)?.details.classic.as_ref();
+        let protocol =
+            classic.and_then(|classic| classic.protocols.first()).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        if self.current(id).epoch == generation { Ok(protocol) } else { Err(ErrorCode::ILLEGAL_GENERATION) }
+    }
+}

@@ -1,0 +1,216 @@
+//! ConsumerGroupHeartbeat and ConsumerGroupDescribe.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use ottla_machine::{Ctx, Decision, Token};
+use ottla_types::{ApiError, ErrorCode, TopicId};
+
+use super::{
+    ConsumerAnswer, ConsumerCommand, ConsumerGroup, ConsumerHeartbeat, DescribedConsumerGroup, Subscription,
+};
+use crate::{
+    Answer, GroupType, Groups, GroupsConfig, expiry,
+    group::{Group, Members},
+    groups::Decided,
+    modern::{AWAY_EPOCH, LEAVE_EPOCH, MemberHeartbeat},
+    turn::Turn,
+};
+
+impl Groups {
+    pub(crate) fn decide_consumer(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: Token,
+        command: ConsumerCommand,
+    ) -> Decided {
+        match command {
+            ConsumerCommand::Heartbeat(heartbeat) => {
+                if let Err(error) = heartbeat.check(&self.shared.config) {
+                    return Decision::answer(from, Answer::ConsumerHeartbeat(Err(error)));
+                }
+                let (id, is_new) = (heartbeat.member.group_id.clone(), self.is_unknown(&heartbeat.member));
+                let (mut decision, answer) =
+                    self.change(ctx, &id, |group, turn| group.consumer_heartbeat(turn, heartbeat, is_new));
+                decision.answers.push((from, Answer::ConsumerHeartbeat(answer)));
+                decision
+            }
+            ConsumerCommand::Describe(group) => {
+                Decision::answer(from, Answer::ConsumerDescribe(self.describe_consumers(&group.0)))
+            }
+            ConsumerCommand::Assigned(assigned) => {
+                self.on_group(ctx, &assigned.group_id.clone(), |group, turn| {
+                    if let Members::Consumer(group) = &mut group.members {
+                        group.assigned(turn, assigned);
+                    }
+                })
+            }
+            ConsumerCommand::Resolved(resolved) => {
+                self.on_group(ctx, &resolved.group_id.clone(), |group, turn| {
+                    if let Members::Consumer(group) = &mut group.members {
+                        group.resolved(turn, resolved);
+                    }
+                })
+            }
+        }
+    }
+
+    /// True if the group of a heartbeat does not exist.
+    pub(crate) fn is_unknown(&self, member: &MemberHeartbeat) -> bool {
+        !self.groups.contains_key(&member.group_id)
+    }
+
+    fn describe_consumers(&self, id: &str) -> Result<DescribedConsumerGroup, ApiError> {
+        let Members::Consumer(group) = self.members_of(id)? else {
+            return Err(GroupType::Consumer.mismatch(id));
+        };
+        Ok(DescribedConsumerGroup {
+            group: group.describe(),
+            assignor: group.own.assignor(&self.shared.config),
+        })
+    }
+}
+
+/// True if the names have more than 1 MiB. The record of the member would not fit into a batch.
+fn is_too_large(topics: &BTreeSet<Arc<str>>) -> bool {
+    let mut bytes = 0;
+    topics.iter().any(|name| {
+        bytes += name.len() + 1;
+        bytes > 1 << 20
+    })
+}
+
+impl ConsumerHeartbeat {
+    /// Checks the request by itself.
+    fn check(&self, config: &GroupsConfig) -> Result<(), ApiError> {
+        let (joins, epoch) = (self.member.joins(), self.member.member_epoch);
+        self.member.check(!self.may_lack_member_id || epoch > 0 || epoch == LEAVE_EPOCH)?;
+        let invalid = |message| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+        if joins && !self.owned.as_ref().is_some_and(BTreeSet::is_empty) {
+            return invalid("TopicPartitions must be empty when (re-)joining.");
+        } else if joins && self.topics.is_none() && self.regex.is_none() {
+            return invalid(
+                "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
+            );
+        } else if epoch < AWAY_EPOCH {
+            return invalid("MemberEpoch is invalid.");
+        } else if self.topics.as_deref().is_some_and(is_too_large) {
+            return invalid("SubscribedTopicNames has more than 1 MiB. Use a regular expression.");
+        }
+        let names = || config.consumer.assignors.iter().map(|assignor| assignor.name());
+        match self.assignor.as_deref().filter(|wanted| names().all(|name| name != *wanted)) {
+            Some(wanted) => {
+                let names = names().collect::<Vec<_>>().join(", ");
+                let message =
+                    format!("ServerAssignor {wanted} is not supported. Supported assignors: {names}.");
+                Err(ApiError::new(ErrorCode::UNSUPPORTED_ASSIGNOR, message))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// True if the request has all fields. A client sends them after an error, so it may have lost a
+    /// response.
+    fn is_full(&self) -> bool {
+        self.member.rebalance_timeout_ms.is_some()
+            && (self.topics.is_some() || self.regex.is_some())
+            && self.owned.is_some()
+    }
+}
+
+impl Group {
+    fn consumer_heartbeat(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        heartbeat: ConsumerHeartbeat,
+        is_new: bool,
+    ) -> Result<ConsumerAnswer, ApiError> {
+        let member = &heartbeat.member;
+        if member.joins() && !is_new && !self.members.is_empty() {
+            self.upgrade(turn)?;
+        }
+        self.open_modern(turn, GroupType::Consumer, member, is_new)?;
+        let Members::Consumer(group) = &mut self.members else {
+            return Err(GroupType::Consumer.mismatch(&self.id));
+        };
+        if !member.leaves() {
+            return group.heartbeat(turn, heartbeat);
+        }
+        if group.leave(turn, member)? {
+            self.remove_consumers(turn, std::slice::from_ref(&member.member_id), "it has left");
+        }
+        Ok(member.farewell())
+    }
+}
+
+impl ConsumerGroup {
+    fn heartbeat(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        mut beat: ConsumerHeartbeat,
+    ) -> Result<ConsumerAnswer, ApiError> {
+        if beat.member.member_id.is_empty() {
+            beat.member.member_id = TopicId(uuid::Uuid::from_u128(turn.ctx.random_u128())).to_string().into();
+        }
+        self.admit(turn, &beat.member, beat.owned.as_ref())?;
+        if let Some(regex) = beat.regex.as_ref().filter(|_| beat.has_invalid_regex) {
+            let message = format!(
+                "SubscribedTopicRegex `{}` is not a valid regular expression: it is malformed or too costly.",
+                &regex[..regex.floor_char_boundary(1024)]
+            );
+            return Err(ApiError::new(ErrorCode::INVALID_REGULAR_EXPRESSION, message));
+        }
+        let resubscribed = self.subscribe(turn, &beat.member, |subscription| {
+            if let Some(topics) = &beat.topics {
+                subscription.topics = topics.clone();
+            }
+            if let Some(regex) = &beat.regex {
+                subscription.regex = regex.clone();
+            }
+            subscription.assignor = beat.assignor.clone().or(subscription.assignor.take());
+            subscription.classic = None;
+        });
+        self.resolve_regexes(turn, beat.may_describe.as_ref());
+        self.assign(turn);
+        let id = &beat.member.member_id;
+        let changed = self.reconcile(turn, id, beat.owned.as_ref(), resubscribed);
+        Ok(self.confirm(turn, id, changed || beat.is_full()))
+    }
+
+    /// Stores a member's data, and starts a new epoch if its subscription or the topics have changed. Returns
+    /// true if the member has another subscription.
+    pub(super) fn subscribe(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        member: &MemberHeartbeat,
+        change: impl FnOnce(&mut Subscription),
+    ) -> bool {
+        let assignor = self.own.assignor(turn.config);
+        let Some(former) = self.update(turn, member, change) else {
+            self.follow_topics(turn, false);
+            return false;
+        };
+        let (old, new) = (&former.details, Arc::clone(&self.profiles[&member.member_id]));
+        let (other_topics, other_regex) = (old.topics != new.details.topics, old.regex != new.details.regex);
+        if other_regex {
+            self.drop_unused_regexes(turn);
+        }
+        // The epoch for a new regular expression starts when its topics are known.
+        let is_resolved = new.details.regex.is_empty() || self.own.resolved.contains_key(&new.details.regex);
+        let other_assignor = assignor != self.own.assignor(turn.config);
+        self.follow_topics(turn, other_topics || (other_regex && is_resolved) || other_assignor);
+        other_topics || other_regex
+    }
+
+    /// Starts a new epoch if `needs_epoch` is true, or if the group's topics have changed in the cluster.
+    pub(super) fn follow_topics(&mut self, turn: &mut Turn<'_, '_>, needs_epoch: bool) {
+        let version = Some(turn.catalog.topics_version);
+        if std::mem::replace(&mut self.topics_version, version) == version && !needs_epoch {
+            return;
+        }
+        let hash = self.own.hash(turn);
+        if needs_epoch || hash != self.topics_hash() {
+            self.next_epoch(turn, hash, ());
+            expiry::check_within(turn, &self.id, 0);
+        }
+    }
+}

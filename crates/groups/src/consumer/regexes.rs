@@ -1,0 +1,114 @@
+//! Subscriptions by regular expression. [`Work`] finds their topics, one job per group at a time.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use ottla_config::Pattern;
+use ottla_metadata::Image;
+use ottla_types::Millis;
+
+use super::{ConsumerCommand, ConsumerFact, ConsumerGroup, Resolved, ResolvedRegex, TopicFilter};
+use crate::{Command, Work, modern::Fact, turn::Turn};
+
+/// Shortest and longest pause in milliseconds between two refreshes after changes of topics or ACLs. Between
+/// these, the pause is a millisecond per topic. So a refresh takes a fixed share of the time.
+const PAUSE_MS: (i64, i64) = (1_000, 10_000);
+
+/// Bytes of topic names after which a batch of results ends. The other expressions follow with the next
+/// refresh.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// The state of the refreshes of a group. It is not logged, so a new coordinator resolves everything again.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Refresh {
+    job: Option<u64>,
+    /// Start of the last refresh of all expressions, and the version of the names that it had.
+    last: Option<(Millis, u64)>,
+}
+
+impl Refresh {
+    /// Lets the next heartbeat resolve all expressions again.
+    pub(super) fn repeat(&mut self) {
+        self.last = None;
+    }
+}
+
+impl ConsumerGroup {
+    pub(super) fn drop_unused_regexes(&mut self, turn: &mut Turn<'_, '_>) {
+        let unused = self.own.resolved.keys().filter(|regex| !self.own.regexes.contains_key(*regex));
+        for regex in unused.cloned().collect::<Vec<_>>() {
+            self.put(turn, Fact::Own(ConsumerFact::Regex(regex, None)));
+        }
+    }
+
+    /// Starts to resolve new expressions, or all if topics may have changed. As in Kafka, the permissions are
+    /// those of the member whose heartbeat starts the work.
+    pub(super) fn resolve_regexes(&mut self, turn: &mut Turn<'_, '_>, may_describe: Option<&TopicFilter>) {
+        let state = &mut self.own;
+        if state.regexes.is_empty() || state.refresh.job.is_some() {
+            return;
+        }
+        let (image, version, now) = (turn.catalog.image.clone(), turn.catalog.names_version, turn.ctx.now);
+        let pause_ms = i64::try_from(image.topics.len()).unwrap_or(i64::MAX).clamp(PAUSE_MS.0, PAUSE_MS.1);
+        let is_due = state.refresh.last.is_none_or(|(at, seen)| {
+            now.since(at)
+                >= if seen == version { turn.config.consumer.regex_refresh_interval_ms } else { pause_ms }
+        });
+        let wanted = state.regexes.keys().filter(|regex| is_due || !state.resolved.contains_key(*regex));
+        let wanted: Vec<Arc<str>> = wanted.cloned().collect();
+        if wanted.is_empty() {
+            return;
+        }
+        let (group_id, job, resolved_at_ms) = (self.id.clone(), (turn.ctx.rng)(), turn.wall_ms());
+        state.refresh =
+            Refresh { job: Some(job), last: if is_due { Some((now, version)) } else { state.refresh.last } };
+        let may_describe = may_describe.cloned();
+        turn.work.push(Work(Arc::new(move || {
+            let resolve = |regex: &Arc<str>| {
+                let topics = matching(regex, &image, may_describe.as_ref());
+                let metadata_offset = image.position.offset;
+                (regex.clone(), Arc::new(ResolvedRegex { topics, metadata_offset, resolved_at_ms }))
+            };
+            let regexes = wanted.iter().map(resolve).collect();
+            Command::Consumer(ConsumerCommand::Resolved(Resolved {
+                group_id: group_id.clone(),
+                job,
+                regexes,
+            }))
+        })));
+    }
+
+    /// Logs the expressions whose topics are new or different.
+    pub(super) fn resolved(&mut self, turn: &mut Turn<'_, '_>, resolved: Resolved) {
+        if self.own.refresh.job.take_if(|job| *job == resolved.job).is_none() {
+            return;
+        }
+        // A member that has changed to an expression without topics may still have a target.
+        let members = self.members();
+        let with_target: BTreeSet<&Arc<str>> =
+            members.iter().filter(|it| !it.target.is_empty()).map(|it| &it.profile.details.regex).collect();
+        let (mut needs_epoch, mut bytes) = (false, 0);
+        for (regex, new) in resolved.regexes {
+            let old = self.own.resolved.get(&regex);
+            if !self.own.regexes.contains_key(&regex) || old.is_some_and(|old| old.topics == new.topics) {
+                continue;
+            } else if bytes > BATCH_BYTES {
+                self.own.refresh.repeat();
+                break;
+            }
+            needs_epoch |= old.is_some()
+                || !new.topics.is_empty()
+                || self.is_assigning()
+                || with_target.contains(&regex);
+            bytes += regex.len() + new.topics.iter().map(|topic| topic.len()).sum::<usize>();
+            self.put(turn, Fact::Own(ConsumerFact::Regex(regex, Some(new))));
+        }
+        self.follow_topics(turn, needs_epoch);
+    }
+}
+
+/// Returns the topics that match. An expression from Kafka's log may be too costly here: it matches nothing.
+fn matching(regex: &str, image: &Image, may_describe: Option<&TopicFilter>) -> BTreeSet<Arc<str>> {
+    let Some(pattern) = Pattern::new(regex) else { return BTreeSet::new() };
+    let names = image.topics.iter().map(|topic| &topic.name).filter(|name| pattern.matches(name));
+    names.filter(|name| may_describe.is_none_or(|filter| filter.0(name))).cloned().collect()
+}

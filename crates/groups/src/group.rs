@@ -1,0 +1,262 @@
+//! One group: its offsets, and its members of one type. Code for all types asks its questions here.
+
+use std::{mem, sync::Arc};
+
+use ottla_types::{ApiError, ErrorCode};
+
+use crate::{
+    ListedGroup, OffsetCommit, OffsetFetch, Record, State,
+    classic::ClassicGroup,
+    consumer::Consumer,
+    modern::{MemberHeartbeat, ModernGroup},
+    offsets::OffsetTable,
+    share::ShareGroup,
+    streams::Streams,
+    turn::{Turn, Undo},
+};
+
+/// The protocol of a group's members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum GroupType {
+    /// JoinGroup and SyncGroup. Also groups that only have offsets.
+    Classic,
+    /// KIP-848.
+    Consumer,
+    /// KIP-1071.
+    Streams,
+    /// KIP-932.
+    Share,
+}
+
+impl GroupType {
+    /// Returns the error for a request that needs this type, and finds another.
+    pub(crate) fn mismatch(self, id: &str) -> ApiError {
+        ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} is not a {} group.", self.name()))
+    }
+
+    /// Returns the name in ListGroups.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+            Self::Streams => "streams",
+            Self::Share => "share",
+        }
+    }
+}
+
+/// One group and its offsets.
+#[derive(Clone, Debug)]
+pub(crate) struct Group {
+    pub(crate) id: Arc<str>,
+    pub(crate) members: Members,
+    pub(crate) offsets: OffsetTable,
+}
+
+impl Group {
+    pub(crate) fn new(id: Arc<str>) -> Self {
+        Self { members: Members::new(GroupType::Classic, &id), id, offsets: OffsetTable::default() }
+    }
+
+    /// Prepares the group for a heartbeat of a modern group. A join gives the type to a new group, and to a
+    /// classic group without members. `is_new` is true if the group did not exist before the heartbeat.
+    pub(crate) fn open_modern(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        group_type: GroupType,
+        member: &MemberHeartbeat,
+        is_new: bool,
+    ) -> Result<(), ApiError> {
+        if is_new && !member.joins() {
+            let name = match group_type {
+                _ if member.leaves() => "Group",
+                GroupType::Streams => "Streams group",
+                _ => "Consumer group",
+            };
+            return Err(ApiError::new(
+                ErrorCode::GROUP_ID_NOT_FOUND,
+                format!("{name} {} not found.", self.id),
+            ));
+        } else if is_new {
+            self.members = Members::new(group_type, &self.id);
+            crate::expiry::check_within(turn, &self.id, 0);
+        } else if member.joins() && self.members.group_type() == GroupType::Classic && self.members.is_empty()
+        {
+            self.change_type(turn, Members::new(group_type, &self.id));
+        }
+        Ok(())
+    }
+
+    /// Changes the group's type. Logs a tombstone for every old key, then the records of the new members.
+    pub(crate) fn change_type(&mut self, turn: &mut Turn<'_, '_>, members: Members) {
+        let mut former = mem::replace(&mut self.members, members);
+        former.stop(turn);
+        let tombstones = former.tombstones();
+        turn.will_undo(Undo::Restore(Box::new(former)));
+        turn.records.extend(tombstones.into_iter().chain(self.members.records()));
+        self.members.start_timers(turn);
+        crate::expiry::check_within(turn, &self.id, 0);
+    }
+}
+
+/// The members of a group.
+#[derive(Clone, Debug)]
+pub(crate) enum Members {
+    Classic(Box<ClassicGroup>),
+    Consumer(Box<ModernGroup<Consumer>>),
+    Streams(Box<ModernGroup<Streams>>),
+    Share(ShareGroup),
+}
+
+impl Members {
+    pub(crate) fn new(group_type: GroupType, id: &Arc<str>) -> Self {
+        match group_type {
+            GroupType::Classic => Self::Classic(Box::new(ClassicGroup::new(id.clone()))),
+            GroupType::Consumer => Self::Consumer(Box::new(ModernGroup::new(id.clone()))),
+            GroupType::Streams => Self::Streams(Box::new(ModernGroup::new(id.clone()))),
+            GroupType::Share => Self::Share(ShareGroup::new(id.clone())),
+        }
+    }
+
+    pub(crate) fn group_type(&self) -> GroupType {
+        match self {
+            Self::Classic(_) => GroupType::Classic,
+            Self::Consumer(_) => GroupType::Consumer,
+            Self::Streams(_) => GroupType::Streams,
+            Self::Share(_) => GroupType::Share,
+        }
+    }
+
+    /// True if the group has no members.
+    pub(crate) fn is_empty(&self) -> bool {
+        match self {
+            Self::Classic(group) => group.state == State::Empty,
+            Self::Consumer(group) => group.is_empty(),
+            Self::Streams(group) => group.is_empty(),
+            Self::Share(_) => true,
+        }
+    }
+
+    /// True if the group may expire: it has no members, and expects none.
+    pub(crate) fn is_unused(&self) -> bool {
+        match self {
+            Self::Classic(group) => group.is_unused(),
+            Self::Share(_) => false,
+            _ => self.is_empty(),
+        }
+    }
+
+    /// True if a member reads the topic, or may read it.
+    pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
+        match self {
+            Self::Classic(group) => group.is_subscribed_to(topic),
+            Self::Consumer(group) => group.is_subscribed_to(topic),
+            Self::Streams(group) => group.is_subscribed_to(topic),
+            Self::Share(_) => false,
+        }
+    }
+
+    /// Checks that the client may commit.
+    pub(crate) fn validate_commit(
+        &self,
+        commit: &OffsetCommit,
+        in_transaction: bool,
+    ) -> Result<(), ErrorCode> {
+        match self {
+            Self::Classic(group) => group.validate_commit(commit, in_transaction),
+            Self::Consumer(group) => group.validate_commit(commit, in_transaction),
+            Self::Streams(group) => group.validate_commit(commit, in_transaction),
+            Self::Share(_) => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+        }
+    }
+
+    /// Checks that the client may read the offsets.
+    pub(crate) fn validate_fetch(&self, fetch: &OffsetFetch) -> Result<(), ErrorCode> {
+        match self {
+            Self::Consumer(group) => group.validate_fetch(fetch),
+            Self::Streams(group) => group.validate_fetch(fetch),
+            Self::Classic(_) | Self::Share(_) => Ok(()),
+        }
+    }
+
+    /// Returns the group as ListGroups shows it.
+    pub(crate) fn listed(&self, id: &Arc<str>) -> ListedGroup {
+        let group_type = self.group_type();
+        let (state, members) = match self {
+            Self::Classic(group) => (group.state.name(), group.members.len()),
+            Self::Consumer(group) => (group.state().name(), group.len()),
+            Self::Streams(group) => (group.state().name(), group.len()),
+            Self::Share(_) => (State::Empty.name(), 0),
+        };
+        let protocol_type = match self {
+            Self::Classic(group) => group.protocol_type.clone().unwrap_or_default(),
+            _ => group_type.name().into(),
+        };
+        ListedGroup { group_id: id.clone(), protocol_type, state, group_type, members }
+    }
+
+    /// Applies a record of this type of group. Ignores records of other types.
+    pub(crate) fn apply(&mut self, record: Record) {
+        match (self, record) {
+            (Self::Classic(old), Record::Group { group, value }) => {
+                **old = ClassicGroup::restore(group, &value)
+            }
+            (Self::Classic(old), Record::GroupTombstone { group }) => **old = ClassicGroup::new(group),
+            (Self::Consumer(group), Record::Consumer(_, fact)) => drop(group.apply(fact)),
+            (Self::Streams(group), Record::Streams(_, fact)) => drop(group.apply(fact)),
+            (Self::Share(group), Record::Share { key, value, .. }) => group.apply(key, value),
+            _ => {}
+        }
+    }
+
+    /// True if the log has a record of these members.
+    pub(crate) fn has_records(&self) -> bool {
+        match self {
+            Self::Classic(group) => group.has_record(),
+            Self::Consumer(group) => group.has_records(),
+            Self::Streams(group) => group.has_records(),
+            Self::Share(group) => group.has_records(),
+        }
+    }
+
+    /// Returns the records from which these members can be loaded.
+    pub(crate) fn records(&self) -> Vec<Record> {
+        match self {
+            Self::Classic(group) if !group.has_record() => Vec::new(),
+            Self::Classic(group) => vec![Record::Group { group: group.id.clone(), value: group.snapshot() }],
+            Self::Consumer(group) => group.records(),
+            Self::Streams(group) => group.records(),
+            Self::Share(group) => group.records(),
+        }
+    }
+
+    /// Returns a tombstone for every key of these members, in an order that Kafka can load.
+    pub(crate) fn tombstones(&self) -> Vec<Record> {
+        match self {
+            Self::Classic(group) => vec![Record::GroupTombstone { group: group.id.clone() }],
+            Self::Consumer(group) => group.tombstones(),
+            Self::Streams(group) => group.tombstones(),
+            Self::Share(group) => group.tombstones(),
+        }
+    }
+
+    /// Starts the timers of members that were loaded, converted or restored.
+    pub(crate) fn start_timers(&mut self, turn: &mut Turn<'_, '_>) {
+        match self {
+            Self::Classic(group) => group.start_timers(turn),
+            Self::Consumer(group) => group.start_timers(turn),
+            Self::Streams(group) => group.start_timers(turn),
+            Self::Share(_) => {}
+        }
+    }
+
+    /// Stops all timers, and fails the requests that wait.
+    pub(crate) fn stop(&mut self, turn: &mut Turn<'_, '_>) {
+        match self {
+            Self::Classic(group) => group.stop(turn),
+            Self::Consumer(group) => group.stop_timers(turn),
+            Self::Streams(group) => group.stop_timers(turn),
+            Self::Share(_) => {}
+        }
+    }
+}

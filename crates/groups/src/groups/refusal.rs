@@ -1,0 +1,145 @@
+//! Decisions whose records the log may refuse: their undo, and the repair of a log that lacks tombstones.
+
+use std::{collections::HashMap, mem, sync::Arc};
+
+use ottla_machine::Ctx;
+use ottla_types::ErrorCode;
+
+use super::{Decided, Groups};
+use crate::{
+    Answer, Record, State, Timer,
+    group::{Group, Members},
+    modern::{Fact, SMALL},
+    turn::{Turn, Undo},
+};
+
+/// Pause in milliseconds before a repair is tried again.
+const REPAIR_PAUSE_MS: i64 = 5_000;
+
+/// The changes of the latest decision. They are undone if the log refuses their records.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Journal {
+    pub(super) group: Arc<str>,
+    /// Number of the decision's records.
+    pub(super) records: usize,
+    pub(super) undo: Vec<(usize, Undo)>,
+    /// The missing tombstones that the decision writes.
+    pub(super) repair: Option<Vec<Record>>,
+}
+
+impl Journal {
+    /// Undoes the changes whose records have the index `first` or a higher one.
+    pub(super) fn undo_from(
+        &mut self,
+        first: usize,
+        groups: &mut HashMap<Arc<str>, Group>,
+        turn: &mut Turn<'_, '_>,
+    ) {
+        let Some(group) = groups.get_mut(&self.group) else { return };
+        let undone = self.undo.split_off(self.undo.partition_point(|(index, _)| *index < first));
+        // Errors of requests come after at most a new profile. Its undo must not cost the group anything.
+        let is_slight = undone.iter().all(|(_, undo)| {
+            matches!(
+                undo,
+                Undo::Apply(Record::Consumer(_, Fact::Member(..)) | Record::Streams(_, Fact::Member(..)))
+            )
+        });
+        let (mut ids, mut is_restored) = (Vec::new(), false);
+        for (_, undo) in undone.into_iter().rev() {
+            match undo {
+                Undo::Apply(record) => {
+                    if let Record::Consumer(_, Fact::Current(id, _))
+                    | Record::Streams(_, Fact::Current(id, _)) = &record
+                    {
+                        ids.push(id.clone());
+                    }
+                    group.members.apply(record);
+                }
+                Undo::Restore(members) => {
+                    mem::replace(&mut group.members, *members).stop(turn);
+                    is_restored = true;
+                }
+                Undo::Remove => {
+                    group.members.stop(turn);
+                    turn.timers.cancel(&Timer::Expiry(self.group.clone()));
+                    groups.remove(&self.group);
+                    return;
+                }
+            }
+        }
+        match &mut group.members {
+            members if is_restored => {
+                members.start_timers(turn);
+                group.schedule_expiry(turn);
+            }
+            Members::Consumer(group) if !is_slight => group.resume(turn, &ids),
+            Members::Streams(group) if !is_slight => group.resume(turn, &ids),
+            _ => {}
+        }
+    }
+}
+
+impl Groups {
+    /// Undoes changes of groups whose records the log refused, and turns the answers into errors.
+    pub(super) fn undo(&mut self, ctx: &mut Ctx<'_>, decision: Decided, error: ErrorCode) -> Decided {
+        let mut turn = self.shared.turn(ctx);
+        turn.answers
+            .extend(decision.answers.into_iter().map(|(token, answer)| (token, answer.failed(error))));
+        if let Some(missing) = self.journal.repair.take() {
+            self.missing_tombstones.insert(self.journal.group.clone(), missing);
+            turn.timers.set(Timer::Repair(self.journal.group.clone()), turn.after(REPAIR_PAUSE_MS));
+            return turn.finish();
+        }
+        for (_, answer) in turn.answers.iter_mut().filter(|_| !self.journal.undo.is_empty()) {
+            // A new member id is undone too, so the client must not learn it.
+            if let Answer::Join(join) = answer {
+                join.member_id = Arc::default();
+            }
+        }
+        let accepted = self.journal.records.saturating_sub(decision.records.len());
+        let changed_type = self.journal.undo.iter().any(|(_, undo)| matches!(undo, Undo::Restore(_)));
+        self.journal.undo_from(accepted, &mut self.groups, &mut turn);
+        // Clients get this code for a batch that is too large.
+        let is_large = |record: &Record| match record {
+            Record::Consumer(_, Fact::Current(_, Some(current))) => current.assigned.len() > SMALL,
+            Record::Streams(_, Fact::Current(_, Some(current))) => current.assigned.len() > SMALL,
+            _ => false,
+        };
+        if error == ErrorCode::UNKNOWN_SERVER_ERROR && decision.records.iter().any(is_large) {
+            match self.groups.get_mut(&self.journal.group).map(|group| &mut group.members) {
+                Some(Members::Consumer(group)) => group.pause(&turn),
+                Some(Members::Streams(group)) => group.pause(&turn),
+                _ => {}
+            }
+        }
+        for record in decision.records.iter().filter(|_| !changed_type) {
+            if let Record::Group { group, .. } = record
+                && let Some(Members::Classic(group)) = self.groups.get_mut(group).map(|it| &mut it.members)
+            {
+                group.is_not_logged(&mut turn);
+            }
+        }
+        turn.finish()
+    }
+
+    /// Removes the keys of a group's earlier types from the log. After a compaction, these keys would bring
+    /// back old members, and Kafka could not load the partition.
+    ///
+    /// Kafka refuses a tombstone of another type than the group's. So the group is removed and written again.
+    pub(super) fn repair(&mut self, ctx: &mut Ctx<'_>, id: &Arc<str>) -> Decided {
+        let mut turn = self.shared.turn(ctx);
+        let members = self.groups.get(id).map(|group| &group.members).filter(|it| it.has_records());
+        if matches!(members, Some(Members::Classic(it)) if !matches!(it.state, State::Stable | State::Empty))
+        {
+            // The log must not get the state of an unfinished rebalance.
+            turn.timers.set(Timer::Repair(id.clone()), turn.after(REPAIR_PAUSE_MS));
+        } else if let Some(missing) = self.missing_tombstones.remove(id).filter(|missing| !missing.is_empty())
+        {
+            turn.notes.push(format!("Removing {} records of an earlier type of group {id}", missing.len()));
+            turn.records.extend(members.iter().flat_map(|it| it.tombstones()).chain(missing.clone()));
+            turn.records.extend(members.iter().flat_map(|it| it.records()));
+            self.journal = Journal { group: id.clone(), repair: Some(missing), ..Journal::default() };
+        }
+        turn.finish()
+    }
+}

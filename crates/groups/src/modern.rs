@@ -1,0 +1,325 @@
+//! Rules that all groups with assignments by the coordinator share. Kafka calls these groups modern.
+//!
+//! ```text
+//!   members or topics change     an assignor runs          each member gives up units, then gets free ones
+//!   ───► group epoch + 1 ──────► target assignment ──────► current assignment, member epoch
+//!             (Assigning)             (Reconciling)              (Stable)
+//! ```
+//!
+//! A member is three records: its [`Profile`], its target and its [`Current`] assignment. The state of a
+//! group is the last value of each key, so a compacted log gives the same group. A decision applies its
+//! records at once, and undoes those that the log refuses (ADR 0030).
+
+mod commits;
+mod presence;
+mod reconcile;
+mod target;
+mod timers;
+mod types;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    fmt::Debug,
+    mem,
+    sync::Arc,
+};
+
+use ottla_metadata::Image;
+use ottla_types::Millis;
+use smallvec::SmallVec;
+
+pub(crate) use presence::Admission;
+pub(crate) use target::{Assignor, SMALL};
+pub use types::{
+    AWAY_EPOCH, Assigned, Current, Described, Fact, GroupEpoch, GroupState, JOIN_EPOCH, Kind, LEAVE_EPOCH,
+    MemberAnswer, MemberHeartbeat, MemberState, MemberView, ModernTimer, Profile, Target, TargetEpoch,
+};
+
+use crate::{
+    Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
+    turn::{Turn, Undo},
+};
+
+/// Epoch of a new group, and of its empty target assignment.
+const FIRST_EPOCH: i32 = 1;
+
+/// Keys of the group configs that every type has.
+pub(crate) struct Keys {
+    pub(crate) session_timeout: &'static str,
+    pub(crate) heartbeat_interval: &'static str,
+    pub(crate) assignment_interval: &'static str,
+    pub(crate) offload: &'static str,
+}
+
+/// The rules in which the types differ.
+pub(crate) trait Rules: Kind {
+    /// The state that only this type has.
+    type State: Clone + Debug + Default;
+    const TYPE: GroupType;
+    const KEYS: Keys;
+
+    fn config(config: &GroupsConfig) -> &ModernConfig;
+
+    fn record(group: Arc<str>, fact: Fact<Self>) -> Record;
+
+    fn command(assigned: Assigned<Self>) -> Command;
+
+    /// Applies a record of this type. Returns the record with the key's former value.
+    fn apply(state: &mut Self::State, own: Self::Own) -> Self::Own;
+
+    /// Returns the present records of this type, each with its tombstone.
+    fn own_records(state: &Self::State) -> Vec<[Self::Own; 2]>;
+
+    /// Counts a member that comes, changes or goes.
+    fn recount(_: &mut Self::State, _former: Option<&Self::Details>, _new: Option<&Self::Details>) {}
+
+    /// Forgets work in progress and cached results, after the log has refused records.
+    fn forget(state: &mut Self::State);
+
+    /// Removes the state of members that are gone. Returns the hash of the group's topics.
+    fn clean_up(group: &mut ModernGroup<Self>, turn: &mut Turn<'_, '_>, gone: &[Arc<str>]) -> i64;
+
+    /// Returns the assignor with its inputs.
+    fn assignor(group: &ModernGroup<Self>, turn: &Turn<'_, '_>) -> Assignor<Self>;
+
+    /// Returns the session timeout in milliseconds of a member that uses the classic protocol.
+    fn classic_session_ms(_: &Profile<Self>) -> Option<i32> {
+        None
+    }
+
+    /// False if the member does not subscribe to the unit any more.
+    fn wants(_: &Self::State, _: &Image, _: &Profile<Self>, _: &Self::Unit) -> bool {
+        true
+    }
+
+    /// True if another member must give up something before this member gets the unit.
+    fn must_wait(group: &ModernGroup<Self>, member_id: &str, unit: &Self::Unit) -> bool;
+
+    /// True if at most one member may have the unit. Other units are standby copies.
+    fn is_exclusive(_: &Self::Unit) -> bool {
+        true
+    }
+
+    /// Returns the other copies of the same task. A member turns one copy into another without a pause.
+    fn other_copies(_: &Self::Unit) -> impl Iterator<Item = Self::Unit> {
+        std::iter::empty()
+    }
+
+    /// Returns the unit whose owner commits the offsets of a partition.
+    fn reader(state: &Self::State, topic: &CommitTopic, partition: i32) -> Option<Self::Unit>;
+
+    /// True if a short heartbeat interval would harm the members.
+    fn needs_full_interval(_: &Self::State) -> bool {
+        false
+    }
+
+    /// False if the group cannot have assignments.
+    fn is_ready(_: &ModernGroup<Self>) -> bool {
+        true
+    }
+}
+
+/// A modern group without its offsets. The maps are by member id.
+#[derive(Clone, Debug)]
+pub(crate) struct ModernGroup<K: Rules> {
+    pub(crate) id: Arc<str>,
+    pub(crate) epoch: Option<GroupEpoch<K>>,
+    target: Option<TargetEpoch>,
+    pub(crate) profiles: BTreeMap<Arc<str>, Arc<Profile<K>>>,
+    targets: BTreeMap<Arc<str>, Target<K>>,
+    currents: BTreeMap<Arc<str>, Arc<Current<K>>>,
+    pub(crate) own: K::State,
+    /// Instance id to member id (KIP-345).
+    statics: HashMap<Arc<str>, Arc<str>>,
+    /// The members that have each unit, or must give it up.
+    holders: HashMap<K::Unit, SmallVec<[Arc<str>; 1]>>,
+    /// The assignment that is being computed. The next one starts after its result has come.
+    job: Option<u64>,
+    /// True if the result of `job` does not fit the group any more.
+    is_job_void: bool,
+    /// End of the time in which members get no further units.
+    paused_until: Option<Millis>,
+    /// The version of the topics that the group's hash was last compared with.
+    pub(crate) topics_version: Option<u64>,
+}
+
+/// Sets or removes a value, and returns the former one.
+pub(crate) fn replace<V>(map: &mut BTreeMap<Arc<str>, V>, key: &Arc<str>, value: Option<V>) -> Option<V> {
+    match value {
+        Some(value) => map.insert(key.clone(), value),
+        None => map.remove(key),
+    }
+}
+
+impl<K: Rules> ModernGroup<K> {
+    pub(crate) fn new(id: Arc<str>) -> Self {
+        Self {
+            id,
+            epoch: None,
+            target: None,
+            profiles: BTreeMap::new(),
+            targets: BTreeMap::new(),
+            currents: BTreeMap::new(),
+            own: K::State::default(),
+            statics: HashMap::new(),
+            holders: HashMap::new(),
+            job: None,
+            is_job_void: false,
+            paused_until: None,
+            topics_version: None,
+        }
+    }
+
+    /// Applies a record and adds it to the decision.
+    pub(crate) fn put(&mut self, turn: &mut Turn<'_, '_>, fact: Fact<K>) {
+        let former = self.apply(fact.clone());
+        turn.will_undo(Undo::Apply(K::record(self.id.clone(), former)));
+        turn.records.push(K::record(self.id.clone(), fact));
+    }
+
+    /// Applies a record, in any order. Returns the record with the key's former value.
+    pub(crate) fn apply(&mut self, fact: Fact<K>) -> Fact<K> {
+        match fact {
+            Fact::Epoch(epoch) => Fact::Epoch(mem::replace(&mut self.epoch, epoch)),
+            Fact::TargetEpoch(target) => Fact::TargetEpoch(mem::replace(&mut self.target, target)),
+            Fact::Member(id, profile) => {
+                let former = replace(&mut self.profiles, &id, profile.clone());
+                former.iter().for_each(|former| self.index_profile(&id, former, false));
+                profile.iter().for_each(|profile| self.index_profile(&id, profile, true));
+                let [old, new] = [&former, &profile].map(|it| it.as_ref().map(|it| &it.details));
+                K::recount(&mut self.own, old, new);
+                Fact::Member(id, former)
+            }
+            Fact::Target(id, target) => Fact::Target(id.clone(), replace(&mut self.targets, &id, target)),
+            Fact::Current(id, current) => {
+                let former = replace(&mut self.currents, &id, current.clone());
+                former.iter().for_each(|former| self.index_units(&id, former, false));
+                current.iter().for_each(|current| self.index_units(&id, current, true));
+                Fact::Current(id, former)
+            }
+            Fact::Own(own) => Fact::Own(K::apply(&mut self.own, own)),
+        }
+    }
+
+    fn index_profile(&mut self, id: &Arc<str>, profile: &Profile<K>, comes: bool) {
+        let Some(instance_id) = &profile.instance_id else { return };
+        if comes {
+            self.statics.insert(instance_id.clone(), id.clone());
+        } else if self.statics.get(instance_id) == Some(id) {
+            self.statics.remove(instance_id);
+        }
+    }
+
+    fn index_units(&mut self, id: &Arc<str>, current: &Current<K>, comes: bool) {
+        for unit in current.assigned.keys().chain(current.revoking.keys()) {
+            let holders = self.holders.entry(unit.clone()).or_default();
+            holders.retain(|holder| holder != id);
+            if comes {
+                holders.push(id.clone());
+            } else if holders.is_empty() {
+                self.holders.remove(unit);
+            }
+        }
+    }
+
+    /// Returns the ids of all members. After damage to the log, a member may lack some of its records.
+    fn ids(&self) -> BTreeSet<&Arc<str>> {
+        self.profiles.keys().chain(self.targets.keys()).chain(self.currents.keys()).collect()
+    }
+
+    pub(crate) fn has_records(&self) -> bool {
+        self.epoch.is_some()
+            || self.target.is_some()
+            || !self.is_empty()
+            || !K::own_records(&self.own).is_empty()
+    }
+
+    pub(crate) fn records(&self) -> Vec<Record> {
+        let mut facts = vec![Fact::Epoch(self.epoch.clone())];
+        facts.extend(K::own_records(&self.own).into_iter().map(|[record, _]| Fact::Own(record)));
+        for id in self.ids() {
+            facts.push(Fact::Member(id.clone(), self.profiles.get(id).cloned()));
+            facts.push(Fact::Target(id.clone(), self.targets.get(id).cloned()));
+            facts.push(Fact::Current(id.clone(), self.currents.get(id).cloned()));
+        }
+        facts.push(Fact::TargetEpoch(self.target));
+        let values = facts.into_iter().filter(|fact| !fact.is_tombstone());
+        values.map(|fact| K::record(self.id.clone(), fact)).collect()
+    }
+
+    pub(crate) fn tombstones(&self) -> Vec<Record> {
+        let members = self.ids().into_iter().flat_map(Self::member_tombstones);
+        let own = K::own_records(&self.own).into_iter().map(|[_, tombstone]| Fact::Own(tombstone));
+        let facts = members.chain([Fact::TargetEpoch(None)]).chain(own).chain([Fact::Epoch(None)]);
+        facts.map(|fact| K::record(self.id.clone(), fact)).collect()
+    }
+
+    /// Returns the tombstones of a member. Kafka's loader fails if they have another order.
+    fn member_tombstones(id: &Arc<str>) -> [Fact<K>; 3] {
+        [Fact::Current(id.clone(), None), Fact::Target(id.clone(), None), Fact::Member(id.clone(), None)]
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.profiles.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.profiles.is_empty() && self.targets.is_empty() && self.currents.is_empty()
+    }
+
+    pub(crate) fn group_epoch(&self) -> i32 {
+        self.epoch.as_ref().map_or(FIRST_EPOCH, |it| it.epoch).max(self.target_epoch())
+    }
+
+    pub(crate) fn target_epoch(&self) -> i32 {
+        self.target.map_or(FIRST_EPOCH, |target| target.epoch)
+    }
+
+    pub(crate) fn topics_hash(&self) -> i64 {
+        self.epoch.as_ref().map_or(0, |it| it.topics_hash)
+    }
+
+    pub(crate) fn current(&self, member_id: &str) -> Arc<Current<K>> {
+        self.currents.get(member_id).cloned().unwrap_or_default()
+    }
+
+    /// Returns the members other than `member_id` that have the unit, or must give it up.
+    pub(crate) fn other_holders(&self, member_id: &str, unit: &K::Unit) -> impl Iterator<Item = &Arc<str>> {
+        self.holders.get(unit).into_iter().flatten().filter(move |holder| ***holder != *member_id)
+    }
+
+    /// True if the member has its target of the newest target assignment.
+    fn is_reconciled(&self, current: &Current<K>) -> bool {
+        current.state == MemberState::Stable && current.epoch == self.target_epoch()
+    }
+
+    pub(crate) fn state(&self) -> GroupState {
+        if self.is_empty() {
+            GroupState::Empty
+        } else if !K::is_ready(self) {
+            GroupState::NotReady
+        } else if self.group_epoch() > self.target_epoch() {
+            GroupState::Assigning
+        } else if self.currents.values().all(|current| self.is_reconciled(current)) {
+            GroupState::Stable
+        } else {
+            GroupState::Reconciling
+        }
+    }
+
+    /// Returns all members, sorted by id.
+    pub(crate) fn members(&self) -> Vec<MemberView<K>> {
+        let view = |(id, profile): (&Arc<str>, &Arc<Profile<K>>)| MemberView {
+            id: id.clone(),
+            profile: profile.clone(),
+            current: self.current(id),
+            target: self.targets.get(id).cloned().unwrap_or_default(),
+        };
+        self.profiles.iter().map(view).collect()
+    }
+
+    pub(crate) fn describe(&self) -> Described<K> {
+        let (epoch, target_epoch) = (self.group_epoch(), self.target_epoch());
+        Described { state: self.state(), epoch, target_epoch, members: self.members() }
+    }
+}

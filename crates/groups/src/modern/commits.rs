@@ -1,0 +1,65 @@
+//! The members that may commit and fetch offsets.
+
+use ottla_types::ErrorCode;
+
+use super::{ModernGroup, Rules};
+use crate::{NO_GENERATION, OffsetCommit, OffsetFetch};
+
+impl<K: Rules> ModernGroup<K> {
+    /// Checks that the client may commit. An older epoch is valid for the partitions that the member has had
+    /// since then (KIP-1251). So a heartbeat that overtakes a commit does not make it fail.
+    pub(crate) fn validate_commit(
+        &self,
+        commit: &OffsetCommit,
+        in_transaction: bool,
+    ) -> Result<(), ErrorCode> {
+        let sent = commit.generation_id;
+        let is_anonymous =
+            sent == NO_GENERATION && commit.member_id.is_empty() && commit.group_instance_id.is_none();
+        if (sent < 0 && self.is_empty()) || (is_anonymous && in_transaction) {
+            return Ok(());
+        }
+        let profile = self.profiles.get(&commit.member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        let is_classic = K::classic_session_ms(profile).is_some();
+        if !is_classic && !commit.knows_member_epochs && !in_transaction {
+            return Err(ErrorCode::UNSUPPORTED_VERSION);
+        }
+        let current = self.current(&commit.member_id);
+        let has_had = |unit: K::Unit| {
+            current
+                .assigned
+                .get(&unit)
+                .or_else(|| current.revoking.get(&unit))
+                .is_some_and(|since| *since <= sent)
+        };
+        let has_had_all = || {
+            commit.topics.iter().all(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .all(|it| K::reader(&self.own, topic, it.partition).is_some_and(has_had))
+            })
+        };
+        if sent == current.epoch || (sent < current.epoch && has_had_all()) {
+            Ok(())
+        } else if is_classic || !commit.knows_member_epochs {
+            Err(ErrorCode::ILLEGAL_GENERATION)
+        } else {
+            Err(ErrorCode::STALE_MEMBER_EPOCH)
+        }
+    }
+
+    /// Checks the epoch of a member that fetches offsets. Tools name no member.
+    pub(crate) fn validate_fetch(&self, fetch: &OffsetFetch) -> Result<(), ErrorCode> {
+        if fetch.member_id.is_none() && fetch.member_epoch < 0 {
+            return Ok(());
+        }
+        let id = fetch.member_id.as_deref().unwrap_or_default();
+        let profile = self.profiles.get(id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        match K::classic_session_ms(profile) {
+            _ if self.current(id).epoch == fetch.member_epoch => Ok(()),
+            Some(_) => Err(ErrorCode::ILLEGAL_GENERATION),
+            None => Err(ErrorCode::STALE_MEMBER_EPOCH),
+        }
+    }
+}

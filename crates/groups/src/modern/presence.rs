@@ -1,0 +1,288 @@
+//! Members that join, send heartbeats, leave or time out.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use ottla_types::{ApiError, ErrorCode};
+
+use super::{
+    AWAY_EPOCH, Current, Fact, JOIN_EPOCH, LEAVE_EPOCH, MemberAnswer, MemberHeartbeat, MemberState,
+    ModernGroup, Profile, Rules, TargetEpoch,
+};
+use crate::{expiry, turn::Turn};
+
+/// Shortest heartbeat interval in milliseconds that idle members get. librdkafka also takes the interval as
+/// the timeout of its next heartbeat, so half of this is about the lowest safe value.
+const SHORT_INTERVAL_MS: i32 = 1_000;
+/// Milliseconds of heartbeat interval per member. So the heartbeats of a group stay below 100 per second,
+/// until the configured interval is reached.
+const INTERVAL_MS_PER_MEMBER: i32 = 10;
+
+/// The way in which a member joins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Admission {
+    /// By a heartbeat. A static member must wait until its instance id is released.
+    Heartbeat,
+    /// By JoinGroup. A static member fences its predecessor.
+    Classic,
+}
+
+impl MemberHeartbeat {
+    /// Checks the fields that all types of group have.
+    pub(crate) fn check(&self, needs_member_id: bool) -> Result<(), ApiError> {
+        // Java's `trim` removes all control characters.
+        let is_blank = |text: &str| text.chars().all(|char| char <= ' ');
+        let problem = if needs_member_id && is_blank(&self.member_id) {
+            "MemberId can't be empty."
+        } else if is_blank(&self.group_id) {
+            "GroupId can't be empty."
+        } else if self.instance_id.as_deref().is_some_and(is_blank) {
+            "InstanceId can't be empty."
+        } else if self.rack_id.as_deref().is_some_and(is_blank) {
+            "RackId can't be empty."
+        } else if self.joins() && self.rebalance_timeout_ms.is_none() {
+            "RebalanceTimeoutMs must be provided in first request."
+        } else if self.member_epoch == AWAY_EPOCH && self.instance_id.is_none() {
+            "InstanceId can't be null."
+        } else {
+            return Ok(());
+        };
+        Err(ApiError::new(ErrorCode::INVALID_REQUEST, problem))
+    }
+
+    pub(crate) fn joins(&self) -> bool {
+        self.member_epoch == JOIN_EPOCH
+    }
+
+    pub(crate) fn leaves(&self) -> bool {
+        matches!(self.member_epoch, LEAVE_EPOCH | AWAY_EPOCH)
+    }
+
+    /// Returns the answer to a heartbeat that leaves.
+    pub(crate) fn farewell<K: Rules>(&self) -> MemberAnswer<K> {
+        let (member_id, member_epoch) = (self.member_id.clone(), self.member_epoch);
+        MemberAnswer { member_id, member_epoch, heartbeat_interval_ms: 0, assignment: None }
+    }
+}
+
+impl<K: Rules> ModernGroup<K> {
+    /// Returns the member of an instance id.
+    pub(crate) fn static_member(&self, instance_id: Option<&Arc<str>>) -> Option<&Arc<str>> {
+        self.statics.get(instance_id?)
+    }
+
+    /// Returns a member's profile. With an instance id, `member_id` must be the member of that instance.
+    pub(crate) fn check_member(
+        &self,
+        member_id: &str,
+        instance_id: Option<&Arc<str>>,
+    ) -> Result<&Profile<K>, ErrorCode> {
+        match (instance_id, self.static_member(instance_id)) {
+            (Some(_), None) => Err(ErrorCode::UNKNOWN_MEMBER_ID),
+            (_, Some(owner)) if **owner != *member_id => Err(ErrorCode::FENCED_INSTANCE_ID),
+            _ => self.profiles.get(member_id).map(|profile| &**profile).ok_or(ErrorCode::UNKNOWN_MEMBER_ID),
+        }
+    }
+
+    /// Runs [`check_member`](Self::check_member) for a heartbeat, whose response has a message.
+    fn find(&self, member: &MemberHeartbeat) -> Result<(), ApiError> {
+        let (id, instance_id) = (&member.member_id, member.instance_id.as_ref());
+        let Err(code) = self.check_member(id, instance_id) else { return Ok(()) };
+        let message = match (instance_id, self.static_member(instance_id)) {
+            (Some(instance), Some(owner)) => {
+                format!("Static member {id} with instance id {instance} was fenced by member {owner}.")
+            }
+            (Some(instance), None) => format!("Instance id {instance} is unknown."),
+            (None, _) => format!("Member {id} is not a member of group {}.", self.id),
+        };
+        Err(ApiError::new(code, message))
+    }
+
+    /// Checks the sender of a heartbeat, or makes room for a member that joins.
+    pub(crate) fn admit(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        member: &MemberHeartbeat,
+        owned: Option<&BTreeSet<K::Unit>>,
+    ) -> Result<(), ApiError> {
+        // Epoch 0 is accepted in every state (KAFKA-19233).
+        if member.joins() {
+            return self.make_room(turn, member, Admission::Heartbeat);
+        }
+        self.find(member)?;
+        let (current, sent) = (self.current(&member.member_id), member.member_epoch);
+        // The response with the new epoch may have been lost.
+        let has_missed_response = sent == current.previous_epoch
+            && sent < current.epoch
+            && owned.is_some_and(|owned| owned.iter().all(|unit| current.assigned.contains_key(unit)));
+        if sent == current.epoch || has_missed_response {
+            return Ok(());
+        }
+        let message = format!(
+            "The {} group member has a {} member epoch ({sent}) than the one known by the group coordinator ({}). \
+             The member must abandon all its partitions and rejoin.",
+            K::TYPE.name(),
+            if sent > current.epoch { "greater" } else { "smaller" },
+            current.epoch
+        );
+        Err(ApiError::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
+    }
+
+    /// Checks that the group may have one more member.
+    fn check_size(&self, turn: &Turn<'_, '_>, member: &MemberHeartbeat) -> Result<(), ApiError> {
+        let max = K::config(turn.config).max_size;
+        let is_known = self.profiles.contains_key(&member.member_id)
+            || self.static_member(member.instance_id.as_ref()).is_some();
+        if is_known || self.len() < max {
+            return Ok(());
+        }
+        let message =
+            format!("The {} group has reached its maximum capacity of {max} members.", K::TYPE.name());
+        Err(ApiError::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message))
+    }
+
+    /// Prepares a join. A static member takes over the assignment of its predecessor.
+    pub(crate) fn make_room(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        member: &MemberHeartbeat,
+        admission: Admission,
+    ) -> Result<(), ApiError> {
+        self.check_size(turn, member)?;
+        let new = &member.member_id;
+        let old = self.static_member(member.instance_id.as_ref()).filter(|old| *old != new);
+        let Some((old, profile)) = old.and_then(|old| self.profiles.get_key_value(old)) else {
+            return Ok(());
+        };
+        let (old, profile, current) = (old.clone(), profile.clone(), self.current(old));
+        let is_released = current.epoch == AWAY_EPOCH || K::classic_session_ms(&profile).is_some();
+        if !is_released && admission == Admission::Heartbeat {
+            let message = format!(
+                "Static member {new} with instance id {} cannot join the group because the instance id is owned by \
+                 {old} member.",
+                member.instance_id.as_deref().unwrap_or_default()
+            );
+            return Err(ApiError::new(ErrorCode::UNRELEASED_INSTANCE_ID, message));
+        }
+        if self.profiles.contains_key(new) {
+            self.remove(turn, std::slice::from_ref(new), "it has joined with another instance id");
+        }
+        turn.notes.push(format!("Static member {new} replaces member {old} in group {}", self.id));
+        let target = self.targets.get(&old).cloned().unwrap_or_default();
+        let current = Current { epoch: JOIN_EPOCH, previous_epoch: JOIN_EPOCH, ..Current::clone(&current) };
+        self.erase(turn, &old);
+        self.put(turn, Fact::Member(new.clone(), Some(profile)));
+        self.put(turn, Fact::Target(new.clone(), Some(target)));
+        self.put(turn, Fact::Current(new.clone(), Some(Arc::new(current))));
+        // A running computation has the old member id.
+        self.is_job_void = true;
+        Ok(())
+    }
+
+    /// Stores the data of a heartbeat. Returns the former profile if the profile has changed. For a new
+    /// member that is an empty profile.
+    pub(crate) fn update(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        member: &MemberHeartbeat,
+        change: impl FnOnce(&mut K::Details),
+    ) -> Option<Arc<Profile<K>>> {
+        let former = self.profiles.get(&member.member_id).cloned();
+        let mut profile = former.as_deref().cloned().unwrap_or_default();
+        profile.instance_id = member.instance_id.clone().or(profile.instance_id);
+        profile.rack_id = member.rack_id.clone().or(profile.rack_id);
+        profile.rebalance_timeout_ms = member.rebalance_timeout_ms.unwrap_or(profile.rebalance_timeout_ms);
+        profile.client_id = member.client_id.clone();
+        profile.client_host = member.client_host.clone();
+        change(&mut profile.details);
+        if former.as_deref() == Some(&profile) {
+            return None;
+        }
+        if former.is_none() {
+            turn.notes.push(format!(
+                "Member {} joins the {} group {}",
+                member.member_id,
+                K::TYPE.name(),
+                self.id
+            ));
+        }
+        self.put(turn, Fact::Member(member.member_id.clone(), Some(Arc::new(profile))));
+        Some(former.unwrap_or_default())
+    }
+
+    /// Restarts the member's session, and returns the answer to its heartbeat.
+    pub(crate) fn confirm(
+        &self,
+        turn: &mut Turn<'_, '_>,
+        id: &Arc<str>,
+        tells_assignment: bool,
+    ) -> MemberAnswer<K> {
+        self.restart_session(turn, id);
+        let current = self.current(id);
+        MemberAnswer {
+            member_id: id.clone(),
+            member_epoch: current.epoch,
+            heartbeat_interval_ms: self.heartbeat_interval_ms(turn, &current),
+            assignment: tells_assignment.then_some(current),
+        }
+    }
+
+    /// Returns the time until a member's next heartbeat. Members learn of changes only by heartbeats, so a
+    /// short interval makes rebalances quick (ADR 0030).
+    fn heartbeat_interval_ms(&self, turn: &Turn<'_, '_>, current: &Current<K>) -> i32 {
+        let (config, own) =
+            (K::config(turn.config), turn.catalog.group_value(&self.id, K::KEYS.heartbeat_interval));
+        let configured = config.heartbeat_interval_ms.or_own(own);
+        if own.is_some() || !config.shortens_heartbeats || K::needs_full_interval(&self.own) {
+            return configured;
+        }
+        let members = i32::try_from(self.len()).unwrap_or(i32::MAX);
+        let idle = members.saturating_mul(INTERVAL_MS_PER_MEMBER).max(SHORT_INTERVAL_MS).min(configured);
+        let waits = current.state != MemberState::Stable || self.group_epoch() > self.target_epoch();
+        if waits { idle / 2 } else { idle }
+    }
+
+    /// Handles a heartbeat that leaves. Returns true if the caller must remove the member. A static member
+    /// that will come back keeps its assignment until its session ends.
+    pub(crate) fn leave(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        member: &MemberHeartbeat,
+    ) -> Result<bool, ApiError> {
+        let id = &member.member_id;
+        self.find(member)?;
+        if member.member_epoch != AWAY_EPOCH {
+            return Ok(true);
+        }
+        let mut current = Current { epoch: AWAY_EPOCH, ..Current::clone(&self.current(id)) };
+        current.revoking.clear();
+        // The successor starts with epoch 0, and must be able to commit.
+        current.assigned.values_mut().for_each(|epoch| *epoch = JOIN_EPOCH);
+        turn.notes.push(format!("Static member {id} has left group {} for a while", self.id));
+        self.put(turn, Fact::Current(id.clone(), Some(Arc::new(current))));
+        Ok(false)
+    }
+
+    /// Removes members, and starts a new epoch.
+    pub(crate) fn remove(&mut self, turn: &mut Turn<'_, '_>, ids: &[Arc<str>], reason: &str) {
+        for id in ids {
+            turn.notes.push(format!("Removing member {id} from group {}, because {reason}", self.id));
+            self.erase(turn, id);
+        }
+        let topics_hash = K::clean_up(self, turn, ids);
+        let metadata = self.epoch.as_ref().map(|epoch| epoch.metadata.clone()).unwrap_or_default();
+        self.next_epoch(turn, topics_hash, metadata);
+        if self.is_empty() {
+            self.put(
+                turn,
+                Fact::TargetEpoch(Some(TargetEpoch { epoch: self.group_epoch(), computed_at_ms: 0 })),
+            );
+            self.is_job_void = true;
+        }
+        expiry::check_within(turn, &self.id, 0);
+    }
+
+    fn erase(&mut self, turn: &mut Turn<'_, '_>, id: &Arc<str>) {
+        Self::member_tombstones(id).into_iter().for_each(|tombstone| self.put(turn, tombstone));
+        self.cancel_timers(turn, id);
+    }
+}

@@ -1,0 +1,129 @@
+//! Moves one member towards its target: it gives up units first, and gets those that others have given up.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use ottla_metadata::Image;
+
+use super::{Current, Fact, JOIN_EPOCH, MemberState, ModernGroup, Profile, Rules};
+use crate::turn::Turn;
+
+/// One member with its last report.
+struct Step<'a, K: Rules> {
+    group: &'a ModernGroup<K>,
+    image: &'a Image,
+    id: &'a str,
+    profile: &'a Profile<K>,
+    current: &'a Current<K>,
+    /// The units that the member uses. `None` confirms nothing.
+    owned: Option<&'a BTreeSet<K::Unit>>,
+}
+
+impl<K: Rules> ModernGroup<K> {
+    /// Takes the member's next step. Returns true if its assignment has changed. `resubscribed` is true if
+    /// the member may have dropped topics.
+    pub(crate) fn reconcile(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        id: &Arc<str>,
+        owned: Option<&BTreeSet<K::Unit>>,
+        resubscribed: bool,
+    ) -> bool {
+        let current = self.current(id);
+        let Some(profile) = self.profiles.get(id) else { return false };
+        let step = Step { group: self, image: &turn.catalog.image, id, profile, current: &current, owned };
+
+        let is_paused = self.paused_until.is_some_and(|until| turn.ctx.now < until)
+            && current.epoch > JOIN_EPOCH
+            && current.revoking.is_empty();
+        // A member that gives up units stays as it is until it confirms, even if its target changes.
+        let next = if is_paused
+            || self.is_reconciled(&current)
+            || step.owns_any(&current.revoking, &current.assigned)
+        {
+            if resubscribed { step.without_dropped_topics() } else { None }
+        } else {
+            Some(step.next())
+        };
+        let Some(next) = next.filter(|next| *next != *current) else { return false };
+        if K::classic_session_ms(profile).is_none() {
+            self.cancel_rebalance_timer(turn, id);
+            if !next.revoking.is_empty() {
+                self.start_rebalance_timer(turn, id);
+            }
+        }
+        let changed = next.assigned != current.assigned;
+        self.put(turn, Fact::Current(id.clone(), Some(Arc::new(next))));
+        changed
+    }
+
+    /// True if the member waits for a unit that another member still has.
+    pub(crate) fn is_blocked(&self, id: &str) -> bool {
+        let (current, target) = (self.current(id), self.targets.get(id));
+        let mut units = target.into_iter().flat_map(|target| target.iter());
+        units.any(|unit| !current.assigned.contains_key(unit) && K::must_wait(self, id, unit))
+    }
+}
+
+impl<K: Rules> Step<'_, K> {
+    /// True if the member may still use one of the `revoking` units. After a lost response, the member may
+    /// have a task in its former role.
+    fn owns_any(&self, revoking: &BTreeMap<K::Unit, i32>, assigned: &BTreeMap<K::Unit, i32>) -> bool {
+        let Some(owned) = self.owned else { return !revoking.is_empty() };
+        let has_old_copy =
+            |unit| K::other_copies(unit).any(|it| owned.contains(&it) && !assigned.contains_key(&it));
+        revoking.keys().any(|unit| owned.contains(unit) || has_old_copy(unit))
+    }
+
+    fn wants(&self, unit: &K::Unit) -> bool {
+        K::wants(&self.group.own, self.image, self.profile, unit)
+    }
+
+    /// Takes away the units of topics that the member has dropped. This needs no new target assignment.
+    fn without_dropped_topics(&self) -> Option<Current<K>> {
+        let mut next = Current { previous_epoch: self.current.epoch, ..self.current.clone() };
+        let mut revoking = next.revoking.clone();
+        revoking.extend(next.assigned.extract_if(.., |unit, _| !self.wants(unit)));
+        if next.assigned.len() == self.current.assigned.len() {
+            return None;
+        }
+        if self.owns_any(&revoking, &next.assigned) {
+            (next.state, next.revoking) = (MemberState::Unrevoked, revoking);
+        }
+        Some(next)
+    }
+
+    fn next(&self) -> Current<K> {
+        let target = self.group.targets.get(self.id).into_iter().flat_map(|target| target.iter());
+        let target: BTreeSet<&K::Unit> = target.filter(|unit| self.wants(unit)).collect();
+        let mut assigned = self.current.assigned.clone();
+        // A standby copy that will get another role stays until then, so that its state is not lost.
+        let is_bridge = |unit: &K::Unit| {
+            !K::is_exclusive(unit) && K::other_copies(unit).any(|copy| target.contains(&copy))
+        };
+        let revoking: BTreeMap<_, _> =
+            assigned.extract_if(.., |unit, _| !target.contains(unit) && !is_bridge(unit)).collect();
+        let missing = target.iter().copied().filter(|unit| !assigned.contains_key(unit));
+        let (blocked, free): (Vec<_>, Vec<_>) =
+            missing.partition(|unit| K::must_wait(self.group, self.id, unit));
+        let previous_epoch = self.current.epoch;
+        if self.owns_any(&revoking, &assigned) {
+            // An active task that becomes a standby copy keeps its state, too.
+            let is_demoted = |unit: &&K::Unit| K::other_copies(unit).any(|copy| revoking.contains_key(&copy));
+            assigned.extend(free.into_iter().filter(is_demoted).map(|unit| (unit.clone(), 0)));
+            let state = MemberState::Unrevoked;
+            return Current { epoch: previous_epoch, previous_epoch, state, assigned, revoking };
+        }
+        let epoch = self.group.target_epoch();
+        for unit in free {
+            for copy in K::other_copies(unit) {
+                assigned.remove(&copy);
+            }
+            assigned.insert(unit.clone(), if K::is_exclusive(unit) { epoch } else { 0 });
+        }
+        let state = if blocked.is_empty() { MemberState::Stable } else { MemberState::Unreleased };
+        Current { epoch, previous_epoch, state, assigned, revoking: BTreeMap::new() }
+    }
+}

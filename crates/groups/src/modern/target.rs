@@ -1,0 +1,91 @@
+//! Epochs of a group, and its target assignments.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{Assigned, Fact, GroupEpoch, MemberView, ModernGroup, Rules, TargetEpoch};
+use crate::{Work, turn::Turn};
+
+/// Largest [`Assignor::size`] that is assigned under the shard's lock, which takes about a millisecond. The
+/// heartbeat that starts a larger assignment does not wait for it.
+pub(crate) const SMALL: usize = 4096;
+
+/// Computes the units of each member.
+type Assign<K> = Box<dyn Fn(&[MemberView<K>]) -> Vec<BTreeSet<<K as super::Kind>::Unit>> + Send + Sync>;
+
+/// An assignor with all inputs except the members.
+pub(crate) struct Assignor<K: Rules> {
+    /// Measures the work: the number of units, plus members times topics.
+    pub(crate) size: usize,
+    pub(crate) assign: Assign<K>,
+}
+
+impl<K: Rules> ModernGroup<K> {
+    /// Starts a new epoch, which needs a new target assignment.
+    pub(crate) fn next_epoch(&mut self, turn: &mut Turn<'_, '_>, topics_hash: i64, metadata: K::Metadata) {
+        let epoch = self.group_epoch().saturating_add(1);
+        self.put(turn, Fact::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata })));
+    }
+
+    /// True while a target assignment is being computed.
+    pub(crate) fn is_assigning(&self) -> bool {
+        self.job.is_some()
+    }
+
+    /// True if a new target assignment is needed, but the last one is too recent (KIP-1263).
+    pub(crate) fn waits_for_interval(&self, turn: &Turn<'_, '_>) -> bool {
+        let Some(target) = self.target.filter(|target| target.epoch < self.group_epoch()) else {
+            return false;
+        };
+        let own = turn.catalog.group_value(&self.id, K::KEYS.assignment_interval);
+        let interval_ms = K::config(turn.config).assignment_interval_ms.or_own(own);
+        // A time in the future comes from a clock that was set back, or from another broker's clock.
+        let age_ms = turn.wall_ms().saturating_sub(target.computed_at_ms).saturating_abs();
+        target.computed_at_ms != 0 && age_ms < interval_ms.into()
+    }
+
+    /// Computes a new target assignment if the group needs one, or starts its computation.
+    pub(crate) fn assign(&mut self, turn: &mut Turn<'_, '_>) {
+        if self.target_epoch() >= self.group_epoch() || self.job.is_some() || self.waits_for_interval(turn) {
+            return;
+        }
+        let Assignor { size, assign } = K::assignor(self, turn);
+        let own = turn.catalog.group_value::<String>(&self.id, K::KEYS.offload);
+        let may_offload =
+            own.map_or(K::config(turn.config).offloads_assignor, |own| own.eq_ignore_ascii_case("true"));
+        let (group_id, epoch, members, job) =
+            (self.id.clone(), self.group_epoch(), self.members(), (turn.ctx.rng)());
+        let run = move || {
+            let targets = members.iter().zip(assign(&members));
+            let targets = targets.map(|(member, units)| match units == *member.target {
+                true => (member.id.clone(), member.target.clone()),
+                false => (member.id.clone(), Arc::new(units)),
+            });
+            Assigned { group_id: group_id.clone(), job, epoch, targets: targets.collect() }
+        };
+        (self.job, self.is_job_void) = (Some(job), false);
+        if size > SMALL && may_offload {
+            turn.work.push(Work(Arc::new(move || K::command(run()))));
+        } else {
+            self.assigned(turn, run());
+        }
+    }
+
+    /// Logs a computed target assignment. Members may have come and gone meanwhile: their epoch is higher, so
+    /// another assignment follows.
+    pub(crate) fn assigned(&mut self, turn: &mut Turn<'_, '_>, assigned: Assigned<K>) {
+        if self.job.take_if(|job| *job == assigned.job).is_none() || self.is_job_void {
+            return;
+        }
+        let (epoch, members) = (assigned.epoch, assigned.targets.len());
+        for (id, target) in assigned.targets {
+            if self.profiles.contains_key(&id) && self.targets.get(&id) != Some(&target) {
+                self.put(turn, Fact::Target(id, Some(target)));
+            }
+        }
+        self.put(turn, Fact::TargetEpoch(Some(TargetEpoch { epoch, computed_at_ms: turn.wall_ms() })));
+        turn.notes.push(format!(
+            "Computed the target assignment of group {} for epoch {epoch} and {members} members",
+            self.id
+        ));
+    }
+}

@@ -1,0 +1,110 @@
+//! Sessions and rebalance timeouts.
+
+use std::sync::Arc;
+
+use super::{ModernGroup, ModernTimer, Rules};
+use crate::{Timer, turn::Turn};
+
+/// Shortest time in milliseconds until a removal is tried again, after the log has refused it.
+const RETRY_MS: i32 = 1_000;
+/// Time in milliseconds in which a group hands out no units, after a record was too large.
+const PAUSE_MS: i64 = 10_000;
+
+impl<K: Rules> ModernGroup<K> {
+    pub(crate) fn timer(&self, timer: ModernTimer) -> Timer {
+        Timer::Modern(self.id.clone(), timer)
+    }
+
+    /// Returns the session timeout in milliseconds of members that send the new heartbeats.
+    pub(crate) fn session_timeout_ms(&self, turn: &Turn<'_, '_>) -> i32 {
+        K::config(turn.config)
+            .session_timeout_ms
+            .or_own(turn.catalog.group_value(&self.id, K::KEYS.session_timeout))
+    }
+
+    pub(crate) fn restart_session(&self, turn: &mut Turn<'_, '_>, id: &Arc<str>) {
+        let classic = self.profiles.get(id).and_then(|profile| K::classic_session_ms(profile));
+        let timeout_ms = classic.unwrap_or_else(|| self.session_timeout_ms(turn));
+        turn.timers.set(self.timer(ModernTimer::Session(id.clone())), turn.after(timeout_ms.into()));
+    }
+
+    /// Starts the member's rebalance timeout, unless it runs already.
+    pub(crate) fn start_rebalance_timer(&self, turn: &mut Turn<'_, '_>, id: &Arc<str>) {
+        let timer = self.timer(ModernTimer::Rebalance(id.clone()));
+        if let (Some(profile), None) = (self.profiles.get(id), turn.timers.get(&timer)) {
+            turn.timers.set(timer, turn.after(profile.rebalance_timeout_ms.into()));
+        }
+    }
+
+    pub(crate) fn cancel_rebalance_timer(&self, turn: &mut Turn<'_, '_>, id: &Arc<str>) {
+        turn.timers.cancel(&self.timer(ModernTimer::Rebalance(id.clone())));
+    }
+
+    pub(super) fn cancel_timers(&self, turn: &mut Turn<'_, '_>, id: &Arc<str>) {
+        turn.timers.cancel(&self.timer(ModernTimer::Session(id.clone())));
+        self.cancel_rebalance_timer(turn, id);
+    }
+
+    /// Starts the timers of all members, after they were loaded, converted or restored.
+    pub(crate) fn start_timers(&mut self, turn: &mut Turn<'_, '_>) {
+        let ids: Vec<Arc<str>> = self.ids().into_iter().cloned().collect();
+        self.resume(turn, &ids);
+    }
+
+    /// Starts the missing timers of these members. Work in progress may belong to another state of the group,
+    /// so it starts again.
+    pub(crate) fn resume(&mut self, turn: &mut Turn<'_, '_>, ids: &[Arc<str>]) {
+        (self.is_job_void, self.topics_version) = (true, None);
+        K::forget(&mut self.own);
+        for id in ids.iter().filter(|id| self.has_member(id)) {
+            if turn.timers.get(&self.timer(ModernTimer::Session(id.clone()))).is_none() {
+                self.restart_session(turn, id);
+            }
+            let timer = self.timer(ModernTimer::Rebalance(id.clone()));
+            if !self.current(id).revoking.is_empty() && turn.timers.get(&timer).is_none() {
+                let timeout_ms = self.profiles.get(id).map_or(0, |profile| profile.rebalance_timeout_ms);
+                turn.timers.set(timer, turn.after(timeout_ms.max(RETRY_MS).into()));
+            }
+        }
+    }
+
+    fn has_member(&self, id: &str) -> bool {
+        self.profiles.contains_key(id) || self.currents.contains_key(id) || self.targets.contains_key(id)
+    }
+
+    /// Hands out no units for a while, because a record was too large. Each attempt would cost the shard as
+    /// much.
+    pub(crate) fn pause(&mut self, turn: &Turn<'_, '_>) {
+        self.paused_until = Some(turn.after(PAUSE_MS));
+    }
+
+    pub(crate) fn stop_timers(&self, turn: &mut Turn<'_, '_>) {
+        self.ids().into_iter().for_each(|id| self.cancel_timers(turn, id));
+        turn.timers.cancel(&self.timer(ModernTimer::InitialDelay));
+    }
+
+    /// Ends the sessions of members whose units another member has with a higher epoch. Only a damaged log
+    /// has such members.
+    pub(crate) fn expel_second_owners(&self, turn: &mut Turn<'_, '_>) {
+        for (id, current) in &self.currents {
+            let outranks = |other: &Arc<str>| (self.current(other).epoch, other) > (current.epoch, id);
+            let mut units = current.assigned.keys().filter(|unit| K::is_exclusive(unit));
+            if units.any(|unit| self.other_holders(id, unit).any(outranks)) {
+                turn.timers.set(self.timer(ModernTimer::Session(id.clone())), turn.after(0));
+            }
+        }
+    }
+
+    /// Returns the member that must be removed because its timer has expired, and the reason.
+    pub(crate) fn overdue(&self, timer: &ModernTimer) -> Option<(Arc<str>, &'static str)> {
+        match timer {
+            ModernTimer::Session(id) => self.has_member(id).then(|| (id.clone(), "its session has expired")),
+            ModernTimer::Rebalance(id) => {
+                let is_classic = K::classic_session_ms(self.profiles.get(id)?).is_some();
+                let is_late = is_classic || !self.current(id).revoking.is_empty();
+                is_late.then(|| (id.clone(), "it has not finished the rebalance in time"))
+            }
+            ModernTimer::InitialDelay => None,
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Requests about committed offsets. Each function finds the group, or answers that there is none.
+
+use ottla_machine::{Ctx, Decision, Token};
+use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
+
+use super::OffsetTable;
+use crate::{
+    Answer, EndTransaction, Groups, OffsetCommit, OffsetCommitAnswer, OffsetDelete, OffsetDeleteAnswer,
+    OffsetFetch, OffsetFetchAnswer, OffsetsCommand, Record, expiry, group::Members, groups::Decided,
+};
+
+impl Groups {
+    pub(crate) fn decide_offsets(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: Token,
+        command: OffsetsCommand,
+    ) -> Decided {
+        match command {
+            OffsetsCommand::Commit(commit) => self.commit(ctx, from, &commit, None),
+            OffsetsCommand::TxnCommit(txn) => self.commit(ctx, from, &txn.commit, Some(txn.producer)),
+            OffsetsCommand::EndTransaction(end) => self.end_transaction(ctx, from, &end),
+            OffsetsCommand::Fetch(fetch) => Decision::answer(from, Answer::OffsetFetch(self.fetch(&fetch))),
+            OffsetsCommand::Delete(delete) => self.delete_offsets(ctx, from, &delete),
+        }
+    }
+
+    /// Commits offsets. With a `producer`, the offsets take effect when the producer's transaction commits.
+    fn commit(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: Token,
+        commit: &OffsetCommit,
+        producer: Option<(ProducerId, ProducerEpoch)>,
+    ) -> Decided {
+        let members = self.groups.get(&commit.group_id).map(|group| &group.members);
+        let valid = match members {
+            Some(members) => members.validate_commit(commit, producer.is_some()),
+            // A tool or a consumer without group management commits. The first commit creates the group.
+            None if commit.generation_id < 0 => Ok(()),
+            None if commit.knows_member_epochs => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+            None => Err(ErrorCode::ILLEGAL_GENERATION),
+        };
+        let mut turn = self.shared.turn(ctx);
+        let (error, topics) = match valid.and_then(|()| super::check_size(commit)) {
+            Err(error) => (error, Vec::new()),
+            Ok(()) => {
+                if let (Some(Members::Classic(group)), None) = (members, producer) {
+                    group.restart_session_after_commit(&mut turn, &commit.member_id);
+                }
+                let errors = super::commit(&mut turn, commit);
+                expiry::schedule_after_commit(&mut turn, commit);
+                (ErrorCode::NONE, errors)
+            }
+        };
+        if let Some(producer) = producer {
+            let offsets = std::mem::take(&mut turn.records).into_iter().map(Box::new);
+            turn.records.extend(offsets.map(|offset| Record::Pending { producer, offset }));
+        }
+        turn.answer(from, Answer::OffsetCommit(OffsetCommitAnswer { error, topics }));
+        turn.finish()
+    }
+
+    fn end_transaction(&mut self, ctx: &mut Ctx<'_>, from: Token, end: &EndTransaction) -> Decided {
+        let mut turn = self.shared.turn(ctx);
+        // Offsets in open transactions do not expire, so these groups may have no expiry check planned.
+        for group in self.open.groups(end.producer.0) {
+            expiry::check_within(&mut turn, group, 0);
+        }
+        turn.records.push(Record::TransactionEnd { producer: end.producer, marker: end.marker });
+        turn.answer(from, Answer::Done(ErrorCode::NONE));
+        turn.finish()
+    }
+
+    pub(crate) fn fetch(&self, fetch: &OffsetFetch) -> OffsetFetchAnswer {
+        let (group, nothing) = (self.groups.get(&fetch.group_id), OffsetTable::default());
+        if let Some(Err(error)) = group.map(|group| group.members.validate_fetch(fetch)) {
+            return OffsetFetchAnswer { error, topics: Vec::new() };
+        }
+        let offsets = group.map_or(&nothing, |group| &group.offsets);
+        let topics = match &fetch.topics {
+            Some(topics) => offsets.fetch(topics, fetch.require_stable),
+            None => offsets.fetch_all(fetch.require_stable),
+        };
+        OffsetFetchAnswer { error: ErrorCode::NONE, topics }
+    }
+
+    fn delete_offsets(&mut self, ctx: &mut Ctx<'_>, from: Token, delete: &OffsetDelete) -> Decided {
+        let mut turn = self.shared.turn(ctx);
+        let deleted = match self.groups.get(&delete.group_id) {
+            _ if delete.group_id.is_empty() => Err(ErrorCode::INVALID_GROUP_ID),
+            None => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+            Some(group) => group.delete_offsets(&mut turn, &delete.topics),
+        };
+        let answer = match deleted {
+            Ok(topics) => OffsetDeleteAnswer { error: ErrorCode::NONE, topics },
+            Err(error) => OffsetDeleteAnswer { error, topics: Vec::new() },
+        };
+        turn.answer(from, Answer::OffsetDelete(answer));
+        turn.finish()
+    }
+}

@@ -1,0 +1,222 @@
+//! Records of consumer groups.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use ottla_protocol::{
+    EncodeError, StrBytes,
+    persisted::offsets::{
+        Record as Stored,
+        consumer_group_current_member_assignment_value::TopicPartitions,
+        consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol},
+        consumer_group_target_assignment_member_value::TopicPartition,
+        *,
+    },
+};
+use ottla_types::{TopicId, TopicPartitionId};
+
+use super::{bytes, member_state, text, with_epochs};
+use crate::{
+    Protocol, Record,
+    consumer::{ClassicDetails, Consumer, ConsumerFact, ResolvedRegex, Subscription},
+    modern::{Current, Fact, GroupEpoch, Profile, TargetEpoch},
+};
+
+pub(super) fn encode(group: StrBytes, fact: &Fact<Consumer>) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+    let stored = match fact {
+        Fact::Epoch(value) => Stored::ConsumerGroupMetadata(
+            ConsumerGroupMetadataKey::default().with_group_id(group),
+            (value.as_ref()).map(|it| {
+                ConsumerGroupMetadataValue::default().with_epoch(it.epoch).with_metadata_hash(it.topics_hash)
+            }),
+        ),
+        Fact::TargetEpoch(value) => Stored::ConsumerGroupTargetAssignmentMetadata(
+            ConsumerGroupTargetAssignmentMetadataKey::default().with_group_id(group),
+            value.map(|it| {
+                ConsumerGroupTargetAssignmentMetadataValue::default()
+                    .with_assignment_epoch(it.epoch)
+                    .with_assignment_timestamp(it.computed_at_ms)
+            }),
+        ),
+        Fact::Member(id, value) => Stored::ConsumerGroupMemberMetadata(
+            ConsumerGroupMemberMetadataKey::default().with_group_id(group).with_member_id(bytes(id)),
+            value.as_deref().map(encode_member),
+        ),
+        Fact::Target(id, value) => Stored::ConsumerGroupTargetAssignmentMember(
+            ConsumerGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(bytes(id)),
+            value.as_ref().map(|units| {
+                let topics = by_topic(units.iter().map(|unit| (unit, &0))).into_iter();
+                let topics = topics.map(|it| {
+                    TopicPartition::default().with_topic_id(it.topic_id).with_partitions(it.partitions)
+                });
+                ConsumerGroupTargetAssignmentMemberValue::default().with_topic_partitions(topics.collect())
+            }),
+        ),
+        Fact::Current(id, value) => Stored::ConsumerGroupCurrentMemberAssignment(
+            ConsumerGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(bytes(id)),
+            value.as_deref().map(encode_current),
+        ),
+        Fact::Own(ConsumerFact::Regex(regex, value)) => Stored::ConsumerGroupRegularExpression(
+            ConsumerGroupRegularExpressionKey::default()
+                .with_group_id(group)
+                .with_regular_expression(bytes(regex)),
+            value.as_deref().map(encode_regex),
+        ),
+        Fact::Own(ConsumerFact::OldTopics(value)) => {
+            return Ok((
+                encode_key(&ConsumerGroupPartitionMetadataKey::default().with_group_id(group))?,
+                value.clone(),
+            ));
+        }
+    };
+    stored.encode(0)
+}
+
+/// Returns `None` for records of other types. `raw` is the encoded value.
+pub(super) fn decode(stored: &Stored, raw: Option<&[u8]>) -> Option<Record> {
+    let (group, fact) = match stored {
+        Stored::ConsumerGroupMetadata(key, value) => {
+            let epoch = value.as_ref().map(|it| GroupEpoch {
+                epoch: it.epoch,
+                topics_hash: it.metadata_hash,
+                metadata: (),
+            });
+            (&key.group_id, Fact::Epoch(epoch))
+        }
+        Stored::ConsumerGroupTargetAssignmentMetadata(key, value) => {
+            let epoch = (value.as_ref()).map(|it| TargetEpoch {
+                epoch: it.assignment_epoch,
+                computed_at_ms: it.assignment_timestamp,
+            });
+            (&key.group_id, Fact::TargetEpoch(epoch))
+        }
+        Stored::ConsumerGroupMemberMetadata(key, value) => (
+            &key.group_id,
+            Fact::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
+        ),
+        Stored::ConsumerGroupTargetAssignmentMember(key, value) => {
+            let units = value.as_ref().map(|value| {
+                let topics = value.topic_partitions.iter();
+                Arc::new(
+                    topics
+                        .flat_map(|it| it.partitions.iter().map(|index| unit(it.topic_id, *index)))
+                        .collect(),
+                )
+            });
+            (&key.group_id, Fact::Target(text(&key.member_id), units))
+        }
+        Stored::ConsumerGroupCurrentMemberAssignment(key, value) => (
+            &key.group_id,
+            Fact::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
+        ),
+        Stored::ConsumerGroupRegularExpression(key, value) => {
+            let resolved = value.as_ref().map(|it| ResolvedRegex {
+                topics: it.topics.iter().map(text).collect(),
+                metadata_offset: it.version,
+                resolved_at_ms: it.timestamp,
+            });
+            (
+                &key.group_id,
+                Fact::Own(ConsumerFact::Regex(text(&key.regular_expression), resolved.map(Arc::new))),
+            )
+        }
+        Stored::ConsumerGroupPartitionMetadata(key, _) => {
+            (&key.group_id, Fact::Own(ConsumerFact::OldTopics(raw.map(Bytes::copy_from_slice))))
+        }
+        _ => return None,
+    };
+    Some(Record::Consumer(text(group), fact))
+}
+
+fn unit(topic: uuid::Uuid, partition: i32) -> TopicPartitionId {
+    TopicPartitionId { topic: TopicId(topic), partition }
+}
+
+/// Returns sorted partitions with their epochs, by topic.
+fn by_topic<'a>(units: impl Iterator<Item = (&'a TopicPartitionId, &'a i32)>) -> Vec<TopicPartitions> {
+    let units: Vec<_> = units.collect();
+    let of_topic = |units: &[(&TopicPartitionId, &i32)]| {
+        TopicPartitions::default()
+            .with_topic_id(units[0].0.topic.0)
+            .with_partitions(units.iter().map(|(unit, _)| unit.partition).collect())
+            .with_assignment_epochs(Some(units.iter().map(|(_, epoch)| **epoch).collect()))
+    };
+    units.chunk_by(|(a, _), (b, _)| a.topic == b.topic).map(of_topic).collect()
+}
+
+fn encode_current(current: &Current<Consumer>) -> ConsumerGroupCurrentMemberAssignmentValue {
+    ConsumerGroupCurrentMemberAssignmentValue::default()
+        .with_member_epoch(current.epoch)
+        .with_previous_member_epoch(current.previous_epoch)
+        .with_state(current.state as i8)
+        .with_assigned_partitions(by_topic(current.assigned.iter()))
+        .with_partitions_pending_revocation(by_topic(current.revoking.iter()))
+}
+
+fn decode_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> Current<Consumer> {
+    let units = |topics: &[TopicPartitions]| {
+        let mut units = BTreeMap::new();
+        for topic in topics {
+            let partitions =
+                with_epochs(&topic.partitions, topic.assignment_epochs.as_ref(), value.member_epoch);
+            units.extend(partitions.into_iter().map(|(index, epoch)| (unit(topic.topic_id, index), epoch)));
+        }
+        units
+    };
+    Current {
+        epoch: value.member_epoch,
+        previous_epoch: value.previous_member_epoch,
+        state: member_state(value.state, 0),
+        assigned: units(&value.assigned_partitions),
+        revoking: units(&value.partitions_pending_revocation),
+    }
+}
+
+fn encode_member(profile: &Profile<Consumer>) -> ConsumerGroupMemberMetadataValue {
+    let protocol = |it: &Protocol| {
+        ClassicProtocol::default().with_name(bytes(&it.name)).with_metadata(it.metadata.clone())
+    };
+    let classic = profile.details.classic.as_ref().map(|classic| {
+        ClassicMemberMetadata::default()
+            .with_session_timeout_ms(classic.session_timeout_ms)
+            .with_supported_protocols(classic.protocols.iter().map(protocol).collect())
+    });
+    ConsumerGroupMemberMetadataValue::default()
+        .with_instance_id(profile.instance_id.as_deref().map(bytes))
+        .with_rack_id(profile.rack_id.as_deref().map(bytes))
+        .with_client_id(bytes(&profile.client_id))
+        .with_client_host(bytes(&profile.client_host))
+        .with_subscribed_topic_names(profile.details.topics.iter().map(|topic| bytes(topic)).collect())
+        .with_subscribed_topic_regex(Some(bytes(&profile.details.regex)))
+        .with_rebalance_timeout_ms(profile.rebalance_timeout_ms)
+        .with_server_assignor(profile.details.assignor.as_deref().map(bytes))
+        .with_classic_member_metadata(classic)
+}
+
+fn decode_member(value: &ConsumerGroupMemberMetadataValue) -> Profile<Consumer> {
+    let protocol = |it: &ClassicProtocol| Protocol { name: text(&it.name), metadata: it.metadata.clone() };
+    let classic = value.classic_member_metadata.as_ref().map(|classic| ClassicDetails {
+        session_timeout_ms: classic.session_timeout_ms,
+        protocols: classic.supported_protocols.iter().map(protocol).collect(),
+    });
+    Profile {
+        instance_id: value.instance_id.as_ref().map(text),
+        rack_id: value.rack_id.as_ref().map(text),
+        client_id: text(&value.client_id),
+        client_host: text(&value.client_host),
+        rebalance_timeout_ms: value.rebalance_timeout_ms,
+        details: Subscription {
+            topics: Arc::new(value.subscribed_topic_names.iter().map(text).collect()),
+            regex: value.subscribed_topic_regex.as_ref().map(text).unwrap_or_default(),
+            assignor: value.server_assignor.as_ref().map(text),
+            classic: classic.map(Arc::new),
+        },
+    }
+}
+
+fn encode_regex(resolved: &ResolvedRegex) -> ConsumerGroupRegularExpressionValue {
+    ConsumerGroupRegularExpressionValue::default()
+        .with_topics(resolved.topics.iter().map(|topic| bytes(topic)).collect())
+        .with_version(resolved.metadata_offset)
+        .with_timestamp(resolved.resolved_at_ms)
+}

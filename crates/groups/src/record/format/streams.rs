@@ -1,0 +1,311 @@
+//! Records of Streams groups.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use ottla_protocol::{
+    EncodeError, StrBytes,
+    persisted::offsets::{
+        Record as Stored, streams_group_current_member_assignment_value::TaskIds,
+        streams_group_member_metadata_value as member, streams_group_metadata_value::LastAssignmentConfig,
+        streams_group_target_assignment_member_value as target, streams_group_topology_value as topology, *,
+    },
+};
+
+use super::{bytes, member_state, text, with_epochs};
+use crate::{
+    Record,
+    modern::{Current, Fact, GroupEpoch, Profile, TargetEpoch},
+    streams::{
+        AssignorSettings, CopartitionGroup, Endpoint, Process, Role, Streams, StreamsMetadata, Subtopology,
+        Task, TopicInfo, Topology,
+    },
+};
+
+const ROLES: [Role; 3] = [Role::Active, Role::Standby, Role::Warmup];
+/// Number of the first state of members. Consumer groups begin with 0.
+const FIRST_STATE: i8 = 1;
+const STANDBY_REPLICAS: &str = "num.standby.replicas";
+const RACK_AWARE_TAGS: &str = "rack.aware.assignment.tags";
+
+pub(super) fn encode(group: StrBytes, fact: &Fact<Streams>) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+    let stored = match fact {
+        Fact::Epoch(value) => Stored::StreamsGroupMetadata(
+            StreamsGroupMetadataKey::default().with_group_id(group),
+            value.as_ref().map(encode_epoch),
+        ),
+        Fact::TargetEpoch(value) => Stored::StreamsGroupTargetAssignmentMetadata(
+            StreamsGroupTargetAssignmentMetadataKey::default().with_group_id(group),
+            value.map(|it| {
+                StreamsGroupTargetAssignmentMetadataValue::default()
+                    .with_assignment_epoch(it.epoch)
+                    .with_assignment_timestamp(it.computed_at_ms)
+            }),
+        ),
+        Fact::Member(id, value) => Stored::StreamsGroupMemberMetadata(
+            StreamsGroupMemberMetadataKey::default().with_group_id(group).with_member_id(bytes(id)),
+            value.as_deref().map(encode_member),
+        ),
+        Fact::Target(id, value) => Stored::StreamsGroupTargetAssignmentMember(
+            StreamsGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(bytes(id)),
+            value.as_deref().map(encode_target),
+        ),
+        Fact::Current(id, value) => Stored::StreamsGroupCurrentMemberAssignment(
+            StreamsGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(bytes(id)),
+            value.as_deref().map(encode_current),
+        ),
+        Fact::Own(value) => Stored::StreamsGroupTopology(
+            StreamsGroupTopologyKey::default().with_group_id(group),
+            value.as_deref().map(encode_topology),
+        ),
+    };
+    stored.encode(0)
+}
+
+/// Returns `None` for records of other types.
+pub(super) fn decode(stored: &Stored) -> Option<Record> {
+    let (group, fact) = match stored {
+        Stored::StreamsGroupMetadata(key, value) => {
+            (&key.group_id, Fact::Epoch(value.as_ref().map(decode_epoch)))
+        }
+        Stored::StreamsGroupTargetAssignmentMetadata(key, value) => {
+            let epoch = (value.as_ref()).map(|it| TargetEpoch {
+                epoch: it.assignment_epoch,
+                computed_at_ms: it.assignment_timestamp,
+            });
+            (&key.group_id, Fact::TargetEpoch(epoch))
+        }
+        Stored::StreamsGroupMemberMetadata(key, value) => (
+            &key.group_id,
+            Fact::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
+        ),
+        Stored::StreamsGroupTargetAssignmentMember(key, value) => (
+            &key.group_id,
+            Fact::Target(text(&key.member_id), value.as_ref().map(decode_target).map(Arc::new)),
+        ),
+        Stored::StreamsGroupCurrentMemberAssignment(key, value) => (
+            &key.group_id,
+            Fact::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
+        ),
+        Stored::StreamsGroupTopology(key, value) => {
+            (&key.group_id, Fact::Own(value.as_ref().map(decode_topology).map(Arc::new)))
+        }
+        _ => return None,
+    };
+    Some(Record::Streams(text(group), fact))
+}
+
+/// The record says that no description is stored. So Kafka asks for it after a change of coordinator, too.
+fn encode_epoch(value: &GroupEpoch<Streams>) -> StreamsGroupMetadataValue {
+    let config =
+        |key, value: String| LastAssignmentConfig::default().with_key(bytes(key)).with_value(bytes(&value));
+    let configs = value.metadata.settings.as_ref().map(|settings| {
+        let tags = Some(settings.rack_aware_tags.join(",")).filter(|tags| !tags.is_empty());
+        let tags = tags.map(|tags| config(RACK_AWARE_TAGS, tags));
+        [config(STANDBY_REPLICAS, settings.standby_replicas.to_string())].into_iter().chain(tags).collect()
+    });
+    StreamsGroupMetadataValue::default()
+        .with_epoch(value.epoch)
+        .with_metadata_hash(value.topics_hash)
+        .with_validated_topology_epoch(value.metadata.validated_topology_epoch.unwrap_or(-1))
+        .with_last_assignment_configs(configs)
+}
+
+fn decode_epoch(value: &StreamsGroupMetadataValue) -> GroupEpoch<Streams> {
+    let config = |key: &str| {
+        let mut configs = value.last_assignment_configs.iter().flatten();
+        configs.find(|config| config.key.as_str() == key).map(|config| config.value.as_str())
+    };
+    let settings =
+        config(STANDBY_REPLICAS).and_then(|it| it.parse().ok()).map(|standby_replicas| AssignorSettings {
+            standby_replicas,
+            rack_aware_tags: AssignorSettings::tags(config(RACK_AWARE_TAGS).unwrap_or_default()),
+        });
+    let validated_topology_epoch = Some(value.validated_topology_epoch).filter(|epoch| *epoch != -1);
+    let metadata = StreamsMetadata { validated_topology_epoch, settings };
+    GroupEpoch { epoch: value.epoch, topics_hash: value.metadata_hash, metadata }
+}
+
+fn encode_member(profile: &Profile<Streams>) -> StreamsGroupMemberMetadataValue {
+    let process = &profile.details;
+    let endpoint = process
+        .endpoint
+        .as_ref()
+        .map(|it| member::Endpoint::default().with_host(bytes(&it.host)).with_port(it.port));
+    let tags = process.tags.iter();
+    let tags =
+        tags.map(|(key, value)| member::KeyValue::default().with_key(bytes(key)).with_value(bytes(value)));
+    StreamsGroupMemberMetadataValue::default()
+        .with_instance_id(profile.instance_id.as_deref().map(bytes))
+        .with_rack_id(profile.rack_id.as_deref().map(bytes))
+        .with_client_id(bytes(&profile.client_id))
+        .with_client_host(bytes(&profile.client_host))
+        .with_rebalance_timeout_ms(profile.rebalance_timeout_ms)
+        .with_topology_epoch(process.topology_epoch)
+        .with_process_id(bytes(&process.process_id))
+        .with_user_endpoint(endpoint)
+        .with_client_tags(tags.collect())
+}
+
+fn decode_member(value: &StreamsGroupMemberMetadataValue) -> Profile<Streams> {
+    Profile {
+        instance_id: value.instance_id.as_ref().map(text),
+        rack_id: value.rack_id.as_ref().map(text),
+        client_id: text(&value.client_id),
+        client_host: text(&value.client_host),
+        rebalance_timeout_ms: value.rebalance_timeout_ms,
+        details: Process {
+            topology_epoch: value.topology_epoch,
+            process_id: text(&value.process_id),
+            endpoint: value.user_endpoint.as_ref().map(|it| Endpoint { host: text(&it.host), port: it.port }),
+            tags: Arc::new(value.client_tags.iter().map(|tag| (text(&tag.key), text(&tag.value))).collect()),
+        },
+    }
+}
+
+/// Returns the sorted tasks of one role, by subtopology. Only active tasks have epochs.
+fn of_role<'a>(tasks: impl Iterator<Item = (&'a Task, &'a i32)>, role: Role) -> Vec<TaskIds> {
+    let tasks: Vec<_> = tasks.filter(|(task, _)| task.role == role).collect();
+    let of_subtopology = |tasks: &[(&Task, &i32)]| {
+        TaskIds::default()
+            .with_subtopology_id(bytes(&tasks[0].0.subtopology))
+            .with_partitions(tasks.iter().map(|(task, _)| task.partition).collect())
+            .with_assignment_epochs(
+                (role == Role::Active).then(|| tasks.iter().map(|(_, epoch)| **epoch).collect()),
+            )
+    };
+    tasks.chunk_by(|(a, _), (b, _)| a.subtopology == b.subtopology).map(of_subtopology).collect()
+}
+
+fn encode_target(tasks: &BTreeSet<Task>) -> StreamsGroupTargetAssignmentMemberValue {
+    let [active, standby, warmup] = ROLES.map(|role| {
+        let ids = of_role(tasks.iter().map(|task| (task, &0)), role).into_iter();
+        ids.map(|it| {
+            target::TaskIds::default().with_subtopology_id(it.subtopology_id).with_partitions(it.partitions)
+        })
+        .collect()
+    });
+    StreamsGroupTargetAssignmentMemberValue::default()
+        .with_active_tasks(active)
+        .with_standby_tasks(standby)
+        .with_warmup_tasks(warmup)
+}
+
+fn decode_target(value: &StreamsGroupTargetAssignmentMemberValue) -> BTreeSet<Task> {
+    let mut tasks = BTreeSet::new();
+    for (role, list) in
+        ROLES.into_iter().zip([&value.active_tasks, &value.standby_tasks, &value.warmup_tasks])
+    {
+        for ids in list {
+            let id = text(&ids.subtopology_id);
+            tasks.extend(ids.partitions.iter().map(|it| Task {
+                role,
+                subtopology: id.clone(),
+                partition: *it,
+            }));
+        }
+    }
+    tasks
+}
+
+fn encode_current(current: &Current<Streams>) -> StreamsGroupCurrentMemberAssignmentValue {
+    StreamsGroupCurrentMemberAssignmentValue::default()
+        .with_member_epoch(current.epoch)
+        .with_previous_member_epoch(current.previous_epoch)
+        .with_state(FIRST_STATE + current.state as i8)
+        .with_active_tasks(of_role(current.assigned.iter(), Role::Active))
+        .with_standby_tasks(of_role(current.assigned.iter(), Role::Standby))
+        .with_warmup_tasks(of_role(current.assigned.iter(), Role::Warmup))
+        .with_active_tasks_pending_revocation(of_role(current.revoking.iter(), Role::Active))
+        .with_standby_tasks_pending_revocation(of_role(current.revoking.iter(), Role::Standby))
+        .with_warmup_tasks_pending_revocation(of_role(current.revoking.iter(), Role::Warmup))
+}
+
+fn decode_current(value: &StreamsGroupCurrentMemberAssignmentValue) -> Current<Streams> {
+    let tasks = |lists: [&Vec<TaskIds>; 3]| {
+        let mut tasks = BTreeMap::new();
+        for (role, ids) in
+            ROLES.into_iter().zip(lists).flat_map(|(role, list)| list.iter().map(move |ids| (role, ids)))
+        {
+            let id = text(&ids.subtopology_id);
+            for (partition, epoch) in
+                with_epochs(&ids.partitions, ids.assignment_epochs.as_ref(), value.member_epoch)
+            {
+                let epoch = if role == Role::Active { epoch } else { 0 };
+                tasks.insert(Task { role, subtopology: id.clone(), partition }, epoch);
+            }
+        }
+        tasks
+    };
+    Current {
+        epoch: value.member_epoch,
+        previous_epoch: value.previous_member_epoch,
+        state: member_state(value.state, FIRST_STATE),
+        assigned: tasks([&value.active_tasks, &value.standby_tasks, &value.warmup_tasks]),
+        revoking: tasks([
+            &value.active_tasks_pending_revocation,
+            &value.standby_tasks_pending_revocation,
+            &value.warmup_tasks_pending_revocation,
+        ]),
+    }
+}
+
+fn encode_topology(value: &Topology) -> StreamsGroupTopologyValue {
+    let names = |names: &[Arc<str>]| names.iter().map(|name| bytes(name)).collect();
+    let topic = |topic: &TopicInfo| {
+        let configs = topic.configs.iter();
+        let configs = configs.map(|(key, value)| {
+            topology::TopicConfig::default().with_key(bytes(key)).with_value(bytes(value))
+        });
+        topology::TopicInfo::default()
+            .with_name(bytes(&topic.name))
+            .with_partitions(topic.partitions)
+            .with_replication_factor(topic.replication_factor)
+            .with_topic_configs(configs.collect())
+    };
+    let group = |group: &CopartitionGroup| {
+        topology::CopartitionGroup::default()
+            .with_source_topics(group.source_topics.clone())
+            .with_source_topic_regex(group.source_regexes.clone())
+            .with_repartition_source_topics(group.repartition_source_topics.clone())
+    };
+    let subtopologies = value.subtopologies.iter().map(|(id, it)| {
+        topology::Subtopology::default()
+            .with_subtopology_id(bytes(id))
+            .with_source_topics(names(&it.source_topics))
+            .with_source_topic_regex(names(&it.source_regexes))
+            .with_state_changelog_topics(it.changelog_topics.iter().map(topic).collect())
+            .with_repartition_sink_topics(names(&it.repartition_sink_topics))
+            .with_repartition_source_topics(it.repartition_source_topics.iter().map(topic).collect())
+            .with_copartition_groups(it.copartition_groups.iter().map(group).collect())
+    });
+    StreamsGroupTopologyValue::default().with_epoch(value.epoch).with_subtopologies(subtopologies.collect())
+}
+
+fn decode_topology(value: &StreamsGroupTopologyValue) -> Topology {
+    let topic = |topic: &topology::TopicInfo| TopicInfo {
+        name: text(&topic.name),
+        partitions: topic.partitions,
+        replication_factor: topic.replication_factor,
+        configs: topic.topic_configs.iter().map(|config| (text(&config.key), text(&config.value))).collect(),
+    };
+    let group = |group: &topology::CopartitionGroup| CopartitionGroup {
+        source_topics: group.source_topics.clone(),
+        source_regexes: group.source_topic_regex.clone(),
+        repartition_source_topics: group.repartition_source_topics.clone(),
+    };
+    let subtopology = |it: &topology::Subtopology| Subtopology {
+        source_topics: it.source_topics.iter().map(text).collect(),
+        source_regexes: it.source_topic_regex.iter().map(text).collect(),
+        changelog_topics: it.state_changelog_topics.iter().map(topic).collect(),
+        repartition_sink_topics: it.repartition_sink_topics.iter().map(text).collect(),
+        repartition_source_topics: it.repartition_source_topics.iter().map(topic).collect(),
+        copartition_groups: it.copartition_groups.iter().map(group).collect(),
+    };
+    let subtopologies =
+        value.subtopologies.iter().map(|it| (text(&it.subtopology_id), subtopology(it))).collect();
+    Topology { epoch: value.epoch, subtopologies }
+}

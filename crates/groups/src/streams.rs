@@ -1,0 +1,180 @@
+//! Streams groups (KIP-1071). [`modern`](crate::modern) has the rules for epochs and assignments.
+
+mod assignor;
+mod descriptions;
+mod endpoints;
+mod heartbeat;
+mod inputs;
+mod topology;
+mod types;
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    mem,
+    sync::Arc,
+};
+
+use descriptions::Description;
+pub use endpoints::{EndpointPartitions, Endpoints};
+pub use topology::{
+    ConfiguredSubtopology, ConfiguredTopology, CopartitionGroup, Subtopology, TopicInfo, Topology,
+};
+pub use types::{
+    AssignorSettings, DescribeStreamsGroup, DescribedStreamsGroup, Endpoint, OffsetsByTask, Process, Role,
+    Status, StatusCode, Streams, StreamsAnswer, StreamsCommand, StreamsHeartbeat, StreamsMetadata, Task,
+    TaskOffsets, UpdateDescription,
+};
+
+use crate::{
+    Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
+    modern::{self, Assigned, Fact, Keys, ModernGroup, ModernTimer, Rules},
+    turn::Turn,
+};
+
+/// Longest id of a subtopology in bytes, because each comparison of tasks reads it. A longer id is refused.
+pub const MAX_SUBTOPOLOGY_ID: usize = 255;
+
+type StreamsGroup = ModernGroup<Streams>;
+
+/// The application of a Streams group. Only the topology is logged.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Application {
+    topology: Option<Arc<Topology>>,
+    /// The subtopology that reads each topic.
+    readers: HashMap<Arc<str>, Arc<str>>,
+    configured: Option<Arc<ConfiguredTopology>>,
+    /// The member that has asked all members to stop.
+    stopped_by: Option<Arc<str>>,
+    /// Changes whenever the endpoints or their tasks change.
+    endpoints_epoch: i32,
+    task_offsets: BTreeMap<Arc<str>, TaskOffsets>,
+    description: Description,
+}
+
+impl StreamsGroup {
+    pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
+        !self.is_empty() && self.own.readers.contains_key(topic)
+    }
+
+    /// Prepares a loaded group.
+    pub(crate) fn start_leading(&mut self, turn: &mut Turn<'_, '_>) {
+        self.expel_second_owners(turn);
+        // Members have an epoch of the last coordinator. With an equal one, they would keep old endpoints.
+        self.own.endpoints_epoch = ((turn.ctx.rng)() >> 34) as i32;
+    }
+
+    pub(crate) fn on_timer(&mut self, turn: &mut Turn<'_, '_>, timer: &ModernTimer) {
+        if let Some((id, reason)) = self.overdue(timer) {
+            self.remove(turn, &[id], reason);
+        } else if *timer == ModernTimer::InitialDelay && self.own.configured.is_some() {
+            self.assign(turn);
+        }
+    }
+
+    fn metadata(&self) -> Option<&StreamsMetadata> {
+        self.epoch.as_ref().map(|epoch| &epoch.metadata)
+    }
+}
+
+impl Rules for Streams {
+    type State = Application;
+    const TYPE: GroupType = GroupType::Streams;
+    const KEYS: Keys = Keys {
+        session_timeout: "streams.session.timeout.ms",
+        heartbeat_interval: "streams.heartbeat.interval.ms",
+        assignment_interval: "streams.assignment.interval.ms",
+        offload: "streams.assignor.offload.enable",
+    };
+
+    fn config(config: &GroupsConfig) -> &ModernConfig {
+        &config.streams.modern
+    }
+
+    fn record(group: Arc<str>, fact: Fact<Self>) -> Record {
+        Record::Streams(group, fact)
+    }
+
+    fn command(assigned: Assigned<Self>) -> Command {
+        Command::Streams(StreamsCommand::Assigned(assigned))
+    }
+
+    fn apply(state: &mut Application, topology: Self::Own) -> Self::Own {
+        state.readers.clear();
+        for (id, subtopology) in topology.iter().flat_map(|topology| &topology.subtopologies) {
+            let repartitioned = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
+            let topics = subtopology.source_topics.iter().chain(repartitioned);
+            state.readers.extend(topics.map(|topic| (topic.clone(), id.clone())));
+        }
+        (state.configured, state.description) = (None, Description::default());
+        mem::replace(&mut state.topology, topology)
+    }
+
+    fn own_records(state: &Application) -> Vec<[Self::Own; 2]> {
+        state.topology.iter().map(|topology| [Some(topology.clone()), None]).collect()
+    }
+
+    fn forget(state: &mut Application) {
+        state.configured = None;
+    }
+
+    fn clean_up(group: &mut StreamsGroup, _: &mut Turn<'_, '_>, gone: &[Arc<str>]) -> i64 {
+        for id in gone {
+            group.own.task_offsets.remove(id);
+        }
+        if group.is_empty() {
+            group.own.stopped_by = None;
+        }
+        group.topics_hash()
+    }
+
+    fn assignor(group: &StreamsGroup, _: &Turn<'_, '_>) -> modern::Assignor<Self> {
+        let Some(topology) = group.own.configured.clone().filter(|topology| topology.problem.is_none())
+        else {
+            return modern::Assignor {
+                size: 0,
+                assign: Box::new(|members| vec![Default::default(); members.len()]),
+            };
+        };
+        let settings = group.metadata().and_then(|metadata| metadata.settings.clone()).unwrap_or_default();
+        let offsets = group.own.task_offsets.clone();
+        let tasks = topology.subtopologies.values().map(|it| usize::try_from(it.tasks).unwrap_or(0));
+        let reports = offsets.values().map(|reported| reported.offsets.len());
+        let size = tasks.map(|tasks| tasks + group.len()).chain(reports).sum();
+        let assign = Box::new(move |members: &[_]| assignor::assign(members, &topology, &settings, &offsets));
+        modern::Assignor { size, assign }
+    }
+
+    /// Members of one process share their state on disk, so a process has at most one copy of a task.
+    fn must_wait(group: &StreamsGroup, member_id: &str, task: &Task) -> bool {
+        let process = |id: &str| group.profiles.get(id).map(|profile| &profile.details.process_id);
+        let is_near =
+            |copy: &Task| group.other_holders(member_id, copy).any(|it| process(it) == process(member_id));
+        (task.role == Role::Active && group.other_holders(member_id, task).next().is_some())
+            || is_near(task)
+            || Self::other_copies(task).any(|copy| is_near(&copy))
+    }
+
+    fn is_exclusive(task: &Task) -> bool {
+        task.role == Role::Active
+    }
+
+    fn other_copies(task: &Task) -> impl Iterator<Item = Task> {
+        let roles = [Role::Active, Role::Standby, Role::Warmup].into_iter().filter(|role| *role != task.role);
+        roles.map(|role| Task { role, ..task.clone() })
+    }
+
+    fn reader(state: &Application, topic: &CommitTopic, partition: i32) -> Option<Task> {
+        Some(Task { role: Role::Active, subtopology: state.readers.get(&topic.name)?.clone(), partition })
+    }
+
+    /// An application stops if its source topics are missing for two heartbeat intervals.
+    fn needs_full_interval(state: &Application) -> bool {
+        let problem = state.configured.as_ref().and_then(|topology| topology.problem.as_ref());
+        problem.is_some_and(|problem| problem.code == StatusCode::MissingSourceTopics)
+    }
+
+    fn is_ready(group: &StreamsGroup) -> bool {
+        let validated = group.metadata().and_then(|metadata| metadata.validated_topology_epoch);
+        group.own.topology.as_ref().is_some_and(|topology| Some(topology.epoch) == validated)
+    }
+}

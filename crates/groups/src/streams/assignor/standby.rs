@@ -1,0 +1,103 @@
+//! Places the standby copies of stateful tasks.
+//!
+//! Copies begin where their state is. A copy then moves if it shares fewer tags with the task's other
+//! copies at another member. With as many shared tags, a copy moves to a member with at least two
+//! tasks fewer.
+
+use std::collections::BinaryHeap;
+
+use super::{Loads, Placement, Source};
+
+/// Most rounds of moves. Each round visits every standby copy. After the last, loads may stay uneven.
+const MAX_ROUNDS: usize = 32;
+
+struct Standbys<'a, 'b> {
+    tasks: &'a mut [Placement<'b>],
+    loads: &'a mut Loads,
+    /// The standby copies of each member, as indexes of tasks. A member gives up the last one first.
+    held: Vec<Vec<usize>>,
+}
+
+/// Adds `replicas` copies to each task, or one for each other process. The tasks have their active copies.
+pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads, replicas: usize) {
+    let copies = loads.process_count().min(replicas + 1);
+    let held = vec![Vec::new(); loads.all().len()];
+    let mut standbys = Standbys { tasks, loads, held };
+    for source in [Source::LastStandby, Source::LastActive, Source::State] {
+        standbys.follow_hints(source, copies);
+    }
+    standbys.fill(copies);
+    for _ in 0..MAX_ROUNDS {
+        if !standbys.improve() {
+            break;
+        }
+    }
+}
+
+impl Standbys<'_, '_> {
+    fn add(&mut self, task: usize, member: usize) {
+        self.tasks[task].copies.push(member);
+        self.held[member].push(task);
+        self.loads.add_task(member);
+    }
+
+    /// Gives copies to the members that have had a task, until the task has `copies`.
+    fn follow_hints(&mut self, source: Source, copies: usize) {
+        for task in 0..self.tasks.len() {
+            for at in 0..self.tasks[task].hints.len() {
+                let (hint, placed) = (self.tasks[task].hints[at], &self.tasks[task].copies);
+                if hint.source == source && placed.len() < copies && self.loads.is_apart(hint.member, placed)
+                {
+                    self.add(task, hint.member);
+                }
+            }
+        }
+    }
+
+    /// Gives the missing copies to the best members.
+    fn fill(&mut self, copies: usize) {
+        for task in 0..self.tasks.len() {
+            while self.tasks[task].copies.len() < copies
+                && let Some(best) = self.loads.best_for_copy(&self.tasks[task].copies)
+            {
+                self.add(task, best.load.member);
+            }
+        }
+    }
+
+    /// Tries to move each copy once. True if a copy has moved.
+    fn improve(&mut self) -> bool {
+        let mut has_moved = false;
+        let mut untried: Vec<usize> = self.held.iter().map(Vec::len).collect();
+        // The highest load gives first. Otherwise a member could give up copies and then need others.
+        let mut givers: BinaryHeap<_> = self.loads.all().iter().copied().collect();
+        while let Some(giver) = givers.pop() {
+            let member = giver.member;
+            while untried[member] > 0 {
+                untried[member] -= 1;
+                if self.try_move(member, untried[member]) {
+                    has_moved = true;
+                    givers.push(self.loads.of(member));
+                    break;
+                }
+            }
+        }
+        has_moved
+    }
+
+    /// Moves the member's copy at this position, if another member is better. True if the copy has moved.
+    fn try_move(&mut self, member: usize, position: usize) -> bool {
+        let task = self.held[member][position];
+        let others: Vec<usize> = self.tasks[task].copies.iter().copied().filter(|&it| it != member).collect();
+        let Some(best) = self.loads.best_for_copy(&others) else { return false };
+        let present = (self.loads.shared_tags(member, &others), self.loads.of(member).tasks);
+        if (best.shared_tags, best.load.tasks + 1) >= present {
+            return false;
+        }
+        self.tasks[task].copies = others;
+        self.held[member].swap_remove(position);
+        self.loads.remove_task(member);
+        self.add(task, best.load.member);
+        true
+    }
+}

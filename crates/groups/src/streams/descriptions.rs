@@ -1,0 +1,88 @@
+//! Descriptions of topologies (KIP-1331). They are kept in memory, so a new coordinator asks for them again.
+
+use bytes::Bytes;
+use ottla_types::{ApiError, ErrorCode, Millis};
+
+use super::{DescribedStreamsGroup, StreamsGroup, UpdateDescription};
+use crate::{GroupType, Groups, group::Members, turn::Turn};
+
+/// Maximum size of a description in bytes. A larger one is refused.
+const MAX_BYTES: usize = 1 << 20;
+/// Time in milliseconds until another member is asked for a description that has not come.
+const ASK_AGAIN_MS: i64 = 30_000;
+
+#[derive(Clone, Debug, Default)]
+pub(super) enum Description {
+    #[default]
+    Missing,
+    /// A member was asked, and has time until then.
+    Asked(Millis),
+    Stored(Bytes),
+    /// The description is too large.
+    Refused,
+}
+
+impl StreamsGroup {
+    /// True if the member of this heartbeat shall send the description.
+    pub(super) fn ask_for_description(&mut self, turn: &Turn<'_, '_>) -> bool {
+        let asks = match self.own.description {
+            _ if !turn.config.streams.keeps_descriptions => false,
+            Description::Missing => true,
+            Description::Asked(until) => until <= turn.ctx.now,
+            Description::Stored(_) | Description::Refused => false,
+        };
+        if asks {
+            self.own.description = Description::Asked(turn.after(ASK_AGAIN_MS));
+        }
+        asks
+    }
+}
+
+impl Groups {
+    pub(super) fn describe_streams(&self, id: &str) -> Result<DescribedStreamsGroup, ApiError> {
+        let Members::Streams(group) = self.members_of(id)? else {
+            return Err(GroupType::Streams.mismatch(id));
+        };
+        let application = &group.own;
+        Ok(DescribedStreamsGroup {
+            group: group.describe(),
+            topology: application.topology.clone(),
+            configured: application.configured.clone(),
+            task_offsets: application.task_offsets.clone(),
+            description: if let Description::Stored(it) = &application.description {
+                Some(it.clone())
+            } else {
+                None
+            },
+        })
+    }
+
+    pub(super) fn update_description(&mut self, update: UpdateDescription) -> Result<(), ApiError> {
+        let UpdateDescription { group_id, member_id, topology_epoch, description } = update;
+        let invalid = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+        if member_id.trim().is_empty() {
+            return invalid("MemberId can't be empty.".into());
+        } else if group_id.trim().is_empty() {
+            return invalid("GroupId can't be empty.".into());
+        }
+        self.members_of(&group_id)?;
+        let Some(Members::Streams(group)) = self.groups.get_mut(&group_id).map(|group| &mut group.members)
+        else {
+            return Err(GroupType::Streams.mismatch(&group_id));
+        };
+        let epoch = group.own.topology.as_ref().map_or(-1, |topology| topology.epoch);
+        if !group.profiles.contains_key(&member_id) {
+            let message = format!("Member {member_id} is not a member of group {group_id}.");
+            return Err(ApiError::new(ErrorCode::UNKNOWN_MEMBER_ID, message));
+        } else if topology_epoch != epoch {
+            return invalid(format!(
+                "Topology epoch {topology_epoch} does not match the group's current topology epoch {epoch}."
+            ));
+        } else if description.len() > MAX_BYTES {
+            group.own.description = Description::Refused;
+            return invalid(format!("The topology description has more than {MAX_BYTES} bytes."));
+        }
+        group.own.description = Description::Stored(description);
+        Ok(())
+    }
+}

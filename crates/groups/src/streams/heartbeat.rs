@@ -1,0 +1,263 @@
+//! StreamsGroupHeartbeat.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use ottla_machine::{Ctx, Decision, Token};
+use ottla_types::{ApiError, ErrorCode};
+
+use super::{
+    ConfiguredTopology, Endpoints, Process, Status, StatusCode, Streams, StreamsAnswer, StreamsCommand,
+    StreamsGroup, StreamsHeartbeat,
+};
+use crate::{
+    Answer, GroupType, Groups,
+    group::{Group, Members},
+    groups::Decided,
+    modern::{AWAY_EPOCH, MemberAnswer, ModernTimer},
+    turn::Turn,
+};
+
+/// Maximum internal topics that one heartbeat creates. Later heartbeats create the rest.
+const MAX_MISSING: usize = 1_000;
+
+pub(super) fn invalid(message: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::INVALID_REQUEST, message.into())
+}
+
+fn status(code: StatusCode, detail: impl Into<Arc<str>>) -> Status {
+    Status { code, detail: detail.into() }
+}
+
+impl Groups {
+    pub(crate) fn decide_streams(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: Token,
+        command: StreamsCommand,
+    ) -> Decided {
+        match command {
+            StreamsCommand::Heartbeat(heartbeat) => {
+                if let Err(error) = heartbeat.check() {
+                    return Decision::answer(from, Answer::StreamsHeartbeat(Err(error)));
+                }
+                let (id, is_new) = (&heartbeat.member.group_id, self.is_unknown(&heartbeat.member));
+                let (mut decision, answer) =
+                    self.change(ctx, id, |group, turn| group.streams_heartbeat(turn, &heartbeat, is_new));
+                decision.answers.push((from, Answer::StreamsHeartbeat(answer)));
+                decision
+            }
+            StreamsCommand::Describe(group) => {
+                Decision::answer(from, Answer::StreamsDescribe(self.describe_streams(&group.0)))
+            }
+            StreamsCommand::UpdateDescription(update) => {
+                Decision::answer(from, Answer::DescriptionUpdate(self.update_description(update)))
+            }
+            StreamsCommand::Assigned(assigned) => {
+                self.on_group(ctx, &assigned.group_id.clone(), |group, turn| {
+                    if let Members::Streams(group) = &mut group.members {
+                        group.assigned(turn, assigned);
+                    }
+                })
+            }
+        }
+    }
+}
+
+impl StreamsHeartbeat {
+    /// Checks the request by itself.
+    fn check(&self) -> Result<(), ApiError> {
+        self.member.check(true)?;
+        let (joins, epoch) = (self.member.joins(), self.member.member_epoch);
+        match (self.owned.as_ref().map(BTreeSet::first), &self.topology) {
+            (None, _) if joins => Err(invalid("ActiveTasks must be empty when (re-)joining.")),
+            (Some(Some(task)), _) if joins => {
+                Err(invalid(format!("{:?}Tasks must be empty when (re-)joining.", task.role)))
+            }
+            (_, None) if joins => Err(invalid("Topology must be non-null when (re-)joining.")),
+            (_, Some(topology)) if joins => topology.check(),
+            _ if epoch < AWAY_EPOCH => {
+                Err(invalid(format!("MemberEpoch is {epoch}, but must be greater than or equal to -2.")))
+            }
+            (_, Some(_)) => Err(invalid("Topology can only be provided when (re-)joining.")),
+            (_, None) => Ok(()),
+        }
+    }
+
+    fn update(&self, process: &mut Process) {
+        process.topology_epoch =
+            self.topology.as_ref().map_or(process.topology_epoch, |topology| topology.epoch);
+        if let Some(id) = &self.process_id {
+            process.process_id = id.clone();
+        }
+        if let Some(tags) = &self.tags {
+            process.tags = tags.clone();
+        }
+        if self.member.joins() || self.endpoint.is_some() {
+            process.endpoint = self.endpoint.clone();
+        }
+    }
+}
+
+impl Group {
+    fn streams_heartbeat(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        heartbeat: &StreamsHeartbeat,
+        is_new: bool,
+    ) -> Result<StreamsAnswer, ApiError> {
+        let member = &heartbeat.member;
+        self.open_modern(turn, GroupType::Streams, member, is_new)?;
+        let Members::Streams(group) = &mut self.members else {
+            return Err(GroupType::Streams.mismatch(&self.id));
+        };
+        if !member.leaves() {
+            let mut answer = group.heartbeat(turn, heartbeat)?;
+            if is_new {
+                // As in Kafka, a new group begins with endpoints of epoch 0, and without reports.
+                (group.own.endpoints_epoch, answer.endpoints_epoch) = (0, 0);
+                group.own.task_offsets.clear();
+            }
+            return Ok(answer);
+        }
+        let is_gone = group.leave(turn, member)?;
+        group.note_shutdown(heartbeat);
+        if is_gone {
+            group.remove(turn, std::slice::from_ref(&member.member_id), "it has left");
+        }
+        Ok(answer_with(member.farewell()))
+    }
+}
+
+/// Returns an answer with nothing else than the member's part.
+fn answer_with(member: MemberAnswer<Streams>) -> StreamsAnswer {
+    StreamsAnswer {
+        member,
+        status: Vec::new(),
+        missing_topics: Vec::new(),
+        endpoints_epoch: 0,
+        endpoints: None,
+        task_offset_interval_ms: 0,
+        acceptable_recovery_lag: -1,
+        wants_description: false,
+    }
+}
+
+impl StreamsGroup {
+    fn heartbeat(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        beat: &StreamsHeartbeat,
+    ) -> Result<StreamsAnswer, ApiError> {
+        let (id, was_empty) = (&beat.member.member_id, self.is_empty());
+        self.admit(turn, &beat.member, beat.owned.as_ref())?;
+        let before = self.profiles.get(id).cloned();
+        self.update(turn, &beat.member, |process| beat.update(process));
+        let profile = self.profiles[id].clone();
+        // A static member may come back from another host without a rebalance.
+        let needs_epoch = before.as_ref().is_none_or(|before| match beat.member.instance_id {
+            Some(_) => {
+                before.rack_id != profile.rack_id
+                    || before.details
+                        != Process { endpoint: before.details.endpoint.clone(), ..profile.details.clone() }
+            }
+            None => *before != profile,
+        });
+        let topology = self.follow_topology(turn, beat, needs_epoch)?;
+        self.note_reports(beat);
+        let delay = self.assign_after_delay(turn, was_empty);
+        let changed = self.reconcile(turn, id, beat.owned.as_ref(), false);
+        let endpoint = profile.details.endpoint.as_ref();
+        if before.and_then(|before| before.details.endpoint.clone()).as_ref() != endpoint
+            || (changed && endpoint.is_some())
+        {
+            self.own.endpoints_epoch = self.own.endpoints_epoch.wrapping_add(1);
+        }
+        // A member with other tasks than its assignment may have lost a response.
+        let differs = beat.owned.as_ref().is_some_and(|owned| !self.current(id).assigned.keys().eq(owned));
+        let member = self.confirm(turn, id, beat.member.joins() || changed || differs);
+        let status = self.status(beat, &profile.details, delay);
+        let is_stale = status.iter().any(|status| status.code == StatusCode::StaleTopology);
+        let config = &turn.config.streams;
+        let own_interval = turn.catalog.group_value(&self.id, "streams.task.offset.interval.ms");
+        let own_lag = turn.catalog.group_value(&self.id, "streams.acceptable.recovery.lag");
+        Ok(StreamsAnswer {
+            // A member with an older topology has not asked for these topics, so they must not use its
+            // permissions.
+            missing_topics: topology
+                .missing_topics
+                .iter()
+                .take(if is_stale { 0 } else { MAX_MISSING })
+                .cloned()
+                .collect(),
+            endpoints_epoch: self.own.endpoints_epoch,
+            endpoints: (beat.endpoints_epoch != self.own.endpoints_epoch).then(|| self.endpoints(topology)),
+            task_offset_interval_ms: config.task_offset_interval_ms.or_own(own_interval),
+            acceptable_recovery_lag: own_lag.unwrap_or(config.acceptable_recovery_lag),
+            wants_description: beat.knows_descriptions && !is_stale && self.ask_for_description(turn),
+            status,
+            member,
+        })
+    }
+
+    /// Computes the target assignment, unless it must wait. Returns the name of the setting that delays it.
+    fn assign_after_delay(&mut self, turn: &mut Turn<'_, '_>, was_empty: bool) -> Option<&'static str> {
+        let timer = self.timer(ModernTimer::InitialDelay);
+        if was_empty && turn.timers.get(&timer).is_none() {
+            let own = turn.catalog.group_value(&self.id, "streams.initial.rebalance.delay.ms");
+            let delay_ms = own.unwrap_or(turn.config.streams.initial_rebalance_delay_ms);
+            if delay_ms > 0 {
+                turn.timers.set(timer.clone(), turn.after(delay_ms.into()));
+            }
+        }
+        if turn.timers.get(&timer).is_some() {
+            return Some("initial rebalance delay");
+        } else if self.waits_for_interval(turn) {
+            return Some("assignment interval");
+        }
+        self.assign(turn);
+        None
+    }
+
+    /// Returns all problems. The client waits as long as it gets one (KAFKA-19978).
+    fn status(&self, beat: &StreamsHeartbeat, process: &Process, delay: Option<&str>) -> Vec<Status> {
+        let mut all = Vec::new();
+        let (own, epoch) = (process.topology_epoch, self.own.topology.as_ref().map_or(-1, |it| it.epoch));
+        if own < epoch {
+            let detail =
+                format!("The member's topology epoch {own} is behind the group's topology epoch {epoch}.");
+            all.push(status(StatusCode::StaleTopology, detail));
+        }
+        if let Some(delay) = delay {
+            all.push(status(
+                StatusCode::AssignmentDelayed,
+                format!("Assignment delayed due to the configured {delay}."),
+            ));
+        }
+        all.extend(self.own.configured.iter().flat_map(|topology| topology.problem.clone()));
+        if let Some(id) = &self.own.stopped_by {
+            let detail = format!(
+                "Streams group member {id} encountered a fatal error and requested a shutdown for the entire application."
+            );
+            all.push(status(StatusCode::ShutdownApplication, detail));
+        }
+        let settings = self.metadata().and_then(|metadata| metadata.settings.as_ref());
+        let tags = settings.iter().flat_map(|settings| &settings.rack_aware_tags);
+        let missing: Vec<&str> =
+            tags.filter(|tag| !process.tags.contains_key(*tag)).map(|tag| &**tag).collect();
+        if beat.knows_descriptions && !missing.is_empty() {
+            let detail = format!(
+                "Missing required client tags for rack-aware standby assignment: [{}]. Configure them via \
+                 'client.tag.<tagKey>' in your Streams config.",
+                missing.join(", ")
+            );
+            all.push(status(StatusCode::MissingClientTags, detail));
+        }
+        all
+    }
+
+    fn endpoints(&self, topology: Arc<ConfiguredTopology>) -> Endpoints {
+        let members = self.profiles.iter();
+        let members = members.filter_map(|(id, it)| Some((it.details.endpoint.clone()?, self.current(id))));
+        Endpoints { topology, members: members.collect() }
+    }
+}

@@ -1,0 +1,126 @@
+//! The inputs of an assignment: the topology, the cluster's topics, settings, and the reports of members.
+
+use std::sync::Arc;
+
+use ottla_types::{ApiError, ErrorCode};
+
+use super::{
+    AssignorSettings, ConfiguredTopology, MAX_SUBTOPOLOGY_ID, OffsetsByTask, StreamsGroup, StreamsHeartbeat,
+    StreamsMetadata, Task, Topology, heartbeat::invalid,
+};
+use crate::{modern::Fact, turn::Turn};
+
+/// Number of offsets that a member may report beyond the number of tasks. Further ones are ignored.
+const SPARE_OFFSETS: usize = 100;
+
+/// Returns at most `most` offsets, without those whose subtopology cannot exist. No limit of the log bounds
+/// them.
+fn bounded(offsets: &OffsetsByTask, most: usize) -> Arc<OffsetsByTask> {
+    let possible = offsets.iter().filter(|((id, _), _)| id.len() <= MAX_SUBTOPOLOGY_ID);
+    Arc::new(possible.take(most).map(|(task, offset)| (task.clone(), *offset)).collect())
+}
+
+impl StreamsGroup {
+    /// Stores the first topology, and checks later ones.
+    fn accept_topology(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        sent: Option<&Arc<Topology>>,
+    ) -> Result<Arc<Topology>, ApiError> {
+        match (self.own.topology.clone(), sent) {
+            (Some(known), Some(sent)) if sent.epoch >= known.epoch && *sent != known => {
+                Err(invalid("Topology updates are not supported yet."))
+            }
+            (Some(known), _) => Ok(known),
+            (None, Some(sent)) => {
+                self.put(turn, Fact::Own(Some(sent.clone())));
+                Ok(sent.clone())
+            }
+            // The topology's record was damaged. The member joins again, and sends the topology.
+            (None, None) => Err(ApiError::new(ErrorCode::FENCED_MEMBER_EPOCH, "The group has no topology.")),
+        }
+    }
+
+    /// Compares the topology with the cluster's topics. Starts a new epoch if `needs_epoch` is true, or if an
+    /// input of the assignment has changed.
+    pub(super) fn follow_topology(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        beat: &StreamsHeartbeat,
+        needs_epoch: bool,
+    ) -> Result<Arc<ConfiguredTopology>, ApiError> {
+        let topology = self.accept_topology(turn, beat.topology.as_ref())?;
+        let (version, mut hash) = (Some(turn.catalog.topics_version), self.topics_hash());
+        if self.topics_version != version || self.own.configured.is_none() {
+            hash = turn.catalog.hash(topology.required_topics());
+        }
+        let configured = match self.own.configured.clone().filter(|_| hash == self.topics_hash()) {
+            Some(configured) => configured,
+            None => Arc::new(topology.configure(&turn.catalog.image)?),
+        };
+        let is_ready = configured.problem.is_none();
+        if is_ready {
+            beat.owned.iter().flatten().try_for_each(|task| check_task(task, &configured))?;
+        }
+        (self.topics_version, self.own.configured) = (version, Some(configured.clone()));
+        let metadata = StreamsMetadata {
+            validated_topology_epoch: is_ready.then_some(topology.epoch),
+            settings: Some(self.settings(turn)),
+        };
+        if needs_epoch || hash != self.topics_hash() || self.metadata() != Some(&metadata) {
+            self.next_epoch(turn, hash, metadata);
+        }
+        Ok(configured)
+    }
+
+    fn settings(&self, turn: &Turn<'_, '_>) -> AssignorSettings {
+        let config = &turn.config.streams;
+        let own_tags = turn.catalog.group_value::<String>(&self.id, "streams.rack.aware.assignment.tags");
+        AssignorSettings {
+            standby_replicas: (config.standby_replicas)
+                .or_own(turn.catalog.group_value(&self.id, "streams.num.standby.replicas")),
+            rack_aware_tags: own_tags
+                .map_or_else(|| config.rack_aware_tags.clone(), |tags| AssignorSettings::tags(&tags)),
+        }
+    }
+
+    pub(super) fn note_shutdown(&mut self, beat: &StreamsHeartbeat) {
+        if beat.shutdown_application {
+            self.own.stopped_by.get_or_insert_with(|| beat.member.member_id.clone());
+        }
+    }
+
+    pub(super) fn note_reports(&mut self, beat: &StreamsHeartbeat) {
+        self.note_shutdown(beat);
+        if beat.member.joins() {
+            // Static members that were replaced, and joins that the log refused, leave reports behind.
+            let profiles = &self.profiles;
+            self.own.task_offsets.retain(|id, _| profiles.contains_key(id));
+        }
+        if beat.task_offsets.is_some() || beat.task_end_offsets.is_some() {
+            let subtopologies =
+                self.own.configured.iter().flat_map(|topology| topology.subtopologies.values());
+            let most =
+                subtopologies.map(|it| it.tasks.unsigned_abs() as usize).sum::<usize>() + SPARE_OFFSETS;
+            let reported = self.own.task_offsets.entry(beat.member.member_id.clone()).or_default();
+            if let Some(offsets) = &beat.task_offsets {
+                reported.offsets = bounded(offsets, most);
+            }
+            if let Some(offsets) = &beat.task_end_offsets {
+                reported.end_offsets = bounded(offsets, most);
+            }
+        }
+    }
+}
+
+/// Checks that a task exists in the topology.
+fn check_task(task: &Task, topology: &ConfiguredTopology) -> Result<(), ApiError> {
+    let Task { subtopology: id, partition, .. } = task;
+    match topology.subtopologies.get(id).map(|subtopology| subtopology.tasks) {
+        None => Err(invalid(format!("Subtopology {id} does not exist in the topology."))),
+        Some(tasks) if !(0..tasks).contains(partition) => Err(invalid(format!(
+            "Task {partition} for subtopology {id} is invalid. Number of tasks for this subtopology: {tasks}"
+        ))),
+        Some(_) => Ok(()),
+    }
+}

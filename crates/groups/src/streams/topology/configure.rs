@@ -1,0 +1,99 @@
+//! Compares a topology with the topics of the cluster.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use ottla_metadata::Image;
+
+use super::{
+    ConfiguredSubtopology, ConfiguredTopology, Obstacle, Subtopology, TopicInfo, Topology, counts::Counts,
+    existing_count, short,
+};
+use crate::streams::{Status, StatusCode};
+
+/// Most tasks of a topology. A larger topology gets a status instead of tasks.
+const MAX_TASKS: i64 = 100_000;
+/// Most partitions that a topology needs, summed over its subtopologies. A larger topology gets a status.
+const MAX_PARTITIONS: i64 = 1_000_000;
+/// Most names in a text about missing topics, as in Kafka. Further topics are only counted.
+const MAX_NAMED_TOPICS: usize = 3;
+
+type Subtopologies = BTreeMap<Arc<str>, ConfiguredSubtopology>;
+
+/// Returns the topology with its partition counts. The topology has passed `check_form`.
+pub(super) fn configure(topology: &Topology, image: &Image) -> Result<ConfiguredTopology, Obstacle> {
+    let sources = topology.subtopologies.values().flat_map(|it| &it.source_topics);
+    let missing: BTreeSet<&Arc<str>> = sources.filter(|name| existing_count(image, name).is_none()).collect();
+    if !missing.is_empty() {
+        let detail = format!("Source topics {} are missing.", summary(missing.into_iter())).into();
+        return Err(Obstacle::Topics(Status { code: StatusCode::MissingSourceTopics, detail }));
+    }
+    let counts = Counts::derive(topology, image)?;
+    let subtopologies: Subtopologies =
+        topology.subtopologies.iter().map(|(id, it)| (id.clone(), with_counts(it, &counts))).collect();
+    let missing_topics = missing_internal_topics(&subtopologies, image)?;
+    check_size(&subtopologies, image)?;
+    let problem = (!missing_topics.is_empty()).then(|| {
+        let names = summary(missing_topics.iter().map(|it| &it.name));
+        let detail = format!("Internal topics are missing: {names}").into();
+        Status { code: StatusCode::MissingInternalTopics, detail }
+    });
+    Ok(ConfiguredTopology { problem, subtopologies, missing_topics })
+}
+
+fn with_counts(subtopology: &Subtopology, counts: &Counts<'_>) -> ConfiguredSubtopology {
+    let mut topics = subtopology.clone();
+    for topic in topics.repartition_source_topics.iter_mut().chain(&mut topics.changelog_topics) {
+        if topic.partitions == 0 {
+            topic.partitions = counts.derived(&topic.name).unwrap_or(0);
+        }
+    }
+    ConfiguredSubtopology { tasks: counts.tasks(subtopology).unwrap_or(0), topics }
+}
+
+/// Returns the internal topics that do not exist, sorted by name. The others must have the right counts.
+fn missing_internal_topics(subtopologies: &Subtopologies, image: &Image) -> Result<Vec<TopicInfo>, Obstacle> {
+    let internal = subtopologies.values().flat_map(|it| it.topics.internal_topics());
+    let internal: BTreeMap<&str, &TopicInfo> = internal.map(|topic| (&*topic.name, topic)).collect();
+    let mut missing = Vec::new();
+    for (name, topic) in internal {
+        match existing_count(image, name) {
+            None => missing.push(topic.clone()),
+            Some(found) if found == topic.partitions => {}
+            Some(found) => {
+                return Err(Obstacle::wrong_partitions(format!(
+                    "Existing topic {name} has different number of partitions: expected {}, found {found}",
+                    topic.partitions
+                )));
+            }
+        }
+    }
+    Ok(missing)
+}
+
+/// Checks the limits that bound assignments, endpoints and the creation of topics.
+fn check_size(subtopologies: &Subtopologies, image: &Image) -> Result<(), Obstacle> {
+    let (mut tasks, mut partitions) = (0_i64, 0_i64);
+    for subtopology in subtopologies.values() {
+        let sources = subtopology.topics.source_topics.iter().filter_map(|name| existing_count(image, name));
+        let internal = subtopology.topics.internal_topics().map(|it| it.partitions);
+        tasks += i64::from(subtopology.tasks);
+        partitions += sources.chain(internal).map(i64::from).sum::<i64>();
+    }
+    let excess = if tasks > MAX_TASKS {
+        format!("{tasks} tasks, but the limit is {MAX_TASKS}")
+    } else if partitions > MAX_PARTITIONS {
+        format!("{partitions} partitions, but the limit is {MAX_PARTITIONS}")
+    } else {
+        return Ok(());
+    };
+    Err(Obstacle::wrong_partitions(format!("The topology needs {excess}. Use topics with fewer partitions.")))
+}
+
+fn summary<'a>(names: impl ExactSizeIterator<Item = &'a Arc<str>>) -> String {
+    let further = names.len().saturating_sub(MAX_NAMED_TOPICS);
+    let named = names.take(MAX_NAMED_TOPICS).map(|name| short(name)).collect::<Vec<_>>().join(", ");
+    if further == 0 { named } else { format!("{named} and {further} additional topics") }
+}

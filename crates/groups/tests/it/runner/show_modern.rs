@@ -1,0 +1,147 @@
+//! Formats the records and answers of consumer groups and Streams groups.
+
+use std::collections::BTreeMap;
+
+use ottla_groups::{
+    Answer,
+    consumer::{Consumer, ConsumerFact, Subscription},
+    modern::{Current, Described, Fact, Kind, MemberAnswer},
+    streams::{Process, Role, Streams, StreamsAnswer, Task},
+};
+use ottla_metadata::Image;
+use ottla_types::TopicPartitionId;
+
+pub(super) trait Show: Kind {
+    fn unit(unit: &Self::Unit, image: &Image) -> String;
+    fn details(details: &Self::Details) -> String;
+    fn own(own: &Self::Own) -> String;
+}
+
+fn joined<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
+}
+
+fn optional(key: &str, value: Option<impl ToString>) -> String {
+    value.map_or_else(String::new, |value| format!(" {key}={}", value.to_string()))
+}
+
+impl Show for Consumer {
+    fn unit(unit: &TopicPartitionId, image: &Image) -> String {
+        format!("{}{}", image.topic_by_id(unit.topic).map_or("?", |topic| &topic.name), unit.partition)
+    }
+
+    fn details(it: &Subscription) -> String {
+        let regex = optional("regex", Some(&it.regex).filter(|regex| !regex.is_empty()));
+        let classic =
+            optional("classic", it.classic.as_ref().map(|it| joined(it.protocols.iter().map(|it| &it.name))));
+        format!(
+            "topics={}{regex}{}{classic}",
+            joined(&*it.topics),
+            optional("assignor", it.assignor.as_ref())
+        )
+    }
+
+    fn own(own: &ConsumerFact) -> String {
+        match own {
+            ConsumerFact::Regex(regex, it) => {
+                format!("regex {regex}{}", optional("topics", it.as_ref().map(|it| joined(&it.topics))))
+            }
+            ConsumerFact::OldTopics(_) => "old topics".to_owned(),
+        }
+    }
+}
+
+impl Show for Streams {
+    fn unit(task: &Task, _: &Image) -> String {
+        format!("{}{}", if task.role == Role::Active { "A" } else { "S" }, task.partition)
+    }
+
+    fn details(it: &Process) -> String {
+        format!("process={}{}", it.process_id, optional("host", it.endpoint.as_ref().map(|it| &it.host)))
+    }
+
+    fn own(own: &Self::Own) -> String {
+        format!("topology{}", optional("epoch", own.as_ref().map(|it| it.epoch)))
+    }
+}
+
+fn units<'a, K: Show>(units: impl IntoIterator<Item = &'a K::Unit>, image: &Image) -> String {
+    let units: Vec<String> = units.into_iter().map(|unit| K::unit(unit, image)).collect();
+    if units.len() > 20 { format!("[{} units]", units.len()) } else { format!("[{}]", joined(units)) }
+}
+
+fn current<K: Show>(it: &Current<K>, image: &Image) -> String {
+    let show = |units: &BTreeMap<K::Unit, i32>| {
+        joined(units.iter().map(|(unit, epoch)| format!("{}@{epoch}", K::unit(unit, image))))
+    };
+    let revoking = optional("revoking", Some(show(&it.revoking)).filter(|text| !text.is_empty()));
+    format!("epoch={}/{} {:?} [{}]{revoking}", it.epoch, it.previous_epoch, it.state, show(&it.assigned))
+}
+
+pub(super) fn fact<K: Show>(fact: &Fact<K>, image: &Image) -> String {
+    let (key, value) = match fact {
+        Fact::Epoch(it) => ("epoch".to_owned(), it.as_ref().map(|it| it.epoch.to_string())),
+        Fact::TargetEpoch(it) => ("target epoch".to_owned(), it.map(|it| it.epoch.to_string())),
+        Fact::Member(id, it) => {
+            let value = it
+                .as_ref()
+                .map(|it| K::details(&it.details) + &optional("instance", it.instance_id.as_ref()));
+            (format!("member {id}"), value)
+        }
+        Fact::Target(id, it) => (format!("target {id}"), it.as_ref().map(|it| units::<K>(&**it, image))),
+        Fact::Current(id, it) => (format!("current {id}"), it.as_ref().map(|it| current(it, image))),
+        Fact::Own(own) => return K::own(own) + if K::is_tombstone(own) { " gone" } else { "" },
+    };
+    format!("{key} {}", value.as_deref().unwrap_or("gone"))
+}
+
+fn member<K: Show>(it: &MemberAnswer<K>, image: &Image) -> String {
+    let assignment = it.assignment.as_ref().map(|current| units::<K>(current.assigned.keys(), image));
+    format!(
+        "epoch={} next={}{}",
+        it.member_epoch,
+        it.heartbeat_interval_ms,
+        optional("assignment", assignment)
+    )
+}
+
+fn streams(it: &StreamsAnswer, image: &Image) -> String {
+    let mut text = member(&it.member, image);
+    text.extend(it.status.iter().map(|status| format!(" {:?}", status.code)));
+    text.extend(it.missing_topics.iter().map(|topic| format!(" create={}:{}", topic.name, topic.partitions)));
+    if let Some(endpoints) = &it.endpoints {
+        let each = endpoints.partitions(image).into_iter();
+        let each = each.map(|it| format!("{}:{:?}:{:?}", it.endpoint.host, it.active, it.standby));
+        text += &format!(" endpoints@{}=[{}]", it.endpoints_epoch, joined(each));
+    }
+    text + if it.wants_description { " send-description" } else { "" }
+}
+
+fn described<K: Show>(it: &Described<K>, image: &Image) -> String {
+    let members = it.members.iter().map(|it| {
+        format!("\n    {} {} target={}", it.id, current(&it.current, image), units::<K>(&*it.target, image))
+    });
+    format!(
+        "{} epoch={} target={}{}",
+        it.state.name(),
+        it.epoch,
+        it.target_epoch,
+        members.collect::<String>()
+    )
+}
+
+pub(super) fn answer(answer: &Answer, image: &Image) -> String {
+    let text = match answer {
+        Answer::ConsumerHeartbeat(it) => it.as_ref().map(|it| member(it, image)),
+        Answer::StreamsHeartbeat(it) => it.as_ref().map(|it| streams(it, image)),
+        Answer::ConsumerDescribe(it) => {
+            it.as_ref().map(|it| format!("{} {}", it.assignor.name(), described(&it.group, image)))
+        }
+        Answer::StreamsDescribe(it) => it.as_ref().map(|it| {
+            described(&it.group, image) + &optional("description", it.description.as_ref().map(|it| it.len()))
+        }),
+        Answer::DescriptionUpdate(it) => it.as_ref().map(|()| "stored".to_owned()),
+        other => unreachable!("{other:?} is classic"),
+    };
+    text.unwrap_or_else(|error| format!("{} {}", error.code.name(), error.message.as_deref().unwrap_or("-")))
+}
