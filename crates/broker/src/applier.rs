@@ -177,6 +177,9 @@ impl Applier {
         let config = before.reconfigure(cluster, own);
         if let Some((replicas, coordinators)) = &self.followers {
             replicas.apply_image(image, &config);
+            if !Arc::ptr_eq(&before, &config) {
+                coordinators.reconfigure(&config);
+            }
             coordinators.apply_image(image);
         }
         // Add the names before the image is published. A handler that does not find a topic id in the image

@@ -5,7 +5,9 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use ottla_cluster::{
-    Losses, endpoints,
+    Losses,
+    controller::ActiveController,
+    endpoints,
     failed_dirs::DirWatch,
     neighbours::Neighbours,
     registration::{self, Links, Registration},
@@ -30,7 +32,7 @@ use crate::{
     log_dirs::{OpenDirs, absolute},
     logging,
     random::{incarnation_id, random},
-    replication::{self, ToController},
+    replication,
     security::Security,
     settings,
 };
@@ -89,7 +91,7 @@ pub(crate) struct Shared {
     pub(crate) settings: Arc<Settings>,
     pub(crate) cluster_id: Arc<str>,
     pub(crate) image: Arc<ImageCell>,
-    pub(crate) controllers: Arc<Controllers>,
+    pub(crate) controller: ActiveController,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) exporter: Arc<Exporter>,
     pub(crate) security: Security,
@@ -114,8 +116,8 @@ impl BrokerRole {
         bound: Vec<Bound>,
         applier: &Applier,
     ) -> Result<Self> {
-        let Shared { config, cluster_id, controllers, image, security, .. } = shared;
-        let controller = Arc::new(ToController(controllers.clone()));
+        let Shared { config, cluster_id, controller, image, security, .. } = shared;
+        let controller = controller.clone();
         replication::start(config, &parts.replicas, controller.clone(), security);
         let links = Links { controller, image: image.clone(), replicas: parts.replicas.clone() };
         let advertised = endpoints::of_broker(config, &endpoints::ports(&bound));
@@ -142,7 +144,7 @@ impl BrokerRole {
 
     /// Accepts connections and sends heartbeats.
     pub(crate) async fn serve(mut self, shared: &Shared) -> Serving {
-        let Shared { config, settings, cluster_id, image, controllers, clock, exporter, security } =
+        let Shared { config, settings, cluster_id, image, controller, clock, exporter, security } =
             shared.clone();
         let dirs = DirWatch::new(
             self.parts.replicas.clone(),
@@ -159,6 +161,8 @@ impl BrokerRole {
             let max_bytes = usize::try_from(config.telemetry_max_bytes).unwrap_or(0);
             Telemetry::new(max_bytes, random())
         });
+        let request_max_bytes = usize::try_from(config.sockets.request_max_bytes).unwrap_or(usize::MAX);
+        let controllers = Controllers::new(controller, request_max_bytes, settings::internal_topics(&config));
         let services = Services {
             node_id: config.node_id,
             cluster_id,
@@ -170,7 +174,7 @@ impl BrokerRole {
             coordinators: self.parts.coordinators.groups.clone(),
             transactions: self.parts.coordinators.transactions.clone(),
             producer_ids: self.parts.coordinators.producer_ids.clone(),
-            controllers: controllers.clone(),
+            controllers: Arc::new(controllers),
             losses,
             deleted_topics: self.deleted_topics.clone(),
             metrics: exporter.metrics().clone(),

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_config::BrokerConfig;
 use ottla_coordinator::{
-    ClusterBrokers, Coordinators, MarkerSender, ReplicasLog, TransactionParts,
+    ClusterBrokers, Coordinators, GroupParts, MarkerSender, MarkerWriter, ReplicasLog, TransactionParts,
     transactions::{ProducerIds, Transactions, TransactionsConfig},
 };
 use ottla_metadata::Image;
@@ -37,7 +37,7 @@ impl BrokerCoordinators {
         let groups = Coordinators::start(
             config.node_id,
             config.offsets.topic_num_partitions,
-            Arc::new(settings::groups(config)),
+            GroupParts::new(settings::groups(config)),
             Arc::new(log(OFFSETS_TOPIC).compressing(codec.unwrap_or_default())),
             clock.clone(),
             random(),
@@ -46,9 +46,9 @@ impl BrokerCoordinators {
 
         let producer_ids = Arc::new(ProducerIds::default());
         let listener = config.listeners.inter_broker.as_deref().unwrap_or("PLAINTEXT");
-        let own_markers = ottla_router::own_markers(replicas.clone(), groups.clone());
+        let writer = MarkerWriter::new(replicas.clone(), groups.clone());
         let peers = settings::peers(config, &security.brokers);
-        let brokers = Arc::new(ClusterBrokers::new(config.node_id, own_markers, listener, peers));
+        let brokers = Arc::new(ClusterBrokers::new(listener, peers).writing_here(config.node_id, writer));
         let parts = TransactionParts {
             config: TransactionsConfig {
                 max_timeout_ms: config.transactions.max_timeout_ms,
@@ -76,6 +76,11 @@ impl BrokerCoordinators {
     pub(crate) fn apply_image(&self, image: &Arc<Image>) {
         self.groups.apply_image(image);
         self.transactions.apply_image(image);
+    }
+
+    /// Follows the broker's dynamic configuration.
+    pub(crate) fn reconfigure(&self, config: &BrokerConfig) {
+        self.groups.reconfigure(settings::groups(config));
     }
 
     /// Fails all waiting requests. Later requests get `NOT_COORDINATOR`.

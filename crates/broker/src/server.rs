@@ -2,15 +2,17 @@
 //!
 //! Each stage is a function that gets the results of the earlier ones. A node is a broker, a controller, or
 //! both in one process. A controller is a member of the metadata quorum. A node without that role follows the
-//! metadata with the feed. The broker sends its requests to the active controller through [`Controllers`].
+//! metadata with the feed. The broker sends its requests to the active controller through
+//! [`ActiveController`].
 
 use std::{pin::Pin, sync::Arc};
 
 use anyhow::{Context, Result};
 use ottla_cluster::{
-    controller::follow_leader,
+    controller::{ActiveController, ControllerAccess, follow_leader},
     controller_registration, endpoints,
     feed::{self, Feed},
+    quorum::Quorum,
 };
 use ottla_config::{BrokerConfig, Loaded};
 use ottla_exporter::{Exporter, Node, State};
@@ -18,7 +20,6 @@ use ottla_metadata::{Endpoint, ImageCell};
 use ottla_metrics::Metrics;
 use ottla_net::Bound;
 use ottla_raft::SegmentLog;
-use ottla_router::{ControllerAccess, Controllers, Quorum};
 use ottla_types::Clock;
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -32,7 +33,6 @@ use crate::{
     metadata_view::MetadataView,
     program_pages, quorum,
     random::random,
-    replication::ToController,
     security::Security,
     settings, signing_keys,
 };
@@ -130,9 +130,9 @@ impl Server {
         let endpoints = endpoints::of_controller(&loaded.broker, &endpoints::ports(&bound.controller));
         let (metadata, access) =
             stage.start(&clock, &applier, &image, bound.controller, metadata_log).await?;
-        let controllers = Arc::new(Controllers::new(access, settings::internal_topics(&config)));
+        let controller = ActiveController::new(access);
         let settings = loaded.settings.clone();
-        let shared = Shared { config, settings, cluster_id, image, controllers, clock, exporter, security };
+        let shared = Shared { config, settings, cluster_id, image, controller, clock, exporter, security };
         if matches!(metadata, Metadata::Quorum(_)) {
             tokio::spawn(register_controller(shared.clone(), applier.incarnation(), endpoints));
         }
@@ -197,7 +197,7 @@ impl Server {
             closed = serving.stop(&shared).await;
             info!("[BrokerServer id={id}] shut down completed");
         }
-        shared.controllers.close();
+        shared.controller.close();
         metadata.stop().await?;
         drop(dirs);
         info!("[KafkaRaftServer nodeId={id}] Kafka Server stopped");
@@ -208,9 +208,8 @@ impl Server {
 /// Registers this controller. Its metadata is current afterwards, so a node without a broker checks its
 /// dynamic values then. A broker checks them when it joins.
 async fn register_controller(shared: Shared, incarnation: Uuid, endpoints: Vec<Endpoint>) {
-    let Shared { config, image, controllers, .. } = shared;
-    let controllers = Arc::new(ToController(controllers));
-    controller_registration::register(config.node_id, incarnation, endpoints, controllers, image.clone())
+    let Shared { config, image, controller, .. } = shared;
+    controller_registration::register(config.node_id, incarnation, endpoints, controller, image.clone())
         .await;
     if !config.is_broker
         && let Err(why) = dynamic_values::check(&config, &image.get())
@@ -264,7 +263,6 @@ impl MetadataStage<'_> {
             quorum,
             leader,
             peers: settings::peers(config, &security.controllers),
-            request_max_bytes: usize::try_from(config.sockets.request_max_bytes).unwrap_or(usize::MAX),
             image: image.clone(),
             kraft_version,
             metrics: exporter.metrics().clone(),

@@ -2,9 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, ConsumerGroupLimits, GroupSetting, ModernGroupLimits, StreamsGroupLimits};
 use ottla_coordinator::InternalTopic;
-use ottla_groups::GroupsConfig;
+use ottla_groups::{
+    Bounded, ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, StreamsConfig, consumer::Assignor,
+};
 use ottla_net::peer::{PeerOptions, PeerSecurity};
 use ottla_security::quotas::{Quotas, Window};
 
@@ -30,8 +32,50 @@ pub(crate) fn groups(config: &BrokerConfig) -> GroupsConfig {
         offset_metadata_max_bytes: offsets.metadata_max_bytes.unsigned_abs() as usize,
         offsets_retention_ms: i64::from(offsets.retention_minutes) * 60_000,
         offsets_retention_check_interval_ms: offsets.retention_check_interval_ms,
+        consumer: consumer_groups(&groups.consumer),
+        streams: streams_groups(&groups.streams),
         ..GroupsConfig::default()
     }
+}
+
+fn consumer_groups(limits: &ConsumerGroupLimits) -> ConsumerConfig {
+    let named = |name: &str| [Assignor::Uniform, Assignor::Range].into_iter().find(|one| one.name() == name);
+    ConsumerConfig {
+        modern: modern_groups(&limits.modern),
+        assignors: limits.assignors.iter().copied().filter_map(named).collect(),
+        migration_policy: MigrationPolicy {
+            upgrade: limits.allows_upgrade,
+            downgrade: limits.allows_downgrade,
+        },
+        regex_refresh_interval_ms: limits.regex_refresh_interval_ms,
+    }
+}
+
+fn streams_groups(limits: &StreamsGroupLimits) -> StreamsConfig {
+    StreamsConfig {
+        modern: modern_groups(&limits.modern),
+        initial_rebalance_delay_ms: limits.initial_rebalance_delay_ms,
+        standby_replicas: bounded(limits.standby_replicas),
+        rack_aware_tags: limits.rack_aware_tags.iter().map(|tag| tag.as_str().into()).collect(),
+        task_offset_interval_ms: bounded(limits.task_offset_interval_ms),
+        acceptable_recovery_lag: limits.acceptable_recovery_lag,
+        keeps_descriptions: limits.description_plugin.is_some(),
+    }
+}
+
+fn modern_groups(limits: &ModernGroupLimits) -> ModernConfig {
+    ModernConfig {
+        session_timeout_ms: bounded(limits.session_timeout_ms),
+        heartbeat_interval_ms: bounded(limits.heartbeat_interval_ms),
+        shortens_heartbeats: !limits.is_heartbeat_interval_set,
+        assignment_interval_ms: bounded(limits.assignment_interval_ms),
+        offloads_assignor: limits.offloads_assignor,
+        max_size: limits.max_size.unsigned_abs() as usize,
+    }
+}
+
+fn bounded(setting: GroupSetting) -> Bounded {
+    Bounded { value: setting.value, min: setting.min, max: setting.max }
 }
 
 /// Returns the settings of the topics that are created at their first use.
@@ -87,7 +131,7 @@ fn millis(ms: i64) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use ottla_config::{Inputs, load};
+    use ottla_config::{Inputs, Overrides, load};
     use ottla_net::peer::Peer;
     use ottla_protocol::{
         messages::HeartbeatRequest,
@@ -135,6 +179,59 @@ mod tests {
             let value = format!("replica.socket.receive.buffer.bytes={bytes}");
             assert_eq!(fetchers(&config(&[&value]), &Arc::default()).receive_buffer, expected);
         }
+    }
+
+    #[test]
+    fn has_the_defaults_of_the_core_when_no_key_is_set() {
+        assert_eq!(groups(&BrokerConfig::default()), GroupsConfig::default());
+    }
+
+    #[test]
+    fn passes_keys_to_their_kind_of_group() {
+        let config = config(&[
+            "group.coordinator.rebalance.protocols=classic,streams",
+            "group.consumer.assignors=org.apache.kafka.coordinator.group.assignor.RangeAssignor,uniform",
+            "group.consumer.heartbeat.interval.ms=5000",
+            "group.consumer.migration.policy=Upgrade",
+            "group.consumer.regex.refresh.interval.ms=20000",
+            "group.consumer.max.size=7",
+            "group.streams.assignor.offload.enable=false",
+            "group.streams.min.session.timeout.ms=6000",
+            "group.streams.initial.rebalance.delay.ms=8",
+            "group.streams.num.standby.replicas=3",
+            "group.streams.max.standby.replicas=4",
+            "group.streams.rack.aware.assignment.tags=zone",
+            "group.streams.acceptable.recovery.lag=9",
+            "group.streams.topology.description.plugin.class=\
+             org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin",
+        ]);
+        assert!(!config.groups.serves_consumer_groups && config.groups.serves_streams_groups);
+        let consumer = ConsumerConfig {
+            modern: ModernConfig { shortens_heartbeats: false, max_size: 7, ..ModernConfig::default() },
+            assignors: vec![Assignor::Range, Assignor::Uniform],
+            migration_policy: MigrationPolicy { upgrade: true, downgrade: false },
+            regex_refresh_interval_ms: 20_000,
+        };
+        let session_timeout_ms = Bounded { value: 45_000, min: 6_000, max: 60_000 };
+        let streams = StreamsConfig {
+            modern: ModernConfig { session_timeout_ms, offloads_assignor: false, ..ModernConfig::default() },
+            initial_rebalance_delay_ms: 8,
+            standby_replicas: Bounded { value: 3, min: 0, max: 4 },
+            rack_aware_tags: vec!["zone".into()],
+            acceptable_recovery_lag: 9,
+            keeps_descriptions: true,
+            ..StreamsConfig::default()
+        };
+        let found = groups(&config);
+        assert_eq!((found.consumer, found.streams), (consumer, streams));
+    }
+
+    #[test]
+    fn uses_the_limit_when_a_stored_value_exceeds_it() {
+        let stored = Overrides::from([("group.streams.assignment.interval.ms".into(), "9000".into())]);
+        let limited = config(&["group.streams.max.assignment.interval.ms=2000"]);
+        let found = groups(&limited.start_with(&stored, &Overrides::new()));
+        assert_eq!(found.streams.modern.assignment_interval_ms.value, 2_000);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use crate::{
     controller::{ControllerConfig, DelegationTokens},
     cross,
     fields::{FromValue, fields},
+    groups::GroupLimits,
     listeners::{Listeners, parse_server},
     placeholders::dynamic::Secrets,
     reader::Reader,
@@ -59,7 +60,7 @@ fields! {
         new_topics: NewTopics = { NewTopics::read(from) };
         /// Configuration of topics without values of their own. For other topics, use [`topic`](Self::topic).
         topic_defaults: Arc<TopicConfig> = { Arc::new(TopicConfig::resolve(&Overrides::new(), from.layers)) };
-        /// `group.*` of the classic protocol.
+        /// `group.*`.
         groups: GroupLimits = { GroupLimits::read(from) };
         /// `offsets.*`.
         offsets: OffsetsConfig = { OffsetsConfig::read(from) };
@@ -270,16 +271,6 @@ fields! {
         delete_topic_enable: bool = "delete.topic.enable";
         num_partitions: i32 = "num.partitions";
         default_replication_factor: i32 = "default.replication.factor";
-    }
-}
-
-fields! {
-    /// `group.*` of the classic protocol.
-    GroupLimits(from: Reader<'_>) {
-        initial_rebalance_delay_ms: i32 = "group.initial.rebalance.delay.ms";
-        min_session_timeout_ms: i32 = "group.min.session.timeout.ms";
-        max_session_timeout_ms: i32 = "group.max.session.timeout.ms";
-        max_size: i32 = "group.max.size";
     }
 }
 

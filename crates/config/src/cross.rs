@@ -2,6 +2,7 @@
 
 use crate::{broker::BrokerConfig, refused, rule::Rule, settings::Layers};
 
+mod groups;
 mod listeners;
 
 pub(crate) fn check(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule>) {
@@ -12,6 +13,7 @@ pub(crate) fn check(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule
     auto_join(config, rules);
     cordoned(config, layers, rules);
     limits(config, layers, rules);
+    groups::check(layers, rules);
     for key in ["request.timeout.ms", "socket.connection.setup.timeout.ms"] {
         if layers.number(key) < 1 {
             rules.push(Rule::new(key, "Each request to another node would time out", "write 1 or more"));

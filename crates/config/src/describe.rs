@@ -1,6 +1,7 @@
 //! Entries of DescribeConfigs responses (KIP-133, KIP-226, KIP-569): values with their sources and synonyms.
 
 use crate::{
+    groups::{STREAMS_ASSIGNORS, assignors},
     key::{DefaultValue, Key, Kind, Scope},
     settings::{Layers, Overrides},
     synonyms, table, topic,
@@ -86,10 +87,12 @@ pub fn describe_group(overrides: &Overrides, layers: &Layers) -> Vec<ConfigEntry
                 rest.push(ConfigSynonym { name: key.name.to_owned(), value, source: ConfigSource::Default });
             }
             let set = overrides.get(key.name).and_then(|text| Value::parse(key, text).ok());
-            let value = set.or_else(|| match layers.value(broker?)? {
+            let value = set.or_else(|| match broker? {
                 // The broker key lists all assignors. The first one is the default.
-                Value::List(items) if key.kind == Kind::String => items.into_iter().next().map(Value::Text),
-                value => Some(value),
+                STREAMS_ASSIGNORS => {
+                    assignors(layers, STREAMS_ASSIGNORS).first().map(|name| Value::Text((*name).to_owned()))
+                }
+                broker => layers.value(broker),
             });
             entry(key, value.or_else(|| crate::settings::default_of(key)), own, rest)
         })
@@ -137,7 +140,7 @@ fn shown<'a>(scope: Scope, overrides: &'a Overrides) -> impl Iterator<Item = &'s
 /// group keys have none.
 fn broker_key_of_group(name: &str) -> Option<&'static str> {
     let broker = match name {
-        "streams.assignor.name" => "group.streams.assignors".to_owned(),
+        "streams.assignor.name" => STREAMS_ASSIGNORS.to_owned(),
         name => format!("group.{name}"),
     };
     table::find(Scope::Broker, &broker).map(|key| key.name)

@@ -24,6 +24,7 @@ mod describe;
 pub mod environment;
 mod error;
 mod fields;
+mod groups;
 mod jaas;
 mod jvm;
 mod kerberos;
@@ -57,8 +58,8 @@ pub use bearer::{
     BearerLogin, BearerRules, Claim, KeySource, TokenProvider, TokenRefresh, TokenSource, WebTimeouts,
 };
 pub use broker::{
-    AcksAllFsync, BrokerConfig, ConnectionLimits, Dirs, GroupLimits, NewTopics, OffsetsConfig, Quorum,
-    ReplicaFetch, ReplicationThrottle, Sockets, Voter, WriteMode,
+    AcksAllFsync, BrokerConfig, ConnectionLimits, Dirs, NewTopics, OffsetsConfig, Quorum, ReplicaFetch,
+    ReplicationThrottle, Sockets, Voter, WriteMode,
 };
 pub use cleaner::CleanerConfig;
 pub use client_metrics::{ClientCondition, ClientProperty, Subscription};
@@ -68,6 +69,7 @@ pub use describe::{
     describe_client_metrics, describe_group, describe_topic,
 };
 pub use error::{ConfigError, ConfigErrors};
+pub use groups::{ConsumerGroupLimits, GroupLimits, GroupSetting, ModernGroupLimits, StreamsGroupLimits};
 pub use jaas::{LoginContexts, LoginModule, Secret, parse_file as parse_login_file};
 pub use jvm::Jvm;
 pub use kerberos::{KerberosIdentity, KerberosLogin, KerberosRules};

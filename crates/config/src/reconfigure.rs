@@ -62,8 +62,10 @@ fn required(now: &Layers, next: &Layers) -> Result<(), String> {
     let before = broken(now);
     let new: Option<Rule> = broken(next).into_iter().find(|rule| !before.contains(rule));
     match new {
-        // Kafka finds this error earlier, while it parses the value, so its message has no prefix.
-        Some(rule) if rule.key == "max.connections.per.ip.overrides" => return Err(rule.problem),
+        // Kafka finds these errors in other places, so their messages have no prefix.
+        Some(rule) if rule.key == "max.connections.per.ip.overrides" || rule.key.starts_with("group.") => {
+            return Err(rule.problem);
+        }
         Some(rule) => return Err(format!("requirement failed: {}", rule.problem)),
         None => {}
     }

@@ -8,22 +8,26 @@ use crate::{
     value::Value,
 };
 
-/// Kafka's own classes whose work Ottla does, by key, in the package `org.apache.kafka.common.security`.
+/// Kafka's own classes whose work Ottla does, by key, in the package `org.apache.kafka`.
 const BUILT_IN: &[(&str, &str)] = &[
-    ("ssl.engine.factory.class", "ssl.DefaultSslEngineFactory"),
-    ("sasl.login.class", "authenticator.DefaultLogin"),
-    ("sasl.login.class", "kerberos.KerberosLogin"),
-    ("sasl.login.class", "oauthbearer.internals.OAuthBearerRefreshingLogin"),
-    ("sasl.client.callback.handler.class", "authenticator.SaslClientCallbackHandler"),
-    ("sasl.client.callback.handler.class", "kerberos.KerberosClientCallbackHandler"),
-    ("sasl.client.callback.handler.class", "oauthbearer.internals.OAuthBearerSaslClientCallbackHandler"),
+    ("ssl.engine.factory.class", "common.security.ssl.DefaultSslEngineFactory"),
+    ("sasl.login.class", "common.security.authenticator.DefaultLogin"),
+    ("sasl.login.class", "common.security.kerberos.KerberosLogin"),
+    ("sasl.login.class", "common.security.oauthbearer.internals.OAuthBearerRefreshingLogin"),
+    ("sasl.client.callback.handler.class", "common.security.authenticator.SaslClientCallbackHandler"),
+    ("sasl.client.callback.handler.class", "common.security.kerberos.KerberosClientCallbackHandler"),
+    (
+        "sasl.client.callback.handler.class",
+        "common.security.oauthbearer.internals.OAuthBearerSaslClientCallbackHandler",
+    ),
+    ("group.streams.topology.description.plugin.class", "server.streams.InMemoryTopologyDescriptionPlugin"),
 ];
 
 const WITHOUT_TIERING: &str = "Ottla has no tiered storage yet, and would hide the records in remote storage";
 
 /// True for the classes whose work Ottla does. Others cannot be loaded.
 pub(crate) fn is_built_in(key: &Key, class: &str) -> bool {
-    let short = class.strip_prefix("org.apache.kafka.common.security.");
+    let short = class.strip_prefix("org.apache.kafka.");
     key.default_text() == Some(class) || short.is_some_and(|short| BUILT_IN.contains(&(key.name, short)))
 }
 

@@ -182,8 +182,7 @@ mod tests {
     #[test]
     fn postpones_only_keys_of_open_features() {
         // Remove a feature's line when the feature works.
-        let features: [&[&str]; 3] = [
-            &["group.consumer.", "consumer.", "group.streams.", "streams.", "group.coordinator.rebalance."],
+        let features: [&[&str]; 2] = [
             &["group.share.", "share.", "errors.deadletterqueue."],
             &["remote.", "log.remote.", "local.", "log.local.", "follower.fetch.last.tiered."],
         ];

@@ -17,6 +17,8 @@ pub(crate) fn write(text: &mut Text, groups: &Coordinators, transactions: &Coord
         ("offset_commit", "Committed offsets", &counts.commits),
         ("offset_deletion", "Offsets that clients have deleted", &counts.deletions),
         ("group_completed_rebalance", "Rebalances of classic groups", &counts.rebalances),
+        ("consumer_group_rebalance", "Rebalances of consumer groups", &counts.consumer_rebalances),
+        ("streams_group_rebalance", "Rebalances of Streams groups", &counts.streams_rebalances),
     ] {
         text.counter(&format!("kafka_server_group_coordinator_metrics_{name}_count"), help)
             .value(counter.get());

@@ -1,11 +1,11 @@
-//! Consumer groups that this broker coordinates: Kafka's `GroupMetadataManager`, and the metrics of
-//! kafka_exporter about groups.
+//! Groups of all types that this broker coordinates: Kafka's `group-coordinator-metrics` and
+//! `GroupMetadataManager`, and the metrics of kafka_exporter about groups.
 
 use std::{collections::HashSet, time::Duration};
 
 use ottla_coordinator::{
     Coordinators,
-    groups::{Answer, Command, FetchedTopic, ListGroups, ListedGroup, OffsetFetch},
+    groups::{FetchedTopic, GroupType, ListGroups, ListedGroup, OffsetFetch},
 };
 use ottla_metrics::{Labels, Text};
 use ottla_types::TopicPartition;
@@ -17,9 +17,16 @@ use crate::{Broker, Detail, ends::Ends};
 /// groups.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// States of groups, as in the names of Kafka's metrics. Dead groups are deleted at once, so their number is
-/// 0.
-const STATES: [&str; 5] = ["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty"];
+/// States of classic groups, as in the names of Kafka's metrics.
+const CLASSIC_STATES: &[&str] = &["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty"];
+
+/// States of each type of group. Dead groups are deleted at once, so their number is 0.
+const STATES: [(GroupType, &[&str]); 4] = [
+    (GroupType::Classic, CLASSIC_STATES),
+    (GroupType::Consumer, &["Assigning", "Reconciling", "Stable", "Dead", "Empty"]),
+    (GroupType::Streams, &["NotReady", "Assigning", "Reconciling", "Stable", "Dead", "Empty"]),
+    (GroupType::Share, &["Stable", "Dead", "Empty"]),
+];
 
 /// The groups of this broker, and the high watermarks of the partitions that they read.
 pub(crate) struct Groups {
@@ -30,7 +37,6 @@ pub(crate) struct Groups {
 /// A group with its committed offsets.
 struct Group {
     listed: ListedGroup,
-    members: usize,
     topics: Vec<FetchedTopic>,
 }
 
@@ -45,16 +51,15 @@ async fn describe_all(coordinators: &Coordinators) -> Vec<Group> {
     let mut groups = Vec::new();
     for listed in coordinators.list(ListGroups::default()).await.groups {
         let id = &listed.group_id;
-        let members = match coordinators.submit(id, Command::DescribeGroup(id.clone())).outcome().await {
-            Ok(Answer::Describe(Some(described))) => described.members.len(),
-            _ => continue,
+        let fetch = OffsetFetch {
+            group_id: id.clone(),
+            member_id: None,
+            member_epoch: -1,
+            topics: None,
+            require_stable: false,
         };
-        let fetch = OffsetFetch { group_id: id.clone(), topics: None, require_stable: false };
-        let topics = match coordinators.submit(id, Command::OffsetFetch(fetch)).outcome().await {
-            Ok(Answer::OffsetFetch(answer)) => answer.topics,
-            _ => continue,
-        };
-        groups.push(Group { listed, members, topics });
+        let Ok(answer) = coordinators.submit(id, fetch).outcome().await else { continue };
+        groups.push(Group { listed, topics: answer.topics });
     }
     groups
 }
@@ -68,31 +73,53 @@ fn partitions(groups: &[Group]) -> HashSet<TopicPartition> {
 
 impl Groups {
     pub(crate) fn write(&self, text: &mut Text, detail: Detail) {
-        let in_state = |state| self.groups.iter().filter(|group| group.listed.state.name() == state).count();
-        // Kafka has these numbers twice: with labels, and under older names without labels.
+        self.write_counts(text);
+        if detail < Detail::Topic {
+            return;
+        }
+        let labels = |group: &Group| Labels::new(&[("consumergroup", &group.listed.group_id)]);
+        let mut members = text.gauge("kafka_consumergroup_members", "Members of a consumer group");
+        for group in &self.groups {
+            members.sample(&labels(group), group.listed.members);
+        }
+        let mut rebalancing =
+            text.gauge("ottla_group_rebalancing", "1 if a group has members and is not stable");
+        for group in &self.groups {
+            rebalancing.sample(&labels(group), u8::from(!matches!(group.listed.state, "Stable" | "Empty")));
+        }
+        write_commits(text, &self.commits(), detail);
+    }
+
+    fn write_counts(&self, text: &mut Text) {
+        let of_type =
+            |kind: GroupType| self.groups.iter().filter(move |group| group.listed.group_type == kind);
+        let in_state =
+            |kind: GroupType, state: &str| of_type(kind).filter(|group| group.listed.state == state).count();
+        let topics = self.groups.iter().flat_map(|group| &group.topics);
+        let offsets: usize = topics.map(|topic| topic.partitions.len()).sum();
         let prefix = "kafka_server_group_coordinator_metrics";
-        text.gauge(&format!("{prefix}_group_count"), "Groups by protocol")
-            .sample(&Labels::new(&[("protocol", &"classic")]), self.groups.len());
-        let name = format!("{prefix}_classic_group_count");
-        let mut states = text.gauge(&name, "Classic groups by state");
-        for state in STATES {
-            states.sample(&Labels::new(&[("state", &state)]), in_state(state));
+        let name = format!("{prefix}_group_count");
+        let mut protocols = text.gauge(&name, "Groups by protocol");
+        for (kind, _) in STATES {
+            protocols.sample(&Labels::new(&[("protocol", &kind.name())]), of_type(kind).count());
         }
-        let prefix = "kafka_coordinator_group_groupmetadatamanager";
-        text.gauge(&format!("{prefix}_numgroups"), "Consumer groups").value(self.groups.len());
-        for state in STATES {
-            let name = format!("{prefix}_numgroups{}", state.to_lowercase());
-            text.gauge(&name, "Consumer groups in this state").value(in_state(state));
-        }
-        let offsets = self.groups.iter().flat_map(|group| &group.topics).map(|topic| topic.partitions.len());
-        text.gauge(&format!("{prefix}_numoffsets"), "Committed offsets").value(offsets.sum::<usize>());
-        if detail >= Detail::Topic {
-            let mut members = text.gauge("kafka_consumergroup_members", "Members of a consumer group");
-            for group in &self.groups {
-                members.sample(&Labels::new(&[("consumergroup", &group.listed.group_id)]), group.members);
+        for (kind, states) in STATES {
+            let name = format!("{prefix}_{}_group_count", kind.name());
+            let mut counts = text.gauge(&name, "Groups of this protocol by state");
+            for &state in states {
+                counts.sample(&Labels::new(&[("state", &state)]), in_state(kind, state));
             }
-            write_commits(text, &self.commits(), detail);
         }
+        text.gauge(&format!("{prefix}_offset_count"), "Committed offsets").value(offsets);
+        // Kafka also has older names without labels. They count only classic groups, but all offsets.
+        let prefix = "kafka_coordinator_group_groupmetadatamanager";
+        text.gauge(&format!("{prefix}_numgroups"), "Classic groups")
+            .value(of_type(GroupType::Classic).count());
+        for &state in CLASSIC_STATES {
+            let name = format!("{prefix}_numgroups{}", state.to_lowercase());
+            text.gauge(&name, "Classic groups in this state").value(in_state(GroupType::Classic, state));
+        }
+        text.gauge(&format!("{prefix}_numoffsets"), "Committed offsets").value(offsets);
     }
 
     /// Returns the committed offsets of each group and topic, with the lag.

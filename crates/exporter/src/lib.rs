@@ -10,7 +10,7 @@
 //! | `tls` | revocation lists |
 //! | `topics` | traffic by topic |
 //! | `partitions` | logs, replicas, in-sync sets |
-//! | `groups` | consumer groups and their lag |
+//! | `groups` | groups of all types, and their lag |
 //! | `coordinators` | partitions of group and transaction coordinators |
 //! | `logs` | syncs and compaction of logs |
 //! | `quotas` | what clients with quotas use |

@@ -7,29 +7,14 @@
 use std::{marker::PhantomData, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
-use ottla_controller::{Answer, Command};
+use ottla_cluster::{controller::has_not_controller, quorum};
+use ottla_controller::{Controller, Metered};
+use ottla_machine::Ask;
 use ottla_protocol::{ErrorCodes, Request};
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
-use crate::{
-    Authorization, Handler, Quorum, Reply, RequestContext, Throttled, access::denied::denied, quorum::refusal,
-};
-
-/// Connections to the active controller. Responses come in the order of the requests, so urgent requests have
-/// a connection of their own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Channel {
-    /// Registration and heartbeats: they keep this node in the cluster.
-    Membership,
-    /// In-sync sets, log dirs and producer ids: they keep this node's partitions working.
-    Partitions,
-    /// Requests of clients.
-    Clients,
-    /// The creation of topics for coordinators. If the quota of this node is used up, the controller delays
-    /// this connection.
-    Topics,
-}
+use crate::{Authorization, Handler, Quorum, Reply, RequestContext, Throttled, access::denied::denied};
 
 /// A request that only the active controller can answer. Brokers forward such requests (KIP-590).
 pub trait ControllerRequest:
@@ -60,9 +45,7 @@ pub trait ControllerRequest:
 
     /// True if any part of a response says that its sender is not the active controller.
     fn is_not_controller(response: &Self::Response) -> bool {
-        let mut elsewhere = false;
-        response.error_codes(i16::MAX, &mut |code| elsewhere |= is_not_controller(code));
-        elsewhere
+        has_not_controller(response)
     }
 
     /// Returns the time after which the client gets REQUEST_TIMED_OUT. The controller may still make the
@@ -73,11 +56,9 @@ pub trait ControllerRequest:
 }
 
 /// A [`ControllerRequest`] that is one command for the controller.
-pub trait CommandRequest: ControllerRequest {
+pub trait CommandRequest: ControllerRequest + Ask<Controller, Answer = <Self as Request>::Response> {
     /// The supported versions.
     const SUPPORTED: RangeInclusive<i16>;
-    /// The connection for requests that this node sends for itself.
-    const CHANNEL: Channel = Channel::Clients;
     /// First version whose clients know THROTTLING_QUOTA_EXCEEDED. `None` if the request neither creates nor
     /// deletes partitions (KIP-599).
     const QUOTA_ERRORS_FROM: Option<i16> = None;
@@ -87,12 +68,6 @@ pub trait CommandRequest: ControllerRequest {
         // Kafka's controller does not start a request whose time is over.
         (self.time_limit() == Some(Duration::ZERO)).then(|| ErrorCode::REQUEST_TIMED_OUT.into())
     }
-
-    /// Returns the command.
-    fn command(self) -> Command;
-
-    /// Returns the response in the command's answer, `None` if the answer belongs to another command.
-    fn response(answer: Answer) -> Option<Self::Response>;
 }
 
 /// A pending decision of the controller or its quorum.
@@ -118,11 +93,6 @@ impl<T: Send + 'static> PendingChange<T> {
         Self::new(async move { tokio::time::timeout(limit, self.0).await.unwrap_or(timed_out) })
     }
 
-    /// Drops the error's message.
-    pub(crate) fn code_only(self) -> BoxFuture<'static, Result<T, ErrorCode>> {
-        self.0.map(|answer| answer.map_err(|error| error.code)).boxed()
-    }
-
     /// Returns a reply with the response that `answer` makes. The connection's next request waits for this
     /// response.
     pub(crate) fn reply<R: Send + 'static>(
@@ -143,22 +113,9 @@ impl<T: Send + 'static> PendingChange<T> {
     }
 }
 
-/// Submits a request to this node's controller. Commands keep the order of the calls, and are executed even
-/// if the caller drops the answer.
-pub(crate) fn submit<R: CommandRequest>(quorum: &dyn Quorum, request: R) -> PendingChange<R::Response> {
-    submit_command(quorum, request.command(), R::response)
-}
-
-/// Submits a command to this node's controller. `response` returns the response in the command's answer.
-pub(crate) fn submit_command<T: Send + 'static>(
-    quorum: &dyn Quorum,
-    command: Command,
-    response: impl FnOnce(Answer) -> Option<T> + Send + 'static,
-) -> PendingChange<T> {
-    let answer = quorum.submit(command);
-    PendingChange::new(async move {
-        response(answer.await.map_err(refusal)?).ok_or_else(|| ErrorCode::UNKNOWN_SERVER_ERROR.into())
-    })
+/// Submits a question to this node's controller. See [`quorum::submit`].
+pub(crate) fn submit<Q: Ask<Controller>>(quorum: &dyn Quorum, question: Q) -> PendingChange<Q::Answer> {
+    PendingChange::new(quorum::submit(quorum, question))
 }
 
 /// Serves an API whose request is one command for this node's controller.
@@ -190,23 +147,15 @@ impl<R: CommandRequest> Handler for OnController<R> {
         if let Some(error) = request.problem(ctx) {
             return Reply::Now(request.refuse(ctx.api_version, &error));
         }
-        let mut command = request.clone().command();
         let knows_refusals = R::QUOTA_ERRORS_FROM.map(|version| ctx.api_version >= version);
-        if let Some(client) = knows_refusals.and_then(|knows| ctx.requester(knows)) {
-            command = Command::Metered(client, Box::new(command));
-        }
-        submit_command(&*self.quorum, command, R::response).reply_to(request, ctx.api_version)
+        let client = knows_refusals.and_then(|knows| ctx.requester(knows));
+        submit(&*self.quorum, Metered { question: request.clone(), client })
+            .reply_to(request, ctx.api_version)
     }
 
     fn says_not_controller(response: &R::Response) -> bool {
         R::is_not_controller(response)
     }
-}
-
-/// True if the code says that another node is the active controller. Requests about the quorum call it the
-/// leader.
-pub(crate) fn is_not_controller(code: i16) -> bool {
-    [ErrorCode::NOT_CONTROLLER, ErrorCode::NOT_LEADER_OR_FOLLOWER].contains(&ErrorCode(code))
 }
 
 /// Returns the time limit of a request with `timeout_ms`. Zero means that the time is over.

@@ -13,7 +13,7 @@
 //!   `metadata_log`;
 //! - `controller_request`: requests that only the active controller can answer, and how a controller serves
 //!   them;
-//! - `controllers`: sends such requests to the active controller;
+//! - `controllers`: forwards such requests to the active controller;
 //! - `client`: facts about the client of a connection;
 //! - `fetch_session`: fetch sessions (KIP-227);
 //! - `deleted_topics`: names of recently deleted topics;
@@ -55,18 +55,18 @@ mod topics;
 mod work;
 
 pub use access::{Authorization, AuthorizerCell};
-pub use api::write_txn_markers::own_markers;
 pub use authentication::Authenticator;
 pub use client::ClientFacts;
 pub use context::{RequestContext, Session};
-pub use controller_request::{Channel, CommandRequest, ControllerRequest};
+pub use controller_request::{CommandRequest, ControllerRequest};
 pub use controller_table::{ControllerServices, controller_served, controller_table};
-pub use controllers::{ControllerAccess, Controllers, KRaftVersion};
+pub use controllers::Controllers;
 pub use deleted_topics::DeletedTopics;
 pub use handler::{Handler, IntoFrame, Reply};
 pub use metadata_log::{MetadataLogView, SnapshotPiece};
-pub(crate) use ottla_cluster::{Losses, presence::BrokerConnections};
-pub use quorum::Quorum;
+pub(crate) use ottla_cluster::{
+    Losses, controller::KRaftVersion, presence::BrokerConnections, quorum::Quorum,
+};
 pub use quotas::Charge;
 pub use service::Router;
 pub use signing_keys::SigningKeys;

@@ -26,7 +26,7 @@ use crate::{
     configs::own_config::{CheckFiles, OwnConfig},
     controller_request::OnController,
     controllers::Forwarded,
-    coordinators::producer_ids::ProducerIdBlocks,
+    coordinators::{modern::ModernGroups, producer_ids::ProducerIdBlocks},
     handler::{Erase, Erased, Inner},
     quorum::voters::Voters,
     tokens::{TokenRequest, TokensOnBroker, TokensOnController},
@@ -281,10 +281,24 @@ fn lines() -> Vec<Line<Services>> {
         line(|s| apis::list_groups::ListGroups::new(s.coordinators.clone())),
         line(|s| apis::delete_groups::DeleteGroups::new(s.coordinators.clone())),
         line(|s| apis::offset_delete::OffsetDelete::new(s.image.clone(), s.coordinators.clone())),
+        line(|s| apis::consumer_group_heartbeat::ConsumerGroupHeartbeat(ModernGroups::consumer(s))),
+        line(|s| apis::consumer_group_describe::ConsumerGroupDescribe(ModernGroups::consumer(s))),
+        line(|s| {
+            let (groups, controllers) = (ModernGroups::streams(s), s.controllers.clone());
+            apis::streams_group_heartbeat::StreamsGroupHeartbeat::new(groups, controllers)
+        }),
+        line(|s| apis::streams_group_describe::StreamsGroupDescribe(ModernGroups::streams(s))),
+        line(|s| {
+            apis::streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdate::new(
+                ModernGroups::streams(s),
+                s.config.groups.streams.description_plugin.is_some(),
+            )
+        }),
         line(|_| apis::sasl_handshake::SaslHandshake),
         line(|_| apis::sasl_authenticate::SaslAuthenticate),
         line(|s| {
-            let (image, kraft_version) = (s.image.clone(), s.controllers.kraft_version());
+            let (image, kraft_version) =
+                (s.image.clone(), s.controllers.active.access().kraft_version.clone());
             let mut served = served();
             served.retain(|api| is_on(s, api.key));
             apis::api_versions::ApiVersions::new(&served, image, &s.cluster_id, s.node_id, kraft_version)
@@ -314,8 +328,8 @@ fn lines() -> Vec<Line<Services>> {
         line(|s| apis::describe_transactions::DescribeTransactions::new(s.transactions.clone())),
         line(|s| apis::list_transactions::ListTransactions::new(s.transactions.clone())),
         line(|s| {
-            let (ids, controllers) = (s.producer_ids.clone(), s.controllers.clone());
-            let blocks = ProducerIdBlocks::new(ids.clone(), controllers, s.image.clone(), s.node_id);
+            let (ids, controller) = (s.producer_ids.clone(), s.controllers.active.clone());
+            let blocks = ProducerIdBlocks::new(ids.clone(), controller, s.image.clone(), s.node_id);
             apis::init_producer_id::InitProducerId::new(s.transactions.clone(), ids, blocks)
         }),
         line(|s| {

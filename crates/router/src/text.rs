@@ -32,5 +32,15 @@ pub(crate) fn wire_option(text: Option<&Arc<str>>) -> Option<StrBytes> {
 
 /// Returns an error's message for a response.
 pub(crate) fn message(error: &ApiError) -> Option<StrBytes> {
-    error.message.as_deref().map(wire)
+    error.message.as_deref().map(wire_cut)
+}
+
+/// Returns as much of a text as a string of a response can hold. Texts that quote a request may be longer.
+pub(crate) fn wire_cut(text: &str) -> StrBytes {
+    wire(cut(text, i16::MAX as usize))
+}
+
+/// Returns the start of a text, with at most `max_bytes`.
+pub(crate) fn cut(text: &str, max_bytes: usize) -> &str {
+    &text[..text.floor_char_boundary(max_bytes)]
 }

@@ -46,6 +46,8 @@ throttled! {
     OffsetForLeaderEpochResponse ProduceResponse PushTelemetryResponse RemoveRaftVoterResponse
     SyncGroupResponse TxnOffsetCommitResponse UnregisterBrokerResponse UnregisterControllerResponse
     UpdateFeaturesResponse UpdateRaftVoterResponse
+    ConsumerGroupDescribeResponse ConsumerGroupHeartbeatResponse StreamsGroupDescribeResponse
+    StreamsGroupHeartbeatResponse StreamsGroupTopologyDescriptionUpdateResponse
 }
 
 never_throttled! {

@@ -2,14 +2,17 @@
 
 use std::{marker::PhantomData, ops::RangeInclusive, sync::Arc};
 
-use ottla_controller::{Answer, Command};
+use futures::TryFutureExt;
+use ottla_cluster::quorum::submit;
+use ottla_controller::{ByClient, Controller};
+use ottla_machine::Ask;
 use ottla_net::SecurityProtocol;
 use ottla_security::Principal;
 use ottla_types::ErrorCode;
 
 use crate::{
     Authorization, Handler, IntoFrame, Quorum, Reply, RequestContext,
-    controller_request::{ControllerRequest, submit_command},
+    controller_request::{ControllerRequest, PendingChange},
     controllers::Forwarded,
 };
 
@@ -28,12 +31,6 @@ pub(crate) trait TokenRequest: ControllerRequest<Response: IntoFrame> {
     fn problem(&self, _: &RequestContext) -> Option<ErrorCode> {
         None
     }
-
-    /// Returns the command for the controller.
-    fn command(self, client: Principal) -> Command;
-
-    /// Returns the response in the command's answer, `None` if the answer belongs to another command.
-    fn response(answer: Answer) -> Option<Self::Response>;
 
     /// Removes the fields that the version does not have.
     fn fit(response: Self::Response, _version: i16) -> Self::Response {
@@ -62,7 +59,10 @@ impl<R> TokensOnController<R> {
     }
 }
 
-impl<R: TokenRequest> Handler for TokensOnController<R> {
+impl<R: TokenRequest> Handler for TokensOnController<R>
+where
+    ByClient<R>: Ask<Controller, Answer = R::Response>,
+{
     type Request = R;
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = R::SUPPORTED;
@@ -75,9 +75,10 @@ impl<R: TokenRequest> Handler for TokensOnController<R> {
         if let Some(refused) = check(ctx, &request) {
             return refused;
         }
-        let (command, version) = (request.clone().command(ctx.principal.clone()), ctx.api_version);
-        let response = move |answer| Some(R::fit(R::response(answer)?, version));
-        submit_command(&*self.quorum, command, response).reply_to(request, version)
+        let question = ByClient { request: request.clone(), client: ctx.principal.clone() };
+        let (answer, version) = (submit(&*self.quorum, question), ctx.api_version);
+        PendingChange::new(answer.map_ok(move |response| R::fit(response, version)))
+            .reply_to(request, version)
     }
 
     fn says_not_controller(response: &R::Response) -> bool {
@@ -88,7 +89,10 @@ impl<R: TokenRequest> Handler for TokensOnController<R> {
 /// Serves a [`TokenRequest`] on a broker: checks the client, then forwards the request.
 pub(crate) struct TokensOnBroker<R>(pub(crate) Forwarded<TokensOnController<R>>);
 
-impl<R: TokenRequest> Handler for TokensOnBroker<R> {
+impl<R: TokenRequest> Handler for TokensOnBroker<R>
+where
+    ByClient<R>: Ask<Controller, Answer = R::Response>,
+{
     type Request = R;
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = R::SUPPORTED;
@@ -120,6 +124,7 @@ pub(crate) fn may_use_tokens(ctx: &RequestContext) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use ottla_controller::{Answer, Command};
     use ottla_protocol::messages::{
         CreateDelegationTokenRequest, CreateDelegationTokenResponse, RenewDelegationTokenRequest,
         create_delegation_token_request::CreatableRenewers,

@@ -44,7 +44,7 @@ The column **Effect** says if a key works:
 - *yes*: the key works as in Kafka.
 - *needless*: the key tunes a part of Kafka that Ottla does not have. Its meaning says why.
 - *refused*: ignoring the key is unsafe. Ottla accepts only the default, or Kafka's own Java class.
-- *not yet*: the key belongs to consumer, Streams or share groups, or to tiered storage. These features are missing.
+- *not yet*: the key belongs to share groups or to tiered storage. These features are missing.
 
 Keys without an effect are checked, stored and shown. A warning at the start names them. Needless keys with
 their default cause no warning.

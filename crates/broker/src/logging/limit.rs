@@ -7,8 +7,13 @@ use tokio::runtime::Handle;
 use tracing::{Level, Metadata};
 
 /// Prefixes of the loggers whose lines clients can cause at any rate.
-const LOGGERS: [&str; 4] =
-    ["kafka.authorizer.logger", "ottla_router", "ottla_net", "ottla_coordinator::driver"];
+const LOGGERS: [&str; 5] = [
+    "kafka.authorizer.logger",
+    "ottla_router",
+    "ottla_net",
+    "ottla_coordinator::driver",
+    "ottla_cluster::controller::active",
+];
 /// Length of a window in ms, and the bytes after which a logger writes no more lines in it.
 const WINDOW: (u128, usize) = (100, 6_000);
 /// Maximum length in bytes of a line of these loggers, and of other lines. Those can quote a client's names,

@@ -228,6 +228,7 @@ fn checks_features_and_credentials() {
         ("metadata.version", 33),
         ("eligible.leader.replicas.version", 1),
         ("group.version", 1),
+        ("streams.version", 1),
         ("transaction.version", 1),
     ];
     assert_eq!(levels, expected.map(|(name, level)| (name.to_owned(), level)));
@@ -247,6 +248,7 @@ fn formats_with_the_features_of_the_given_release() {
                 ("metadata.version", 30),
                 ("eligible.leader.replicas.version", 1),
                 ("group.version", 1),
+                ("streams.version", 1),
                 ("transaction.version", 2),
             ],
         ),
@@ -254,7 +256,12 @@ fn formats_with_the_features_of_the_given_release() {
             "b",
             |args| args.features = vec!["metadata.version=30".into(), "group.version=0".into()],
             "4.3-IV0",
-            &[("metadata.version", 30), ("eligible.leader.replicas.version", 1), ("transaction.version", 2)],
+            &[
+                ("metadata.version", 30),
+                ("eligible.leader.replicas.version", 1),
+                ("streams.version", 1),
+                ("transaction.version", 2),
+            ],
         ),
         ("c", |args| args.release_version = Some("3.9".into()), "3.9-IV0", &[("metadata.version", 21)]),
     ];

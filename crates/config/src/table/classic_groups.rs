@@ -6,33 +6,33 @@
 use super::keys;
 
 keys! { CLASSIC_GROUPS: Broker;
-    accepted "group.consumer.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, ClusterWide;
+    done "group.consumer.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, ClusterWide;
         "Minimum time between two assignments of a consumer group."
-    accepted "group.consumer.assignor.offload.enable": Boolean = "true", Any, Medium, ClusterWide, internal;
+    done "group.consumer.assignor.offload.enable": Boolean = "true", Any, Medium, ClusterWide, internal;
         "Computes consumer group assignments outside the coordinator's threads."
-    accepted "group.consumer.assignors": List = "uniform,range", Any, Medium, ReadOnly;
-        "Assignors for consumer groups; the first is the default (KIP-848)."
-    accepted "group.consumer.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
-        "Heartbeat interval handed to members of consumer groups (KIP-848)."
-    accepted "group.consumer.max.assignment.interval.ms": Int = "15000", AtLeast(0), Medium, ReadOnly;
+    done "group.consumer.assignors": List = "uniform,range", Any, Medium, ReadOnly;
+        "Assignors for consumer groups: uniform or range, by name or class. The first is the default (KIP-848)."
+    done "group.consumer.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
+        "Heartbeat interval handed to members of consumer groups (KIP-848). Unless it is set, small groups get a shorter one."
+    done "group.consumer.max.assignment.interval.ms": Int = "15000", AtLeast(0), Medium, ReadOnly;
         "Largest assignment interval a consumer group may ask for."
-    accepted "group.consumer.max.heartbeat.interval.ms": Int = "15000", AtLeast(1), Medium, ReadOnly;
+    done "group.consumer.max.heartbeat.interval.ms": Int = "15000", AtLeast(1), Medium, ReadOnly;
         "Largest heartbeat interval a consumer group may ask for."
-    accepted "group.consumer.max.session.timeout.ms": Int = "60000", AtLeast(1), Medium, ReadOnly;
+    done "group.consumer.max.session.timeout.ms": Int = "60000", AtLeast(1), Medium, ReadOnly;
         "Longest session timeout a consumer group may ask for."
-    accepted "group.consumer.max.size": Int = "2147483647", AtLeast(1), Medium, ReadOnly;
+    done "group.consumer.max.size": Int = "2147483647", AtLeast(1), Medium, ReadOnly;
         "Maximum number of members of a consumer group (KIP-848)."
-    accepted "group.consumer.migration.policy": String = "bidirectional", OneOfAnyCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"]), Medium, ReadOnly;
+    done "group.consumer.migration.policy": String = "bidirectional", OneOfAnyCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"]), Medium, ReadOnly;
         "Migration of live groups between the classic and the consumer protocol."
-    accepted "group.consumer.min.assignment.interval.ms": Int = "0", AtLeast(0), Medium, ReadOnly;
+    done "group.consumer.min.assignment.interval.ms": Int = "0", AtLeast(0), Medium, ReadOnly;
         "Smallest assignment interval a consumer group may ask for."
-    accepted "group.consumer.min.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
+    done "group.consumer.min.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
         "Smallest heartbeat interval a consumer group may ask for."
-    accepted "group.consumer.min.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly;
+    done "group.consumer.min.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly;
         "Shortest session timeout a consumer group may ask for."
-    accepted "group.consumer.regex.refresh.interval.ms": Int = "600000", AtLeast(10_000), Medium, ReadOnly, internal;
+    done "group.consumer.regex.refresh.interval.ms": Int = "600000", AtLeast(10_000), Medium, ReadOnly, internal;
         "Interval at which subscriptions by regular expression are resolved again."
-    accepted "group.consumer.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly;
+    done "group.consumer.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly;
         "Session timeout of members of consumer groups (KIP-848)."
     needless "group.coordinator.append.linger.ms": Int = "-1", AtLeast(-1), Medium, ReadOnly;
         "Time that writes of the group coordinator wait to be batched, -1 to adapt to the load. Ottla does not wait, and appends all pending writes together."
@@ -40,8 +40,8 @@ keys! { CLASSIC_GROUPS: Broker;
         "Threads for the coordinator's background work, such as regular expressions. Ottla starts threads as it needs them."
     needless "group.coordinator.cached.buffer.max.bytes": Int = "1048588", AtLeast(524_288), Medium, ClusterWide;
         "Largest append buffer that Kafka's group coordinator keeps for reuse. Ottla keeps none."
-    accepted "group.coordinator.rebalance.protocols": List = "classic,consumer,streams", ListOf(&["consumer", "classic", "share", "streams"]), Medium, ReadOnly;
-        "Group protocols that are served."
+    done "group.coordinator.rebalance.protocols": List = "classic,consumer,streams", ListOf(&["consumer", "classic", "share", "streams"]), Medium, ReadOnly;
+        "Group protocols that are served. The list must contain classic."
     needless "group.coordinator.threads": Int = "4", AtLeast(1), High, ReadOnly;
         "Threads of the group coordinator. Ottla has one thread per processor for all connections and groups."
     done "group.initial.rebalance.delay.ms": Int = "3000", Any, Medium, ReadOnly;

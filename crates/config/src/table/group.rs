@@ -6,13 +6,13 @@
 use super::keys;
 
 keys! { GROUP: Group;
-    accepted "consumer.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, Dynamic;
+    done "consumer.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, Dynamic;
         "Minimum time between two assignments of this consumer group."
-    accepted "consumer.assignor.offload.enable": Boolean = "true", Any, Medium, Dynamic, internal;
+    done "consumer.assignor.offload.enable": Boolean = "true", Any, Medium, Dynamic, internal;
         "Computes this consumer group's assignments outside the coordinator's threads."
-    accepted "consumer.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, Dynamic;
+    done "consumer.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, Dynamic;
         "Heartbeat interval handed to the group's members."
-    accepted "consumer.session.timeout.ms": Int = "45000", AtLeast(1), Medium, Dynamic;
+    done "consumer.session.timeout.ms": Int = "45000", AtLeast(1), Medium, Dynamic;
         "Session timeout of the group's members."
     accepted "errors.deadletterqueue.copy.record.enable": Boolean = "false", Any, Medium, Dynamic;
         "Copies the whole record into the dead letter queue."
@@ -38,26 +38,26 @@ keys! { GROUP: Group;
         "Allows members to extend the lock of a record."
     accepted "share.session.timeout.ms": Int = "45000", AtLeast(1), Medium, Dynamic;
         "Session timeout of the share group's members."
-    accepted "streams.acceptable.recovery.lag": Long = "10000", AtLeast(0), Medium, Dynamic, internal;
+    done "streams.acceptable.recovery.lag": Long = "10000", AtLeast(0), Medium, Dynamic, internal;
         "Maximum lag of a task's replica that counts as caught up."
-    accepted "streams.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, Dynamic;
+    done "streams.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, Dynamic;
         "Minimum time between two assignments of this streams group."
-    accepted "streams.assignor.name": String = null, Any, Medium, Dynamic;
+    done "streams.assignor.name": String = null, Any, Medium, Dynamic;
         "Assignor of this streams group."
-    accepted "streams.assignor.offload.enable": Boolean = "true", Any, Medium, Dynamic, internal;
+    done "streams.assignor.offload.enable": Boolean = "true", Any, Medium, Dynamic, internal;
         "Computes this streams group's assignments outside the coordinator's threads."
-    accepted "streams.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, Dynamic;
+    done "streams.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, Dynamic;
         "Heartbeat interval handed to the streams group's members."
-    accepted "streams.initial.rebalance.delay.ms": Int = "3000", AtLeast(0), Medium, Dynamic;
+    done "streams.initial.rebalance.delay.ms": Int = "3000", AtLeast(0), Medium, Dynamic;
         "Time that the group's first rebalance waits for more members."
-    accepted "streams.num.standby.replicas": Int = "0", AtLeast(0), Medium, Dynamic;
+    done "streams.num.standby.replicas": Int = "0", AtLeast(0), Medium, Dynamic;
         "Standby replicas of each task."
-    accepted "streams.num.warmup.replicas": Int = "2", AtLeast(0), Medium, Dynamic, internal;
-        "Warm-up replicas at a time."
-    accepted "streams.rack.aware.assignment.tags": List = "", Any, Low, Dynamic;
+    needless "streams.num.warmup.replicas": Int = "2", AtLeast(0), Medium, Dynamic, internal;
+        "Warm-up replicas at a time. Ottla assigns no warm-up tasks, like Kafka 4.4."
+    done "streams.rack.aware.assignment.tags": List = "", Any, Low, Dynamic;
         "Client tags that standby replicas are spread over."
-    accepted "streams.session.timeout.ms": Int = "45000", AtLeast(1), Medium, Dynamic;
+    done "streams.session.timeout.ms": Int = "45000", AtLeast(1), Medium, Dynamic;
         "Session timeout of the streams group's members."
-    accepted "streams.task.offset.interval.ms": Int = "60000", AtLeast(1), Medium, Dynamic, internal;
+    done "streams.task.offset.interval.ms": Int = "60000", AtLeast(1), Medium, Dynamic, internal;
         "Interval at which members report their task offsets."
 }

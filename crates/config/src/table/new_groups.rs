@@ -56,50 +56,50 @@ keys! { NEW_GROUPS: Broker;
         "Time for which a member of a share group may lock a record."
     accepted "group.share.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly;
         "Session timeout of members of share groups."
-    accepted "group.streams.acceptable.recovery.lag": Long = "10000", AtLeast(0), Medium, ReadOnly, internal;
+    done "group.streams.acceptable.recovery.lag": Long = "10000", AtLeast(0), Medium, ReadOnly, internal;
         "Maximum lag of a streams task's replica that counts as caught up."
-    accepted "group.streams.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, ClusterWide;
+    done "group.streams.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, ClusterWide;
         "Minimum time between two assignments of a streams group."
-    accepted "group.streams.assignor.offload.enable": Boolean = "true", Any, Medium, ClusterWide, internal;
+    done "group.streams.assignor.offload.enable": Boolean = "true", Any, Medium, ClusterWide, internal;
         "Computes streams group assignments outside the coordinator's threads."
-    accepted "group.streams.assignors": List = "sticky", Any, Medium, ReadOnly;
-        "Assignors for streams groups; the first is the default."
-    accepted "group.streams.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
-        "Heartbeat interval handed to members of streams groups (KIP-1071)."
-    accepted "group.streams.initial.rebalance.delay.ms": Int = "3000", AtLeast(0), Medium, ReadOnly;
+    done "group.streams.assignors": List = "sticky", Any, Medium, ReadOnly;
+        "Assignors for streams groups: only sticky, by name or class."
+    done "group.streams.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
+        "Heartbeat interval handed to members of streams groups (KIP-1071). Unless it is set, small groups get a shorter one."
+    done "group.streams.initial.rebalance.delay.ms": Int = "3000", AtLeast(0), Medium, ReadOnly;
         "Time that the first rebalance of a streams group waits for more members."
-    accepted "group.streams.max.assignment.interval.ms": Int = "15000", AtLeast(0), Medium, ReadOnly;
+    done "group.streams.max.assignment.interval.ms": Int = "15000", AtLeast(0), Medium, ReadOnly;
         "Largest assignment interval a streams group may ask for."
-    accepted "group.streams.max.heartbeat.interval.ms": Int = "15000", AtLeast(1), Medium, ReadOnly;
+    done "group.streams.max.heartbeat.interval.ms": Int = "15000", AtLeast(1), Medium, ReadOnly;
         "Largest heartbeat interval a streams group may ask for."
-    accepted "group.streams.max.session.timeout.ms": Int = "60000", AtLeast(1), Medium, ReadOnly;
+    done "group.streams.max.session.timeout.ms": Int = "60000", AtLeast(1), Medium, ReadOnly;
         "Longest session timeout a streams group may ask for."
-    accepted "group.streams.max.size": Int = "2147483647", AtLeast(1), Medium, ReadOnly;
+    done "group.streams.max.size": Int = "2147483647", AtLeast(1), Medium, ReadOnly;
         "Maximum number of members of a streams group."
-    accepted "group.streams.max.standby.replicas": Int = "2", AtLeast(0), Medium, ReadOnly;
+    done "group.streams.max.standby.replicas": Int = "2", AtLeast(0), Medium, ReadOnly;
         "Maximum number of standby replicas that a streams group may configure."
-    accepted "group.streams.max.warmup.replicas": Int = "20", AtLeast(0), Medium, ReadOnly, internal;
-        "Maximum number of warm-up replicas that a streams group may configure."
-    accepted "group.streams.min.assignment.interval.ms": Int = "0", AtLeast(0), Medium, ReadOnly;
+    needless "group.streams.max.warmup.replicas": Int = "20", AtLeast(0), Medium, ReadOnly, internal;
+        "Maximum number of warm-up replicas that a streams group may configure. Ottla assigns no warm-up tasks, like Kafka 4.4."
+    done "group.streams.min.assignment.interval.ms": Int = "0", AtLeast(0), Medium, ReadOnly;
         "Smallest assignment interval a streams group may ask for."
-    accepted "group.streams.min.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
+    done "group.streams.min.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
         "Smallest heartbeat interval a streams group may ask for."
-    accepted "group.streams.min.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly;
+    done "group.streams.min.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly;
         "Shortest session timeout a streams group may ask for."
-    accepted "group.streams.min.task.offset.interval.ms": Int = "15000", AtLeast(1), Medium, ReadOnly, internal;
+    done "group.streams.min.task.offset.interval.ms": Int = "15000", AtLeast(1), Medium, ReadOnly, internal;
         "Smallest task offset interval a streams group may ask for."
-    accepted "group.streams.num.standby.replicas": Int = "0", AtLeast(0), Medium, ReadOnly;
+    done "group.streams.num.standby.replicas": Int = "0", AtLeast(0), Medium, ReadOnly;
         "Standby replicas of each streams task."
-    accepted "group.streams.num.warmup.replicas": Int = "2", AtLeast(0), Medium, ReadOnly, internal;
-        "Maximum number of warm-up replicas of a streams group at a time."
-    accepted "group.streams.rack.aware.assignment.tags": List = "", Any, Low, ReadOnly;
+    needless "group.streams.num.warmup.replicas": Int = "2", AtLeast(0), Medium, ReadOnly, internal;
+        "Maximum number of warm-up replicas of a streams group at a time. Ottla assigns no warm-up tasks, like Kafka 4.4."
+    done "group.streams.rack.aware.assignment.tags": List = "", Any, Low, ReadOnly;
         "Client tags that standby replicas of streams tasks are spread over."
-    accepted "group.streams.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly;
+    done "group.streams.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly;
         "Session timeout of members of streams groups."
-    accepted "group.streams.task.offset.interval.ms": Int = "60000", AtLeast(1), Medium, ReadOnly, internal;
+    done "group.streams.task.offset.interval.ms": Int = "60000", AtLeast(1), Medium, ReadOnly, internal;
         "Interval at which members of a streams group report their task offsets."
-    accepted "group.streams.topology.description.plugin.class": Class = null, Any, Medium, ReadOnly;
-        "Java class that describes the topologies of streams groups."
+    refused "group.streams.topology.description.plugin.class": Class = null, Any, Medium, ReadOnly;
+        "Keeps descriptions of topologies (KIP-1331). Only org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin is valid."
     accepted "share.coordinator.append.linger.ms": Int = "-1", AtLeast(-1), Medium, ReadOnly;
         "Time that writes of share state wait to be batched, -1 to adapt to the load."
     accepted "share.coordinator.cached.buffer.max.bytes": Int = "1048588", AtLeast(524_288), Medium, ClusterWide;

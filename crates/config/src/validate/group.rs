@@ -2,9 +2,9 @@
 
 use super::{check_names, find};
 use crate::{
+    groups::{STREAMS_ASSIGNORS, assignors, limit_key},
     key::Scope,
     settings::{Layers, Overrides},
-    table,
     value::{Value, has_duplicates},
 };
 
@@ -35,9 +35,9 @@ pub fn validate_group_overrides(overrides: &Overrides, layers: &Layers) -> Resul
             return Err(message);
         }
     }
-    let assignors = layers.list("group.streams.assignors");
+    let assignors = assignors(layers, STREAMS_ASSIGNORS);
     if let Some(name) = overrides.get("streams.assignor.name").map(|name| name.trim())
-        && !assignors.iter().any(|known| known == name)
+        && !assignors.contains(&name)
     {
         return Err(format!(
             "streams.assignor.name '{name}' is not a registered task assignor. Registered assignors are: [{}].",
@@ -54,11 +54,7 @@ pub fn validate_group_overrides(overrides: &Overrides, layers: &Layers) -> Resul
 /// keys `group.share.min.session.timeout.ms` and `group.share.max.session.timeout.ms`.
 fn check_limits(name: &str, number: i64, layers: &Layers) -> Result<(), String> {
     let Some((kind, rest)) = name.split_once('.') else { return Ok(()) };
-    let rest = rest.strip_prefix("num.").unwrap_or(rest);
-    let limit = |which: &str| {
-        let key = table::find(Scope::Broker, &format!("group.{kind}.{which}.{rest}"))?;
-        layers.maybe_number(key.name)
-    };
+    let limit = |which: &str| layers.maybe_number(limit_key(kind, which, rest)?);
     match (limit("min"), limit("max")) {
         (Some(min), Some(max)) if !(min..=max).contains(&number) => {
             Err(format!("{name} must be in the range {min} to {max} inclusive."))

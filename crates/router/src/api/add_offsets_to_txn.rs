@@ -9,7 +9,7 @@ use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_coordinator::{
     Coordinators, Outcome,
-    transactions::{Answer, Command, Transactions},
+    transactions::{AddPartitions, Transactions},
 };
 use ottla_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_security::acl::{Operation, Resource};
@@ -66,15 +66,14 @@ impl Handler for AddOffsetsToTxn {
         let id = producer.transactional_id.clone();
         let partition = TopicPartition::new(OFFSETS_TOPIC, self.groups.partition_of(&request.group_id));
         let partitions = vec![partition];
-        let command = Command::AddPartitions { producer, partitions, client_version: 0, waits: true };
-        Reply::from(self.coordinators.submit(&id, command)).map(move |outcome| response(version, outcome))
+        let add = AddPartitions { producer, partitions, client_version: 0, waits: true };
+        Reply::from(self.coordinators.submit(&id, add)).map(move |outcome| response(version, outcome))
     }
 }
 
-fn response(version: i16, outcome: Outcome<Answer>) -> AddOffsetsToTxnResponse {
+fn response(version: i16, outcome: Outcome<Vec<ErrorCode>>) -> AddOffsetsToTxnResponse {
     let error = match outcome {
-        Ok(Answer::Partitions(errors)) => errors.into_iter().next().unwrap_or_default(),
-        Ok(_) => ErrorCode::UNKNOWN_SERVER_ERROR,
+        Ok(errors) => errors.into_iter().next().unwrap_or_default(),
         Err(error) => error,
     };
     AddOffsetsToTxnResponse::default().with_error_code(error_for_client(error, knows_fenced(version)).0)
@@ -97,7 +96,7 @@ mod tests {
     #[test]
     fn refuses_fenced_producers_as_kafka_does() {
         for (version, body) in FENCED {
-            let fenced = Answer::Partitions(vec![ErrorCode::PRODUCER_FENCED]);
+            let fenced = vec![ErrorCode::PRODUCER_FENCED];
             recorded::check(25, version, &response(version, Ok(fenced)), body);
         }
     }

@@ -10,7 +10,7 @@ use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
 use ottla_coordinator::{
     Coordinators, Outcome, Pending,
-    transactions::{Answer, Command, Transactions},
+    transactions::{AddPartitions, Transactions, VerifyPartitions},
 };
 use ottla_metadata::{Image, ImageCell};
 use ottla_protocol::messages::{
@@ -46,7 +46,7 @@ impl AddPartitionsToTxn {
         image: &Image,
         transaction: &AddPartitionsToTxnTransaction,
         is_from_broker: bool,
-    ) -> Pending<Answer> {
+    ) -> Pending<Vec<ErrorCode>> {
         let partitions: Vec<TopicPartition> = partitions(&transaction.topics);
         let exists = |one: &TopicPartition| {
             image.topic(&one.topic).is_some_and(|topic| topic.partition(one.partition).is_some())
@@ -56,24 +56,18 @@ impl AddPartitionsToTxn {
                 true => ErrorCode::OPERATION_NOT_ATTEMPTED,
                 false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             };
-            return Pending::Now(Ok(Answer::Partitions(partitions.iter().map(error).collect())));
+            return Pending::Now(Ok(partitions.iter().map(error).collect()));
         }
         let producer =
             producer(&transaction.transactional_id, transaction.producer_id, transaction.producer_epoch);
         let id = producer.transactional_id.clone();
-        let command = if transaction.verify_only {
-            Command::VerifyPartitions { producer, partitions }
-        } else {
-            Command::AddPartitions {
-                producer,
-                partitions,
-                client_version: if is_from_broker { 2 } else { 0 },
-                // Requests for other transactions share the broker's connection, and their responses come in
-                // order.
-                waits: !is_from_broker,
-            }
-        };
-        self.coordinators.submit(&id, command)
+        if transaction.verify_only {
+            return self.coordinators.submit(&id, VerifyPartitions { producer, partitions });
+        }
+        let client_version = if is_from_broker { 2 } else { 0 };
+        // Requests for other transactions share the broker's connection, and their responses come in order.
+        let waits = !is_from_broker;
+        self.coordinators.submit(&id, AddPartitions { producer, partitions, client_version, waits })
     }
 }
 
@@ -180,14 +174,14 @@ fn refuse_topics(
             None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         })
     });
-    Some(refuse(ctx, request, Ok(Answer::Partitions(errors.collect()))))
+    Some(refuse(ctx, request, Ok(errors.collect())))
 }
 
 /// Returns the response to a client's request: an error for each partition, or one for all.
 fn refuse(
     ctx: &RequestContext,
     request: &AddPartitionsToTxnRequest,
-    errors: Outcome<Answer>,
+    errors: Outcome<Vec<ErrorCode>>,
 ) -> AddPartitionsToTxnResponse {
     let results = results(&request.v3_and_below_topics, ctx.api_version, errors);
     AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results)
@@ -196,7 +190,7 @@ fn refuse(
 fn response(
     version: i16,
     transactions: Vec<AddPartitionsToTxnTransaction>,
-    outcomes: Vec<Outcome<Answer>>,
+    outcomes: Vec<Outcome<Vec<ErrorCode>>>,
 ) -> AddPartitionsToTxnResponse {
     let results = transactions.into_iter().zip(outcomes).map(|(transaction, outcome)| {
         let topics = results(&transaction.topics, version, outcome);
@@ -216,11 +210,10 @@ fn response(
 fn results(
     topics: &[AddPartitionsToTxnTopic],
     version: i16,
-    outcome: Outcome<Answer>,
+    outcome: Outcome<Vec<ErrorCode>>,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let (errors, for_all) = match outcome {
-        Ok(Answer::Partitions(errors)) => (errors, ErrorCode::UNKNOWN_SERVER_ERROR),
-        Ok(_) => (Vec::new(), ErrorCode::UNKNOWN_SERVER_ERROR),
+        Ok(errors) => (errors, ErrorCode::UNKNOWN_SERVER_ERROR),
         Err(error) => (Vec::new(), error),
     };
     let mut errors = errors.into_iter();
@@ -280,7 +273,7 @@ mod tests {
             let transaction = AddPartitionsToTxnTransaction::default()
                 .with_transactional_id(TransactionalId(wire("z")))
                 .with_topics(vec![topic]);
-            let fenced = Answer::Partitions(vec![ErrorCode::PRODUCER_FENCED]);
+            let fenced = vec![ErrorCode::PRODUCER_FENCED];
             recorded::check(24, version, &response(version, vec![transaction], vec![Ok(fenced)]), body);
         }
     }

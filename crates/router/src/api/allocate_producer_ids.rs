@@ -4,12 +4,12 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_controller::{Answer, Command};
+use ottla_cluster::controller::OwnRequest;
 use ottla_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
 use ottla_security::acl::Operation;
 use ottla_types::ApiError;
 
-use crate::controller_request::{Channel, CommandRequest, ControllerRequest, OnController};
+use crate::controller_request::{CommandRequest, ControllerRequest, OnController};
 
 pub(crate) type AllocateProducerIds = OnController<AllocateProducerIdsRequest>;
 
@@ -22,14 +22,5 @@ impl ControllerRequest for AllocateProducerIdsRequest {
 }
 
 impl CommandRequest for AllocateProducerIdsRequest {
-    const SUPPORTED: RangeInclusive<i16> = 0..=0;
-    const CHANNEL: Channel = Channel::Partitions;
-
-    fn command(self) -> Command {
-        Command::AllocateProducerIds(self)
-    }
-
-    fn response(answer: Answer) -> Option<AllocateProducerIdsResponse> {
-        if let Answer::AllocateProducerIds(response) = answer { Some(response) } else { None }
-    }
+    const SUPPORTED: RangeInclusive<i16> = Self::SENT_VERSIONS;
 }

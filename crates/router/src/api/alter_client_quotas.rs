@@ -6,7 +6,6 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
-use ottla_controller::{Answer, Command};
 use ottla_protocol::{
     StrBytes,
     messages::{
@@ -45,12 +44,4 @@ impl ControllerRequest for AlterClientQuotasRequest {
 
 impl CommandRequest for AlterClientQuotasRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=1;
-
-    fn command(self) -> Command {
-        Command::AlterClientQuotas(self)
-    }
-
-    fn response(answer: Answer) -> Option<AlterClientQuotasResponse> {
-        if let Answer::AlterClientQuotas(response) = answer { Some(response) } else { None }
-    }
 }

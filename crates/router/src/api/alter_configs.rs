@@ -5,7 +5,6 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_controller::{Answer, Command};
 use ottla_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, alter_configs_request::AlterConfigsResource,
     alter_configs_response::AlterConfigsResourceResponse,
@@ -96,14 +95,6 @@ impl ControllerRequest for AlterConfigsRequest {
 
 impl CommandRequest for AlterConfigsRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=2;
-
-    fn command(self) -> Command {
-        Command::AlterConfigs(self)
-    }
-
-    fn response(answer: Answer) -> Option<AlterConfigsResponse> {
-        if let Answer::AlterConfigs(response) = answer { Some(response) } else { None }
-    }
 }
 
 fn refuse(resource: &AlterConfigsResource, error: &ApiError) -> AlterConfigsResourceResponse {

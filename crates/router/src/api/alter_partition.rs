@@ -5,12 +5,12 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_controller::{Answer, Command};
+use ottla_cluster::controller::OwnRequest;
 use ottla_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use ottla_security::acl::Operation;
 use ottla_types::ApiError;
 
-use crate::controller_request::{Channel, CommandRequest, ControllerRequest, OnController};
+use crate::controller_request::{CommandRequest, ControllerRequest, OnController};
 
 pub(crate) type AlterPartition = OnController<AlterPartitionRequest>;
 
@@ -23,14 +23,5 @@ impl ControllerRequest for AlterPartitionRequest {
 }
 
 impl CommandRequest for AlterPartitionRequest {
-    const SUPPORTED: RangeInclusive<i16> = 2..=3;
-    const CHANNEL: Channel = Channel::Partitions;
-
-    fn command(self) -> Command {
-        Command::AlterPartition(self)
-    }
-
-    fn response(answer: Answer) -> Option<AlterPartitionResponse> {
-        if let Answer::AlterPartition(response) = answer { Some(response) } else { None }
-    }
+    const SUPPORTED: RangeInclusive<i16> = Self::SENT_VERSIONS;
 }

@@ -5,7 +5,6 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
-use ottla_controller::{Answer, Command};
 use ottla_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
@@ -48,12 +47,4 @@ impl ControllerRequest for AlterPartitionReassignmentsRequest {
 
 impl CommandRequest for AlterPartitionReassignmentsRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=1;
-
-    fn command(self) -> Command {
-        Command::AlterPartitionReassignments(self)
-    }
-
-    fn response(answer: Answer) -> Option<AlterPartitionReassignmentsResponse> {
-        if let Answer::AlterPartitionReassignments(response) = answer { Some(response) } else { None }
-    }
 }

@@ -4,7 +4,6 @@
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
-use ottla_controller::{Answer, Command};
 use ottla_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     alter_user_scram_credentials_response::AlterUserScramCredentialsResult,
@@ -34,12 +33,4 @@ impl ControllerRequest for AlterUserScramCredentialsRequest {
 
 impl CommandRequest for AlterUserScramCredentialsRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=0;
-
-    fn command(self) -> Command {
-        Command::AlterScramCredentials(self)
-    }
-
-    fn response(answer: Answer) -> Option<AlterUserScramCredentialsResponse> {
-        if let Answer::AlterScramCredentials(response) = answer { Some(response) } else { None }
-    }
 }

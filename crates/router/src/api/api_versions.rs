@@ -9,7 +9,7 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::{FeatureRange, Image, ImageCell, feature};
+use ottla_metadata::{FeatureRange, Image, ImageCell, ResourceType, feature};
 use ottla_protocol::{
     StrBytes, api,
     messages::{
@@ -78,13 +78,24 @@ impl Handler for ApiVersions {
             (Some(cluster), node) if *cluster == self.cluster_id && node == self.node_id => {}
             _ => return refused(ErrorCode::REBOOTSTRAP_REQUIRED),
         }
-        let response = ApiVersionsResponse::default().with_api_keys(self.advertised.clone());
+        let response = ApiVersionsResponse::default().with_api_keys(self.listed());
         let features = names_software(ctx.api_version);
         Reply::Now(if features { self.with_features(response, ctx.api_version) } else { response })
     }
 }
 
 impl ApiVersions {
+    /// Returns the APIs to list. Client telemetry (KIP-714) is listed only while a subscription exists.
+    /// Clients that find it write a log line. It is always served: connected clients may still use it.
+    fn listed(&self) -> Vec<ApiVersion> {
+        let mut listed = self.advertised.clone();
+        if !self.image.load().configs.has_any(ResourceType::CLIENT_METRICS) {
+            listed
+                .retain(|one| !matches!(one.api_key, api::GET_TELEMETRY_SUBSCRIPTIONS | api::PUSH_TELEMETRY));
+        }
+        listed
+    }
+
     fn with_features(&self, response: ApiVersionsResponse, version: i16) -> ApiVersionsResponse {
         let image: &Image = &self.image.load();
         let registered = || image.broker(self.node_id).map_or(&[][..], |broker| &broker.features);

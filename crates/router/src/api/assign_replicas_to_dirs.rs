@@ -4,12 +4,12 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_controller::{Answer, Command};
+use ottla_cluster::controller::OwnRequest;
 use ottla_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
 use ottla_security::acl::Operation;
 use ottla_types::ApiError;
 
-use crate::controller_request::{Channel, CommandRequest, ControllerRequest, OnController};
+use crate::controller_request::{CommandRequest, ControllerRequest, OnController};
 
 pub(crate) type AssignReplicasToDirs = OnController<AssignReplicasToDirsRequest>;
 
@@ -22,14 +22,5 @@ impl ControllerRequest for AssignReplicasToDirsRequest {
 }
 
 impl CommandRequest for AssignReplicasToDirsRequest {
-    const SUPPORTED: RangeInclusive<i16> = 0..=0;
-    const CHANNEL: Channel = Channel::Partitions;
-
-    fn command(self) -> Command {
-        Command::AssignReplicasToDirs(self)
-    }
-
-    fn response(answer: Answer) -> Option<AssignReplicasToDirsResponse> {
-        if let Answer::AssignReplicasToDirs(response) = answer { Some(response) } else { None }
-    }
+    const SUPPORTED: RangeInclusive<i16> = Self::SENT_VERSIONS;
 }

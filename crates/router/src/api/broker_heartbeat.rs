@@ -5,14 +5,14 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_controller::{Answer, Command};
+use ottla_cluster::controller::OwnRequest;
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ottla_security::acl::Operation;
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
     Authorization, BrokerConnections, Handler, Quorum, Reply, RequestContext,
-    controller_request::{Channel, CommandRequest, ControllerRequest, submit},
+    controller_request::{CommandRequest, ControllerRequest, submit},
     log_once::LogOnce,
 };
 
@@ -73,16 +73,7 @@ impl ControllerRequest for BrokerHeartbeatRequest {
 }
 
 impl CommandRequest for BrokerHeartbeatRequest {
-    const SUPPORTED: RangeInclusive<i16> = 0..=2;
-    const CHANNEL: Channel = Channel::Membership;
-
-    fn command(self) -> Command {
-        Command::BrokerHeartbeat(self)
-    }
-
-    fn response(answer: Answer) -> Option<BrokerHeartbeatResponse> {
-        if let Answer::BrokerHeartbeat(response) = answer { Some(response) } else { None }
-    }
+    const SUPPORTED: RangeInclusive<i16> = Self::SENT_VERSIONS;
 }
 
 /// True if the id is not registered, or if another process has registered with it.

@@ -13,7 +13,8 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_controller::{Answer, Command, registration_refusal};
+use ottla_cluster::controller::OwnRequest;
+use ottla_controller::{Command, registration_refusal};
 use ottla_metadata::ImageCell;
 use ottla_protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 use ottla_security::acl::Operation;
@@ -22,7 +23,7 @@ use tracing::warn;
 
 use crate::{
     Authorization, BrokerConnections, Handler, Quorum, Reply, RequestContext,
-    controller_request::{Channel, CommandRequest, ControllerRequest, submit},
+    controller_request::{CommandRequest, ControllerRequest, submit},
 };
 
 pub(crate) struct BrokerRegistration {
@@ -97,16 +98,7 @@ impl ControllerRequest for BrokerRegistrationRequest {
 }
 
 impl CommandRequest for BrokerRegistrationRequest {
-    const SUPPORTED: RangeInclusive<i16> = 0..=4;
-    const CHANNEL: Channel = Channel::Membership;
-
-    fn command(self) -> Command {
-        Command::RegisterBroker(self)
-    }
-
-    fn response(answer: Answer) -> Option<BrokerRegistrationResponse> {
-        if let Answer::RegisterBroker(response) = answer { Some(response) } else { None }
-    }
+    const SUPPORTED: RangeInclusive<i16> = Self::SENT_VERSIONS;
 }
 
 #[cfg(test)]

@@ -4,13 +4,13 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_controller::{Answer, Command};
+use ottla_cluster::controller::OwnRequest;
 use ottla_protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
 use ottla_security::acl::Operation;
 use ottla_types::ApiError;
 
 use crate::{
-    controller_request::{Channel, CommandRequest, ControllerRequest, OnController},
+    controller_request::{CommandRequest, ControllerRequest, OnController},
     text::message,
 };
 
@@ -27,14 +27,5 @@ impl ControllerRequest for ControllerRegistrationRequest {
 }
 
 impl CommandRequest for ControllerRegistrationRequest {
-    const SUPPORTED: RangeInclusive<i16> = 0..=0;
-    const CHANNEL: Channel = Channel::Membership;
-
-    fn command(self) -> Command {
-        Command::RegisterController(self)
-    }
-
-    fn response(answer: Answer) -> Option<ControllerRegistrationResponse> {
-        if let Answer::RegisterController(response) = answer { Some(response) } else { None }
-    }
+    const SUPPORTED: RangeInclusive<i16> = Self::SENT_VERSIONS;
 }

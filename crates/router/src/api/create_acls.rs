@@ -4,7 +4,6 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_controller::{Answer, Command};
 use ottla_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, create_acls_response::AclCreationResult,
 };
@@ -39,13 +38,5 @@ impl CommandRequest for CreateAclsRequest {
 
     fn problem(&self, ctx: &RequestContext) -> Option<ApiError> {
         without_authorizer(ctx)
-    }
-
-    fn command(self) -> Command {
-        Command::CreateAcls(self)
-    }
-
-    fn response(answer: Answer) -> Option<CreateAclsResponse> {
-        if let Answer::CreateAcls(response) = answer { Some(response) } else { None }
     }
 }

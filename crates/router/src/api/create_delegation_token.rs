@@ -5,7 +5,6 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_controller::{Answer, Command};
 use ottla_protocol::{
     StrBytes,
     messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse},
@@ -45,14 +44,6 @@ impl TokenRequest for CreateDelegationTokenRequest {
             return Some(ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED);
         }
         (!token::are_users(self)).then_some(ErrorCode::INVALID_PRINCIPAL_TYPE)
-    }
-
-    fn command(self, client: Principal) -> Command {
-        Command::CreateToken(self, client)
-    }
-
-    fn response(answer: Answer) -> Option<CreateDelegationTokenResponse> {
-        if let Answer::CreateToken(response) = answer { Some(response) } else { None }
     }
 
     fn fit(response: CreateDelegationTokenResponse, version: i16) -> CreateDelegationTokenResponse {

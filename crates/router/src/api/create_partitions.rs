@@ -4,7 +4,6 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
-use ottla_controller::{Answer, Command};
 use ottla_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, create_partitions_request::CreatePartitionsTopic,
     create_partitions_response::CreatePartitionsTopicResult,
@@ -49,12 +48,4 @@ impl ControllerRequest for CreatePartitionsRequest {
 impl CommandRequest for CreatePartitionsRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=3;
     const QUOTA_ERRORS_FROM: Option<i16> = Some(3);
-
-    fn command(self) -> Command {
-        Command::CreatePartitions(self)
-    }
-
-    fn response(answer: Answer) -> Option<CreatePartitionsResponse> {
-        if let Answer::CreatePartitions(response) = answer { Some(response) } else { None }
-    }
 }

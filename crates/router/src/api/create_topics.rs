@@ -6,7 +6,7 @@
 
 use std::{collections::HashSet, ops::RangeInclusive, time::Duration};
 
-use ottla_controller::{Answer, Command};
+use ottla_cluster::controller::OwnRequest;
 use ottla_protocol::messages::{
     CreateTopicsRequest, CreateTopicsResponse, create_topics_request::CreatableTopic,
     create_topics_response::CreatableTopicResult,
@@ -16,7 +16,7 @@ use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
     Authorization, RequestContext,
-    controller_request::{Channel, CommandRequest, ControllerRequest, OnController, time_limit},
+    controller_request::{CommandRequest, ControllerRequest, OnController, time_limit},
     text::message,
 };
 
@@ -74,17 +74,8 @@ impl ControllerRequest for CreateTopicsRequest {
 }
 
 impl CommandRequest for CreateTopicsRequest {
-    const SUPPORTED: RangeInclusive<i16> = 2..=7;
-    const CHANNEL: Channel = Channel::Topics;
+    const SUPPORTED: RangeInclusive<i16> = Self::SENT_VERSIONS;
     const QUOTA_ERRORS_FROM: Option<i16> = Some(6);
-
-    fn command(self) -> Command {
-        Command::CreateTopics(self)
-    }
-
-    fn response(answer: Answer) -> Option<CreateTopicsResponse> {
-        if let Answer::CreateTopics(response) = answer { Some(response) } else { None }
-    }
 }
 
 #[cfg(test)]

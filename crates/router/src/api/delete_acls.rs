@@ -4,7 +4,6 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_controller::{Answer, Command};
 use ottla_metadata::AclFilter;
 use ottla_protocol::messages::{
     DeleteAclsRequest, DeleteAclsResponse, delete_acls_response::DeleteAclsFilterResult,
@@ -39,13 +38,5 @@ impl CommandRequest for DeleteAclsRequest {
 
     fn problem(&self, ctx: &RequestContext) -> Option<ApiError> {
         without_authorizer(ctx)
-    }
-
-    fn command(self) -> Command {
-        Command::DeleteAcls(self)
-    }
-
-    fn response(answer: Answer) -> Option<DeleteAclsResponse> {
-        if let Answer::DeleteAcls(response) = answer { Some(response) } else { None }
     }
 }

@@ -6,18 +6,14 @@
 
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{Coordinators, Outcome};
+use ottla_coordinator::{Coordinators, Outcome, groups::DeleteGroup};
 use ottla_protocol::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, GroupId, delete_groups_response::DeletableGroupResult,
 };
 use ottla_security::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
-use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    coordinators::groups::{DeleteGroup, ask_all},
-    text::shared,
-};
+use crate::{Authorization, Handler, Reply, RequestContext, coordinators::groups::ask_all, text::shared};
 
 pub(crate) struct DeleteGroups {
     coordinators: Arc<Coordinators>,
@@ -57,7 +53,7 @@ impl Handler for DeleteGroups {
         let mut seen = HashSet::with_capacity(request.groups_names.len());
         let groups: Vec<GroupId> =
             request.groups_names.iter().filter(|id| seen.insert(id.as_str())).cloned().collect();
-        let requests = groups.iter().map(|id| DeleteGroup(shared(id)));
+        let requests = groups.iter().map(|id| shared(id)).map(|id| (id.clone(), DeleteGroup(id)));
         ask_all(&self.coordinators, requests).map(move |outcomes| response(groups, outcomes))
     }
 }

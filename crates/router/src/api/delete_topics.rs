@@ -5,7 +5,6 @@
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
-use ottla_controller::{Answer, Command};
 use ottla_metadata::{Image, ImageCell};
 use ottla_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse, TopicName, delete_topics_response::DeletableTopicResult,
@@ -144,18 +143,11 @@ impl ControllerRequest for DeleteTopicsRequest {
 impl CommandRequest for DeleteTopicsRequest {
     const SUPPORTED: RangeInclusive<i16> = 1..=6;
     const QUOTA_ERRORS_FROM: Option<i16> = Some(5);
-
-    fn command(self) -> Command {
-        Command::DeleteTopics(self)
-    }
-
-    fn response(answer: Answer) -> Option<DeleteTopicsResponse> {
-        if let Answer::DeleteTopics(response) = answer { Some(response) } else { None }
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use ottla_controller::Command;
     use ottla_metadata::Fact;
     use ottla_protocol::{
         StrBytes, api, encode_response, messages::delete_topics_request::DeleteTopicState,

@@ -1,26 +1,26 @@
 //! DescribeGroups (15), versions 0–6.
 //!
 //! Versions: 3 adds authorized operations (KIP-430); 4 adds instance ids; 6 returns an error for a group that
-//! does not exist (KIP-1043). Older versions describe it as a dead group.
+//! does not exist or is not a classic group (KIP-1043). Older versions describe it as a dead group.
 
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
 use ottla_coordinator::{
     Coordinators, Outcome,
-    groups::{DescribedGroup as Group, DescribedMember as Member},
+    groups::{DescribeGroup, DescribedGroup as Group, DescribedMember as Member},
 };
 use ottla_protocol::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, GroupId,
     describe_groups_response::{DescribedGroup, DescribedGroupMember},
 };
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
+use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     access::OMITTED,
-    coordinators::groups::{DescribeGroup, ask_all},
-    text::{shared, wire, wire_option},
+    coordinators::groups::ask_all,
+    text::{message, shared, wire, wire_option},
 };
 
 pub(crate) struct DescribeGroups {
@@ -61,7 +61,7 @@ impl Handler for DescribeGroups {
         let mut seen = HashSet::with_capacity(request.groups.len());
         let groups: Vec<GroupId> =
             request.groups.iter().filter(|id| seen.insert(id.as_str())).cloned().collect();
-        let requests = groups.iter().map(|id| DescribeGroup(shared(id)));
+        let requests = groups.iter().map(|id| shared(id)).map(|id| (id.clone(), DescribeGroup(id)));
         ask_all(&self.coordinators, requests).map(move |outcomes| {
             let groups = groups.iter().zip(outcomes);
             let operations = |id: &GroupId| match is_asked {
@@ -79,20 +79,25 @@ fn has_group_id_not_found(version: i16) -> bool {
     version >= 6
 }
 
-fn describe(version: i16, id: &GroupId, outcome: Outcome<Option<Group>>, operations: i32) -> DescribedGroup {
+fn describe(
+    version: i16,
+    id: &GroupId,
+    outcome: Outcome<Result<Group, ApiError>>,
+    operations: i32,
+) -> DescribedGroup {
     let described = DescribedGroup::default().with_group_id(id.clone());
     match outcome {
         Err(error) => described.with_error_code(error.0),
-        Ok(Some(group)) => found(described, &group).with_authorized_operations(operations),
-        Ok(None) if has_group_id_not_found(version) => described
+        Ok(Ok(group)) => found(described, &group).with_authorized_operations(operations),
+        Ok(Err(error)) if has_group_id_not_found(version) => described
             .with_group_state(wire(DEAD))
-            .with_error_code(ErrorCode::GROUP_ID_NOT_FOUND.0)
-            .with_error_message(Some(wire(&format!("Group {} not found.", id.as_str())))),
-        Ok(None) => described.with_group_state(wire(DEAD)).with_authorized_operations(operations),
+            .with_error_code(error.code.0)
+            .with_error_message(message(&error)),
+        Ok(Err(_)) => described.with_group_state(wire(DEAD)).with_authorized_operations(operations),
     }
 }
 
-/// The state of a group that does not exist.
+/// The state of a group that does not exist, or has another type.
 const DEAD: &str = "Dead";
 
 fn found(described: DescribedGroup, group: &Group) -> DescribedGroup {
@@ -151,8 +156,8 @@ mod tests {
             let all = testing::context(15, version).authorized_operations(Resource::group("g"));
             let operations = if version >= 3 { all } else { OMITTED };
             let unknown = |id: &'static str| {
-                let id = GroupId(StrBytes::from_static_str(id));
-                describe(version, &id, Ok(None), operations)
+                let error = ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} not found."));
+                describe(version, &GroupId(StrBytes::from_static_str(id)), Ok(Err(error)), operations)
             };
             // Kafka answers in no particular order.
             let groups = vec![unknown(""), unknown("nogroup")];

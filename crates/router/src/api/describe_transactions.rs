@@ -4,7 +4,7 @@ use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
 use ottla_coordinator::{
     Coordinators, Outcome,
-    transactions::{Answer, Command, Transaction, Transactions},
+    transactions::{DescribeTransaction, Transaction, Transactions},
 };
 use ottla_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName, TransactionalId,
@@ -63,7 +63,7 @@ impl Handler for DescribeTransactions {
         // Describe each transaction once, so that a small request cannot cause a huge response.
         let (mut ids, mut seen) = (request.transactional_ids, HashSet::new());
         ids.retain(|id| seen.insert(id.clone()));
-        let submit = |id: &TransactionalId| self.coordinators.submit(id, Command::Describe(shared(id)));
+        let submit = |id: &TransactionalId| self.coordinators.submit(id, DescribeTransaction(shared(id)));
         all(ids.iter().map(submit).collect()).map(move |outcomes| {
             let states = ids.into_iter().zip(outcomes).map(|(id, outcome)| state(id, outcome));
             DescribeTransactionsResponse::default().with_transaction_states(states.collect())
@@ -71,12 +71,11 @@ impl Handler for DescribeTransactions {
     }
 }
 
-fn state(id: TransactionalId, outcome: Outcome<Answer>) -> TransactionState {
+fn state(id: TransactionalId, outcome: Outcome<Option<Transaction>>) -> TransactionState {
     let error = match outcome {
         _ if id.is_empty() => ErrorCode::INVALID_REQUEST,
-        Ok(Answer::Described(Some(transaction))) => return described(&transaction).with_transactional_id(id),
-        Ok(Answer::Described(None)) => ErrorCode::TRANSACTIONAL_ID_NOT_FOUND,
-        Ok(_) => ErrorCode::UNKNOWN_SERVER_ERROR,
+        Ok(Some(transaction)) => return described(&transaction).with_transactional_id(id),
+        Ok(None) => ErrorCode::TRANSACTIONAL_ID_NOT_FOUND,
         Err(error) => error,
     };
     TransactionState::default().with_transactional_id(id).with_error_code(error.0)
@@ -108,7 +107,7 @@ mod tests {
 
     #[test]
     fn answers_for_unknown_ids_as_kafka_does() {
-        let state = state(TransactionalId(wire("none")), Ok(Answer::Described(None)));
+        let state = state(TransactionalId(wire("none")), Ok(None));
         let ours = DescribeTransactionsResponse::default().with_transaction_states(vec![state]);
         let kafkas = "00000000020069056e6f6e650100000000000000000000000000000000000000000000010000";
         recorded::check(65, 0, &ours, kafkas);

@@ -5,7 +5,6 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
-use ottla_controller::{Answer, Command};
 use ottla_protocol::messages::{
     ElectLeadersRequest, ElectLeadersResponse,
     elect_leaders_response::{PartitionResult, ReplicaElectionResult},
@@ -46,14 +45,6 @@ impl ControllerRequest for ElectLeadersRequest {
 
 impl CommandRequest for ElectLeadersRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=2;
-
-    fn command(self) -> Command {
-        Command::ElectLeaders(self)
-    }
-
-    fn response(answer: Answer) -> Option<ElectLeadersResponse> {
-        if let Answer::ElectLeaders(response) = answer { Some(response) } else { None }
-    }
 }
 
 /// True if the version has an error for the whole response.

@@ -7,7 +7,7 @@ use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_coordinator::{
     Coordinators, Outcome,
-    transactions::{Answer, Command, ProducerAnswer, Transactions},
+    transactions::{EndTxn as End, ProducerAnswer, Transactions},
 };
 use ottla_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 use ottla_security::acl::{Operation, Resource};
@@ -55,18 +55,14 @@ impl Handler for EndTxn {
         let version = ctx.api_version;
         let producer = producer(&request.transactional_id, request.producer_id, request.producer_epoch);
         let id = producer.transactional_id.clone();
-        let command =
-            Command::End { producer, commit: request.committed, client_version: client_version(version) };
-        Reply::from(self.coordinators.submit(&id, command)).map(move |outcome| response(version, outcome))
+        let end = End { producer, commit: request.committed, client_version: client_version(version) };
+        Reply::from(self.coordinators.submit(&id, end)).map(move |outcome| response(version, outcome))
     }
 }
 
-fn response(version: i16, outcome: Outcome<Answer>) -> EndTxnResponse {
+fn response(version: i16, outcome: Outcome<ProducerAnswer>) -> EndTxnResponse {
     let (error, producer_id, producer_epoch) = match outcome {
-        Ok(Answer::Producer(ProducerAnswer { error, producer_id, producer_epoch })) => {
-            (error, producer_id, producer_epoch)
-        }
-        Ok(_) => (ErrorCode::UNKNOWN_SERVER_ERROR, -1, -1),
+        Ok(ProducerAnswer { error, producer_id, producer_epoch }) => (error, producer_id, producer_epoch),
         Err(error) => (error, -1, -1),
     };
     EndTxnResponse::default()

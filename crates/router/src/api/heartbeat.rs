@@ -45,7 +45,7 @@ impl Handler for Heartbeat {
             member_id: shared(&request.member_id),
             group_instance_id: request.group_instance_id.as_ref().map(shared),
         };
-        ask(&self.coordinators, heartbeat).map(response)
+        ask(&self.coordinators, &request.group_id, heartbeat).map(response)
     }
 }
 

@@ -9,7 +9,7 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_controller::{Answer, Command, check_config_operations};
+use ottla_controller::check_config_operations;
 use ottla_metadata::ResourceType;
 use ottla_protocol::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
@@ -160,14 +160,6 @@ impl ControllerRequest for IncrementalAlterConfigsRequest {
 
 impl CommandRequest for IncrementalAlterConfigsRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=1;
-
-    fn command(self) -> Command {
-        Command::IncrementalAlterConfigs(self)
-    }
-
-    fn response(answer: Answer) -> Option<IncrementalAlterConfigsResponse> {
-        if let Answer::IncrementalAlterConfigs(response) = answer { Some(response) } else { None }
-    }
 }
 
 fn answer(resource: &AlterConfigsResource, error: &ApiError) -> AlterConfigsResourceResponse {

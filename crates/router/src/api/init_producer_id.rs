@@ -10,7 +10,7 @@ use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_coordinator::{
     Coordinators, Outcome,
-    transactions::{self, Answer, Command, ProducerAnswer, ProducerIds, Transactions},
+    transactions::{self, ProducerAnswer, ProducerIds, Transactions},
 };
 use ottla_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use ottla_security::acl::{Operation, Resource, ResourceKind};
@@ -93,8 +93,7 @@ impl Handler for InitProducerId {
         let timeout_ms = request.transaction_timeout_ms;
         let init = transactions::InitProducerId { transactional_id, timeout_ms, expected };
         let coordinators = self.coordinators.clone();
-        let submit =
-            move || coordinators.submit(&init.transactional_id.clone(), Command::InitProducerId(init));
+        let submit = move || coordinators.submit(&init.transactional_id.clone(), init);
         let version = ctx.api_version;
         let outcome = if self.ids.is_empty() {
             // The coordinator may need a producer id. Without one, it tells the client to retry.
@@ -109,15 +108,14 @@ impl Handler for InitProducerId {
     }
 }
 
-fn response(version: i16, outcome: Outcome<Answer>) -> InitProducerIdResponse {
+fn response(version: i16, outcome: Outcome<ProducerAnswer>) -> InitProducerIdResponse {
     match outcome {
-        Ok(Answer::Producer(ProducerAnswer { error: ErrorCode::NONE, producer_id, producer_epoch })) => {
+        Ok(ProducerAnswer { error: ErrorCode::NONE, producer_id, producer_epoch }) => {
             given(producer_id, producer_epoch)
         }
-        Ok(Answer::Producer(ProducerAnswer { error, .. })) | Err(error) => {
+        Ok(ProducerAnswer { error, .. }) | Err(error) => {
             refused(error_for_client(error, knows_fenced(version)))
         }
-        Ok(_) => refused(ErrorCode::UNKNOWN_SERVER_ERROR),
     }
 }
 

@@ -59,7 +59,7 @@ impl Handler for JoinGroup {
     fn handle(&self, ctx: &RequestContext, request: JoinGroupRequest) -> Reply<JoinGroupResponse> {
         let version = ctx.api_version;
         let member_id = shared(&request.member_id);
-        let answer = ask(&self.coordinators, join(ctx, &request));
+        let answer = ask(&self.coordinators, &request.group_id, join(ctx, &request));
         // The coordinator has copies, so the request's frame can be freed.
         answer.map(move |outcome| response(version, &member_id, outcome)).holding(0)
     }

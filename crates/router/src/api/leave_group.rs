@@ -61,7 +61,7 @@ impl Handler for LeaveGroup {
             vec![LeavingMember { member_id: shared(&request.member_id), group_instance_id: None }]
         };
         let leave = Leave { group_id: shared(&request.group_id), members };
-        ask(&self.coordinators, leave).map(move |outcome| response(version, outcome))
+        ask(&self.coordinators, &request.group_id, leave).map(move |outcome| response(version, outcome))
     }
 }
 

@@ -63,8 +63,8 @@ fn response(listing: Listing) -> ListGroupsResponse {
         ListedGroup::default()
             .with_group_id(GroupId(wire(&group.group_id)))
             .with_protocol_type(wire(&group.protocol_type))
-            .with_group_state(wire(group.state.name()))
-            .with_group_type(wire(group.group_type))
+            .with_group_state(wire(group.state))
+            .with_group_type(wire(group.group_type.name()))
     };
     ListGroupsResponse::default()
         .with_error_code(listing.error.0)

@@ -4,7 +4,6 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_controller::{Answer, Command};
 use ottla_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 use ottla_security::acl::Operation;
 use ottla_types::ApiError;
@@ -22,12 +21,4 @@ impl ControllerRequest for ListPartitionReassignmentsRequest {
 
 impl CommandRequest for ListPartitionReassignmentsRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=0;
-
-    fn command(self) -> Command {
-        Command::ListPartitionReassignments(self)
-    }
-
-    fn response(answer: Answer) -> Option<ListPartitionReassignmentsResponse> {
-        if let Answer::ListPartitionReassignments(response) = answer { Some(response) } else { None }
-    }
 }

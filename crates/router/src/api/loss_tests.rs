@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use ottla_cluster::controller::{ActiveController, ControllerAccess};
 use ottla_metadata::{BrokerRegistration, Endpoint, Fact, Image, ImageCell};
 use ottla_net::peer::PeerOptions;
 use ottla_protocol::{
@@ -21,7 +22,7 @@ use uuid::Uuid;
 
 use crate::testing::{answer, context};
 use crate::{
-    ControllerAccess, Controllers, Handler, Losses, Reply, RequestContext,
+    Controllers, Handler, Losses, Reply, RequestContext,
     api::{find_coordinator::FindCoordinator, metadata::Metadata},
 };
 
@@ -81,12 +82,11 @@ fn broker() -> Broker {
         quorum: None,
         leader: watch::channel(None).1,
         peers: PeerOptions::default(),
-        request_max_bytes: usize::MAX,
         image: image.clone(),
         kraft_version: Arc::new(|| 0),
         metrics: Arc::default(),
     };
-    let controllers = Arc::new(Controllers::new(access, Vec::new()));
+    let controllers = Arc::new(Controllers::new(ActiveController::new(access), usize::MAX, Vec::new()));
     Broker {
         metadata: Metadata::new(
             image.clone(),

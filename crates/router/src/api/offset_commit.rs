@@ -4,7 +4,8 @@
 //! the topic id is stored with the offset even if the request names the topic.
 //!
 //! Versions: 2 to 4 have a retention time, which Ottla applies; 6 adds leader epochs (KIP-320); 7 static
-//! members (KIP-345); 9 an error for a group that does not exist; 10 topic ids (KIP-516).
+//! members (KIP-345); 9 member epochs (KIP-848), and an error for a group that does not exist; 10 topic ids
+//! (KIP-516).
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -76,10 +77,10 @@ impl Handler for OffsetCommit {
             member_id: shared(&request.member_id),
             group_instance_id: request.group_instance_id.as_ref().map(shared),
             retention_time_ms: Some(request.retention_time_ms).filter(|retention| *retention != -1),
-            tells_unknown_group: tells_unknown_group(version),
+            knows_member_epochs: knows_member_epochs(version),
             topics,
         };
-        ask(&self.coordinators, commit).map(move |outcome| {
+        ask(&self.coordinators, &request.group_id, commit).map(move |outcome| {
             fill_in(&mut response, outcome);
             response
         })
@@ -105,7 +106,7 @@ pub(super) fn refused(
     topics.iter().map(topic).collect()
 }
 
-fn tells_unknown_group(version: i16) -> bool {
+fn knows_member_epochs(version: i16) -> bool {
     version >= 9
 }
 

@@ -73,7 +73,8 @@ impl Handler for OffsetDelete {
         // As in Kafka, the coordinator checks the group even if no partition exists.
         let delete =
             Delete { group_id: shared(&request.group_id), topics: known.iter().map(topic).collect() };
-        ask(&self.coordinators, delete).map(move |outcome| response(known, unknown, outcome))
+        ask(&self.coordinators, &request.group_id, delete)
+            .map(move |outcome| response(known, unknown, outcome))
     }
 }
 

@@ -153,7 +153,7 @@ impl Handler for OffsetFetch {
         } else {
             vec![Wanted::single(&request)]
         };
-        let requests = wanted.iter().map(|wanted| wanted.request(stable));
+        let requests = wanted.iter().map(|wanted| wanted.request(stable)).map(|it| (it.group_id.clone(), it));
         ask_all(&self.coordinators, requests).map(move |outcomes| {
             let answers =
                 wanted.iter().zip(outcomes).map(|(wanted, outcome)| wanted.answer(&image, version, outcome));
@@ -182,6 +182,10 @@ fn has_whole_error(version: i16) -> bool {
 /// The request for one group.
 struct Wanted {
     group_id: GroupId,
+    /// The member that asks (KIP-848). `None` from tools and before version 9.
+    member_id: Option<Arc<str>>,
+    /// The epoch of that member; -1 for none.
+    member_epoch: i32,
     /// Requested topics in order, each with a flag that is false if the topic id is unknown. `None` requests
     /// all topics.
     topics: Option<Vec<(FetchTopic, bool)>>,
@@ -196,10 +200,11 @@ impl Wanted {
             });
             merged(by_name)
         });
-        Self { group_id: request.group_id.clone(), topics }
+        Self { group_id: request.group_id.clone(), member_id: None, member_epoch: -1, topics }
     }
 
-    /// Merges duplicate groups, so that a small request cannot cause a huge response.
+    /// Merges duplicate groups, so that a small request cannot cause a huge response. The first one names
+    /// the member.
     fn groups(image: &Image, version: i16, groups: &[OffsetFetchRequestGroup]) -> Vec<Self> {
         let mut places = HashMap::with_capacity(groups.len());
         let mut kept: Vec<Self> = Vec::with_capacity(groups.len());
@@ -235,7 +240,8 @@ impl Wanted {
             });
             each.collect()
         });
-        Self { group_id: group.group_id.clone(), topics }
+        let member_id = group.member_id.as_ref().map(shared);
+        Self { group_id: group.group_id.clone(), member_id, member_epoch: group.member_epoch, topics }
     }
 
     /// Returns the response for topics that the client may not see.
@@ -250,7 +256,8 @@ impl Wanted {
             topics.iter().filter(|(_, known)| *known).map(|(topic, _)| topic.clone()).collect()
         };
         let topics = self.topics.as_ref().map(known);
-        Fetch { group_id: shared(&self.group_id), topics, require_stable }
+        let (member_id, member_epoch) = (self.member_id.clone(), self.member_epoch);
+        Fetch { group_id: shared(&self.group_id), member_id, member_epoch, topics, require_stable }
     }
 
     fn answer(&self, image: &Image, version: i16, outcome: Outcome<OffsetFetchAnswer>) -> Answered {
@@ -406,10 +413,23 @@ mod tests {
     }
 
     #[test]
+    fn passes_on_the_member_and_returns_its_error() {
+        let group = OffsetFetchRequestGroup::default().with_member_id(Some(wire("m"))).with_member_epoch(4);
+        let wanted = Wanted::group(&Image::new(), 9, &group);
+        let fetch = wanted.request(false);
+        assert_eq!((fetch.member_id.as_deref(), fetch.member_epoch), (Some("m"), 4));
+        let error = ErrorCode::STALE_MEMBER_EPOCH;
+        let stale = Ok(OffsetFetchAnswer { error, topics: Vec::new() });
+        assert_eq!(wanted.answer(&Image::new(), 9, stale).group().error_code, error.0);
+    }
+
+    #[test]
     fn version_1_has_the_error_on_every_partition() {
         let topics = vec![FetchTopic { name: "t".into(), topic_id: TopicId::ZERO, partitions: vec![0, 1] }];
         let wanted = Wanted {
             group_id: GroupId(wire("g")),
+            member_id: None,
+            member_epoch: -1,
             topics: Some(topics.into_iter().map(|topic| (topic, true)).collect()),
         };
         let error = ErrorCode::NOT_COORDINATOR;

@@ -4,7 +4,6 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_controller::{Answer, Command};
 use ottla_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 use ottla_security::Principal;
 use ottla_types::{ApiError, ErrorCode};
@@ -25,13 +24,5 @@ impl TokenRequest for RenewDelegationTokenRequest {
 
     fn refuse_client(&self, _: &Principal, code: ErrorCode) -> RenewDelegationTokenResponse {
         RenewDelegationTokenResponse::default().with_error_code(code.0).with_expiry_timestamp_ms(NO_TIME)
-    }
-
-    fn command(self, client: Principal) -> Command {
-        Command::RenewToken(self, client)
-    }
-
-    fn response(answer: Answer) -> Option<RenewDelegationTokenResponse> {
-        if let Answer::RenewToken(response) = answer { Some(response) } else { None }
     }
 }

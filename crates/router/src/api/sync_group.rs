@@ -66,7 +66,7 @@ impl Handler for SyncGroup {
                 .collect(),
         };
         // The coordinator has copies, so the request's frame can be freed.
-        ask(&self.coordinators, sync).map(response).holding(0)
+        ask(&self.coordinators, &request.group_id, sync).map(response).holding(0)
     }
 }
 

@@ -5,13 +5,14 @@
 //! written.
 //!
 //! Versions: 2 has leader epochs; 3 has the group's member and generation (KIP-447); 4 may return
-//! TRANSACTION_ABORTABLE; from 5 on, the coordinator adds the partition (KIP-890); 6 has topic ids.
+//! TRANSACTION_ABORTABLE; from 5 on, the coordinator adds the partition (KIP-890); 6 has topic ids, and the
+//! errors of member epochs.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_coordinator::{
-    Coordinators, Outcome, Pending,
-    groups::{Answer, Command, OffsetCommit, OffsetCommitAnswer},
+    Coordinators, Outcome,
+    groups::{OffsetCommit, OffsetCommitAnswer, TxnOffsetCommit as Commit},
     transactions::{Producer, Transactions},
 };
 use ottla_protocol::messages::{
@@ -71,6 +72,11 @@ fn knows_abortable(version: i16) -> bool {
 /// True if the coordinator adds the partition to the transaction.
 fn adds_partition(version: i16) -> bool {
     version >= 5
+}
+
+/// True if the client knows GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH.
+fn knows_member_epochs(version: i16) -> bool {
+    version >= 6
 }
 
 fn has_topic_ids(version: i16) -> bool {
@@ -133,7 +139,7 @@ impl Handler for TxnOffsetCommit {
             member_id: shared(&request.member_id),
             group_instance_id: request.group_instance_id.as_ref().map(shared),
             retention_time_ms: None,
-            tells_unknown_group: false,
+            knows_member_epochs: knows_member_epochs(version),
             topics,
         };
         let producer = producer(&request.transactional_id, request.producer_id, request.producer_epoch);
@@ -141,10 +147,10 @@ impl Handler for TxnOffsetCommit {
         let submit = move |producer: &Producer| {
             let (group, producer) =
                 (commit.group_id.clone(), (producer.producer_id, producer.producer_epoch));
-            groups.submit(&group, Command::TxnOffsetCommit(producer, commit))
+            groups.submit(&group, Commit { producer, commit })
         };
-        let respond = move |outcome: Outcome| {
-            fill_in(&mut response, answer(outcome));
+        let respond = move |outcome: Outcome<OffsetCommitAnswer>| {
+            fill_in(&mut response, outcome);
             to_wire(version, response)
         };
         let Some(verification) = self.verify(&request.group_id, &producer) else {
@@ -161,7 +167,7 @@ impl Handler for TxnOffsetCommit {
             let outcome = match verified {
                 Some(Ok(verification)) => {
                     // The records are in the log when this call returns.
-                    let pending: Pending = submit(&producer);
+                    let pending = submit(&producer);
                     drop(verification);
                     pending.outcome().await
                 }
@@ -171,13 +177,6 @@ impl Handler for TxnOffsetCommit {
             respond(outcome)
         })
         .before_next_request()
-    }
-}
-
-fn answer(outcome: Outcome) -> Outcome<OffsetCommitAnswer> {
-    match outcome? {
-        Answer::OffsetCommit(answer) => Ok(answer),
-        _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
     }
 }
 

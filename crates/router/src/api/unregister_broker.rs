@@ -4,7 +4,6 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_controller::{Answer, Command};
 use ottla_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use ottla_types::ApiError;
 
@@ -23,12 +22,4 @@ impl ControllerRequest for UnregisterBrokerRequest {
 
 impl CommandRequest for UnregisterBrokerRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=0;
-
-    fn command(self) -> Command {
-        Command::UnregisterBroker(self)
-    }
-
-    fn response(answer: Answer) -> Option<UnregisterBrokerResponse> {
-        if let Answer::UnregisterBroker(response) = answer { Some(response) } else { None }
-    }
 }

@@ -4,7 +4,6 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_controller::{Answer, Command};
 use ottla_protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 use ottla_types::ApiError;
 
@@ -25,12 +24,4 @@ impl ControllerRequest for UnregisterControllerRequest {
 
 impl CommandRequest for UnregisterControllerRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=0;
-
-    fn command(self) -> Command {
-        Command::UnregisterController(self)
-    }
-
-    fn response(answer: Answer) -> Option<UnregisterControllerResponse> {
-        if let Answer::UnregisterController(response) = answer { Some(response) } else { None }
-    }
 }

@@ -7,7 +7,8 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_controller::{Answer, Command};
+use ottla_cluster::{controller::is_not_controller, quorum::submit};
+use ottla_controller::FeatureUpdate;
 use ottla_metadata::feature;
 use ottla_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ottla_raft::VoterChange;
@@ -15,8 +16,7 @@ use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
     Authorization, Handler, Quorum, Reply, RequestContext,
-    controller_request::{ControllerRequest, PendingChange, is_not_controller},
-    quorum::refusal,
+    controller_request::{ControllerRequest, PendingChange},
     text::message,
 };
 
@@ -52,7 +52,10 @@ impl Handler for UpdateFeatures {
                 let (quorum, request) = (self.quorum.clone(), request.clone());
                 PendingChange::new(async move { upgrade(&*quorum, request, (current, wanted)).await })
             }
-            None => PendingChange::new(submit(&*self.quorum, request.clone(), current)),
+            None => {
+                let update = FeatureUpdate { request: request.clone(), kraft_version: current };
+                PendingChange::new(submit(&*self.quorum, update))
+            }
         };
         answer.reply_to(request, ctx.api_version)
     }
@@ -83,7 +86,7 @@ async fn upgrade(
 ) -> Result<UpdateFeaturesResponse, ApiError> {
     let validate_only = request.validate_only;
     let trial = request.clone().with_validate_only(true);
-    let validated = submit(quorum, trial, current).await?;
+    let validated = submit(quorum, FeatureUpdate { request: trial, kraft_version: current }).await?;
     if validated.error_code != ErrorCode::NONE.0 {
         return Ok(validated);
     }
@@ -92,22 +95,7 @@ async fn upgrade(
     if validate_only {
         return Ok(validated);
     }
-    submit(quorum, request, wanted).await
-}
-
-/// Submits the request to the controller, with the level of `kraft.version`.
-fn submit(
-    quorum: &dyn Quorum,
-    request: UpdateFeaturesRequest,
-    kraft_version: i16,
-) -> impl Future<Output = Result<UpdateFeaturesResponse, ApiError>> + Send + use<> {
-    let answer = quorum.submit(Command::UpdateFeatures(request, kraft_version));
-    async move {
-        match answer.await.map_err(refusal)? {
-            Answer::UpdateFeatures(response) => Ok(response),
-            _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR.into()),
-        }
-    }
+    submit(quorum, FeatureUpdate { request, kraft_version: wanted }).await
 }
 
 /// Returns the error of the whole request after raft refused `kraft.version`.
@@ -122,6 +110,7 @@ fn error_of_all(error: ApiError) -> ApiError {
 
 #[cfg(test)]
 mod tests {
+    use ottla_controller::{Answer, Command};
     use ottla_protocol::messages::update_features_request::FeatureUpdateKey;
 
     use super::*;

@@ -36,7 +36,7 @@ impl Controllers {
         let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(timeout_ms);
         let answer = match client {
             Some(client) => Either::Left(self.send_for(client, request)),
-            None => Either::Right(self.send(request)),
+            None => Either::Right(self.active.send(request)),
         };
         match timeout(wait, answer).await {
             Ok(Ok(response)) => self.refused(&response),

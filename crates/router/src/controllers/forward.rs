@@ -10,6 +10,7 @@ use futures::{
     FutureExt, TryFutureExt,
     future::{BoxFuture, ready},
 };
+use ottla_cluster::controller::{Channel, Question};
 use ottla_net::peer::{Peer, PeerError};
 use ottla_protocol::{
     DecodeError, EncodeError, Request, decode_response, encode_request, header, messages::EnvelopeRequest,
@@ -17,10 +18,10 @@ use ottla_protocol::{
 use ottla_types::{ApiError, ErrorCode};
 use tracing::warn;
 
-use super::{Controllers, Question};
+use super::Controllers;
 use crate::{
     Authorization, Handler, IntoFrame, Quorum, Reply, RequestContext,
-    controller_request::{Channel, CommandRequest, ControllerRequest, OnController, PendingChange},
+    controller_request::{CommandRequest, ControllerRequest, OnController, PendingChange},
     handler::serve,
 };
 
@@ -42,7 +43,7 @@ pub(crate) struct Forwarded<H> {
 impl<H> Forwarded<H> {
     /// `here` creates the handler that serves requests while this node is the active controller.
     pub(crate) fn new(controllers: Arc<Controllers>, here: impl FnOnce(Arc<dyn Quorum>) -> H) -> Self {
-        let here = controllers.inner.access.quorum.clone().map(|quorum| Arc::new(here(quorum)));
+        let here = controllers.active.access().quorum.clone().map(|quorum| Arc::new(here(quorum)));
         Self { controllers, here }
     }
 }
@@ -73,7 +74,7 @@ where
         }
         let (here, max_bytes) = (self.here.clone(), self.controllers.envelope_max_bytes());
         let question = FromClient { here, ctx: ctx.clone(), request: request.clone(), max_bytes };
-        let answer = self.controllers.find_answer(question).map_err(ApiError::from);
+        let answer = self.controllers.active.find_answer(question).map_err(ApiError::from);
         PendingChange::new(answer).reply_to(request, ctx.api_version)
     }
 }
@@ -81,7 +82,7 @@ where
 impl Controllers {
     /// Sends a request that a client has caused without sending it, such as the creation of a topic that the
     /// client uses. The controller checks the client's permissions and quotas.
-    pub(super) fn send_for<R>(
+    pub(crate) fn send_for<R>(
         &self,
         client: &RequestContext,
         request: R,
@@ -89,15 +90,14 @@ impl Controllers {
     where
         R: CommandRequest<Response: IntoFrame>,
     {
-        let here = self.inner.access.quorum.clone().map(|quorum| Arc::new(OnController::<R>::new(quorum)));
+        let here = self.active.access().quorum.clone().map(|quorum| Arc::new(OnController::<R>::new(quorum)));
         let ctx = RequestContext { api_key: R::KEY, api_version: *R::SUPPORTED.end(), ..client.clone() };
-        self.find_answer(FromClient { here, ctx, request, max_bytes: self.envelope_max_bytes() })
+        self.active.find_answer(FromClient { here, ctx, request, max_bytes: self.envelope_max_bytes() })
     }
 
     /// Returns the maximum size of an Envelope's fields in bytes.
     fn envelope_max_bytes(&self) -> usize {
-        let access = &self.inner.access;
-        access.request_max_bytes.saturating_sub(ENVELOPE_BYTES + access.peers.client_id.len())
+        self.request_max_bytes.saturating_sub(ENVELOPE_BYTES + self.active.access().peers.client_id.len())
     }
 }
 

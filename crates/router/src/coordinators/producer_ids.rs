@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
+use ottla_cluster::controller::ActiveController;
 use ottla_coordinator::transactions::ProducerIds;
 use ottla_metadata::ImageCell;
 use ottla_protocol::messages::{AllocateProducerIdsRequest, BrokerId};
 use ottla_types::{ErrorCode, NodeId, ProducerId};
 
-use crate::Controllers;
-
 /// Requests a new block of producer ids whenever the last one is used up.
 pub(crate) struct ProducerIdBlocks {
     ids: Arc<ProducerIds>,
-    controllers: Arc<Controllers>,
+    controller: ActiveController,
     image: Arc<ImageCell>,
     node_id: NodeId,
     /// Held while a block is requested, so that several clients cause only one request.
@@ -22,12 +21,12 @@ pub(crate) struct ProducerIdBlocks {
 impl ProducerIdBlocks {
     pub(crate) fn new(
         ids: Arc<ProducerIds>,
-        controllers: Arc<Controllers>,
+        controller: ActiveController,
         image: Arc<ImageCell>,
         node_id: NodeId,
     ) -> Arc<Self> {
         let allocation = tokio::sync::Mutex::default();
-        let blocks = Arc::new(Self { ids, controllers, image, node_id, allocation });
+        let blocks = Arc::new(Self { ids, controller, image, node_id, allocation });
         let runtime = tokio::runtime::Handle::current();
         let weak = Arc::downgrade(&blocks);
         blocks.ids.on_empty(move || {
@@ -56,7 +55,7 @@ impl ProducerIdBlocks {
         let request = AllocateProducerIdsRequest::default()
             .with_broker_id(BrokerId(self.node_id))
             .with_broker_epoch(epoch);
-        let block = match self.controllers.send(request).await {
+        let block = match self.controller.send(request).await {
             Ok(block) if block.error_code == 0 => block,
             Ok(_) | Err(_) => return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
         };

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::ready;
+use ottla_cluster::controller::is_not_controller;
 use ottla_config::BrokerConfig;
 use ottla_protocol::StrBytes;
 use ottla_raft::{Voter, VoterChange, VoterEndpoint};
@@ -10,10 +11,7 @@ use ottla_types::{ApiError, ErrorCode, NodeId};
 use uuid::Uuid;
 
 use crate::text::shared;
-use crate::{
-    Quorum,
-    controller_request::{PendingChange, is_not_controller},
-};
+use crate::{Quorum, controller_request::PendingChange};
 
 /// Changes the voters of this node's quorum.
 #[derive(Clone)]

@@ -40,12 +40,17 @@ pub(crate) fn frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     [&(rest.len() as u32).to_be_bytes()[..], &rest].concat()
 }
 
-/// Returns the APIs at `address`, with their advertised versions.
+/// Returns the APIs at `address`, with their advertised versions. Brokers also serve client telemetry while
+/// they do not list it.
 pub(crate) fn served(address: SocketAddr) -> Vec<(i16, RangeInclusive<i16>)> {
     let answer = api_versions(&mut Client::connect(address));
-    let served: Vec<_> =
+    let mut served: Vec<_> =
         answer.api_keys.iter().map(|api| (api.api_key, api.min_version..=api.max_version)).collect();
     assert!(served.len() > 20, "{served:?}");
+    let is_listed = |key: i16| answer.api_keys.iter().any(|listed| listed.api_key == key);
+    if is_listed(api::PRODUCE) && !is_listed(api::PUSH_TELEMETRY) {
+        served.extend([(api::GET_TELEMETRY_SUBSCRIPTIONS, 0..=0), (api::PUSH_TELEMETRY, 0..=0)]);
+    }
     served
 }
 

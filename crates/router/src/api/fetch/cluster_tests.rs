@@ -8,10 +8,9 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, future::ready};
 use ottla_coordinator::{
-    ClusterBrokers, Coordinators, MarkerSender, ReplicasLog, TransactionParts, groups::GroupsConfig,
-    transactions::TransactionsConfig,
+    ClusterBrokers, Coordinators, GroupParts, MarkerSender, ReplicasLog, TransactionParts,
+    groups::GroupsConfig, transactions::TransactionsConfig,
 };
 use ottla_metadata::{BrokerRegistration, Endpoint, Fact, Image, ImageCell, ResourceType};
 use ottla_net::{Part, peer::PeerOptions};
@@ -37,7 +36,9 @@ use uuid::Uuid;
 use super::{Fetch, FetchOptions};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    api::{offset_for_leader_epoch::OffsetForLeaderEpoch, produce::Produce, write_txn_markers::own_markers},
+    api::{
+        offset_for_leader_epoch::OffsetForLeaderEpoch, produce::Produce, write_txn_markers::WriteTxnMarkers,
+    },
     testing::{Stopped, answer, ask, body, context, only},
 };
 
@@ -67,8 +68,7 @@ impl Node {
     /// Returns a handler whose transaction coordinators have no partitions.
     pub(super) fn produce(&self) -> Produce {
         let runtime = tokio::runtime::Handle::current();
-        let own_markers = Box::new(|_| ready(None).boxed());
-        let brokers = Arc::new(ClusterBrokers::new(1, own_markers, "CONTROLLER", PeerOptions::default()));
+        let brokers = Arc::new(ClusterBrokers::new("CONTROLLER", PeerOptions::default()));
         let parts = TransactionParts {
             config: TransactionsConfig::default(),
             producer_ids: Arc::default(),
@@ -218,16 +218,16 @@ async fn names_the_leader_to_producers() {
 /// follower copies the markers.
 async fn write_markers(leader: &Node, topics: &[&[i32]]) -> WriteTxnMarkersResponse {
     let log = Arc::new(ReplicasLog::new(leader.replicas.clone(), OFFSETS_TOPIC, Duration::from_secs(5)));
-    let (config, runtime) = (Arc::new(GroupsConfig::default()), tokio::runtime::Handle::current());
-    let groups = Coordinators::start(2, 50, config, log, Arc::new(Stopped), Box::new(|| 0), runtime);
+    let (parts, runtime) = (GroupParts::new(GroupsConfig::default()), tokio::runtime::Handle::current());
+    let groups = Coordinators::start(2, 50, parts, log, Arc::new(Stopped), Box::new(|| 0), runtime);
     let topic = |partitions: &&[i32]| {
         let topic = WritableTxnMarkerTopic::default().with_name(TopicName("foo".into()));
         topic.with_partition_indexes(partitions.to_vec())
     };
     let marker = WritableTxnMarker::default().with_topics(topics.iter().map(topic).collect());
     let request = WriteTxnMarkersRequest::default().with_markers(vec![marker.clone(), marker]);
-    let answer = own_markers(leader.replicas.clone(), groups)(request);
-    tokio::time::timeout(Duration::from_secs(60), answer).await.expect("in time").expect("answers")
+    let handler = WriteTxnMarkers::new(leader.replicas.clone(), groups);
+    tokio::time::timeout(Duration::from_secs(60), ask(&handler, 2, request)).await.expect("in time")
 }
 
 /// Without this response, the markers of other transactions would be delayed.

@@ -1,0 +1,146 @@
+//! The typed configuration of groups: classic, consumer (KIP-848) and Streams (KIP-1071).
+
+use crate::{fields::fields, key::Scope, reader::Reader, settings::Layers, table};
+
+pub(crate) const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
+pub(crate) const CONSUMER_ASSIGNORS: &str = "group.consumer.assignors";
+pub(crate) const STREAMS_ASSIGNORS: &str = "group.streams.assignors";
+
+/// Kafka's own assignors: key, name, and class in the package `org.apache.kafka.coordinator.group`.
+const ASSIGNORS: [(&str, &str, &str); 3] = [
+    (CONSUMER_ASSIGNORS, "uniform", "assignor.UniformAssignor"),
+    (CONSUMER_ASSIGNORS, "range", "assignor.RangeAssignor"),
+    (STREAMS_ASSIGNORS, "sticky", "streams.assignor.StickyTaskAssignor"),
+];
+
+fields! {
+    /// `group.*`. Fields without a kind of group belong to the classic protocol.
+    GroupLimits(from: Reader<'_>) {
+        initial_rebalance_delay_ms: i32 = "group.initial.rebalance.delay.ms";
+        min_session_timeout_ms: i32 = "group.min.session.timeout.ms";
+        max_session_timeout_ms: i32 = "group.max.session.timeout.ms";
+        max_size: i32 = "group.max.size";
+        /// True if `group.coordinator.rebalance.protocols` contains `consumer`.
+        serves_consumer_groups: bool = { serves(from.layers, "consumer") };
+        /// True if `group.coordinator.rebalance.protocols` contains `streams`.
+        serves_streams_groups: bool = { serves(from.layers, "streams") };
+        /// `group.consumer.*`.
+        consumer: ConsumerGroupLimits = { ConsumerGroupLimits::read(from) };
+        /// `group.streams.*`.
+        streams: StreamsGroupLimits = { StreamsGroupLimits::read(from) };
+    }
+}
+
+fields! {
+    /// `group.consumer.*`.
+    ConsumerGroupLimits(from: Reader<'_>) {
+        /// Times and limits.
+        modern: ModernGroupLimits = { ModernGroupLimits::read(from.layers, "consumer") };
+        /// `group.consumer.assignors`, each by its name: `uniform` or `range`.
+        assignors: Vec<&'static str> = { assignors(from.layers, CONSUMER_ASSIGNORS) };
+        /// True if `group.consumer.migration.policy` lets a classic group become a consumer group.
+        allows_upgrade: bool = { migrates(from.layers, "upgrade") };
+        /// True if `group.consumer.migration.policy` lets a consumer group become a classic group.
+        allows_downgrade: bool = { migrates(from.layers, "downgrade") };
+        regex_refresh_interval_ms: i64 = "group.consumer.regex.refresh.interval.ms";
+    }
+}
+
+fields! {
+    /// `group.streams.*`.
+    StreamsGroupLimits(from: Reader<'_>) {
+        /// Times and limits.
+        modern: ModernGroupLimits = { ModernGroupLimits::read(from.layers, "streams") };
+        initial_rebalance_delay_ms: i32 = "group.streams.initial.rebalance.delay.ms";
+        /// `group.streams.num.standby.replicas`.
+        standby_replicas: GroupSetting = { GroupSetting::read(from.layers, "streams", "num.standby.replicas") };
+        rack_aware_tags: Vec<String> = "group.streams.rack.aware.assignment.tags";
+        /// `group.streams.task.offset.interval.ms`.
+        task_offset_interval_ms: GroupSetting = {
+            GroupSetting::read(from.layers, "streams", "task.offset.interval.ms")
+        };
+        acceptable_recovery_lag: i64 = "group.streams.acceptable.recovery.lag";
+        /// Only Kafka's plug-in for memory is valid.
+        description_plugin: Option<String> = "group.streams.topology.description.plugin.class";
+    }
+}
+
+/// Keys that consumer groups and Streams groups both have, behind `group.consumer.` or `group.streams.`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ModernGroupLimits {
+    /// `session.timeout.ms`.
+    pub session_timeout_ms: GroupSetting,
+    /// `heartbeat.interval.ms`.
+    pub heartbeat_interval_ms: GroupSetting,
+    /// True if the operator has set `heartbeat.interval.ms`, even to its default.
+    pub is_heartbeat_interval_set: bool,
+    /// `assignment.interval.ms`.
+    pub assignment_interval_ms: GroupSetting,
+    /// `assignor.offload.enable`.
+    pub offloads_assignor: bool,
+    /// `max.size`.
+    pub max_size: i32,
+}
+
+impl ModernGroupLimits {
+    fn read(layers: &Layers, kind: &str) -> Self {
+        let key = |name: &str| format!("group.{kind}.{name}");
+        Self {
+            session_timeout_ms: GroupSetting::read(layers, kind, "session.timeout.ms"),
+            heartbeat_interval_ms: GroupSetting::read(layers, kind, "heartbeat.interval.ms"),
+            is_heartbeat_interval_set: layers.set_text(&key("heartbeat.interval.ms")).is_some(),
+            assignment_interval_ms: GroupSetting::read(layers, kind, "assignment.interval.ms"),
+            offloads_assignor: layers.flag(&key("assignor.offload.enable")),
+            max_size: layers.int(&key("max.size")),
+        }
+    }
+}
+
+/// The broker's value of a setting, and its limits for the value of a single group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupSetting {
+    /// The value for groups without their own.
+    pub value: i32,
+    /// The lowest value; 0 if no key limits it.
+    pub min: i32,
+    /// The highest value; `i32::MAX` if no key limits it.
+    pub max: i32,
+}
+
+impl GroupSetting {
+    fn read(layers: &Layers, kind: &str, name: &str) -> Self {
+        let limit = |which: &str| limit_key(kind, which, name).map(|key| layers.int(key));
+        let (min, max) = (limit("min").unwrap_or(0), limit("max").unwrap_or(i32::MAX));
+        // A dynamic value may be older than its limits. Kafka also uses the nearest limit then.
+        Self { value: layers.int(&format!("group.{kind}.{name}")).min(max).max(min), min, max }
+    }
+}
+
+/// Returns the broker key that limits a setting, if there is one. `which` is `min` or `max`. For example,
+/// `group.streams.max.standby.replicas` limits `num.standby.replicas` of the kind `streams`.
+pub(crate) fn limit_key(kind: &str, which: &str, name: &str) -> Option<&'static str> {
+    let name = name.strip_prefix("num.").unwrap_or(name);
+    table::find(Scope::Broker, &format!("group.{kind}.{which}.{name}")).map(|key| key.name)
+}
+
+/// Returns the name for an entry of the list `key`. `None` if `text` names none of Kafka's own assignors.
+pub(crate) fn assignor(key: &str, text: &str) -> Option<&'static str> {
+    let short = text.strip_prefix("org.apache.kafka.coordinator.group.");
+    let mut known = ASSIGNORS.into_iter();
+    known.find(|&(list, name, class)| list == key && (name == text || short == Some(class))).map(|row| row.1)
+}
+
+/// Returns the names of the assignors in the list `key`.
+pub(crate) fn assignors(layers: &Layers, key: &str) -> Vec<&'static str> {
+    layers.list(key).iter().filter_map(|text| assignor(key, text)).collect()
+}
+
+/// True if the broker serves groups of this protocol.
+pub(crate) fn serves(layers: &Layers, protocol: &str) -> bool {
+    layers.list(PROTOCOLS).iter().any(|served| served == protocol)
+}
+
+fn migrates(layers: &Layers, direction: &str) -> bool {
+    let policy = layers.text("group.consumer.migration.policy").unwrap_or_default();
+    policy.eq_ignore_ascii_case(direction) || policy.eq_ignore_ascii_case("bidirectional")
+}

@@ -1,0 +1,193 @@
+//! ConsumerGroupDescribe (69), versions 0–1 (KIP-848).
+//!
+//! Versions: 1 adds the protocol of each member (KIP-1099).
+
+use std::ops::RangeInclusive;
+
+use ottla_coordinator::groups::{
+    consumer::{Consumer, DescribeConsumerGroup, DescribedConsumerGroup},
+    modern::MemberView,
+};
+use ottla_metadata::Image;
+use ottla_protocol::messages::{
+    ConsumerGroupDescribeRequest as Request, ConsumerGroupDescribeResponse as Response, TopicName,
+    consumer_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions},
+};
+use ottla_security::acl::Resource;
+use ottla_types::{ApiError, ErrorCode, TopicPartitionId};
+
+use crate::{
+    Authorization, Handler, Reply, RequestContext,
+    coordinators::modern::{Found, LARGE_ANSWERS, ModernGroups, grouped, may_describe},
+    text::{message, wire, wire_option},
+};
+
+/// Type of a member that uses JoinGroup and SyncGroup.
+const CLASSIC_MEMBER: i8 = 0;
+/// Type of a member that uses ConsumerGroupHeartbeat.
+const CONSUMER_MEMBER: i8 = 1;
+
+pub(crate) struct ConsumerGroupDescribe(pub(crate) ModernGroups);
+
+impl Handler for ConsumerGroupDescribe {
+    type Request = Request;
+    type Response = Response;
+    const VERSIONS: RangeInclusive<i16> = 0..=1;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Request) -> Authorization<Response> {
+        Authorization::InHandler
+    }
+
+    fn handle(&self, ctx: &RequestContext, request: Request) -> Reply<Response> {
+        let found = self.0.describe(ctx, &request.group_ids, DescribeConsumerGroup);
+        let (ctx, image, with_operations) =
+            (ctx.clone(), self.0.image.clone(), request.include_authorized_operations);
+        found.map(move |found| {
+            let viewer = Viewer { ctx: &ctx, image: &image.get(), with_operations };
+            let groups = LARGE_ANSWERS.run(|| found.into_iter().map(|one| viewer.describe(one)).collect());
+            Response::default().with_groups(groups)
+        })
+    }
+}
+
+/// Describes groups for one client.
+struct Viewer<'a> {
+    ctx: &'a RequestContext,
+    image: &'a Image,
+    with_operations: bool,
+}
+
+impl Viewer<'_> {
+    fn describe(&self, found: Found<DescribedConsumerGroup>) -> DescribedGroup {
+        let (id, group) = found;
+        let described = group.and_then(|group| self.group(&id, &group)).unwrap_or_else(|error| {
+            DescribedGroup::default().with_error_code(error.code.0).with_error_message(message(&error))
+        });
+        described.with_group_id(id)
+    }
+
+    fn group(&self, id: &str, found: &DescribedConsumerGroup) -> Result<DescribedGroup, ApiError> {
+        let members: Vec<Member> = found.group.members.iter().map(|member| self.member(member)).collect();
+        // As in Kafka, only assigned topics need the permission. Subscriptions do not.
+        let assignments = members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
+        let topics = assignments.flat_map(|assignment| &assignment.topic_partitions);
+        if !may_describe(self.ctx, topics.map(|topic| topic.topic_name.as_str())) {
+            let text = "The group has described topic(s) that the client is not authorized to describe.";
+            return Err(ApiError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
+        }
+        let mut group = DescribedGroup::default()
+            .with_group_state(wire(found.group.state.name()))
+            .with_group_epoch(found.group.epoch)
+            .with_assignment_epoch(found.group.target_epoch)
+            .with_assignor_name(wire(found.assignor.name()))
+            .with_members(members);
+        if self.with_operations {
+            group.authorized_operations = self.ctx.authorized_operations(Resource::group(id));
+        }
+        Ok(group)
+    }
+
+    fn member(&self, member: &MemberView<Consumer>) -> Member {
+        let MemberView { id, profile, current, target } = member;
+        let subscription = &profile.details;
+        Member::default()
+            .with_member_id(wire(id))
+            .with_instance_id(wire_option(profile.instance_id.as_ref()))
+            .with_rack_id(wire_option(profile.rack_id.as_ref()))
+            .with_member_epoch(current.epoch)
+            .with_client_id(wire(&profile.client_id))
+            .with_client_host(wire(&profile.client_host))
+            .with_subscribed_topic_names(
+                subscription.topics.iter().map(|name| TopicName(wire(name))).collect(),
+            )
+            .with_subscribed_topic_regex(Some(wire(&subscription.regex)))
+            // A member has a partition until it confirms the revocation.
+            .with_assignment(self.assignment(current.assigned.keys().chain(current.revoking.keys())))
+            .with_target_assignment(self.assignment(target.iter()))
+            .with_member_type(if subscription.classic.is_some() { CLASSIC_MEMBER } else { CONSUMER_MEMBER })
+    }
+
+    /// Returns the partitions by topic, without those of deleted topics.
+    fn assignment<'u>(&self, units: impl Iterator<Item = &'u TopicPartitionId>) -> Assignment {
+        let topics = grouped(units.map(|unit| (unit.topic, unit.partition))).into_iter();
+        let topics = topics.filter_map(|(id, partitions)| {
+            let name = TopicName(wire(&self.image.topic_by_id(id)?.name));
+            Some(
+                TopicPartitions::default()
+                    .with_topic_id(id.0)
+                    .with_topic_name(name)
+                    .with_partitions(partitions),
+            )
+        });
+        Assignment::default().with_topic_partitions(topics.collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use ottla_coordinator::groups::{
+        consumer::Assignor,
+        modern::{Current, Described, GroupState},
+    };
+    use ottla_metadata::Fact;
+    use ottla_protocol::{encode_response, messages::GroupId, persisted::metadata::TopicRecord};
+    use ottla_security::acl::Operation;
+    use ottla_types::TopicId;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::testing::{allowing, context};
+
+    /// Describes a group whose member has partitions of topic `t` and of a deleted topic.
+    fn describe(ctx: &RequestContext) -> DescribedGroup {
+        let unit = |topic, partition| TopicPartitionId { topic: TopicId(Uuid::from_u128(topic)), partition };
+        let current = Current::<Consumer> {
+            assigned: [(unit(5, 1), 2), (unit(6, 0), 2)].into(),
+            revoking: [(unit(5, 0), 2)].into(),
+            ..Current::default()
+        };
+        let member = MemberView {
+            id: "m".into(),
+            profile: Arc::default(),
+            current: Arc::new(current),
+            target: Arc::new([unit(5, 1)].into()),
+        };
+        let group =
+            Described { state: GroupState::Reconciling, epoch: 3, target_epoch: 3, members: vec![member] };
+        let found = DescribedConsumerGroup { group, assignor: Assignor::Uniform };
+        let mut image = Image::new();
+        let topic = TopicRecord::default().with_name("t".into()).with_topic_id(Uuid::from_u128(5));
+        image.apply(&Fact::at_level(topic, 33));
+        Viewer { ctx, image: &image, with_operations: true }.describe((GroupId(wire("g")), Ok(found)))
+    }
+
+    #[test]
+    fn lists_revoked_partitions_but_no_deleted_topics() {
+        let group = describe(&context(69, 1));
+        let lists = |of: &Assignment| -> Vec<_> {
+            of.topic_partitions.iter().map(|topic| topic.partitions.clone()).collect()
+        };
+        let member = &group.members[0];
+        assert_eq!(lists(&member.assignment), [[0, 1]]);
+        assert_eq!(lists(&member.target_assignment), [[1]]);
+        assert_eq!((member.member_type, group.authorized_operations), (CONSUMER_MEMBER, 0b1101_0100_1000));
+        let response = Response::default().with_groups(vec![group]);
+        for version in ConsumerGroupDescribe::VERSIONS {
+            encode_response(69, version, 1, &response).expect("the version has every field");
+        }
+    }
+
+    #[test]
+    fn hides_group_when_client_may_not_describe_a_topic() {
+        let seen = |topic: &str| {
+            let authorizer = allowing(Operation::Describe, topic);
+            let group = describe(&RequestContext { authorizer, ..context(69, 1) });
+            assert_eq!(group.group_id.as_str(), "g");
+            (ErrorCode(group.error_code), group.members.len(), group.group_epoch)
+        };
+        assert_eq!(seen("t"), (ErrorCode::NONE, 1, 3));
+        assert_eq!(seen("other"), (ErrorCode::TOPIC_AUTHORIZATION_FAILED, 0, 0));
+    }
+}

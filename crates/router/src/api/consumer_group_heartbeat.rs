@@ -1,0 +1,180 @@
+//! ConsumerGroupHeartbeat (68), versions 0–1 (KIP-848).
+//!
+//! Versions: 1 adds regular expressions, and the client must choose its member id (KIP-1082).
+
+use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
+
+use ottla_config::Pattern;
+use ottla_coordinator::groups::{
+    consumer::{Consumer, ConsumerAnswer, ConsumerHeartbeat, TopicFilter},
+    modern::{Current, JOIN_EPOCH},
+};
+use ottla_net::blocking::Computations;
+use ottla_protocol::messages::{
+    ConsumerGroupHeartbeatRequest as Request, ConsumerGroupHeartbeatResponse as Response,
+    consumer_group_heartbeat_response::{Assignment, TopicPartitions},
+};
+use ottla_security::acl::{Operation, Resource};
+use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
+
+use crate::{
+    Authorization, Handler, Reply, RequestContext,
+    coordinators::{
+        groups::ask,
+        modern::{FEW_UNITS, LARGE_ANSWERS, ModernGroups, flatten, grouped, may_describe, member_heartbeat},
+    },
+    text::{message, shared, wire},
+};
+
+/// The compiling of regular expressions. One may take 30 ms.
+static PATTERNS: Computations = Computations::new();
+
+pub(crate) struct ConsumerGroupHeartbeat(pub(crate) ModernGroups);
+
+impl Handler for ConsumerGroupHeartbeat {
+    type Request = Request;
+    type Response = Response;
+    const VERSIONS: RangeInclusive<i16> = 0..=1;
+    const IS_LINEAR: bool = true;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Request) -> Authorization<Response> {
+        Authorization::InHandler
+    }
+
+    fn handle(&self, ctx: &RequestContext, request: Request) -> Reply<Response> {
+        if let Err(code) = self.0.check(ctx, Operation::Read, &request.group_id) {
+            return Reply::Now(refusal(&code.into()));
+        }
+        if !may_describe(ctx, request.subscribed_topic_names.iter().flatten().map(|name| name.as_str())) {
+            return Reply::Now(refusal(&ErrorCode::TOPIC_AUTHORIZATION_FAILED.into()));
+        }
+        let answer = ask(&self.0.coordinators, &request.group_id, heartbeat(ctx, &request));
+        // The coordinator has copies, so the request's frame can be freed.
+        answer.map(|outcome| flatten(outcome).map_or_else(|error| refusal(&error), response)).holding(0)
+    }
+}
+
+/// True if the coordinator chooses the id of a member that joins without one.
+fn may_lack_member_id(version: i16) -> bool {
+    version == 0
+}
+
+fn heartbeat(ctx: &RequestContext, request: &Request) -> ConsumerHeartbeat {
+    let regex = request.subscribed_topic_regex.as_ref().map(shared);
+    let is_invalid = |regex: &str| !regex.is_empty() && PATTERNS.run(|| Pattern::new(regex).is_none());
+    let topics = request.subscribed_topic_names.as_ref();
+    ConsumerHeartbeat {
+        member: member_heartbeat!(ctx, request),
+        may_lack_member_id: may_lack_member_id(ctx.api_version),
+        topics: topics.map(|names| Arc::new(names.iter().map(|name| shared(name)).collect())),
+        has_invalid_regex: regex.as_deref().is_some_and(is_invalid),
+        regex,
+        assignor: request.server_assignor.as_ref().map(shared),
+        owned: owned(request),
+        may_describe: topic_filter(ctx),
+    }
+}
+
+fn owned(request: &Request) -> Option<BTreeSet<TopicPartitionId>> {
+    let topics = request.topic_partitions.as_ref()?;
+    // A join must not list a topic, even without partitions. A null list gets the same error.
+    if request.member_epoch == JOIN_EPOCH && !topics.is_empty() {
+        return None;
+    }
+    let partitions = topics.iter().flat_map(|owned| {
+        let topic = TopicId(owned.topic_id);
+        owned.partitions.iter().map(move |&partition| TopicPartitionId { topic, partition })
+    });
+    Some(partitions.collect())
+}
+
+/// Returns the filter for the topics of regular expressions. It holds neither the frame nor the connection.
+fn topic_filter(ctx: &RequestContext) -> Option<TopicFilter> {
+    let authorizer = ctx.authorizer.clone()?;
+    let (principal, host) = (ctx.principal.clone(), ctx.peer.ip());
+    Some(TopicFilter(Arc::new(move |topic: &str| {
+        authorizer.decide(&principal, host, Operation::Describe, Resource::topic(topic)).allowed
+    })))
+}
+
+fn refusal(error: &ApiError) -> Response {
+    Response::default().with_error_code(error.code.0).with_error_message(message(error))
+}
+
+fn response(answer: ConsumerAnswer) -> Response {
+    let assignment = answer.assignment.map(|current| match current.assigned.len() > FEW_UNITS {
+        true => LARGE_ANSWERS.run(|| assignment(&current)),
+        false => assignment(&current),
+    });
+    Response::default()
+        .with_member_id(Some(wire(&answer.member_id)))
+        .with_member_epoch(answer.member_epoch)
+        .with_heartbeat_interval_ms(answer.heartbeat_interval_ms)
+        .with_assignment(assignment)
+}
+
+fn assignment(current: &Current<Consumer>) -> Assignment {
+    let topics = grouped(current.assigned.keys().map(|unit| (unit.topic, unit.partition))).into_iter();
+    let topics =
+        topics.map(|(id, list)| TopicPartitions::default().with_topic_id(id.0).with_partitions(list));
+    Assignment::default().with_topic_partitions(topics.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions as Owned;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::testing::{allowing, context};
+
+    fn unit(topic: u128, partition: i32) -> TopicPartitionId {
+        TopicPartitionId { topic: TopicId(Uuid::from_u128(topic)), partition }
+    }
+
+    #[test]
+    fn leaves_fields_unchanged_when_they_are_null() {
+        let sent = heartbeat(&context(68, 1), &Request::default().with_member_epoch(3));
+        assert_eq!((sent.member.member_epoch, sent.member.rebalance_timeout_ms), (3, None));
+        assert!(sent.topics.is_none() && sent.regex.is_none() && sent.owned.is_none());
+        assert!(sent.may_describe.is_none() && !sent.may_lack_member_id);
+        assert!(heartbeat(&context(68, 0), &Request::default()).may_lack_member_id);
+    }
+
+    #[test]
+    fn marks_regex_when_it_does_not_compile() {
+        let is_invalid = |regex: &str| {
+            let request = Request::default().with_subscribed_topic_regex(Some(wire(regex)));
+            heartbeat(&context(68, 1), &request).has_invalid_regex
+        };
+        assert_eq!(["", "orders.*", "("].map(is_invalid), [false, false, true]);
+    }
+
+    #[test]
+    fn drops_owned_partitions_when_member_joins() {
+        let topic = Owned::default().with_topic_id(Uuid::from_u128(5)).with_partitions(vec![2, 0, 2]);
+        let join = Request::default().with_topic_partitions(Some(vec![topic]));
+        assert_eq!(owned(&join), None);
+        assert_eq!(owned(&join.with_member_epoch(1)), Some([unit(5, 0), unit(5, 2)].into()));
+        assert_eq!(owned(&Request::default().with_topic_partitions(Some(Vec::new()))), Some(BTreeSet::new()));
+    }
+
+    #[test]
+    fn filters_topics_when_there_are_acls() {
+        let ctx = RequestContext { authorizer: allowing(Operation::Read, "mine"), ..context(68, 1) };
+        let TopicFilter(allows) = topic_filter(&ctx).expect("a filter");
+        assert!(allows("mine") && !allows("other"));
+    }
+
+    #[test]
+    fn omits_partitions_when_member_must_give_them_up() {
+        let current = Current::<Consumer> {
+            assigned: [(unit(5, 1), 2), (unit(6, 0), 2), (unit(5, 0), 3)].into(),
+            revoking: [(unit(5, 2), 2)].into(),
+            ..Current::default()
+        };
+        let topics = assignment(&current).topic_partitions.into_iter();
+        let topics: Vec<_> = topics.map(|topic| (topic.topic_id.as_u128(), topic.partitions)).collect();
+        assert_eq!(topics, [(5, vec![0, 1]), (6, vec![0])]);
+    }
+}

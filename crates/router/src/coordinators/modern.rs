@@ -1,0 +1,192 @@
+//! Steps that the APIs of consumer groups (KIP-848) and Streams groups (KIP-1071) have in common.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+};
+
+use ottla_coordinator::{
+    Ask, Coordinators, Outcome,
+    groups::{
+        Groups,
+        streams::{Role, Task},
+    },
+};
+use ottla_metadata::{ImageCell, feature};
+use ottla_net::blocking::Computations;
+use ottla_protocol::messages::GroupId;
+use ottla_security::acl::{Operation, Resource};
+use ottla_types::{ApiError, ErrorCode};
+
+use crate::{
+    Reply, RequestContext, Services, coordinators::groups::ask_all, log_once::LogOnce, text::shared,
+};
+
+/// Maximum number of partitions or tasks in a response that a worker builds itself.
+pub(crate) const FEW_UNITS: usize = 4096;
+
+/// The building of responses that grow with a group. An answer that waited for the log arrives on a worker.
+pub(crate) static LARGE_ANSWERS: Computations = Computations::new();
+
+/// This broker's groups of one type.
+pub(crate) struct ModernGroups {
+    pub(crate) coordinators: Arc<Coordinators>,
+    pub(crate) image: Arc<ImageCell>,
+    /// The feature that turns the type on.
+    feature: &'static str,
+    /// True if `group.coordinator.rebalance.protocols` has the type.
+    is_configured: bool,
+    warnings: LogOnce,
+}
+
+/// A group id of a request, with the group or the error.
+pub(crate) type Found<T> = (GroupId, Result<T, ApiError>);
+
+impl ModernGroups {
+    /// Returns the consumer groups.
+    pub(crate) fn consumer(services: &Services) -> Self {
+        Self::new(services, feature::GROUP_VERSION, services.config.groups.serves_consumer_groups)
+    }
+
+    /// Returns the Streams groups.
+    pub(crate) fn streams(services: &Services) -> Self {
+        Self::new(services, feature::STREAMS_VERSION, services.config.groups.serves_streams_groups)
+    }
+
+    fn new(services: &Services, feature: &'static str, is_configured: bool) -> Self {
+        let (coordinators, image) = (services.coordinators.clone(), services.image.clone());
+        Self { coordinators, image, feature, is_configured, warnings: LogOnce::default() }
+    }
+
+    /// Checks that the type is on, and then the client's permission. Kafka has the same order.
+    pub(crate) fn check(
+        &self,
+        ctx: &RequestContext,
+        operation: Operation,
+        id: &str,
+    ) -> Result<(), ErrorCode> {
+        if !self.is_configured || self.image.load().feature_level(self.feature) < 1 {
+            // Tools also describe groups just to find out their type. Only members need advice.
+            if operation == Operation::Read {
+                let remedy = match self.is_configured {
+                    true => format!("Run: kafka-features.sh upgrade --feature {}=1", self.feature),
+                    false => "Add it to group.coordinator.rebalance.protocols".to_owned(),
+                };
+                self.warnings
+                    .warn(format!("A client asks for a group protocol that is switched off. {remedy}"));
+            }
+            return Err(ErrorCode::UNSUPPORTED_VERSION);
+        }
+        match ctx.allows(operation, Resource::group(id)) {
+            true => Ok(()),
+            false => Err(ErrorCode::GROUP_AUTHORIZATION_FAILED),
+        }
+    }
+
+    /// Asks the coordinators about each distinct group. As in Kafka, refused groups come first.
+    pub(crate) fn describe<Q, T>(
+        &self,
+        ctx: &RequestContext,
+        ids: &[GroupId],
+        question: fn(Arc<str>) -> Q,
+    ) -> Reply<Vec<Found<T>>>
+    where
+        Q: Ask<Groups, Answer = Result<T, ApiError>> + 'static,
+        T: Send + 'static,
+    {
+        let (mut found, asked) = sort_out::<T>(ids, |id| self.check(ctx, Operation::Describe, id));
+        let questions = asked.iter().map(|id| shared(id)).map(|id| (id.clone(), question(id)));
+        let outcomes = ask_all(&self.coordinators, questions);
+        outcomes.map(move |outcomes| {
+            found.extend(asked.into_iter().zip(outcomes.into_iter().map(flatten)));
+            found
+        })
+    }
+}
+
+/// Returns the refused groups, and the others. Drops repeated ids, which could cause a huge response.
+fn sort_out<T>(
+    ids: &[GroupId],
+    check: impl Fn(&str) -> Result<(), ErrorCode>,
+) -> (Vec<Found<T>>, Vec<GroupId>) {
+    let (mut refused, mut asked, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
+    let mut has_empty_id = false;
+    for id in ids.iter().filter(|id| seen.insert(id.as_str())) {
+        match check(id.as_str()) {
+            Err(code) => refused.push((id.clone(), Err(ApiError::from(code)))),
+            Ok(()) if id.as_str().is_empty() => has_empty_id = true,
+            Ok(()) => asked.push(id.clone()),
+        }
+    }
+    if has_empty_id {
+        refused.push((GroupId::default(), Err(ErrorCode::INVALID_GROUP_ID.into())));
+    }
+    (refused, asked)
+}
+
+/// Copies the fields that both heartbeat requests have. It is a macro, because their types share no trait.
+macro_rules! member_heartbeat {
+    ($ctx:ident, $request:ident) => {
+        ottla_coordinator::groups::modern::MemberHeartbeat {
+            group_id: $crate::text::shared(&$request.group_id),
+            member_id: $crate::text::shared(&$request.member_id),
+            member_epoch: $request.member_epoch,
+            instance_id: $request.instance_id.as_ref().map($crate::text::shared),
+            rack_id: $request.rack_id.as_ref().map($crate::text::shared),
+            rebalance_timeout_ms: Some($request.rebalance_timeout_ms).filter(|ms| *ms != -1),
+            client_id: $ctx.client_id().into(),
+            client_host: $ctx.client_host().into(),
+        }
+    };
+}
+pub(crate) use member_heartbeat;
+
+/// Joins the errors of the shard with those of the group. The shard's errors have no text.
+pub(crate) fn flatten<T>(outcome: Outcome<Result<T, ApiError>>) -> Result<T, ApiError> {
+    outcome?
+}
+
+/// True if the client may describe all the topics. Asks once per distinct topic, until the first denial.
+pub(crate) fn may_describe<'a>(ctx: &RequestContext, mut topics: impl Iterator<Item = &'a str>) -> bool {
+    if ctx.authorizer.is_none() {
+        return true;
+    }
+    let mut seen = HashSet::new();
+    topics.all(|topic| !seen.insert(topic) || ctx.allows(Operation::Describe, Resource::topic(topic)))
+}
+
+/// Returns the sorted partitions of each topic or subtopology.
+pub(crate) fn grouped<K: Ord>(partitions: impl Iterator<Item = (K, i32)>) -> BTreeMap<K, Vec<i32>> {
+    let mut grouped: BTreeMap<K, Vec<i32>> = BTreeMap::new();
+    for (key, partition) in partitions {
+        grouped.entry(key).or_default().push(partition);
+    }
+    for partitions in grouped.values_mut() {
+        partitions.sort_unstable();
+    }
+    grouped
+}
+
+/// Returns the partitions of the tasks with a role, by subtopology.
+pub(crate) fn tasks_with<'a>(
+    role: Role,
+    tasks: impl Iterator<Item = &'a Task>,
+) -> BTreeMap<&'a str, Vec<i32>> {
+    grouped(tasks.filter(|task| task.role == role).map(|task| (&*task.subtopology, task.partition)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::text::wire;
+
+    #[test]
+    fn lists_each_group_once_when_ids_repeat() {
+        let ids = ["b", "", "secret", "a", "b", "secret", ""].map(|id| GroupId(wire(id)));
+        let denied = ErrorCode::GROUP_AUTHORIZATION_FAILED;
+        let (refused, asked) = sort_out::<()>(&ids, |id| if id == "secret" { Err(denied) } else { Ok(()) });
+        let refusal = |id: &str, code: ErrorCode| -> Found<()> { (GroupId(wire(id)), Err(code.into())) };
+        assert_eq!(refused, [refusal("secret", denied), refusal("", ErrorCode::INVALID_GROUP_ID)]);
+        assert_eq!(asked, [GroupId(wire("b")), GroupId(wire("a"))]);
+    }
+}
