@@ -3,12 +3,14 @@
 mod configs;
 mod groups;
 mod offsets;
+mod streams;
 mod topics;
 mod transactions;
 
 pub(crate) use configs::{Config, Kind, Resource, show_synonym};
-pub(crate) use groups::{Committed, Group, Member, assigned};
+pub(crate) use groups::{Committed, Group, GroupListing, Member, assigned};
 pub(crate) use offsets::Spec;
+pub(crate) use streams::StreamsGroup;
 pub(crate) use topics::{Partition, Topic, topic_pattern};
 pub(crate) use transactions::{Abort, TransactionFilter};
 

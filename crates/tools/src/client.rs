@@ -20,7 +20,7 @@ use ottla_types::{ErrorCode, NodeId};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use settings::Settings;
+pub(crate) use settings::{Settings, config};
 
 use crate::{console, exception::Exception};
 

@@ -1,13 +1,15 @@
 //! `kafka-console-consumer`: prints the records of topics.
 
+mod classic;
 mod fetcher;
 mod format;
-mod membership;
+mod group;
+mod modern;
 mod transactions;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use ottla_types::{TopicPartition, is_internal_topic};
+use ottla_types::{ErrorCode, TopicPartition, is_internal_topic};
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::{Instant, MissedTickBehavior, interval, sleep_until, timeout},
@@ -15,7 +17,7 @@ use tokio::{
 
 use crate::{
     admin::{Spec, topic_pattern},
-    client::{Client, Settings, To},
+    client::{Client, Settings},
     console::{self, Console},
     exception::{Exception, Exit},
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
@@ -23,7 +25,7 @@ use crate::{
 };
 use fetcher::{Fetcher, Seen};
 use format::Formatter;
-use membership::Membership;
+use group::Membership;
 
 static SYNTAX: Syntax = Syntax {
     about: "This tool helps to read data from Kafka topics and outputs it to standard output.",
@@ -65,10 +67,8 @@ static SYNTAX: Syntax = Syntax {
     ],
 };
 
-/// Interval between heartbeats to the coordinator of the group.
-const HEARTBEAT: Duration = Duration::from_secs(3);
-/// Longest time for the last commit and for leaving the group.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time in which members must follow a rebalance, in milliseconds.
+const REBALANCE_TIMEOUT: i32 = 300_000;
 /// Longest time for a request that can be repeated later. Until then, the consumer reads and sends nothing
 /// else.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -243,8 +243,9 @@ struct Run<'a> {
     /// Interval between commits. `None` if offsets are not committed.
     commit: Option<Duration>,
     printed: u64,
-    /// True while the consumer joins its group. It has no partitions then.
+    /// True while a classic member joins its group. It has no partitions then.
     must_join: bool,
+    next_heartbeat: Instant,
 }
 
 impl<'a> Run<'a> {
@@ -255,26 +256,22 @@ impl<'a> Run<'a> {
         start: Start,
         formatter: Formatter,
     ) -> Result<Self, Exception> {
-        if settings.get("group.protocol").is_some_and(|protocol| !protocol.eq_ignore_ascii_case("classic")) {
-            let text = "group.protocol=consumer is not supported by this tool. Use classic.";
-            return Err(Exception::new("org.apache.kafka.common.config.ConfigException", text));
-        }
         let is_committed = settings.get("isolation.level") == Some("read_committed");
         let reset = match settings.get("auto.offset.reset") {
             Some("earliest") => Some(Spec::EARLIEST),
             Some("none") => None,
             _ => Some(Spec::LATEST),
         };
-        let group = settings.get("group.id").map(str::to_owned);
-        let must_join = group.is_some();
-        let commits = group.is_some() && settings.get("enable.auto.commit") != Some("false");
+        let member = Membership::of(client, settings)?;
+        let must_join = matches!(member, Some(Membership::Classic(_)));
+        let commits = member.is_some() && settings.get("enable.auto.commit") != Some("false");
         let limit: Option<i64> = given.number("max-messages")?;
         let timeout: Option<i64> = given.number("timeout-ms")?;
         Ok(Self {
             client,
             given,
             fetcher: Fetcher::new(client, is_committed, reset),
-            member: group.map(|group| Membership::new(client, group)),
+            member,
             formatter,
             start,
             // -1 is no limit, too.
@@ -283,6 +280,7 @@ impl<'a> Run<'a> {
             commit: if commits { Some(settings.millis("auto.commit.interval.ms", 5000)?) } else { None },
             printed: 0,
             must_join,
+            next_heartbeat: Instant::now(),
         })
     }
 
@@ -299,17 +297,17 @@ impl<'a> Run<'a> {
 
     /// Same as [`read`](Self::read), without signals. This can be cancelled.
     async fn read_on(&mut self, console: &mut Console) -> Result<u8, Exit> {
-        let mut heartbeat = interval(HEARTBEAT);
         let mut commit =
             interval(self.commit.unwrap_or(Duration::from_secs(5)).max(Duration::from_millis(1)));
         // Kafka's clients look for new partitions after this time.
         let mut refresh = interval(Duration::from_secs(300));
-        for ticks in [&mut heartbeat, &mut commit, &mut refresh] {
+        for ticks in [&mut commit, &mut refresh] {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             ticks.tick().await;
         }
         self.assign().await?;
-        self.must_join = false;
+        // A classic member learns of new topics and partitions only when it joins.
+        let refreshes = !matches!(self.member, Some(Membership::Classic(_)));
         let mut last = Instant::now();
         while self.limit.is_none_or(|limit| self.printed < limit) {
             if !console.is_open() {
@@ -323,17 +321,17 @@ impl<'a> Run<'a> {
                         last = Instant::now();
                     }
                 }
-                _ = heartbeat.tick(), if self.member.is_some() => self.heartbeat().await?,
+                () = sleep_until(self.next_heartbeat), if self.member.is_some() => {
+                    if let Err(error) = self.heartbeat().await {
+                        return Ok(give_up(&error));
+                    }
+                }
                 _ = commit.tick(), if self.commit.is_some() => self.commit().await,
-                _ = refresh.tick(), if self.member.is_none() => {
+                _ = refresh.tick(), if refreshes => {
                     later(self.assign().await)?;
                 }
                 () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {
-                    console::error(
-                        "ERROR Error processing message, terminating consumer process: \n\
-                         org.apache.kafka.common.errors.TimeoutException: null\n",
-                    );
-                    return Ok(0);
+                    return Ok(give_up(&Exception::from_code(ErrorCode::REQUEST_TIMED_OUT, Some("null"))));
                 }
             }
         }
@@ -383,25 +381,15 @@ impl<'a> Run<'a> {
     /// Chooses the partitions to read, and where to begin.
     async fn assign(&mut self) -> Result<(), Exception> {
         let topics = self.topics().await?;
-        let Some(member) = &mut self.member else {
-            let partitions = self.partitions(&topics).await?;
-            let new: Vec<TopicPartition> =
-                partitions.into_iter().filter(|at| !self.fetcher.reads(at)).collect();
-            return match self.start {
-                Start::Offset(offset) => {
-                    self.fetcher.add(new.into_iter().map(|at| (at, offset)).collect()).await
-                }
-                Start::At(spec) => self.fetcher.add(self.client.offsets(&new, spec).await?).await,
-            };
-        };
-        let partitions = member.join(&topics).await?;
-        let committed = self.client.committed(&member.group).await?;
-        let known = |at: &TopicPartition| Some((at.clone(), committed.get(at).copied().flatten()?.offset));
-        let mut offsets: std::collections::BTreeMap<_, _> = partitions.iter().filter_map(known).collect();
-        let without: Vec<_> = partitions.into_iter().filter(|at| !offsets.contains_key(at)).collect();
-        offsets.extend(self.fetcher.reset(&without).await?);
-        self.fetcher.clear();
-        self.fetcher.add(offsets).await
+        if self.member.is_some() {
+            return self.subscribe(topics).await;
+        }
+        let partitions = self.partitions(&topics).await?;
+        let new: Vec<TopicPartition> = partitions.into_iter().filter(|at| !self.fetcher.reads(at)).collect();
+        match self.start {
+            Start::Offset(offset) => self.fetcher.add(new.into_iter().map(|at| (at, offset)).collect()).await,
+            Start::At(spec) => self.fetcher.add(self.client.offsets(&new, spec).await?).await,
+        }
     }
 
     /// Returns the topics that `--topic` and `--include` select.
@@ -429,58 +417,15 @@ impl<'a> Run<'a> {
         };
         Ok(found.iter().flat_map(partitions).collect())
     }
+}
 
-    /// Tells the coordinator that this consumer is alive. Joins again if the group is rebalancing. After a
-    /// retriable error, the next heartbeat goes on.
-    async fn heartbeat(&mut self) -> Result<(), Exception> {
-        let Some(member) = &mut self.member else { return Ok(()) };
-        if !self.must_join {
-            if soon(member.heartbeat()).await?.unwrap_or(true) {
-                return Ok(());
-            }
-            self.commit().await;
-            self.fetcher.clear();
-            self.must_join = true;
-        }
-        if later(self.assign().await)?.is_some() {
-            self.must_join = false;
-        }
-        Ok(())
-    }
-
-    /// Commits the offsets of all partitions. A failed commit is repeated by the next one.
-    async fn commit(&mut self) {
-        let Some(member) = self.member.as_ref().filter(|_| self.commit.is_some()) else { return };
-        let offsets = self.fetcher.positions();
-        if !offsets.is_empty()
-            && let Err(error) = member.commit(offsets).await
-        {
-            console::error(&format!("WARN Offset commit failed: {error}\n"));
-        }
-    }
-
-    /// Commits and leaves the group. Gives up after [`CLOSE_TIMEOUT`]. Then the coordinator removes the
-    /// member later.
-    async fn close(&mut self) {
-        let left = timeout(CLOSE_TIMEOUT, async {
-            let Some(member) = &self.member else { return };
-            if self.must_join {
-                // The coordinator answers in order, and the other members can delay its answer to this one
-                // for minutes.
-                self.client.disconnect(To::Group(&member.group)).await;
-            } else {
-                self.commit().await;
-            }
-            if let Some(member) = &mut self.member {
-                member.leave().await;
-            }
-        });
-        if left.await.is_err() {
-            console::error(
-                "WARN The group's coordinator did not answer. The last offsets may not be committed.\n",
-            );
-        }
-    }
+/// Prints the reason why no more records come. Returns the exit code, which is 0 in Kafka's tool, too.
+fn give_up(error: &Exception) -> u8 {
+    console::error(&format!(
+        "ERROR Error processing message, terminating consumer process: \n{}",
+        error.trace()
+    ));
+    0
 }
 
 /// Returns `None` for a retriable error, so that the caller tries again later.

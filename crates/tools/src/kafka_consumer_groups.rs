@@ -2,16 +2,18 @@
 
 mod delete;
 mod describe;
-mod plan;
 mod reset;
-mod time;
 
 use regex::Regex;
 
 use crate::{
-    client::{Client, Settings},
+    client::Client,
     console::{self, Console},
     exception::{Exception, Exit},
+    group_tools::{
+        self, check_available, check_describe, check_mode, check_scenario, check_scope, known, options,
+        selected,
+    },
     java,
     options::{CONFIG, Given, SERVERS, Syntax, flag, optional, value},
     wait,
@@ -24,40 +26,28 @@ static SYNTAX: Syntax = Syntax {
         flag("all-groups", "All consumer groups, in place of --group."),
         flag("all-topics", "With --reset-offsets: all topics for which the group has offsets."),
         SERVERS,
-        value("by-duration", "PnDTnHnMnS", "With --reset-offsets: to the first record of this last period."),
+        options::BY_DURATION,
         CONFIG,
         flag("delete", "Deletes groups with their offsets. They must not have members."),
         flag("delete-offsets", "Deletes the offsets of a group for topics that no member reads."),
         flag("describe", "Shows the offsets of groups, or their members or state."),
-        flag("dry-run", "With --reset-offsets: only shows the new offsets. This is the default."),
-        flag("execute", "With --reset-offsets: commits the new offsets."),
-        flag("export", "With --reset-offsets: prints the new offsets as a file for --from-file."),
-        value(
-            "from-file",
-            "FILE",
-            "With --reset-offsets: to the offsets in the file: topic,partition,offset.",
-        ),
+        options::DRY_RUN,
+        options::EXECUTE,
+        options::EXPORT,
+        options::FROM_FILE,
         value("group", "ID", "The group. May be repeated."),
         flag("list", "Lists the ids of all consumer groups."),
         flag("members", "With --describe: the members."),
         flag("offsets", "With --describe: committed offsets and lag. This is the default."),
-        flag("reset-offsets", "Sets the offsets of a group without members."),
-        value("shift-by", "N", "With --reset-offsets: forward by N records, or back if N is negative."),
-        optional(
-            "state",
-            "STATE,...",
-            "With --describe or --list: the state. A list selects groups with these states.",
-        ),
-        value("timeout", "MS", "Longest time for a request, in milliseconds. The default is 30000."),
-        flag("to-current", "With --reset-offsets: to the committed offsets."),
-        value(
-            "to-datetime",
-            "TIME",
-            "With --reset-offsets: to the first record since 2026-01-31T00:00:00.000.",
-        ),
-        flag("to-earliest", "With --reset-offsets: to the first record."),
-        flag("to-latest", "With --reset-offsets: to the end."),
-        value("to-offset", "OFFSET", "With --reset-offsets: to this offset."),
+        flag("reset-offsets", "Sets the offsets of a group without members. The default is --dry-run."),
+        options::SHIFT_BY,
+        options::STATE,
+        options::TIMEOUT,
+        options::TO_CURRENT,
+        options::TO_DATETIME,
+        options::TO_EARLIEST,
+        options::TO_LATEST,
+        options::TO_OFFSET,
         value("topic", "NAME[:N,...]", "The topic, or some of its partitions. May be repeated."),
         optional("type", "TYPE,...", "With --list: the protocol. A list selects groups: classic, consumer."),
         value("validate-regex", "REGEX", "Checks a regular expression for subscriptions."),
@@ -67,18 +57,6 @@ static SYNTAX: Syntax = Syntax {
 
 const ACTIONS: [&str; 6] =
     ["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
-
-/// Ways to choose new offsets.
-const SCENARIOS: [&str; 8] = [
-    "to-offset",
-    "shift-by",
-    "to-datetime",
-    "by-duration",
-    "to-earliest",
-    "to-latest",
-    "to-current",
-    "from-file",
-];
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let given = SYNTAX.parse(args)?;
@@ -112,10 +90,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
-    let mut settings = Settings::of(given)?;
-    let timeout: i64 = given.number("timeout")?.unwrap_or(30_000);
-    settings.set("default.api.timeout.ms", &timeout.to_string());
-    let client = Client::new(&settings)?;
+    let client = group_tools::connect(given)?;
     wait(async {
         if given.has("list") {
             Ok(list(&client, given, console).await?)
@@ -124,7 +99,8 @@ fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
         } else if given.has("delete") {
             Ok(delete::groups(&client, given, console).await?)
         } else if given.has("delete-offsets") {
-            Ok(delete::offsets(&client, given, console).await?)
+            let group = given.value("group")?.unwrap_or_default();
+            Ok(group_tools::delete_offsets(&client, group, &given.values("topic"), console).await?)
         } else {
             reset::reset(&client, given, console).await
         }
@@ -133,42 +109,24 @@ fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
 
 /// Checks which options were given together.
 fn check(given: &Given) -> Result<(), Exit> {
-    let any = |options: &[&str]| options.iter().any(|option| given.has(option));
-    unavailable(given)?;
+    check_available(given)?;
     if !given.has("validate-regex") {
         given.require(&["bootstrap-server"])?;
     }
-    let scope =
-        |action: &str| match any(&["group", "all-groups"]) {
-            true => Ok(()),
-            false => Err(given
-                .usage(format_args!("Option [{action}] takes one of these options: [group], [all-groups]"))),
-        };
+    check_scope(given, "[group], [all-groups]")?;
     if given.has("describe") {
-        scope("describe")?;
-        if ["members", "offsets", "state"].iter().filter(|view| given.has(view)).count() > 1 {
-            let text = "Option [describe] takes at most one of these options: [members], [offsets], [state]";
-            return Err(given.usage(text));
-        }
-        if given.value("state")?.is_some() {
-            return Err(given.usage("Option [describe] does not take a value for [state]"));
-        }
+        check_describe(given)?;
     }
-    if given.has("delete") {
-        scope("delete")?;
-        if given.has("topic") {
-            let text = "The consumer does not support topic-specific offset deletion from a consumer group.";
-            return Err(given.usage(text));
-        }
+    if given.has("delete") && given.has("topic") {
+        let text = "The consumer does not support topic-specific offset deletion from a consumer group.";
+        return Err(given.usage(text));
     }
     if given.has("delete-offsets") && !(given.has("group") && given.has("topic")) {
         return Err(given.usage("Option [delete-offsets] takes the following options: [group], [topic]"));
     }
     if given.has("reset-offsets") {
-        if given.has("dry-run") && given.has("execute") {
-            return Err(given.usage("Option [reset-offsets] only accepts one of [execute] and [dry-run]"));
-        }
-        if !any(&["dry-run", "execute"]) {
+        check_mode(given)?;
+        if !given.has("dry-run") && !given.has("execute") {
             console::error(
                 "WARN: No action will be performed as the --execute option is missing. In version 5.0, this command \
                  will require either --dry-run or --execute to be specified. You should add the --dry-run option \
@@ -176,35 +134,10 @@ fn check(given: &Given) -> Result<(), Exit> {
                  prompting.\n",
             );
         }
-        scope("reset-offsets")?;
-        for scenario in SCENARIOS {
-            let others: Vec<_> = SCENARIOS.into_iter().filter(|other| *other != scenario).collect();
-            given.exclude(scenario, &others)?;
-        }
+        check_scenario(given)?;
     }
     given.exclude("group", &["all-groups", "list"])?;
     given.exclude("topic", &["list", "describe"])
-}
-
-/// Refuses options whose action was not given.
-fn unavailable(given: &Given) -> Result<(), Exception> {
-    let needs = [
-        ("members", &["describe"][..]),
-        ("verbose", &["describe"]),
-        ("offsets", &["describe"]),
-        ("state", &["describe", "list"]),
-        ("type", &["list"]),
-    ];
-    let wrong = needs
-        .iter()
-        .filter(|(option, actions)| given.has(option) && !actions.iter().any(|action| given.has(action)));
-    let wrong: Vec<_> = wrong.map(|(option, _)| *option).collect();
-    if wrong.is_empty() {
-        return Ok(());
-    }
-    let text =
-        format!("Option(s) [{}] are unavailable given other options on the command line", wrong.join(", "));
-    Err(Exception::new("joptsimple.UnavailableOptionException", text))
 }
 
 async fn list(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
@@ -224,13 +157,7 @@ async fn list(client: &Client, given: &Given, console: &mut Console) -> Result<(
         console.line(format_args!("{id:<width$}{kind}{state}"));
     };
     row("GROUP", "TYPE", "STATE");
-    let known = |all: &[&str], text: &str| {
-        let found = all.iter().find(|one| one.eq_ignore_ascii_case(text));
-        found.map_or_else(|| "Unknown".to_owned(), |one| (*one).to_owned())
-    };
-    groups
-        .iter()
-        .for_each(|group| row(&group.id, &known(&TYPES, &group.kind), &known(&STATES, &group.state)));
+    groups.iter().for_each(|group| row(&group.id, known(&TYPES, &group.kind), known(&STATES, &group.state)));
     Ok(())
 }
 
@@ -241,21 +168,6 @@ const TYPES: [&str; 2] = ["Classic", "Consumer"];
 const STATES: [&str; 7] =
     ["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty", "Assigning", "Reconciling"];
 
-/// Parses a list of states or types. Upper and lower case are the same.
-fn selected(text: Option<&str>, what: &str, valid: &[&str]) -> Result<Vec<String>, Exception> {
-    let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(Vec::new()) };
-    let parse = |part: &str| {
-        valid.iter().find(|one| one.eq_ignore_ascii_case(part.trim())).map(|one| (*one).to_owned())
-    };
-    java::split(text, ',').into_iter().map(parse).collect::<Option<_>>().ok_or_else(|| {
-        let kind = if what == "types" { "types" } else { "states" };
-        Exception::illegal_argument(format!(
-            "Invalid {what} list '{text}'. Valid {kind} are: {}",
-            valid.join(", ")
-        ))
-    })
-}
-
 /// Returns the ids of the groups that `--group` and `--all-groups` select.
 async fn group_ids(client: &Client, given: &Given) -> Result<Vec<String>, Exception> {
     if !given.has("all-groups") {
@@ -263,8 +175,4 @@ async fn group_ids(client: &Client, given: &Given) -> Result<Vec<String>, Except
     }
     let groups = client.consumer_groups(&[], &[]).await.map_err(|error| error.in_execution().in_runtime())?;
     Ok(groups.into_iter().map(|group| group.id).collect())
-}
-
-fn print_error(console: &mut Console, text: impl std::fmt::Display) {
-    console.line(format_args!("\nError: {text}"));
 }

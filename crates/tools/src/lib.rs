@@ -23,6 +23,7 @@ mod admin;
 mod client;
 mod console;
 mod exception;
+mod group_tools;
 mod java;
 mod kafka_broker_api_versions;
 mod kafka_cluster;
@@ -33,9 +34,11 @@ mod kafka_consumer_groups;
 mod kafka_delete_records;
 mod kafka_dump_log;
 mod kafka_get_offsets;
+mod kafka_groups;
 mod kafka_leader_election;
 mod kafka_log_dirs;
 mod kafka_metadata_quorum;
+mod kafka_streams_groups;
 mod kafka_topics;
 mod kafka_transactions;
 mod options;
@@ -81,9 +84,11 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-delete-records", main: kafka_delete_records::main },
     Tool { name: "kafka-dump-log", main: kafka_dump_log::main },
     Tool { name: "kafka-get-offsets", main: kafka_get_offsets::main },
+    Tool { name: "kafka-groups", main: kafka_groups::main },
     Tool { name: "kafka-leader-election", main: kafka_leader_election::main },
     Tool { name: "kafka-log-dirs", main: kafka_log_dirs::main },
     Tool { name: "kafka-metadata-quorum", main: kafka_metadata_quorum::main },
+    Tool { name: "kafka-streams-groups", main: kafka_streams_groups::main },
     Tool { name: "kafka-topics", main: kafka_topics::main },
     Tool { name: "kafka-transactions", main: kafka_transactions::main },
 ];

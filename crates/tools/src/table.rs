@@ -45,6 +45,11 @@ impl Table {
         lines
     }
 
+    /// Prints the headings and the rows.
+    pub(crate) fn print(&self, console: &mut Console) {
+        self.lines().iter().for_each(|line| console.line(line));
+    }
+
     fn width(&self, at: usize, width: Width) -> usize {
         match width {
             Width::Fixed(width) => width,

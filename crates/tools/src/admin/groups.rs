@@ -26,11 +26,11 @@ use crate::{
 pub(crate) struct GroupListing {
     /// Group id.
     pub id: String,
-    /// `Classic` or `Consumer`; empty if the broker does not say.
+    /// Type of the group, such as `classic` or `streams`; empty if the broker does not say.
     pub kind: String,
     /// State of the group, such as `Stable`.
     pub state: String,
-    /// Kind of the members: `consumer`, `connect`, or empty for a group without members.
+    /// Kind of the members: `consumer`, `streams`, `connect`, or empty for a group without members.
     pub protocol: String,
 }
 
@@ -303,7 +303,7 @@ impl Client {
     }
 }
 
-fn missing(id: &str) -> Exception {
+pub(super) fn missing(id: &str) -> Exception {
     Exception::from_code(ErrorCode::GROUP_ID_NOT_FOUND, Some(&format!("Group {id} not found.")))
 }
 

@@ -1,8 +1,9 @@
 //! Topics and their partitions.
 
 use ottla_protocol::messages::{
-    BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, MetadataRequest,
-    MetadataResponse,
+    BrokerId, DeleteTopicsRequest, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
+    MetadataRequest, MetadataResponse,
+    delete_topics_request::DeleteTopicState,
     describe_topic_partitions_request::{Cursor, TopicRequest},
     metadata_request::MetadataRequestTopic,
 };
@@ -15,6 +16,9 @@ use crate::{
     client::{Client, To},
     exception::Exception,
 };
+
+/// Milliseconds that the controller may take to delete topics.
+const DELETE_TIMEOUT: i32 = 30_000;
 
 /// A topic with its partitions, sorted by index.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,6 +102,33 @@ impl Client {
                 check(ErrorCode::LEADER_NOT_AVAILABLE.0)?;
             }
             Ok(topic.partitions.iter().map(|partition| partition.leader).collect())
+        })
+        .await
+    }
+
+    /// Deletes topics. Returns those that could not be deleted, each with its error.
+    ///
+    /// # Errors
+    /// The cluster's error for the whole request.
+    pub(crate) async fn delete_topics(
+        &self,
+        names: &[String],
+    ) -> Result<Vec<(String, Exception)>, Exception> {
+        let request = |_| {
+            let topics =
+                names.iter().map(|name| DeleteTopicState::default().with_name(Some(topic_name(name))));
+            DeleteTopicsRequest::default().with_topics(topics.collect()).with_timeout_ms(DELETE_TIMEOUT)
+        };
+        self.call("deleteTopics", To::Controller, request, |_, answer| {
+            let mut failed = Vec::new();
+            for topic in answer.responses {
+                match Exception::check(topic.error_code, topic.error_message.as_deref()) {
+                    Ok(()) => {}
+                    Err(error) if error.retriable => return Err(error),
+                    Err(error) => failed.push((topic.name.unwrap_or_default().to_string(), error)),
+                }
+            }
+            Ok(failed)
         })
         .await
     }

@@ -169,7 +169,8 @@ fn address(text: &str) -> Result<Address, Exception> {
     Ok((host.into(), port))
 }
 
-pub(super) fn config(message: String) -> Exception {
+/// Returns the exception for a wrong setting.
+pub(crate) fn config(message: String) -> Exception {
     Exception::new("org.apache.kafka.common.config.ConfigException", message)
 }
 

@@ -1,15 +1,8 @@
-//! `--delete` and `--delete-offsets`.
+//! `--delete`.
 
-use ottla_types::{ErrorCode, TopicPartition};
-
-use super::{group_ids, print_error, reset::partitions_of};
+use super::group_ids;
 use crate::{
-    client::Client,
-    console::Console,
-    exception::Exception,
-    java,
-    options::Given,
-    table::{Table, Width},
+    client::Client, console::Console, exception::Exception, group_tools::print_error, java, options::Given,
 };
 
 pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
@@ -33,70 +26,4 @@ pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console
         console.line(format_args!("\nThese consumer groups were deleted successfully: {deleted}"));
     }
     Ok(())
-}
-
-pub(super) async fn offsets(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
-    let group = given.value("group")?.unwrap_or_default();
-    let mut results: Vec<(TopicPartition, Option<Exception>)> = Vec::new();
-    let mut partitions = Vec::new();
-    for topic in given.values("topic") {
-        match partitions_of(client, topic).await {
-            Ok(found) => partitions.extend(found),
-            Err(error) if error.code != ErrorCode::NONE => {
-                results.push((TopicPartition::new(topic, -1), Some(error)));
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    partitions.sort();
-    partitions.dedup();
-    let outcome = client.delete_offsets(group, &partitions).await;
-    let first = match &outcome {
-        Err(error) => error.code,
-        Ok(codes) => codes.values().copied().find(|code| !code.is_ok()).unwrap_or(ErrorCode::NONE),
-    };
-    for at in partitions {
-        let code = outcome.as_ref().map(|codes| codes.get(&at).copied().unwrap_or(ErrorCode::NONE));
-        let error = match code {
-            Ok(ErrorCode::NONE) => None,
-            Ok(code) => Some(Exception::from_code(code, None)),
-            Err(error) => Some(error.clone()),
-        };
-        results.push((at, error));
-    }
-    // Kafka's tool compares texts, so partition 10 comes before partition 2.
-    results.sort_by_key(|(at, _)| format!("{}{}", at.topic, at.partition));
-    headline(group, first, console);
-    let mut table = Table::new([
-        ("TOPIC", Width::AtLeast(15)),
-        ("PARTITION", Width::Fixed(10)),
-        ("STATUS", Width::Fixed(15)),
-    ]);
-    for (at, error) in results {
-        let partition = if at.partition < 0 { "-".into() } else { at.partition.to_string() };
-        let status = error.map_or_else(|| "Successful".into(), |error| format!("Error: {}", error.full()));
-        table.row(vec![at.topic.to_string(), partition, status]);
-    }
-    console.line("");
-    table.lines().iter().for_each(|line| console.line(line));
-    Ok(())
-}
-
-/// Prints the outcome for the whole group.
-fn headline(group: &str, first: ErrorCode, console: &mut Console) {
-    match first {
-        ErrorCode::NONE => {
-            console.line(format_args!("Request succeeded for deleting offsets from group {group}."));
-        }
-        ErrorCode::INVALID_GROUP_ID
-        | ErrorCode::GROUP_ID_NOT_FOUND
-        | ErrorCode::GROUP_AUTHORIZATION_FAILED
-        | ErrorCode::NON_EMPTY_GROUP => print_error(console, Exception::from_code(first, None)),
-        ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC
-        | ErrorCode::TOPIC_AUTHORIZATION_FAILED
-        | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
-            print_error(console, "Encountered some partition-level error, see the follow-up details.");
-        }
-        other => print_error(console, format_args!("Encountered some unknown error: {other}")),
-    }
 }

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use ottla_types::TopicPartition;
 
-use super::{group_ids, print_error};
+use super::group_ids;
 use crate::{
     admin::{Committed, Group, Member, Spec, by_topic},
     client::Client,
     console::{self, Console},
     exception::Exception,
+    group_tools::{or_dash, print_error},
     java,
     options::Given,
     table::{Table, Width},
@@ -112,10 +113,6 @@ async fn ends(
     client.offsets(&led, Spec::LATEST).await
 }
 
-fn or_dash(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "-".into(), |value| value.to_string())
-}
-
 fn show_offsets(
     group: &Group,
     rows: &[Row<'_>],
@@ -167,7 +164,7 @@ fn show_offsets(
 
 fn show(table: &Table, console: &mut Console) {
     console.line("");
-    table.lines().iter().for_each(|line| console.line(line));
+    table.print(console);
 }
 
 /// Returns partitions in Kafka's short form: `topic:0,1;other:2`.

@@ -2,10 +2,9 @@
 
 use ottla_config::validate_topic_override;
 use ottla_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
+    CreatePartitionsRequest, CreateTopicsRequest,
     create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic},
     create_topics_request::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig},
-    delete_topics_request::DeleteTopicState,
 };
 use ottla_types::{ErrorCode, NodeId};
 
@@ -175,19 +174,8 @@ pub(super) async fn delete(client: &Client, given: &Given) -> Result<(), Excepti
     if topics.is_empty() {
         return Ok(());
     }
-    let request = |_| {
-        let topics =
-            topics.iter().map(|topic| DeleteTopicState::default().with_name(Some(topic_name(&topic.name))));
-        DeleteTopicsRequest::default().with_topics(topics.collect()).with_timeout_ms(TIMEOUT)
-    };
-    client
-        .call("deleteTopics", To::Controller, request, |_, answer| {
-            answer
-                .responses
-                .iter()
-                .try_for_each(|topic| Exception::check(topic.error_code, topic.error_message.as_deref()))
-        })
-        .await
+    let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
+    client.delete_topics(&names).await?.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use ottla_protocol::{
 };
 use ottla_types::{ErrorCode, TopicPartition};
 
+use super::REBALANCE_TIMEOUT;
 use crate::{
     admin::{assigned, by_topic, text, topic_name},
     client::{Client, To},
@@ -25,13 +26,11 @@ use crate::{
 const RANGE: &str = "range";
 /// Time without heartbeats after which the coordinator removes the member, in milliseconds.
 const SESSION_TIMEOUT: i32 = 45_000;
-/// Time in which all members must join again, in milliseconds.
-const REBALANCE_TIMEOUT: i32 = 300_000;
 /// Version of subscriptions and assignments. All clients can read it.
 const VERSION: i16 = 0;
 
 /// A member of a group.
-pub(super) struct Membership<'a> {
+pub(super) struct Member<'a> {
     client: &'a Client,
     pub(super) group: String,
     /// Member id. Empty before the first join.
@@ -39,7 +38,7 @@ pub(super) struct Membership<'a> {
     generation: i32,
 }
 
-impl<'a> Membership<'a> {
+impl<'a> Member<'a> {
     pub(super) fn new(client: &'a Client, group: String) -> Self {
         Self { client, group, id: String::new(), generation: -1 }
     }
@@ -170,7 +169,7 @@ impl<'a> Membership<'a> {
 
     /// Leaves the group, so that other members get the partitions at once. A failure has no effect: the
     /// coordinator removes the member later.
-    pub(super) async fn leave(&mut self) {
+    pub(super) async fn leave(&self) {
         if self.id.is_empty() {
             return;
         }

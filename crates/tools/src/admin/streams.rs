@@ -1,0 +1,68 @@
+//! Streams groups (KIP-1071).
+
+use ottla_protocol::messages::{
+    StreamsGroupDescribeRequest,
+    streams_group_describe_response::{Member, Subtopology},
+};
+
+use super::{groups::missing, text};
+use crate::{
+    client::{Client, To},
+    exception::Exception,
+};
+
+/// A Streams group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct StreamsGroup {
+    /// Group id, which is the `application.id`.
+    pub id: String,
+    /// State of the group, such as `NotReady`.
+    pub state: String,
+    /// Group epoch.
+    pub epoch: i32,
+    /// Epoch of the target assignment.
+    pub target_epoch: i32,
+    /// Epoch of the topology.
+    pub topology_epoch: i32,
+    /// Parts of the topology.
+    pub subtopologies: Vec<Subtopology>,
+    /// The members.
+    pub members: Vec<Member>,
+}
+
+impl StreamsGroup {
+    /// True if the application reads this topic, and the topic is not one of its internal topics.
+    pub(crate) fn has_input(&self, topic: &str) -> bool {
+        self.subtopologies.iter().flat_map(|part| &part.source_topics).any(|name| name.as_str() == topic)
+    }
+}
+
+impl Client {
+    /// Returns a Streams group.
+    ///
+    /// # Errors
+    /// The group does not exist, has another type or no topology, or the cluster's error.
+    pub(crate) async fn streams_group(&self, id: &str) -> Result<StreamsGroup, Exception> {
+        let request = |_| StreamsGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
+        self.call("describeStreamsGroups", To::Group(id), request, |_, answer| {
+            let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
+            Exception::check(group.error_code, group.error_message.as_deref())?;
+            let Some(topology) = group.topology else {
+                return Err(Exception::new(
+                    "java.lang.IllegalStateException",
+                    "Topology information is missing",
+                ));
+            };
+            Ok(StreamsGroup {
+                id: id.to_owned(),
+                state: group.group_state.to_string(),
+                epoch: group.group_epoch,
+                target_epoch: group.assignment_epoch,
+                topology_epoch: topology.epoch,
+                subtopologies: topology.subtopologies.unwrap_or_default(),
+                members: group.members,
+            })
+        })
+        .await
+    }
+}

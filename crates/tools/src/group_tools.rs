@@ -1,0 +1,129 @@
+//! Parts that `kafka-consumer-groups` and `kafka-streams-groups` share.
+
+mod delete;
+pub(crate) mod options;
+mod plan;
+pub(crate) mod reset;
+mod time;
+
+use std::fmt::Display;
+
+pub(crate) use delete::delete_offsets;
+
+use crate::{
+    client::{Client, Settings},
+    console::Console,
+    exception::{Exception, Exit},
+    java,
+    options::Given,
+};
+
+/// Ways to choose new offsets.
+const SCENARIOS: [&str; 8] = [
+    "to-offset",
+    "shift-by",
+    "to-datetime",
+    "by-duration",
+    "to-earliest",
+    "to-latest",
+    "to-current",
+    "from-file",
+];
+
+/// Returns a client with the settings of `--command-config` and `--timeout`.
+pub(crate) fn connect(given: &Given) -> Result<Client, Exception> {
+    let mut settings = Settings::of(given)?;
+    let timeout: i64 = given.number("timeout")?.unwrap_or(30_000);
+    settings.set("default.api.timeout.ms", &timeout.to_string());
+    Client::new(&settings)
+}
+
+/// Refuses options whose action was not given.
+pub(crate) fn check_available(given: &Given) -> Result<(), Exception> {
+    let needs = [
+        ("members", &["describe"][..]),
+        ("verbose", &["describe"]),
+        ("offsets", &["describe"]),
+        ("state", &["describe", "list"]),
+        ("type", &["list"]),
+    ];
+    let wrong = needs
+        .iter()
+        .filter(|(option, actions)| given.has(option) && !actions.iter().any(|action| given.has(action)));
+    let wrong: Vec<_> = wrong.map(|(option, _)| *option).collect();
+    if wrong.is_empty() {
+        return Ok(());
+    }
+    let text =
+        format!("Option(s) [{}] are unavailable given other options on the command line", wrong.join(", "));
+    Err(Exception::new("joptsimple.UnavailableOptionException", text))
+}
+
+/// Checks that the action has its groups. `scopes` names the two options, in the order of the tool's error.
+pub(crate) fn check_scope(given: &Given, scopes: &str) -> Result<(), Exit> {
+    let action = ["describe", "delete", "reset-offsets"].into_iter().find(|action| given.has(action));
+    match action {
+        Some(action) if !given.has("group") && !given.has("all-groups") => {
+            Err(given.usage(format_args!("Option [{action}] takes one of these options: {scopes}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks the options of `--describe`.
+pub(crate) fn check_describe(given: &Given) -> Result<(), Exit> {
+    if ["members", "offsets", "state"].iter().filter(|view| given.has(view)).count() > 1 {
+        let text = "Option [describe] takes at most one of these options: [members], [offsets], [state]";
+        return Err(given.usage(text));
+    }
+    if given.value("state")?.is_some() {
+        return Err(given.usage("Option [describe] does not take a value for [state]"));
+    }
+    Ok(())
+}
+
+/// Refuses `--execute` together with `--dry-run`.
+pub(crate) fn check_mode(given: &Given) -> Result<(), Exit> {
+    if given.has("dry-run") && given.has("execute") {
+        return Err(given.usage("Option [reset-offsets] only accepts one of [execute] and [dry-run]"));
+    }
+    Ok(())
+}
+
+/// Refuses more than one way to choose new offsets.
+pub(crate) fn check_scenario(given: &Given) -> Result<(), Exit> {
+    SCENARIOS.into_iter().try_for_each(|scenario| {
+        let others: Vec<_> = SCENARIOS.into_iter().filter(|other| *other != scenario).collect();
+        given.exclude(scenario, &others)
+    })
+}
+
+/// Parses a list of states or types. Upper and lower case are the same.
+pub(crate) fn selected(text: Option<&str>, what: &str, valid: &[&str]) -> Result<Vec<String>, Exception> {
+    let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(Vec::new()) };
+    let parse = |part: &str| {
+        valid.iter().find(|one| one.eq_ignore_ascii_case(part.trim())).map(|one| (*one).to_owned())
+    };
+    java::split(text, ',').into_iter().map(parse).collect::<Option<_>>().ok_or_else(|| {
+        let kind = if what == "types" { "types" } else { "states" };
+        Exception::illegal_argument(format!(
+            "Invalid {what} list '{text}'. Valid {kind} are: {}",
+            valid.join(", ")
+        ))
+    })
+}
+
+/// Returns a state or type as Kafka's tools spell it, or `Unknown`.
+pub(crate) fn known(all: &[&'static str], text: &str) -> &'static str {
+    all.iter().copied().find(|one| one.eq_ignore_ascii_case(text)).unwrap_or("Unknown")
+}
+
+/// Returns the text of a cell whose value may be missing.
+pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".into(), |value| value.to_string())
+}
+
+/// Prints an error on standard output, after an empty line.
+pub(crate) fn print_error(console: &mut Console, text: impl Display) {
+    console.line(format_args!("\nError: {text}"));
+}

@@ -1,0 +1,82 @@
+//! `--delete-offsets`.
+
+use ottla_types::{ErrorCode, TopicPartition};
+
+use super::{print_error, reset::partitions_of};
+use crate::{
+    client::Client,
+    console::Console,
+    exception::Exception,
+    table::{Table, Width},
+};
+
+/// Deletes offsets of a group and prints the outcome. Each of `topics` is `name` or `name:0,1`.
+pub(crate) async fn delete_offsets(
+    client: &Client,
+    group: &str,
+    topics: &[&str],
+    console: &mut Console,
+) -> Result<(), Exception> {
+    let mut results: Vec<(TopicPartition, Option<Exception>)> = Vec::new();
+    let mut partitions = Vec::new();
+    for &topic in topics {
+        match partitions_of(client, topic).await {
+            Ok(found) => partitions.extend(found),
+            Err(error) if error.code != ErrorCode::NONE => {
+                results.push((TopicPartition::new(topic, -1), Some(error)));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    partitions.sort();
+    partitions.dedup();
+    let outcome = client.delete_offsets(group, &partitions).await;
+    let first = match &outcome {
+        Err(error) => error.code,
+        Ok(codes) => codes.values().copied().find(|code| !code.is_ok()).unwrap_or(ErrorCode::NONE),
+    };
+    for at in partitions {
+        let code = outcome.as_ref().map(|codes| codes.get(&at).copied().unwrap_or(ErrorCode::NONE));
+        let error = match code {
+            Ok(ErrorCode::NONE) => None,
+            Ok(code) => Some(Exception::from_code(code, None)),
+            Err(error) => Some(error.clone()),
+        };
+        results.push((at, error));
+    }
+    // Kafka's tool compares texts, so partition 10 comes before partition 2.
+    results.sort_by_key(|(at, _)| format!("{}{}", at.topic, at.partition));
+    headline(group, first, console);
+    let mut table = Table::new([
+        ("TOPIC", Width::AtLeast(15)),
+        ("PARTITION", Width::Fixed(10)),
+        ("STATUS", Width::Fixed(15)),
+    ]);
+    for (at, error) in results {
+        let partition = if at.partition < 0 { "-".into() } else { at.partition.to_string() };
+        let status = error.map_or_else(|| "Successful".into(), |error| format!("Error: {}", error.full()));
+        table.row(vec![at.topic.to_string(), partition, status]);
+    }
+    console.line("");
+    table.print(console);
+    Ok(())
+}
+
+/// Prints the outcome for the whole group.
+fn headline(group: &str, first: ErrorCode, console: &mut Console) {
+    match first {
+        ErrorCode::NONE => {
+            console.line(format_args!("Request succeeded for deleting offsets from group {group}."));
+        }
+        ErrorCode::INVALID_GROUP_ID
+        | ErrorCode::GROUP_ID_NOT_FOUND
+        | ErrorCode::GROUP_AUTHORIZATION_FAILED
+        | ErrorCode::NON_EMPTY_GROUP => print_error(console, Exception::from_code(first, None)),
+        ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC
+        | ErrorCode::TOPIC_AUTHORIZATION_FAILED
+        | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
+            print_error(console, "Encountered some partition-level error, see the follow-up details.");
+        }
+        other => print_error(console, format_args!("Encountered some unknown error: {other}")),
+    }
+}

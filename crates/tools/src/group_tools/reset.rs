@@ -1,0 +1,259 @@
+//! `--reset-offsets`.
+
+use std::collections::BTreeMap;
+
+use ottla_types::{Clock as _, ErrorCode, SystemClock, TopicPartition};
+
+use super::{SCENARIOS, plan, print_error, time};
+use crate::{
+    admin::{Spec, by_topic},
+    client::Client,
+    console::{self, Console},
+    exception::{Exception, Exit},
+    java,
+    options::Given,
+    table::Table,
+};
+
+/// New offsets of one group.
+pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
+
+/// Most partitions in one response.
+const LIMIT: i32 = 2000;
+
+/// Prints the new offsets of groups: as a file for `--export`, else in `table`. The table's columns are the
+/// group, topic, partition and offset.
+pub(crate) fn show(resets: &[(String, Offsets)], given: &Given, mut table: Table, console: &mut Console) {
+    if given.has("export") {
+        console.line(plan::write(resets, given.values("group").len() == 1, ordered));
+        return;
+    }
+    for (id, offsets) in resets {
+        for (at, offset) in ordered(offsets) {
+            table.row(vec![id.clone(), at.topic.to_string(), at.partition.to_string(), offset.to_string()]);
+        }
+    }
+    console.line("");
+    if !resets.is_empty() {
+        table.print(console);
+    }
+}
+
+/// True if the group's offsets can be reset, because it has no members. Otherwise prints an error. `state`
+/// is the group's state, or the reason why it has none.
+pub(crate) fn is_inactive(
+    id: &str,
+    state: Result<String, Exception>,
+    console: &mut Console,
+) -> Result<bool, Exception> {
+    match state {
+        Ok(state) if ["Empty", "Dead"].contains(&state.as_str()) => Ok(true),
+        Ok(state) => {
+            let text = format!(
+                "Assignments can only be reset if the group '{id}' is inactive, but the current state is {state}."
+            );
+            print_error(console, text);
+            Ok(false)
+        }
+        Err(error) if error.code == ErrorCode::GROUP_ID_NOT_FOUND => Ok(true),
+        Err(error) => Err(error.in_execution().in_runtime()),
+    }
+}
+
+/// Sorts partitions as Kafka's tool prints them.
+fn ordered(offsets: &Offsets) -> Vec<(&TopicPartition, i64)> {
+    let all = offsets.iter().map(|(at, offset)| (at, *offset)).collect();
+    java::hash_order(all, java::DEFAULT_CAPACITY, |(at, _)| java::partition_hash(at))
+}
+
+/// Returns the partitions that the values of an option select. Only `--from-file` needs none.
+pub(crate) async fn named(client: &Client, given: &Given, option: &str) -> Result<Vec<TopicPartition>, Exit> {
+    let mut partitions = Vec::new();
+    for topic in given.values(option) {
+        partitions.extend(partitions_of(client, topic).await?);
+    }
+    if partitions.is_empty() && !given.has("from-file") {
+        return Err(given.usage("One of the reset scopes should be defined: --all-topics, --topic."));
+    }
+    Ok(partitions)
+}
+
+/// Returns the partitions of `name` or `name:0,1`.
+pub(super) async fn partitions_of(client: &Client, topic: &str) -> Result<Vec<TopicPartition>, Exception> {
+    if !topic.contains(':') {
+        let topics = client.describe_topics(&[topic.to_owned()], LIMIT).await?;
+        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+        return Ok(partitions.map(|partition| TopicPartition::new(topic, partition.index)).collect());
+    }
+    let [name, partitions] = java::split(topic, ':')[..] else {
+        let text = format!("Invalid topic arg '{topic}', expected topic name and partitions");
+        return Err(Exception::illegal_argument(text));
+    };
+    let parse = |text: &str| {
+        let wrong = || format!("Invalid partition '{text}' specified in topic arg '{topic}''");
+        text.parse()
+            .map(|index| TopicPartition::new(name, index))
+            .map_err(|_| Exception::illegal_argument(wrong()))
+    };
+    java::split(partitions, ',').into_iter().map(parse).collect()
+}
+
+/// Fails if a partition does not exist or has no leader.
+pub(crate) async fn check_partitions(
+    client: &Client,
+    partitions: &[TopicPartition],
+) -> Result<(), Exception> {
+    let topics: Vec<String> = by_topic(partitions).into_keys().map(str::to_owned).collect();
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let topics = client.describe_topics(&topics, LIMIT).await;
+    let topics = topics.map_err(|error| error.in_execution().in_runtime())?;
+    let leader = |at: &TopicPartition| {
+        let topic = topics.iter().find(|topic| *topic.name == *at.topic)?;
+        topic.partitions.iter().find(|partition| partition.index == at.partition).map(|found| found.leader)
+    };
+    let check = |is_wrong: fn(Option<i32>) -> bool, code: ErrorCode, text: &str| {
+        let wrong: Vec<_> = partitions.iter().filter(|at| is_wrong(leader(at))).collect();
+        let text = format!("The partitions \"{}\" {text}", java::join(&wrong, ","));
+        if wrong.is_empty() { Ok(()) } else { Err(Exception::from_code(code, Some(&text))) }
+    };
+    check(|leader| leader.is_none(), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "do not exist")?;
+    check(|leader| leader.is_some_and(|id| id < 0), ErrorCode::LEADER_NOT_AVAILABLE, "have no leader")
+}
+
+/// One choice of new offsets.
+pub(crate) struct Reset<'a> {
+    pub client: &'a Client,
+    pub given: &'a Given,
+    /// Group id.
+    pub id: &'a str,
+    pub partitions: &'a [TopicPartition],
+    pub console: &'a mut Console,
+}
+
+impl Reset<'_> {
+    /// Chooses new offsets, and commits them with `--execute`.
+    pub(crate) async fn run(mut self) -> Result<Offsets, Exit> {
+        let offsets = self.choose().await?;
+        if self.given.has("execute") && !offsets.is_empty() {
+            self.client.commit(self.id, None, &offsets).await?;
+        }
+        Ok(offsets)
+    }
+
+    async fn choose(&mut self) -> Result<Offsets, Exit> {
+        let given = self.given;
+        let Some(scenario) = SCENARIOS.into_iter().find(|scenario| given.has(scenario)) else {
+            let all = SCENARIOS.map(|scenario| format!("[{scenario}]")).join(", ");
+            let text = format!("Option '[reset-offsets]' requires one of the following scenarios: [{all}]");
+            return Err(given.usage(text));
+        };
+        let offsets = match scenario {
+            "to-offset" => {
+                let offset: i64 = given.number("to-offset")?.unwrap_or(0);
+                self.within_range(self.partitions.iter().map(|at| (at.clone(), offset)).collect()).await
+            }
+            "shift-by" => self.shifted().await,
+            "to-datetime" => {
+                let text = given.value("to-datetime")?.unwrap_or_default();
+                self.since(time::datetime(text).map_err(Exception::in_runtime)?).await
+            }
+            "by-duration" => {
+                let duration = time::duration(given.value("by-duration")?.unwrap_or_default())?;
+                self.since(SystemClock::new().wall().plus(-duration).0).await
+            }
+            "to-earliest" => self.at(Spec::EARLIEST).await,
+            "to-latest" => self.at(Spec::LATEST).await,
+            "to-current" => self.current().await,
+            _ => self.planned().await,
+        };
+        Ok(offsets?)
+    }
+
+    async fn at(&self, spec: Spec) -> Result<Offsets, Exception> {
+        offsets(self.client, self.partitions, spec).await
+    }
+
+    /// Returns the offsets of the first records since a time. A partition without such a record gets its end.
+    async fn since(&mut self, millis: i64) -> Result<Offsets, Exception> {
+        let mut found = self.at(Spec(millis)).await?;
+        let without: Vec<TopicPartition> =
+            found.iter().filter(|(_, offset)| **offset < 0).map(|(at, _)| at.clone()).collect();
+        for at in &without {
+            self.console.line(format_args!(
+                "\nWarn: Partition {} from topic {} is empty. Falling back to latest known offset.",
+                at.partition, at.topic
+            ));
+        }
+        found.extend(offsets(self.client, &without, Spec::LATEST).await?);
+        Ok(found)
+    }
+
+    async fn committed(&self) -> Result<Offsets, Exception> {
+        let committed = self.client.committed(self.id).await;
+        let committed = committed.map_err(|error| error.in_execution().in_runtime())?;
+        Ok(committed.into_iter().filter_map(|(at, committed)| Some((at, committed?.offset))).collect())
+    }
+
+    async fn shifted(&self) -> Result<Offsets, Exception> {
+        let by: i64 = self.given.number("shift-by")?.unwrap_or(0);
+        let committed = self.committed().await?;
+        let shift = |at: &TopicPartition| match committed.get(at) {
+            Some(offset) => Ok((at.clone(), offset.saturating_add(by))),
+            None => Err(Exception::illegal_argument(format!(
+                "Cannot shift offset for partition {at} since there is no current committed offset"
+            ))),
+        };
+        let wanted = self.partitions.iter().map(shift).collect::<Result<_, _>>()?;
+        self.within_range(wanted).await
+    }
+
+    /// Returns the committed offsets. Partitions without one get their end.
+    async fn current(&self) -> Result<Offsets, Exception> {
+        let mut committed = self.committed().await?;
+        committed.retain(|at, _| self.partitions.contains(at));
+        let without: Vec<_> =
+            self.partitions.iter().filter(|at| !committed.contains_key(at)).cloned().collect();
+        committed.extend(offsets(self.client, &without, Spec::LATEST).await?);
+        Ok(committed)
+    }
+
+    async fn planned(&mut self) -> Result<Offsets, Exception> {
+        let file = self.given.values("from-file").first().copied().unwrap_or_default();
+        let groups = self.given.values("group");
+        let mut plans = plan::read(file, &groups)?;
+        match plans.remove(self.id) {
+            Some(wanted) => self.within_range(wanted).await,
+            None => {
+                print_error(self.console, format_args!("No reset plan for group {} found", self.id));
+                Ok(Offsets::new())
+            }
+        }
+    }
+
+    /// Replaces offsets outside of the log by its first or last offset.
+    async fn within_range(&self, wanted: Offsets) -> Result<Offsets, Exception> {
+        let partitions: Vec<TopicPartition> = wanted.keys().cloned().collect();
+        let first = offsets(self.client, &partitions, Spec::EARLIEST).await?;
+        let last = offsets(self.client, &partitions, Spec::LATEST).await?;
+        let clamp = |(at, offset): (TopicPartition, i64)| {
+            let (first, last) =
+                (first.get(&at).copied().unwrap_or(0), last.get(&at).copied().unwrap_or(i64::MAX));
+            let (limit, than) = match offset {
+                _ if offset > last => (last, "higher than latest"),
+                _ if offset < first => (first, "lower than earliest"),
+                _ => return (at, offset),
+            };
+            console::error(&format!(
+                "WARN New offset ({offset}) is {than} offset for topic partition {at}. Value will be set to {limit}\n"
+            ));
+            (at, limit)
+        };
+        Ok(wanted.into_iter().map(clamp).collect())
+    }
+}
+
+async fn offsets(client: &Client, partitions: &[TopicPartition], spec: Spec) -> Result<Offsets, Exception> {
+    client.offsets(partitions, spec).await.map_err(|error| error.in_execution().in_runtime())
+}

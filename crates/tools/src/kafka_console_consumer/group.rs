@@ -1,0 +1,189 @@
+//! The consumer's work in its group, with either protocol: heartbeats, rebalances and commits.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use ottla_types::TopicPartition;
+use tokio::time::{Instant, timeout};
+
+use super::{
+    Run, classic, later,
+    modern::{self, Beat},
+    soon,
+};
+use crate::{
+    client::{Client, Settings, To, config},
+    console,
+    exception::Exception,
+};
+
+/// Interval between heartbeats of the classic protocol, and after a heartbeat without a response.
+const HEARTBEAT: Duration = Duration::from_secs(3);
+/// Longest time for the last commit and for leaving the group.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The consumer as a member of its group.
+pub(super) enum Membership<'a> {
+    Classic(classic::Member<'a>),
+    Modern(modern::Member<'a>),
+}
+
+impl<'a> Membership<'a> {
+    /// Returns the member for `group.id` and `group.protocol`. `None` if the consumer has no group.
+    ///
+    /// # Errors
+    /// The protocol is unknown, or a setting belongs to the other protocol.
+    pub(super) fn of(client: &'a Client, settings: &Settings) -> Result<Option<Self>, Exception> {
+        let given = settings.get("group.protocol").unwrap_or("classic");
+        let protocol = given.to_ascii_uppercase();
+        let foreign: &[&str] = match protocol.as_str() {
+            "CLASSIC" => &["group.remote.assignor"],
+            "CONSUMER" => &["partition.assignment.strategy", "heartbeat.interval.ms", "session.timeout.ms"],
+            _ => {
+                return Err(config(format!(
+                    "Invalid value {given} for configuration group.protocol: String must be one of (case \
+                     insensitive): CONSUMER, CLASSIC"
+                )));
+            }
+        };
+        let is_set = |key: &&str| settings.get(key).is_some_and(|value| !value.trim().is_empty());
+        let wrong: Vec<&str> = foreign.iter().copied().filter(is_set).collect();
+        if !wrong.is_empty() {
+            return Err(config(format!("{} cannot be set when group.protocol={protocol}", wrong.join(", "))));
+        }
+        Ok(settings.get("group.id").map(|group| match protocol.as_str() {
+            "CLASSIC" => Self::Classic(classic::Member::new(client, group.to_owned())),
+            _ => Self::Modern(modern::Member::new(client, group.to_owned(), settings)),
+        }))
+    }
+
+    fn group(&self) -> &str {
+        match self {
+            Self::Classic(member) => &member.group,
+            Self::Modern(member) => &member.group,
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Subscribes to topics. A classic member joins now, and the other kind with its next heartbeat.
+    pub(super) async fn subscribe(&mut self, topics: Vec<String>) -> Result<(), Exception> {
+        match &mut self.member {
+            Some(Membership::Classic(member)) => {
+                let partitions = member.join(&topics).await?;
+                self.next_heartbeat = Instant::now() + HEARTBEAT;
+                self.read_only(partitions).await?;
+                self.must_join = false;
+            }
+            Some(Membership::Modern(member)) => member.topics = topics,
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Reads exactly these partitions. Those that the consumer has already go on at their positions.
+    async fn read_only(&mut self, partitions: Vec<TopicPartition>) -> Result<(), Exception> {
+        let Some(member) = &self.member else { return Ok(()) };
+        let committed = self.client.committed(member.group()).await?;
+        let known = |at: &TopicPartition| {
+            let position = self.fetcher.positions().get(at).copied();
+            let offset =
+                position.or_else(|| committed.get(at).copied().flatten().map(|found| found.offset))?;
+            Some((at.clone(), offset))
+        };
+        let mut offsets: BTreeMap<_, _> = partitions.iter().filter_map(known).collect();
+        let without: Vec<_> = partitions.into_iter().filter(|at| !offsets.contains_key(at)).collect();
+        offsets.extend(self.fetcher.reset(&without).await?);
+        self.fetcher.clear();
+        let added = self.fetcher.add(offsets).await;
+        if added.is_err() {
+            // Partitions without leaders are not fetched. The next heartbeat finds that they are missing.
+            self.fetcher.clear();
+        }
+        added
+    }
+
+    /// Tells the coordinator that this consumer is alive, and follows a rebalance. After a retriable error,
+    /// the next heartbeat goes on.
+    pub(super) async fn heartbeat(&mut self) -> Result<(), Exception> {
+        self.next_heartbeat = Instant::now() + HEARTBEAT;
+        match &mut self.member {
+            Some(Membership::Classic(member)) => {
+                if !self.must_join {
+                    if soon(member.heartbeat()).await?.unwrap_or(true) {
+                        return Ok(());
+                    }
+                    self.commit().await;
+                    self.fetcher.clear();
+                    self.must_join = true;
+                }
+                later(self.assign().await)?;
+            }
+            Some(Membership::Modern(member)) => {
+                let beat = soon(member.heartbeat(self.fetcher.positions())).await?;
+                if let Some(beat) = beat {
+                    later(self.reconcile(beat).await)?;
+                }
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Follows the coordinator's assignment. The next heartbeat confirms a change at once.
+    async fn reconcile(&mut self, beat: Beat) -> Result<(), Exception> {
+        match beat {
+            Beat::Fenced => self.fetcher.clear(),
+            Beat::Assigned { partitions, interval } => {
+                if partitions.iter().eq(self.fetcher.positions().keys()) {
+                    self.next_heartbeat = Instant::now() + interval;
+                    return Ok(());
+                }
+                // The next owner of a partition begins at the committed offset.
+                self.commit().await;
+                self.read_only(partitions.into_iter().collect()).await?;
+            }
+        }
+        self.next_heartbeat = Instant::now();
+        Ok(())
+    }
+
+    /// Commits the offsets of all partitions. A failed commit is repeated by the next one.
+    pub(super) async fn commit(&self) {
+        let offsets = self.fetcher.positions();
+        if self.commit.is_none() || offsets.is_empty() {
+            return;
+        }
+        let committed = match &self.member {
+            Some(Membership::Classic(member)) => member.commit(offsets).await,
+            Some(Membership::Modern(member)) => member.commit(offsets).await,
+            None => Ok(()),
+        };
+        if let Err(error) = committed {
+            console::error(&format!("WARN Offset commit failed: {error}\n"));
+        }
+    }
+
+    /// Commits and leaves the group. Gives up after [`CLOSE_TIMEOUT`]. Then the coordinator removes the
+    /// member later.
+    pub(super) async fn close(&self) {
+        let left = timeout(CLOSE_TIMEOUT, async {
+            let Some(member) = &self.member else { return };
+            if self.must_join {
+                // The coordinator answers in order, and the other members can delay its answer to this one
+                // for minutes.
+                self.client.disconnect(To::Group(member.group())).await;
+            } else {
+                self.commit().await;
+            }
+            match member {
+                Membership::Classic(member) => member.leave().await,
+                Membership::Modern(member) => member.leave().await,
+            }
+        });
+        if left.await.is_err() {
+            console::error(
+                "WARN The group's coordinator did not answer. The last offsets may not be committed.\n",
+            );
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The consumer's membership in its group, by the consumer protocol (KIP-848).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use ottla_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+    consumer_group_heartbeat_request::TopicPartitions,
+};
+use ottla_types::{ErrorCode, TopicId, TopicPartition};
+
+use super::REBALANCE_TIMEOUT;
+use crate::{
+    admin::{by_topic, text, topic_name},
+    client::{Client, Settings, To},
+    exception::Exception,
+    random::random,
+};
+
+/// Epoch of a heartbeat that joins the group.
+const JOIN: i32 = 0;
+/// Epoch of a heartbeat that leaves the group.
+const LEAVE: i32 = -1;
+/// Epoch with which a static member leaves. Its partitions wait for it until the session timeout.
+const LEAVE_STATIC: i32 = -2;
+/// Shortest time between two regular heartbeats. A shorter interval in a response is raised to this.
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A member of a group.
+pub(super) struct Member<'a> {
+    client: &'a Client,
+    pub(super) group: String,
+    /// The subscription.
+    pub(super) topics: Vec<String>,
+    /// Member id. The client chooses it (KIP-1082).
+    id: String,
+    instance: Option<String>,
+    assignor: Option<String>,
+    epoch: i32,
+    /// The last assignment of the coordinator.
+    assignment: Vec<(TopicId, Vec<i32>)>,
+    names: BTreeMap<TopicId, String>,
+}
+
+/// The outcome of a heartbeat.
+pub(super) enum Beat {
+    /// The member is to read exactly these partitions. The next heartbeat is due after `interval`.
+    Assigned { partitions: BTreeSet<TopicPartition>, interval: Duration },
+    /// The member has lost its partitions, and must not commit. The next heartbeat joins again.
+    Fenced,
+}
+
+impl<'a> Member<'a> {
+    pub(super) fn new(client: &'a Client, group: String, settings: &Settings) -> Self {
+        let optional = |key: &str| settings.get(key).filter(|value| !value.is_empty()).map(str::to_owned);
+        let mut random = random();
+        Self {
+            client,
+            group,
+            topics: Vec::new(),
+            id: format!("{:016x}{:016x}", random(), random()),
+            instance: optional("group.instance.id"),
+            assignor: optional("group.remote.assignor"),
+            epoch: JOIN,
+            assignment: Vec::new(),
+            names: BTreeMap::new(),
+        }
+    }
+
+    /// Joins the group, or tells the coordinator which partitions the member reads. `owned` has them as keys.
+    ///
+    /// # Errors
+    /// The coordinator's error.
+    pub(super) async fn heartbeat(
+        &mut self,
+        owned: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<Beat, Exception> {
+        // Every request has all fields. Then every response has the assignment, so a lost one does no harm.
+        let request = self
+            .request(self.epoch)
+            .with_rebalance_timeout_ms(REBALANCE_TIMEOUT)
+            .with_subscribed_topic_names(Some(self.topics.iter().map(|topic| topic_name(topic)).collect()))
+            .with_server_assignor(self.assignor.as_deref().map(text))
+            .with_topic_partitions(Some(self.with_ids(owned)));
+        let answer = match self.send(&request).await {
+            Err(error)
+                if [ErrorCode::FENCED_MEMBER_EPOCH, ErrorCode::UNKNOWN_MEMBER_ID].contains(&error.code) =>
+            {
+                self.epoch = JOIN;
+                self.assignment.clear();
+                return Ok(Beat::Fenced);
+            }
+            answer => answer?,
+        };
+        self.epoch = answer.member_epoch;
+        if let Some(assignment) = answer.assignment {
+            let topics = assignment.topic_partitions.into_iter();
+            self.assignment = topics.map(|topic| (TopicId(topic.topic_id), topic.partitions)).collect();
+        }
+        let interval = Duration::from_millis(u64::try_from(answer.heartbeat_interval_ms).unwrap_or(0));
+        Ok(Beat::Assigned { partitions: self.assigned().await?, interval: interval.max(MIN_INTERVAL) })
+    }
+
+    fn with_ids(&self, owned: &BTreeMap<TopicPartition, i64>) -> Vec<TopicPartitions> {
+        let mut owned = by_topic(owned.keys());
+        let topics = self.names.iter().filter_map(|(id, name)| {
+            let partitions = owned.remove(name.as_str())?;
+            Some(TopicPartitions::default().with_topic_id(id.0).with_partitions(partitions))
+        });
+        topics.collect()
+    }
+
+    /// Returns the assignment by topic names. Leaves out topics that the broker does not know yet.
+    async fn assigned(&mut self) -> Result<BTreeSet<TopicPartition>, Exception> {
+        if self.assignment.iter().any(|(id, _)| !self.names.contains_key(id)) {
+            self.names =
+                self.client.topics().await?.into_iter().map(|topic| (topic.id, topic.name)).collect();
+        }
+        let mut partitions = BTreeSet::new();
+        for (id, indexes) in &self.assignment {
+            let Some(name) = self.names.get(id) else { continue };
+            partitions.extend(indexes.iter().map(|index| TopicPartition::new(name.as_str(), *index)));
+        }
+        Ok(partitions)
+    }
+
+    /// Commits offsets with the member epoch.
+    ///
+    /// # Errors
+    /// The coordinator's error.
+    pub(super) async fn commit(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Exception> {
+        self.client.commit(&self.group, Some((&self.id, self.epoch)), offsets).await
+    }
+
+    /// Leaves the group. A failure has no effect: the coordinator removes the member later.
+    pub(super) async fn leave(&self) {
+        let epoch = if self.instance.is_some() { LEAVE_STATIC } else { LEAVE };
+        let _ = self.send(&self.request(epoch)).await;
+    }
+
+    fn request(&self, epoch: i32) -> ConsumerGroupHeartbeatRequest {
+        ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(text(&self.group).into())
+            .with_member_id(text(&self.id))
+            .with_member_epoch(epoch)
+            .with_instance_id(self.instance.as_deref().map(text))
+    }
+
+    async fn send(
+        &self,
+        request: &ConsumerGroupHeartbeatRequest,
+    ) -> Result<ConsumerGroupHeartbeatResponse, Exception> {
+        let request = |_| request.clone();
+        self.client
+            .call("consumerGroupHeartbeat", To::Group(&self.group), request, |_, answer| {
+                Exception::check(answer.error_code, answer.error_message.as_deref())?;
+                Ok(answer)
+            })
+            .await
+    }
+}

@@ -1,0 +1,105 @@
+//! `kafka-groups`: lists groups of all types.
+
+use crate::{
+    admin::GroupListing,
+    client::{Client, Settings},
+    console::Console,
+    exception::{Exception, Exit},
+    group_tools::known,
+    java,
+    options::{CONFIG, Given, SERVERS, Syntax, flag, value},
+    wait,
+};
+
+static SYNTAX: Syntax = Syntax {
+    about: "This tool helps to list groups of all types.",
+    options: &[
+        SERVERS,
+        CONFIG,
+        flag(
+            "consumer",
+            "Only groups of consumers, with either protocol, and groups that only have offsets.",
+        ),
+        value("group-type", "TYPE", "Only groups of this type: classic, consumer, share or streams."),
+        flag("list", "Lists the groups."),
+        value("protocol", "PROTOCOL", "Only groups with this protocol type, such as connect."),
+        flag("share", "Only share groups."),
+        flag("streams", "Only Streams groups."),
+    ],
+};
+
+const TYPES: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];
+
+pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
+    let given = SYNTAX.parse(args).map_err(|exit| match exit {
+        Exit::Uncaught(error) => SYNTAX.usage(error),
+        printed => printed,
+    })?;
+    run(&given, console).map_err(Exit::with_message)
+}
+
+fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
+    if !given.has("bootstrap-server") {
+        return Err(given.usage("Missing required option(s) [bootstrap-server]"));
+    }
+    if !given.has("list") {
+        return Err(given.usage("Command must include exactly one action: --list."));
+    }
+    let filter = Filter::of(given)?;
+    let settings = Settings::of(given)?;
+    let mut groups = wait(all_groups(&settings)).map_err(|error| Exit::Printed {
+        code: 1,
+        out: format!("Error while executing groups command : {error}\n"),
+        err: format!("ERROR {}", error.trace()),
+    })?;
+    groups.retain(|group| filter.selects(group));
+    show(&groups, console);
+    Ok(())
+}
+
+async fn all_groups(settings: &Settings) -> Result<Vec<GroupListing>, Exception> {
+    let client = Client::new(settings)?;
+    let groups = client.groups(&[], &[]).await?;
+    Ok(java::map_order(groups, |group| &group.id))
+}
+
+/// The groups that the options select.
+struct Filter<'a> {
+    kind: Option<&'a str>,
+    protocol: Option<&'a str>,
+    only_consumers: bool,
+}
+
+impl<'a> Filter<'a> {
+    fn of(given: &'a Given) -> Result<Self, Exit> {
+        let kind = given.value("group-type")?;
+        if kind.is_some_and(|kind| !TYPES.contains(&known(&TYPES, kind))) {
+            return Err(Exception::illegal_argument("--group-type must be a valid group type.").into());
+        }
+        given.exclude("consumer", &["group-type", "protocol", "share", "streams"])?;
+        given.exclude("share", &["group-type", "protocol", "streams"])?;
+        given.exclude("streams", &["group-type", "protocol"])?;
+        Ok(Self {
+            kind: kind.or_else(|| ["share", "streams"].into_iter().find(|kind| given.has(kind))),
+            protocol: given.value("protocol")?,
+            only_consumers: given.has("consumer"),
+        })
+    }
+
+    fn selects(&self, group: &GroupListing) -> bool {
+        self.kind.is_none_or(|kind| kind.eq_ignore_ascii_case(&group.kind))
+            && self.protocol.is_none_or(|protocol| protocol == group.protocol)
+            && (!self.only_consumers || ["", "consumer"].contains(&group.protocol.as_str()))
+    }
+}
+
+/// Prints a table whose columns all have the width of the longest text.
+fn show(groups: &[GroupListing], console: &mut Console) {
+    let texts = groups.iter().flat_map(|group| [&group.id, &group.protocol]);
+    let width = texts.map(|text| text.chars().count()).max().unwrap_or(0).max(20);
+    console.line(format_args!("{:<width$} {:<width$} {:<width$}", "GROUP", "TYPE", "PROTOCOL"));
+    for GroupListing { id, kind, protocol, .. } in groups {
+        let kind = if kind.is_empty() { "" } else { known(&TYPES, kind) };
+        console.line(format_args!("{id:<width$} {kind:<width$} {protocol:<width$} "));
+    }
+}

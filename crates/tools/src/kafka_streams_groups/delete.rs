@@ -1,0 +1,167 @@
+//! `--delete`, and the internal topics that go with a group.
+
+use std::collections::BTreeSet;
+
+use ottla_types::ErrorCode;
+
+use super::{all_groups, group_ids};
+use crate::{
+    admin::GroupListing,
+    client::Client,
+    console::{self, Console},
+    exception::Exception,
+    group_tools::print_error,
+    java,
+    options::Given,
+};
+
+pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+    let ids: BTreeSet<String> = group_ids(client, given).await?.into_iter().collect();
+    let listed = all_groups(client).await?;
+    let (mut deleted, mut failed) = (Vec::new(), Vec::new());
+    // Groups that had internal topics, each with the outcome for them.
+    let mut outcomes = Vec::new();
+    for id in java::map_order(ids.into_iter().collect::<Vec<_>>(), |id| id) {
+        if let Err(error) = check_empty(&id, &listed) {
+            failed.push((id, error));
+            continue;
+        }
+        // The topology is gone after the deletion.
+        let topics = match given.has("delete-all-internal-topics") {
+            true => internal_topics(client, &id, console).await,
+            false => Vec::new(),
+        };
+        if let Err(error) = client.delete_group(&id).await {
+            failed.push((id, error));
+            continue;
+        }
+        if !topics.is_empty() {
+            outcomes.push((id.clone(), delete_topics(client, &topics, console).await));
+        }
+        deleted.push(id);
+    }
+    show_groups(&deleted, &failed, console);
+    show_topics(&outcomes, console);
+    Ok(())
+}
+
+/// Fails unless the group is a Streams group without members. DeleteGroups would delete other types, too.
+fn check_empty(id: &str, listed: &[GroupListing]) -> Result<(), Exception> {
+    match listed.iter().find(|group| group.id == id).map(|group| group.state.as_str()) {
+        Some("Empty") => Ok(()),
+        Some(_) => {
+            let text = format!("Streams group '{id}' is not EMPTY.");
+            Err(Exception::from_code(ErrorCode::NON_EMPTY_GROUP, Some(&text)))
+        }
+        None => Err(Exception::illegal_argument(format!(
+            "Group '{id}' does not exist or is not a streams group."
+        ))),
+    }
+}
+
+/// Returns the repartition and changelog topics that belong to a group alone. Prints an error for the others,
+/// and if the group cannot be described.
+pub(super) async fn internal_topics(client: &Client, id: &str, console: &mut Console) -> Vec<String> {
+    let group = match client.streams_group(id).await.map_err(Exception::in_execution) {
+        Ok(group) => group,
+        Err(error) => {
+            print_error(console, format_args!("Retrieving internal topics failed due to {error}"));
+            console::error(&error.trace());
+            return Vec::new();
+        }
+    };
+    let parts = group.subtopologies.iter();
+    let topics =
+        parts.flat_map(|part| part.repartition_source_topics.iter().chain(&part.state_changelog_topics));
+    // A source topic can serve as the changelog of its own table.
+    let names: BTreeSet<&str> =
+        topics.map(|topic| topic.name.as_str()).filter(|name| !group.has_input(name)).collect();
+    let mut internal = Vec::new();
+    for name in names {
+        if has_internal_name(name, id) {
+            internal.push(name.to_owned());
+        } else {
+            let text = format!(
+                "The internal topic '{name}' is not inferred as internal and thus will not be deleted with the group \
+                 '{id}'."
+            );
+            print_error(console, text);
+        }
+    }
+    internal
+}
+
+/// True if Kafka Streams makes such a name for an internal topic of this application.
+fn has_internal_name(topic: &str, application: &str) -> bool {
+    const ENDS: [&str; 4] =
+        ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
+    /// Topics of joins without a name have a number and `-topic` after one of these.
+    const JOINS: [&str; 2] =
+        ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE"];
+    let numbered = topic.strip_suffix("-topic").and_then(|rest| rest.rsplit_once('-'));
+    let is_join = numbered.is_some_and(|(head, number)| {
+        number.parse::<u64>().is_ok() && JOINS.into_iter().any(|join| head.ends_with(join))
+    });
+    topic.starts_with(&format!("{application}-"))
+        && (is_join || ENDS.into_iter().any(|end| topic.ends_with(end)))
+}
+
+/// Deletes topics and names those that failed. Returns the first error.
+async fn delete_topics(client: &Client, topics: &[String], console: &mut Console) -> Result<(), Exception> {
+    let failed = java::map_order(client.delete_topics(topics).await?, |(name, _)| name);
+    for (name, _) in &failed {
+        console.line(format_args!("Failed to delete internal topic: {name}"));
+    }
+    failed.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
+}
+
+fn show_groups(deleted: &[String], failed: &[(String, Exception)], console: &mut Console) {
+    let ids = deleted.join("', '");
+    if failed.is_empty() {
+        console.line(format_args!("Deletion of requested streams groups ('{ids}') was successful."));
+        return;
+    }
+    print_error(console, "Deletion of some streams groups failed:");
+    for (id, error) in failed {
+        console.line(format_args!("* Group '{id}' could not be deleted due to: {}", error.full()));
+    }
+    if !deleted.is_empty() {
+        console.line(format_args!("\nThese streams groups were deleted successfully: '{ids}'."));
+    }
+}
+
+fn show_topics(outcomes: &[(String, Result<(), Exception>)], console: &mut Console) {
+    if outcomes.iter().any(|(_, outcome)| outcome.is_err()) {
+        console.line("Deletion of some associated internal topics failed:");
+        for (id, outcome) in outcomes {
+            let Err(error) = outcome else { continue };
+            console.line(format_args!(
+                "* Internal topics of the streams group '{id}' could not be deleted due to: {}",
+                error.full()
+            ));
+        }
+    } else if !outcomes.is_empty() {
+        let ids = outcomes.iter().map(|(id, _)| id.as_str()).collect::<Vec<_>>().join("', '");
+        console.line(format_args!(
+            "Deletion of associated internal topics of the streams groups ('{ids}') was successful."
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_topics_when_streams_did_not_name_them() {
+        let join = "app-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE";
+        for name in
+            ["app-a-changelog", "app-a-subscription-response-topic", &format!("{join}-0000000014-topic")]
+        {
+            assert!(has_internal_name(name, "app"), "{name}");
+        }
+        for name in ["apple-a-changelog", "app-log", "app-14-topic", &format!("{join}-x-topic")] {
+            assert!(!has_internal_name(name, "app"), "{name}");
+        }
+    }
+}

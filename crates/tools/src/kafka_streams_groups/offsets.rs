@@ -1,0 +1,108 @@
+//! `--reset-offsets` and `--delete-offsets`.
+
+use ottla_types::{ErrorCode, TopicPartition};
+
+use super::{delete::internal_topics, group_ids};
+use crate::{
+    client::Client,
+    console::{self, Console},
+    exception::{Exception, Exit},
+    group_tools::{
+        delete_offsets, print_error,
+        reset::{Offsets, Reset, check_partitions, is_inactive, named, show},
+    },
+    java,
+    options::Given,
+    table::{Table, Width},
+};
+
+pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+    let id = given.value("group")?.unwrap_or_default();
+    if !given.has("all-input-topics") {
+        return delete_offsets(client, id, &given.values("input-topic"), console).await;
+    }
+    let partitions = committed_inputs(client, id).await?;
+    let values: Vec<String> = partitions.iter().map(|at| format!("{}:{}", at.topic, at.partition)).collect();
+    let values: Vec<&str> = values.iter().map(String::as_str).collect();
+    delete_offsets(client, id, &values, console).await
+}
+
+pub(super) async fn reset(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exit> {
+    let mut resets = Vec::new();
+    for id in java::map_order(group_ids(client, given).await?, |id| id) {
+        let state = client.streams_group(&id).await.map(|group| group.state);
+        let exists = state.is_ok();
+        let mut offsets = Offsets::new();
+        if is_inactive(&id, state, console)? {
+            let partitions = scope(client, given, &id, console).await?;
+            offsets = Reset { client, given, id: &id, partitions: &partitions, console }.run().await?;
+            if exists && given.has("execute") {
+                delete_topics(client, given, &id, console).await;
+            }
+        }
+        resets.push((id, offsets));
+    }
+    let table = Table::new([
+        ("GROUP", Width::Fixed(30)),
+        ("TOPIC", Width::Fixed(30)),
+        ("PARTITION", Width::Fixed(10)),
+        ("NEW-OFFSET", Width::Fixed(15)),
+    ]);
+    show(&resets, given, table, console);
+    Ok(())
+}
+
+fn wrapped(error: Exception) -> Exception {
+    error.in_execution().in_runtime()
+}
+
+/// Returns the partitions of source topics for which the group has offsets.
+async fn committed_inputs(client: &Client, id: &str) -> Result<Vec<TopicPartition>, Exception> {
+    let group = client.streams_group(id).await.map_err(wrapped)?;
+    let committed = client.committed(id).await.map_err(wrapped)?;
+    Ok(committed.into_keys().filter(|at| group.has_input(&at.topic)).collect())
+}
+
+/// Returns the partitions that `--all-input-topics` and `--input-topic` select. There are none if the group
+/// lacks an offset for one of them.
+async fn scope(
+    client: &Client,
+    given: &Given,
+    id: &str,
+    console: &mut Console,
+) -> Result<Vec<TopicPartition>, Exit> {
+    if given.has("all-input-topics") {
+        return Ok(committed_inputs(client, id).await?);
+    }
+    let partitions = named(client, given, "input-topic").await?;
+    check_partitions(client, &partitions).await?;
+    let committed = client.committed(id).await.map_err(wrapped)?;
+    if partitions.iter().all(|at| committed.contains_key(at)) {
+        return Ok(partitions);
+    }
+    print_error(console, format_args!("One or more topics are not part of the group '{id}'."));
+    Ok(Vec::new())
+}
+
+/// Deletes the internal topics that the options select. A failure is only printed.
+async fn delete_topics(client: &Client, given: &Given, id: &str, console: &mut Console) {
+    let topics = match given.has("delete-all-internal-topics") {
+        true => internal_topics(client, id, console).await,
+        false => given.values("delete-internal-topic").into_iter().map(str::to_owned).collect(),
+    };
+    if topics.is_empty() {
+        return;
+    }
+    let error = match client.delete_topics(&topics).await {
+        Ok(failed) => failed.into_iter().next().map(|(_, error)| error),
+        Err(error) => Some(error),
+    };
+    let Some(error) = error.map(Exception::in_execution) else { return };
+    let failed = format!("Deleting internal topics for group '{id}' failed");
+    if error.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
+        print_error(console, format_args!("{failed} because the topics do not exist."));
+    } else {
+        print_error(console, format_args!("{failed} due to {error}"));
+        console::error(&error.trace());
+    }
+}
