@@ -8,6 +8,7 @@ use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId
 
 use crate::{
     Fault,
+    holding::{Confirmation, Holding},
     log::{Batch, Entry},
     message::Message,
     rng::Rng,
@@ -50,6 +51,12 @@ pub(crate) enum Note {
     Consumed { tp: TopicPartitionId, from: Offset, batches: Vec<Batch> },
     /// A group member was assigned these partitions of its group's topic.
     Assigned { group: Arc<str>, generation: i32, member: Arc<str>, partitions: Vec<i32> },
+    /// A member of a modern group has a new view, or got a response that confirms its view.
+    Holds { holding: Holding, confirmation: Option<Confirmation> },
+    /// Such a member sent a commit.
+    Commits { id: u64 },
+    /// The broker `from` accepted that commit.
+    CommitAccepted { id: u64, from: Addr },
     /// A member requested committed offsets.
     OffsetsAsked { id: u64 },
     /// A member received a committed offset.

@@ -133,6 +133,16 @@ faults! {
     ServeDamage = "serve-damage", seed 2;
     /// A damaged replica starts over without its withdrawal.
     StartOverInSync = "start-over-in-sync", seed 1;
+    /// A coordinator tells a member its assignment before the records are replicated.
+    AssignBeforeDurable = "assign-before-durable", seed 10;
+    /// Each heartbeat of a consumer says that the member has given up its partitions.
+    ConfirmRevocation = "confirm-revocation", seed 0;
+    /// A coordinator confirms the commit of a member that it has removed.
+    AcceptZombieCommit = "accept-zombie-commit", seed 5;
+    /// The topics of regular expressions never reach the coordinator.
+    LoseWork = "lose-work", seed 0;
+    /// A group coordinator keeps the metadata that it was loaded with.
+    LoseMetadataChange = "lose-metadata-change", seed 0;
 }
 
 impl Fault {

@@ -8,6 +8,9 @@
 //! In some runs, clients copy records in transactions (`client/copier.rs`) instead of reading them in groups,
 //! with `transaction.version` 0 to 2. Messages of old transactions arrive late, and clients fence each other.
 //!
+//! In other runs, consumer groups and a Streams group rebalance (`client/modern.rs`). One group changes
+//! between the classic and the new protocol.
+//!
 //! The real rules run: coordinators, the fetcher with its sessions, the observer of the metadata quorum, the
 //! recovery of logs, and recovery elections. The drivers of this crate (`replica`, `broker`, `quorum`, `log`)
 //! replace the threads, sockets and files around them. The leader's side of fetch sessions is a stand-in.
@@ -25,6 +28,7 @@ mod client;
 mod disk;
 mod env;
 mod fault;
+mod holding;
 mod log;
 mod machine;
 mod message;
@@ -47,13 +51,16 @@ use ottla_types::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 pub use fault::Fault;
 pub use oracle::Violation;
 
-use client::{Auditor, Client, Copier, Deleter, INPUT, Member, OUTPUT, Operator, Producer, Wanted, Watcher};
+use client::{
+    Auditor, Client, Copier, Deleter, INPUT, Member, ModernMember, OUTPUT, Operator, Producer, Wanted,
+    Watcher,
+};
 use world::World;
 
 /// Options for one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Number of events during which faults happen.
+    /// Number of events during which faults happen. Runs with consumer groups take twice as many.
     pub steps: u64,
     /// Number of last events to keep for the report of a failure.
     pub trace: usize,
@@ -86,6 +93,12 @@ pub struct Report {
     pub starts_over: usize,
     /// Number of committed transactions.
     pub transactions: usize,
+    /// Number of checked moves of a partition or active task between members of modern groups.
+    pub handovers: usize,
+    /// Number of classic groups that became consumer groups.
+    pub upgrades: usize,
+    /// Number of consumer groups that became classic groups.
+    pub downgrades: usize,
     /// Checksum of all events. Equal runs have equal checksums.
     pub sum: u64,
 }
@@ -149,6 +162,9 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
                 repairs: world.oracle.repairs,
                 starts_over: world.oracle.starts_over,
                 transactions: world.oracle.transactions.committed(),
+                handovers: world.oracle.ownership.handovers,
+                upgrades: world.oracle.groups.upgrades,
+                downgrades: world.oracle.groups.downgrades,
                 sum: world.trace.sum(),
             });
         }
@@ -182,7 +198,8 @@ fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
             return Err(failure(world, "topics could not be created"));
         }
     }
-    let end = world.steps + options.steps;
+    // Several sessions must fit into a run with modern groups.
+    let end = world.steps + options.steps * if world.variant.modern_groups { 2 } else { 1 };
     world.nemesis_after(100_000);
     while world.steps < end {
         world.step()?;
@@ -253,12 +270,22 @@ fn populate(world: &mut World) {
         world.add_client(1500, Client::Auditor(Auditor::new()));
         return;
     }
+    add_members(world);
+    if world.variant.deletes_records {
+        world.add_client(1300, Client::Deleter(Deleter::new()));
+    }
+}
+
+fn add_members(world: &mut World) {
+    if world.variant.modern_groups {
+        for (addr, member) in (1200..).zip(ModernMember::all(&mut world.rng, world.variant.deletes)) {
+            world.add_client(addr, Client::Modern(Box::new(member)));
+        }
+        return;
+    }
     for number in 0..3 {
         let member = Member::new("group", "orders", format!("member-{number}"));
         world.add_client(1200 + number, Client::Member(member));
     }
     world.add_client(1250, Client::Watcher(Watcher::new("group", "orders")));
-    if world.variant.deletes_records {
-        world.add_client(1300, Client::Deleter(Deleter::new()));
-    }
 }

@@ -255,10 +255,21 @@ impl Message {
         match self {
             Self::Write { adds, write, .. } => !adds && matches!(**write, Write::Offsets(_)),
             Self::Transaction { command, .. } => {
-                matches!(**command, transactions::Command::End { client_version: 0, .. })
+                matches!(
+                    **command,
+                    transactions::Command::End(transactions::EndTxn { client_version: 0, .. })
+                )
             }
             Self::WriteMarkers { markers, .. } => markers.iter().any(|(_, it)| it.markers.client_version < 2),
             _ => false,
+        }
+    }
+
+    /// Returns the id of a request that joins, leaves or stays in a group.
+    pub(crate) fn membership_request(&self) -> Option<u64> {
+        match self {
+            Self::Group { id, command, .. } if !matches!(**command, groups::Command::Offsets(_)) => Some(*id),
+            _ => None,
         }
     }
 
@@ -324,13 +335,10 @@ impl Message {
             Self::Produced { result, .. } => format!("Produced {result:?}"),
             Self::DeleteRecords { tp, before, .. } => format!("DeleteRecords {}@{before}", short(*tp)),
             Self::RecordsDeleted { result, .. } => format!("RecordsDeleted {result:?}"),
-            Self::Group { command, .. } => {
-                let text = format!("{command:?}");
-                format!("Group {}", text.split(['(', ' ']).next().unwrap_or_default())
-            }
+            Self::Group { command, .. } => format!("Group {command:?}").chars().take(200).collect(),
             Self::GroupAnswer { answer, .. } => {
                 let text = format!("{answer:?}");
-                format!("GroupAnswer {}", text.chars().take(80).collect::<String>())
+                format!("GroupAnswer {}", text.chars().take(200).collect::<String>())
             }
             Self::Write { producer, adds, write, .. } => {
                 let (id, epoch) = (producer.producer_id, producer.producer_epoch);

@@ -50,6 +50,8 @@ pub(crate) struct Variant {
     pub(crate) hangs: bool,
     /// Disks are full for a while.
     pub(crate) fills: bool,
+    /// Consumer groups and a Streams group take the place of the classic group.
+    pub(crate) modern_groups: bool,
 }
 
 impl Variant {
@@ -85,6 +87,13 @@ impl Variant {
             Some(Fault::HideLoss) => Self { loses_files: true, ..Self::default() },
             Some(Fault::WipedVoterVotes) => Self { replaces_disks: true, ..Self::default() },
             Some(Fault::ServeDamage | Fault::StartOverInSync) => Self { rots: true, ..Self::default() },
+            Some(Fault::AssignBeforeDurable) => Self { modern_groups: true, stormy: true, ..Self::default() },
+            Some(
+                Fault::ConfirmRevocation
+                | Fault::AcceptZombieCommit
+                | Fault::LoseWork
+                | Fault::LoseMetadataChange,
+            ) => Self { modern_groups: true, ..Self::default() },
             Some(_) => Self::default(),
         }
     }
@@ -126,9 +135,12 @@ impl Variant {
             rots: rng.permille(800),
             hangs: rng.permille(250),
             fills: rng.permille(200),
+            modern_groups: rng.permille(400) && transactions.is_none(),
         };
         // Lost files could take the last healthy copy of a damaged batch.
         let drawn = Self { rots: drawn.rots && !drawn.loses_files && !drawn.replaces_disks, ..drawn };
+        // Without the wait, an old coordinator that stays away could commit assignments beside its successor.
+        let drawn = Self { ends_recovery_wait: drawn.ends_recovery_wait && !drawn.modern_groups, ..drawn };
         let drawn = if drawn.single {
             Self { joiners: 0, replaces_disks: false, dynamic: false, ..drawn }
         } else {

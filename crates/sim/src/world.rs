@@ -92,6 +92,8 @@ pub(crate) struct World {
     next_id: u64,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     clients: BTreeMap<Addr, ClientEntry>,
+    /// The id of each client's latest [`Message::membership_request`].
+    membership_requests: BTreeMap<Addr, u64>,
     pub(crate) network: Network,
     pub(crate) nemesis: Nemesis,
     pub(crate) oracle: Oracle,
@@ -115,6 +117,7 @@ impl World {
             next_id: 0,
             nodes: BTreeMap::new(),
             clients: BTreeMap::new(),
+            membership_requests: BTreeMap::new(),
             network,
             nemesis,
             oracle: Oracle::new(variant),
@@ -147,9 +150,10 @@ impl World {
         self.clients.get(&addr).map(|entry| &entry.client)
     }
 
-    /// Returns what a client still waits for, if any client does.
+    /// Returns what a client or a group still waits for, if any does.
     pub(crate) fn unfinished(&self) -> Option<String> {
-        self.clients.values().find_map(|entry| entry.client.unfinished())
+        let of_clients = self.clients.values().find_map(|entry| entry.client.unfinished());
+        of_clients.or_else(|| self.oracle.ownership.unstable(Skew::TRUE.local(self.now), &self.oracle.image))
     }
 
     fn after(&mut self, us: u64, event: Event) {
@@ -181,6 +185,7 @@ impl World {
         self.trace.count(self.now);
         match event {
             Event::Deliver { sent, message, .. } if delivery::is_too_late(&message, sent, at) => Ok(()),
+            Event::Deliver { from, message, .. } if self.is_overtaken(from, &message) => Ok(()),
             Event::Deliver { from, to, life, sent, message } => self.deliver((from, to), life, sent, message),
             Event::Wake(addr) => self.wake(at, addr),
             Event::Nemesis => {

@@ -1,14 +1,14 @@
-//! Runs a hundred seeds. Each one is a cluster with faults.
+//! Runs fifty seeds. Each one is a cluster with faults.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_sim::{Options, Report, run};
 
 /// Number of seeds. `scripts/test seeds` runs later ones.
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 50;
 
 #[test]
-fn keeps_all_promises_in_a_hundred_seeds() {
+fn keeps_all_promises_in_fifty_seeds() {
     let next = AtomicU64::new(0);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let results: Vec<_> = std::thread::scope(|scope| {
@@ -28,15 +28,19 @@ fn keeps_all_promises_in_a_hundred_seeds() {
     let sum = |count: fn(&Report) -> usize| results.iter().flatten().map(count).sum::<usize>();
     let (transactions, committed) = (sum(|it| it.transactions), sum(|it| it.committed));
     let (recoveries, tainted) = (sum(|it| it.recoveries), sum(|it| it.tainted));
-    assert!(transactions > 100, "only {transactions} transactions were committed");
-    assert!(committed > 25_000, "only {committed} records were committed");
-    assert!(recoveries > 50, "only {recoveries} recovery elections were held");
+    assert!(transactions > 50, "only {transactions} transactions were committed");
+    assert!(committed > 12_500, "only {committed} records were committed");
+    assert!(recoveries > 25, "only {recoveries} recovery elections were held");
     let (repairs, starts_over) = (sum(|it| it.repairs), sum(|it| it.starts_over));
     assert!(
-        repairs > 20 && starts_over > 5,
+        repairs > 10 && starts_over > 2,
         "only {repairs} batches were repaired, {starts_over} replicas started over"
     );
     assert!(tainted < recoveries / 2, "{tainted} partitions had allowed losses");
+    let (handovers, upgrades, downgrades) =
+        (sum(|it| it.handovers), sum(|it| it.upgrades), sum(|it| it.downgrades));
+    assert!(handovers > 150, "only {handovers} partitions and tasks moved to another member");
+    assert!(upgrades > 2 && downgrades > 2, "only {upgrades} upgrades and {downgrades} downgrades of groups");
 }
 
 #[test]

@@ -43,6 +43,9 @@ pub(super) trait Kind: Coordinator<Command: Clone> + Sized {
     /// Starts work that had to wait until its records were durable, such as writing transaction markers.
     fn start_work(broker: &mut Broker, env: &mut Env<'_>, disk: &mut Disk, shard: ShardId, work: Self::Work);
 
+    /// Makes a request wrong if the test has planted such a [`Fault`].
+    fn falsify_command(_: &Env<'_>, _: &mut Self::Command) {}
+
     /// Makes a decision wrong if the test has planted such a [`Fault`].
     fn falsify(_: &Env<'_>, _: &mut DecisionOf<Self>) {}
 }
@@ -160,8 +163,9 @@ impl Broker {
         disk: &mut Disk,
         (to, id): (Addr, u64),
         partition: i32,
-        command: C::Command,
+        mut command: C::Command,
     ) {
+        C::falsify_command(env, &mut command);
         let decision = match C::shards(self).get_mut(&partition) {
             Some(led) => env.with_ctx(|ctx| led.shard.decide(ctx, Token(id), command)).inspect(|_| {
                 led.waiting.insert(Token(id), to);
@@ -269,7 +273,7 @@ impl Broker {
         let Some(led) = C::shards(self).get(&partition) else { return };
         let (tp, epoch, shard, before) = (led.tp, led.shard.epoch(), led.id(), led.shard.accepted());
         let (mut accepted, mut result) = (0, Ok(()));
-        for records in decision.records.chunk_by(|a, b| C::transaction(a) == C::transaction(b)) {
+        for records in split::<C>(env, &decision.records) {
             let (origin, batch) = batch::<C>(env, tp, records);
             let position = before + (accepted + records.len()) as u64;
             let mut appended = Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -289,12 +293,22 @@ impl Broker {
         let Some(led) = C::shards(self).get_mut(&partition) else { return };
         env.with_ctx(|ctx| led.shard.appended(ctx, decision, result));
         led.shard.take_notes();
-        if env.has(Fault::AnswerBeforeDurable) {
+        if env.has(Fault::AnswerBeforeDurable) || env.has(Fault::AssignBeforeDurable) {
             led.shard.commit(led.shard.accepted());
         }
         led.send_answers(env);
         self.start_work::<C>(env, disk, partition);
     }
+}
+
+/// Returns the records of each batch. Runs with modern groups also split at random where the core allows it,
+/// as a broker does with large decisions.
+fn split<'a, C: Kind>(env: &mut Env<'_>, records: &'a [C::Record]) -> Vec<&'a [C::Record]> {
+    let stay_together = |a: &C::Record, b: &C::Record| {
+        let may_split = env.variant.modern_groups && !C::is_inseparable(a, b);
+        C::transaction(a) == C::transaction(b) && !(may_split && env.rng.permille(500))
+    };
+    records.chunk_by(stay_together).collect()
 }
 
 /// Returns one batch with `records`, which belong to the same transaction or to none.

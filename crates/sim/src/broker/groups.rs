@@ -1,25 +1,58 @@
 //! Group coordinators. Corresponds to `group.rs` of `ottla-coordinator`.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use ottla_groups::{Answer, Groups, GroupsConfig};
-use ottla_types::{ErrorCode, OFFSETS_TOPIC};
+use ottla_groups::{
+    Answer, Bounded, Command, ConsumerConfig, Groups, GroupsConfig, MetadataChange, ModernConfig,
+    StreamsConfig, Work, consumer::ConsumerCommand,
+};
+use ottla_machine::DecisionOf;
+use ottla_metadata::Image;
+use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC};
 
 use super::{
     Broker,
     coordinator::{Kind, Led, ShardId},
 };
-use crate::{disk::Disk, env::Env, message::Message};
+use crate::{Fault, disk::Disk, env::Env, holding::TIMEOUT_MS, message::Message};
+
+/// Work of a shard on another thread.
+pub(super) struct Running {
+    pub(super) done_at: Millis,
+    shard: ShardId,
+    work: Work,
+}
+
+fn config() -> GroupsConfig {
+    let fixed = |value| Bounded { value, min: value, max: value };
+    let modern = ModernConfig {
+        session_timeout_ms: fixed(TIMEOUT_MS),
+        heartbeat_interval_ms: fixed(140),
+        assignment_interval_ms: fixed(100),
+        ..ModernConfig::default()
+    };
+    GroupsConfig {
+        min_session_timeout_ms: 100,
+        initial_rebalance_delay_ms: 100,
+        consumer: ConsumerConfig { modern: modern.clone(), ..ConsumerConfig::default() },
+        streams: StreamsConfig {
+            modern,
+            initial_rebalance_delay_ms: 100,
+            standby_replicas: fixed(1),
+            ..StreamsConfig::default()
+        },
+        ..GroupsConfig::default()
+    }
+}
 
 impl Kind for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
 
-    fn new(_: &Broker) -> Self {
-        Self::new(Arc::new(GroupsConfig {
-            min_session_timeout_ms: 100,
-            initial_rebalance_delay_ms: 100,
-            ..GroupsConfig::default()
-        }))
+    fn new(broker: &Broker) -> Self {
+        Self::new(Arc::new(config()), Arc::clone(&broker.image))
     }
 
     fn shards(broker: &mut Broker) -> &mut BTreeMap<i32, Led<Self>> {
@@ -30,7 +63,50 @@ impl Kind for Groups {
         Message::GroupAnswer { id, answer }
     }
 
-    fn start_work(_: &mut Broker, _: &mut Env<'_>, _: &mut Disk, _: ShardId, work: Infallible) {
-        match work {}
+    fn start_work(broker: &mut Broker, env: &mut Env<'_>, _: &mut Disk, shard: ShardId, work: Work) {
+        let longest_ms = if env.rng.permille(200) { 800 } else { 20 };
+        let done_at = env.now.plus(env.rng.between(0, longest_ms));
+        if !env.has(Fault::LoseWork) {
+            broker.group_work.push(Running { done_at, shard, work });
+        }
+    }
+
+    fn falsify_command(env: &Env<'_>, command: &mut Command) {
+        if env.has(Fault::ConfirmRevocation)
+            && let Command::Consumer(ConsumerCommand::Heartbeat(heartbeat)) = command
+        {
+            heartbeat.owned = Some(BTreeSet::new());
+        }
+    }
+
+    fn falsify(env: &Env<'_>, decision: &mut DecisionOf<Self>) {
+        for (_, answer) in decision.answers.iter_mut().filter(|_| env.has(Fault::AcceptZombieCommit)) {
+            if let Answer::OffsetCommit(commit) = answer {
+                commit.error = ErrorCode::NONE;
+                commit.topics.clear();
+            }
+        }
+    }
+}
+
+impl Broker {
+    /// Tells the group coordinators of the changes between `before` and this broker's metadata.
+    pub(super) fn tell_groups(&mut self, env: &mut Env<'_>, disk: &mut Disk, before: &Image) {
+        if let Some(change) = MetadataChange::between(before, &self.image)
+            && !env.has(Fault::LoseMetadataChange)
+        {
+            self.notify_all::<Groups>(env, disk, &Command::Metadata(Arc::new(change)));
+        }
+    }
+
+    /// Submits the results of finished work to the shards that started it.
+    pub(super) fn finish_group_work(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        let done: Vec<Running> =
+            self.group_work.extract_if(.., |running| running.done_at <= env.now).collect();
+        for Running { shard, work, .. } in done {
+            if self.groups.get(&shard.0).is_some_and(|led| led.id() == shard) {
+                self.notify::<Groups>(env, disk, shard.0, work.run());
+            }
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_groups::{self as groups, DeletedTopic, Groups};
+use ottla_groups::Groups;
 use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned, Topic, TopicsDelta, feature};
 use ottla_partition::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules};
 use ottla_transactions::{self as transactions, Transactions};
@@ -76,12 +76,7 @@ impl Broker {
         }
         self.follow_leadership::<Groups>(env, disk, image);
         self.follow_leadership::<Transactions>(env, disk, image);
-        let deleted =
-            delta.deleted.iter().map(|topic| DeletedTopic { name: topic.name.clone(), id: topic.id });
-        let deleted: Vec<_> = deleted.collect();
-        if !deleted.is_empty() {
-            self.notify_all::<Groups>(env, disk, &groups::Command::TopicsDeleted(deleted));
-        }
+        self.tell_groups(env, disk, &before);
         let version = |image: &Image| image.features.level(feature::TRANSACTION_VERSION);
         if version(&before) != version(image) {
             let command = transactions::Command::SetVersion(version(image));

@@ -82,6 +82,7 @@ pub(crate) struct Broker {
     deletions: Vec<deletion::Deletion>,
     /// By partition of `__consumer_offsets`.
     groups: BTreeMap<i32, coordinator::Led<Groups>>,
+    group_work: Vec<groups::Running>,
     /// By partition of `__transaction_state`.
     transactions: BTreeMap<i32, coordinator::Led<Transactions>>,
     transaction_parts: transactions::TransactionParts,
@@ -124,6 +125,7 @@ impl Broker {
             sessions: BTreeMap::new(),
             deletions: Vec::new(),
             groups: BTreeMap::new(),
+            group_work: Vec::new(),
             transactions: BTreeMap::new(),
             transaction_parts: transactions::TransactionParts::new(env),
             hang: None,
@@ -230,6 +232,7 @@ impl Broker {
             }
         }
         self.shards_on_time::<Groups>(env, disk);
+        self.finish_group_work(env, disk);
         self.shards_on_time::<Transactions>(env, disk);
         self.transactions_on_time(env, disk);
         self.follow_up(env, disk);
@@ -331,6 +334,7 @@ impl Broker {
         let shards = self.groups.values().filter_map(coordinator::Led::deadline);
         let shards = shards.chain(self.transactions.values().filter_map(coordinator::Led::deadline));
         let shards = shards.chain(self.transaction_parts.deadline());
+        let shards = shards.chain(self.group_work.iter().map(|running| running.done_at));
         let own = [heartbeat, feed, alter, Some(self.next_checkpoint)].into_iter().flatten();
         let on_disk = fetchers.chain(replicas).filter(|_| self.hang.is_none());
         let all = asked.chain(own).chain(on_disk).chain(parked).chain(shards);

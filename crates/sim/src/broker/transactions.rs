@@ -7,8 +7,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use ottla_machine::{DecisionOf, Token};
 use ottla_metadata::feature;
 use ottla_transactions::{
-    Answer, Command, MarkerQueue, Markers, Next, ProducerIds, Record, State, Transactions,
-    TransactionsConfig, Unwritten,
+    AddPartitions, Answer, Command, EndTxn, MarkerQueue, Markers, Next, ProducerIds, Record, State,
+    Transactions, TransactionsConfig, Unwritten,
 };
 use ottla_types::{ErrorCode, Millis, NodeId, ProducerId, TRANSACTIONS_TOPIC, TopicPartition};
 
@@ -138,7 +138,7 @@ impl Broker {
     ) {
         match &mut command {
             Command::InitProducerId(init) if env.has(Fault::ForgetTimeouts) => init.timeout_ms = i32::MAX,
-            Command::End { producer, .. } if env.has(Fault::AcceptOldEnd) => {
+            Command::End(EndTxn { producer, .. }) if env.has(Fault::AcceptOldEnd) => {
                 if let Some(led) = self.transactions.get_mut(&partition)
                     && let describe = Command::Describe(producer.transactional_id.clone())
                     && let Ok(decision) = env.with_ctx(|ctx| led.shard.decide(ctx, Token(0), describe))
@@ -149,7 +149,7 @@ impl Broker {
                 }
             }
             // The coordinator sends no marker to a partition that it does not know, so it must not add one.
-            Command::AddPartitions { partitions, .. }
+            Command::AddPartitions(AddPartitions { partitions, .. })
                 if partitions.iter().any(|it| self.image.partition(&it.topic, it.partition).is_none()) =>
             {
                 let errors = vec![ErrorCode::UNKNOWN_TOPIC_OR_PARTITION; partitions.len()];

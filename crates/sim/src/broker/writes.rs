@@ -2,9 +2,9 @@
 //!
 //! Simulates the handlers of Produce, TxnOffsetCommit and WriteTxnMarkers without threads.
 
-use ottla_groups::{Command as GroupCommand, Groups, OffsetCommit};
-use ottla_machine::Marker;
-use ottla_transactions::{Answer, Command, Markers, Producer, Unwritten};
+use ottla_groups::{EndTransaction, Groups, OffsetCommit, TxnOffsetCommit};
+use ottla_machine::{Ask as _, Marker};
+use ottla_transactions::{AddPartitions, Answer, Command, Markers, Producer, Unwritten, VerifyPartitions};
 use ottla_types::{
     ErrorCode, LeaderEpoch, Millis, NodeId, OFFSETS_TOPIC, ProducerId, TRANSACTIONS_TOPIC, TopicPartition,
     TopicPartitionId,
@@ -86,9 +86,9 @@ impl Broker {
         let partitions = vec![TopicPartition::new(topic.name.clone(), tp.partition)];
         let producer = joining.producer.clone();
         let command = if adds {
-            Command::AddPartitions { producer, partitions, client_version: 2, waits: false }
+            Command::AddPartitions(AddPartitions { producer, partitions, client_version: 2, waits: false })
         } else {
-            Command::VerifyPartitions { producer, partitions }
+            Command::VerifyPartitions(VerifyPartitions { producer, partitions })
         };
         env.send(coordinator, Message::Transaction { id, partition: at, command: Box::new(command) });
         self.transaction_parts.joining.insert(id, joining);
@@ -142,9 +142,10 @@ impl Broker {
                 let group = coordinator_of(&self.image, OFFSETS_TOPIC, &commit.group_id);
                 let partition = group.map_or(-1, |(tp, _)| tp.partition);
                 let command = if env.has(Fault::CommitOffsetsEarly) {
-                    GroupCommand::OffsetCommit(commit)
+                    commit.command()
                 } else {
-                    GroupCommand::TxnOffsetCommit((producer.producer_id, producer.producer_epoch), commit)
+                    TxnOffsetCommit { producer: (producer.producer_id, producer.producer_epoch), commit }
+                        .command()
                 };
                 self.submit::<Groups>(env, disk, client, partition, command);
             }
@@ -189,7 +190,7 @@ impl Broker {
             return env.send(to, Message::Produced { id, result: Ok(0) });
         }
         if *partition.topic == *OFFSETS_TOPIC {
-            let command = GroupCommand::EndTransaction(producer, marker);
+            let command = EndTransaction { producer, marker }.command();
             return self.submit::<Groups>(env, disk, (to, id), partition.partition, command);
         }
         let mut result = Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);

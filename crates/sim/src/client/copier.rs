@@ -6,15 +6,15 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_groups::{self as groups, CommitPartition, CommitTopic, FetchTopic, OffsetCommit, OffsetFetch};
+use ottla_groups::{self as groups, CommitPartition, CommitTopic, FetchTopic, OffsetCommit};
 use ottla_metadata::feature;
-use ottla_transactions::{Answer, Command, InitProducerId, Producer};
+use ottla_transactions::{AddPartitions, Answer, Command, EndTxn, InitProducerId, Producer};
 use ottla_types::{
     ErrorCode, Millis, NodeId, OFFSETS_TOPIC, Offset, TRANSACTIONS_TOPIC, TopicId, TopicPartition,
     TopicPartitionId,
 };
 
-use super::{CLIENT_TIMEOUT_MS, Cluster, Known};
+use super::{CLIENT_TIMEOUT_MS, Cluster, Known, fetch_offsets};
 use crate::{
     broker::{Write, coordinator_of},
     env::{Addr, Env, Note},
@@ -373,9 +373,14 @@ impl Copier {
                 let outputs = self.copies.iter().map(|(tp, _)| TopicPartition::new(OUTPUT, tp.partition));
                 let partitions =
                     outputs.chain([TopicPartition::new(OFFSETS_TOPIC, group.partition)]).collect();
-                to_coordinator(Command::AddPartitions { producer, partitions, client_version, waits: true })
+                to_coordinator(Command::AddPartitions(AddPartitions {
+                    producer,
+                    partitions,
+                    client_version,
+                    waits: true,
+                }))
             }
-            Call::End { commit } => to_coordinator(Command::End { producer, commit, client_version }),
+            Call::End { commit } => to_coordinator(Command::End(EndTxn { producer, commit, client_version })),
             Call::Produce(tp, batch) => write(self.cluster.leader(tp)?, producer, Write::Batch(tp, batch)),
             Call::CommitOffset => write(group_coordinator, producer, Write::Offsets(self.offsets())),
             Call::FetchOffset => {
@@ -384,10 +389,9 @@ impl Copier {
                     topic_id: TopicId::ZERO,
                     partitions: vec![self.partition],
                 };
-                let fetch =
-                    OffsetFetch { group_id: GROUP.into(), topics: Some(vec![topic]), require_stable: true };
+                let fetch = fetch_offsets(GROUP.into(), topic);
                 env.note(Note::OffsetsAsked { id });
-                let command = Box::new(groups::Command::OffsetFetch(fetch));
+                let command = Box::new(fetch);
                 (group_coordinator, Message::Group { id, partition: group.partition, command })
             }
             Call::Read => {
@@ -415,7 +419,7 @@ impl Copier {
             member_id: "".into(),
             group_instance_id: None,
             retention_time_ms: None,
-            tells_unknown_group: false,
+            knows_member_epochs: false,
             topics: vec![CommitTopic {
                 name: INPUT.into(),
                 topic_id: TopicId::ZERO,

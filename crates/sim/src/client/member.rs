@@ -5,11 +5,12 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use ottla_groups::{
     Answer, Command, CommitPartition, CommitTopic, FetchTopic, Heartbeat, JoinGroup, LeaveGroup,
-    LeavingMember, OffsetCommit, OffsetFetch, Protocol, SyncGroup,
+    LeavingMember, OffsetCommit, Protocol, SyncGroup,
 };
+use ottla_machine::Ask as _;
 use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC, Offset, TopicId, TopicPartitionId, partition_for_key};
 
-use super::{CLIENT_TIMEOUT_MS, Cluster, Known};
+use super::{CLIENT_TIMEOUT_MS, Cluster, Known, fetch_offsets};
 use crate::{
     env::{Addr, Env, Note},
     message::{FetchPartition, FetchedPartition, Message, Reader},
@@ -261,7 +262,7 @@ impl Member {
             Stage::Joined => self.ask(
                 env,
                 Asked::Sync,
-                Command::SyncGroup(SyncGroup {
+                SyncGroup {
                     group_id: self.group.clone(),
                     generation_id: self.generation,
                     member_id: self.member_id.clone(),
@@ -269,7 +270,8 @@ impl Member {
                     protocol_type: None,
                     protocol_name: None,
                     assignments: self.plan.clone(),
-                }),
+                }
+                .command(),
             ),
             Stage::Assigned => self.ask_offsets(env, Asked::Offsets),
             Stage::Reads => self.work(env, known),
@@ -282,12 +284,13 @@ impl Member {
             return self.ask(
                 env,
                 Asked::Heartbeat,
-                Command::Heartbeat(Heartbeat {
+                Heartbeat {
                     group_id: self.group.clone(),
                     generation_id: self.generation,
                     member_id: self.member_id.clone(),
                     group_instance_id: None,
-                }),
+                }
+                .command(),
             );
         }
         if self.positions.is_empty() && env.rng.permille(100) {
@@ -310,7 +313,7 @@ impl Member {
         if !known.draining && env.rng.permille(3) {
             let members = vec![LeavingMember { member_id: self.member_id.clone(), group_instance_id: None }];
             let leave = LeaveGroup { group_id: self.group.clone(), members };
-            return self.ask(env, Asked::Leave, Command::LeaveGroup(leave));
+            return self.ask(env, Asked::Leave, leave.command());
         }
         let partitions: Vec<i32> = self.positions.keys().copied().collect();
         let (Some(partition), Some(topic)) =
@@ -341,15 +344,13 @@ impl Member {
             requires_known_member_id: true,
             supports_skipping_assignment: true,
         };
-        self.ask(env, Asked::Join, Command::JoinGroup(join));
+        self.ask(env, Asked::Join, join.command());
     }
 
     fn ask_offsets(&mut self, env: &mut Env<'_>, why: Asked) {
         let partitions = self.positions.keys().copied().collect();
         let topic = FetchTopic { name: self.topic.clone(), topic_id: TopicId::ZERO, partitions };
-        let fetch =
-            OffsetFetch { group_id: self.group.clone(), topics: Some(vec![topic]), require_stable: true };
-        self.ask(env, why, Command::OffsetFetch(fetch));
+        self.ask(env, why, fetch_offsets(self.group.clone(), topic));
         if let Some((id, _, Asked::Offsets | Asked::Check)) = self.asked {
             env.note(Note::OffsetsAsked { id });
         }
@@ -373,10 +374,10 @@ impl Member {
             member_id: self.member_id.clone(),
             group_instance_id: None,
             retention_time_ms: None,
-            tells_unknown_group: false,
+            knows_member_epochs: false,
             topics: vec![topic],
         };
-        self.ask(env, Asked::Commit, Command::OffsetCommit(commit));
+        self.ask(env, Asked::Commit, commit.command());
     }
 
     fn ask(&mut self, env: &mut Env<'_>, what: Asked, command: Command) {

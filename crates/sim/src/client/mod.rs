@@ -5,12 +5,15 @@ mod auditor;
 mod copier;
 mod deleter;
 mod member;
+mod modern;
 mod operator;
 mod producer;
 mod watcher;
 
 use std::sync::Arc;
 
+use ottla_groups::{Command, FetchTopic, OffsetFetch};
+use ottla_machine::Ask as _;
 use ottla_metadata::Image;
 use ottla_types::{Millis, NodeId, TopicPartitionId};
 
@@ -18,6 +21,7 @@ pub(crate) use auditor::Auditor;
 pub(crate) use copier::{Copier, INPUT, OUTPUT};
 pub(crate) use deleter::Deleter;
 pub(crate) use member::Member;
+pub(crate) use modern::ModernMember;
 pub(crate) use operator::{Operator, Wanted};
 pub(crate) use producer::Producer;
 pub(crate) use watcher::Watcher;
@@ -45,6 +49,7 @@ pub(crate) struct Known {
 pub(crate) enum Client {
     Producer(Producer),
     Member(Member),
+    Modern(Box<ModernMember>),
     Operator(Operator),
     Deleter(Deleter),
     Watcher(Watcher),
@@ -57,6 +62,7 @@ impl Client {
         match self {
             Self::Producer(it) => it.on_message(env, known, from, message),
             Self::Member(it) => it.on_message(env, known, from, message),
+            Self::Modern(it) => it.on_message(env, known, from, message),
             Self::Operator(it) => it.on_message(env, known, message),
             Self::Deleter(it) => it.on_message(env, known, message),
             Self::Watcher(it) => it.on_message(env, known, from, message),
@@ -69,6 +75,7 @@ impl Client {
         match self {
             Self::Producer(it) => it.on_time(env, known),
             Self::Member(it) => it.on_time(env, known),
+            Self::Modern(it) => it.on_time(env, known),
             Self::Operator(it) => it.on_time(env, known),
             Self::Deleter(it) => it.on_time(env, known),
             Self::Watcher(it) => it.on_time(env, known),
@@ -81,6 +88,7 @@ impl Client {
         match self {
             Self::Producer(it) => it.deadline(),
             Self::Member(it) => it.deadline(),
+            Self::Modern(it) => it.deadline(),
             Self::Operator(it) => it.deadline(),
             Self::Deleter(it) => it.deadline(),
             Self::Watcher(it) => it.deadline(),
@@ -96,9 +104,15 @@ impl Client {
             Self::Member(it) => it.unfinished(),
             Self::Operator(it) => it.unfinished(),
             Self::Copier(it) => it.unfinished(),
-            Self::Deleter(_) | Self::Watcher(_) | Self::Auditor(_) => None,
+            Self::Modern(_) | Self::Deleter(_) | Self::Watcher(_) | Self::Auditor(_) => None,
         }
     }
+}
+
+/// Returns the request for the stable offsets of a topic, without a member id.
+fn fetch_offsets(group_id: Arc<str>, topic: FetchTopic) -> Command {
+    let topics = Some(vec![topic]);
+    OffsetFetch { group_id, member_id: None, member_epoch: -1, topics, require_stable: true }.command()
 }
 
 /// A client's metadata, refreshed after errors.

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use ottla_groups::{Answer, Command, FetchTopic, OffsetFetch};
+use ottla_groups::{Answer, FetchTopic};
 use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC, TopicId};
 
-use super::{Cluster, Known};
+use super::{Cluster, Known, fetch_offsets};
 use crate::{
     broker::coordinator_of,
     env::{Addr, Env, Note},
@@ -62,9 +62,7 @@ impl Watcher {
         };
         let topic =
             FetchTopic { name: self.topic.clone(), topic_id: TopicId::ZERO, partitions: vec![0, 1, 2] };
-        let fetch =
-            OffsetFetch { group_id: self.group.clone(), topics: Some(vec![topic]), require_stable: true };
-        let (id, command) = (env.id(), Box::new(Command::OffsetFetch(fetch)));
+        let (id, command) = (env.id(), Box::new(fetch_offsets(self.group.clone(), topic)));
         env.send(coordinator, Message::Group { id, partition: tp.partition, command });
         env.note(Note::OffsetsAsked { id });
     }

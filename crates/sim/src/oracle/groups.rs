@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_groups::Record;
+use ottla_groups::{Record, modern::Fact};
 use ottla_types::{NodeId, OFFSETS_TOPIC, TopicPartitionId, partition_for_key};
 
 use super::{Oracle, Violation, wrong};
@@ -12,7 +12,7 @@ use crate::log::{Batch, Payload};
 pub(super) type Key = (Arc<str>, Arc<str>, i32);
 
 #[derive(Default)]
-pub(super) struct Groups {
+pub(crate) struct Groups {
     /// All committed offsets in order, each with the number of all commits up to it.
     offsets: BTreeMap<Key, Vec<(usize, i64)>>,
     commits: usize,
@@ -20,6 +20,10 @@ pub(super) struct Groups {
     asked: BTreeMap<u64, usize>,
     /// Owner of each partition, by group and generation.
     owners: BTreeMap<(Arc<str>, i32), BTreeMap<i32, Arc<str>>>,
+    /// Number of classic groups that became consumer groups.
+    pub(crate) upgrades: usize,
+    /// Number of consumer groups that became classic groups.
+    pub(crate) downgrades: usize,
     /// True after an allowed loss of records of `__consumer_offsets`. Then the checks are skipped.
     pub(super) tainted: bool,
 }
@@ -37,6 +41,12 @@ impl Groups {
                 // The topic was deleted or the offset expired. Later requests get -1.
                 Ok(Some(Record::OffsetTombstone { group, topic, partition })) => {
                     ((group, topic, partition), -1)
+                }
+                // No group is deleted in a run, so a tombstone means a change of type.
+                Ok(Some(record)) => {
+                    self.upgrades += usize::from(matches!(record, Record::GroupTombstone { .. }));
+                    self.downgrades += usize::from(matches!(record, Record::Consumer(_, Fact::Epoch(None))));
+                    continue;
                 }
                 _ => continue,
             };

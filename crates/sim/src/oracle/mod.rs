@@ -22,6 +22,7 @@ mod deletion;
 mod durability;
 mod facts;
 mod groups;
+mod ownership;
 mod partition;
 mod topics;
 mod transactions;
@@ -34,7 +35,7 @@ use std::{
 
 use ottla_metadata::Image;
 use ottla_partition::repair::Copied;
-use ottla_types::{LeaderEpoch, NodeId, TopicPartitionId};
+use ottla_types::{LeaderEpoch, Millis, NodeId, OFFSETS_TOPIC, TopicPartitionId};
 
 use crate::{
     disk::Disk,
@@ -92,7 +93,8 @@ pub(crate) struct Oracle {
     topics: topics::Topics,
     /// Topics for which the operator requested an unclean election.
     unclean_asked: BTreeSet<Arc<str>>,
-    groups: groups::Groups,
+    pub(crate) groups: groups::Groups,
+    pub(crate) ownership: ownership::Ownership,
     pub(crate) transactions: transactions::Transactions,
 }
 
@@ -101,8 +103,14 @@ impl Oracle {
         Self { variant, ..Self::default() }
     }
 
-    /// Checks a note of `node`.
-    pub(crate) fn on(&mut self, node: Addr, note: &Note, disks: &Disks<'_>) -> Result<(), Violation> {
+    /// Checks a note of `node`. `now` is the true time, which is also the time of clients.
+    pub(crate) fn on(
+        &mut self,
+        now: Millis,
+        node: Addr,
+        note: &Note,
+        disks: &Disks<'_>,
+    ) -> Result<(), Violation> {
         match note {
             Note::Facts { from } => {
                 let batches = disks.disk(node).map_or(&[][..], |disk| &disk.quorum.facts[*from..]);
@@ -111,7 +119,12 @@ impl Oracle {
                 }
                 Ok(())
             }
-            Note::Led { tp, epoch } => self.led(node, *tp, *epoch, disks),
+            Note::Led { tp, epoch } => {
+                if self.image.topic(OFFSETS_TOPIC).is_some_and(|topic| topic.id == tp.topic) {
+                    self.ownership.led(now, node, *epoch);
+                }
+                self.led(node, *tp, *epoch, disks)
+            }
             Note::HighWatermark { tp, epoch, leads, from, to } => {
                 self.advanced(node, *tp, (*epoch, *leads), (*from, *to), disks)
             }
@@ -141,6 +154,14 @@ impl Oracle {
             Note::Assigned { group, generation, member, partitions } => {
                 self.groups.assigned((group, *generation), member, partitions)
             }
+            Note::Holds { holding, confirmation } => {
+                self.ownership.holds(now, node, holding, confirmation.as_ref())
+            }
+            Note::Commits { id } => {
+                self.ownership.commits(now, node, *id);
+                Ok(())
+            }
+            Note::CommitAccepted { id, from } => self.ownership.committed(*from, *id),
             Note::OffsetsAsked { id } => {
                 self.groups.asked(*id);
                 Ok(())

@@ -168,7 +168,10 @@ impl Oracle {
             }
             let topic = self.image.topic_by_id(tp.topic);
             self.transactions.tainted |= loses;
-            self.groups.tainted |= loses && topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC);
+            let has_groups = topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC);
+            self.groups.tainted |= loses && has_groups;
+            // Behind a gap, a member's record may lack the release of its units by another member.
+            self.ownership.tainted |= (loses || has_gap) && has_groups;
         }
         history.led(node, tp, epoch, log)
     }

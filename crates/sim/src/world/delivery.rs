@@ -19,6 +19,15 @@ pub(super) fn is_too_late(message: &Message, sent: u64, now: u64) -> bool {
 }
 
 impl World {
+    /// True if a member has sent a newer request about its membership, so that this one must be dropped.
+    ///
+    /// KIP-848 relies on the order of a member's heartbeats. A late one could confirm a revocation that the
+    /// member has not seen.
+    pub(super) fn is_overtaken(&self, from: Addr, message: &Message) -> bool {
+        let latest = self.membership_requests.get(&from);
+        self.variant.modern_groups && message.membership_request().is_some_and(|id| latest != Some(&id))
+    }
+
     pub(super) fn deliver(
         &mut self,
         (from, to): (Addr, Addr),
@@ -56,6 +65,7 @@ impl World {
 
     pub(super) fn post(&mut self, from: Addr, to: Addr, message: Message) {
         let (life, sent) = (self.life(to), self.now);
+        self.membership_requests.extend(message.membership_request().map(|id| (from, id)));
         if self.hides_decision(&message) {
             return self.delay_metadata(to, HIDDEN_US);
         }

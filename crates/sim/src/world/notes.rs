@@ -6,6 +6,7 @@ use super::{End, World};
 use crate::{
     env::{Addr, Note},
     oracle::{Disks, Violation},
+    skew::Skew,
 };
 
 impl World {
@@ -53,14 +54,14 @@ impl World {
                     Note::Facts { from } => self.describe_records(addr, *from),
                     note => {
                         let mut text = format!("{note:?}");
-                        text.truncate(text.char_indices().nth(200).map_or(text.len(), |(at, _)| at));
+                        text.truncate(text.char_indices().nth(400).map_or(text.len(), |(at, _)| at));
                         text
                     }
                 };
                 self.trace_line(addr, &text);
             }
             stopped |= matches!(note, Note::Stopped);
-            self.oracle.on(addr, &note, &Disks(&self.nodes))?;
+            self.oracle.on(Skew::TRUE.local(self.now), addr, &note, &Disks(&self.nodes))?;
         }
         if stopped {
             self.end(addr, End::Stopped);

@@ -1,0 +1,293 @@
+//! A member of a consumer group (KIP-848) or a Streams group (KIP-1071), or a classic member among them.
+//!
+//! Members join, commit, leave, crash, stall, lose responses and are slow to give up units. They read no
+//! records. `oracle/ownership.rs` checks the units that they use.
+
+mod classic;
+mod commits;
+mod heartbeats;
+mod settings;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use ottla_groups::{Answer, Command};
+use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC};
+
+use settings::{Protocol, Settings, Subscription};
+
+use super::{Cluster, Known};
+use crate::{
+    broker::coordinator_of,
+    env::{Addr, Env, Note},
+    holding::{Confirmation, Holding, TIMEOUT_MS, Unit},
+    message::Message,
+};
+
+/// Longest wait for the response to a heartbeat, in milliseconds. The member then sends all its data again.
+const PATIENCE_MS: i64 = 350;
+/// Pause before a request is repeated, in milliseconds.
+const RETRY_MS: i64 = 40;
+
+/// The outstanding request about the membership.
+#[derive(Debug)]
+struct Asked {
+    id: u64,
+    deadline: Millis,
+    confirmation: Confirmation,
+}
+
+#[derive(Debug)]
+pub(crate) struct ModernMember {
+    settings: Settings,
+    cluster: Cluster,
+    /// False before the first start, and after a leave or crash.
+    is_running: bool,
+    member_id: Arc<str>,
+    subscription: Subscription,
+    assignor: Option<&'static str>,
+    holding: Holding,
+    asked: Option<Asked>,
+    /// The last answered request. `None` after a failure or a change of the subscription.
+    confirmed: Option<Confirmation>,
+    classic: classic::Progress,
+    next: Millis,
+    /// The time at which the member gives up the units that were revoked.
+    revoke_at: Millis,
+    /// The time at which the member gives up all units, unless it gets a response.
+    session_end: Millis,
+    /// The time of the next leave, crash, stall or change of the subscription.
+    next_upset: Millis,
+}
+
+impl ModernMember {
+    fn new(settings: Settings) -> Self {
+        Self {
+            settings,
+            cluster: Cluster::new(),
+            is_running: false,
+            member_id: "".into(),
+            subscription: Subscription::default(),
+            assignor: None,
+            holding: Holding { group: settings.group, process: settings.process, ..Holding::default() },
+            asked: None,
+            confirmed: None,
+            classic: classic::Progress::default(),
+            next: Millis(0),
+            revoke_at: Millis(0),
+            session_end: Millis(0),
+            next_upset: Millis(0),
+        }
+    }
+
+    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, from: Addr, message: Message) {
+        match message {
+            Message::MetadataIs { id, image } => self.cluster.take(env, id, image),
+            Message::GroupAnswer { .. } if !known.draining && env.rng.permille(30) => {
+                env.trace_line(|| "loses this response".into());
+            }
+            Message::GroupAnswer { id, answer } => {
+                if let Some(asked) = self.asked.take_if(|asked| asked.id == id) {
+                    let result = answer.and_then(|answer| self.answered(env, asked.confirmation, *answer));
+                    result.unwrap_or_else(|error| self.failed(env, error));
+                } else if answer.is_ok_and(|answer| commits::is_accepted(&answer)) {
+                    env.note(Note::CommitAccepted { id, from });
+                }
+            }
+            Message::Disconnected => {
+                self.cluster.disconnected(env.now);
+                self.confirmed = None;
+                if let Some(asked) = &mut self.asked {
+                    asked.deadline = env.now;
+                }
+            }
+            _ => {}
+        }
+        self.on_time(env, known);
+    }
+
+    fn answered(
+        &mut self,
+        env: &mut Env<'_>,
+        request: Confirmation,
+        answer: Answer,
+    ) -> Result<(), ErrorCode> {
+        match answer {
+            Answer::ConsumerHeartbeat(answer) => {
+                self.heartbeat_answered(env, request, &answer.map_err(|error| error.code)?);
+            }
+            Answer::StreamsHeartbeat(answer) => {
+                self.heartbeat_answered(env, request, &answer.map_err(|error| error.code)?.member);
+            }
+            answer => self.classic_answered(env, request, answer)?,
+        }
+        Ok(())
+    }
+
+    fn failed(&mut self, env: &mut Env<'_>, error: ErrorCode) {
+        (self.confirmed, self.next) = (None, env.now.plus(RETRY_MS));
+        match error {
+            ErrorCode::REQUEST_TIMED_OUT
+            | ErrorCode::NOT_COORDINATOR
+            | ErrorCode::COORDINATOR_NOT_AVAILABLE
+            | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => self.cluster.refresh(),
+            _ => {
+                if error == ErrorCode::UNKNOWN_MEMBER_ID && self.settings.protocol == Protocol::Classic {
+                    self.member_id = "".into();
+                }
+                self.abandon(env);
+            }
+        }
+    }
+
+    /// Starts to use a new assignment at once. The other units are given up later, sometimes too late.
+    fn take(&mut self, env: &mut Env<'_>, assigned: BTreeSet<Unit>) {
+        if self.holding.revoking.is_empty() {
+            let longest_ms = env.rng.pick(&[0, 0, 50, 400, 2 * TIMEOUT_MS]).expect("some");
+            self.revoke_at = env.now.plus(env.rng.between(0, longest_ms.into()));
+        }
+        // A task changes its role in place.
+        let is_revoked = |unit: &Unit| !assigned.iter().any(|kept| kept.is_copy_of(unit));
+        self.holding.revoking = self.holding.used().into_iter().filter(is_revoked).collect();
+        self.holding.assigned = assigned;
+    }
+
+    /// Notes that the coordinator has answered `request` without an error.
+    fn confirm(&mut self, env: &mut Env<'_>, request: Confirmation) {
+        self.session_end = request.sent.plus(TIMEOUT_MS.into());
+        env.note(Note::Holds { holding: self.holding.clone(), confirmation: Some(request.clone()) });
+        self.confirmed = Some(request);
+    }
+
+    fn note_holding(&self, env: &mut Env<'_>) {
+        env.note(Note::Holds { holding: self.holding.clone(), confirmation: None });
+    }
+
+    /// Gives up all units. The next request joins the group.
+    fn abandon(&mut self, env: &mut Env<'_>) {
+        self.holding.epoch = 0;
+        self.holding.assigned.clear();
+        self.holding.revoking.clear();
+        self.confirmed = None;
+        self.classic = classic::Progress::default();
+        self.note_holding(env);
+    }
+
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &Known) {
+        self.cluster.on_time(env, known);
+        if self.asked.take_if(|asked| asked.deadline <= env.now).is_some() {
+            self.failed(env, ErrorCode::REQUEST_TIMED_OUT);
+        }
+        if !self.holding.revoking.is_empty() && self.revoke_at <= env.now {
+            self.holding.revoking.clear();
+            self.note_holding(env);
+            self.next = env.now;
+        }
+        if self.asked.is_some() || self.next > env.now {
+            return;
+        }
+        self.next = env.now.plus(RETRY_MS);
+        if known.draining && self.settings.retires {
+            self.holding.topics = &[];
+            return self.stop(env, true);
+        }
+        if !self.is_running {
+            self.start(env);
+        } else if !known.draining && self.next_upset <= env.now {
+            return self.upset(env);
+        }
+        self.work(env);
+    }
+
+    fn start(&mut self, env: &mut Env<'_>) {
+        self.is_running = true;
+        let (is_classic, life) = (self.settings.protocol == Protocol::Classic, env.id());
+        self.member_id = if is_classic { "".into() } else { format!("{}-{life}", env.node).into() };
+        self.next_upset = env.now.plus(env.rng.between(200, 3_000));
+        self.subscribe(env);
+    }
+
+    fn subscribe(&mut self, env: &mut Env<'_>) {
+        self.subscription = env.rng.pick(self.settings.subscriptions).expect("some");
+        self.assignor = env.rng.pick(&[None, Some("uniform"), Some("range")]).flatten();
+        (self.holding.topics, self.confirmed) = (self.subscription.topics, None);
+        self.note_holding(env);
+    }
+
+    fn upset(&mut self, env: &mut Env<'_>) {
+        self.next_upset = env.now.plus(env.rng.between(200, 3_000));
+        match env.rng.below(8) {
+            0..3 => self.stop(env, true),
+            3 | 4 => self.stop(env, false),
+            5 => {
+                env.trace_line(|| "stalls".into());
+                self.next = env.now.plus(env.rng.between(500, 2_500));
+                (self.revoke_at, self.next_upset) = (self.next, self.next.plus(500));
+            }
+            _ => self.subscribe(env),
+        }
+    }
+
+    /// Ends the member's process. A member that `leaves` tells the coordinator, but waits for no response.
+    fn stop(&mut self, env: &mut Env<'_>, leaves: bool) {
+        let was_member = self.holding.epoch > 0;
+        self.abandon(env);
+        if leaves && was_member {
+            let command = match self.settings.protocol {
+                Protocol::Classic => self.classic_leave(),
+                _ => self.leave(env),
+            };
+            self.send(env, command);
+        }
+        self.is_running = false;
+        self.next = env.now.plus(env.rng.between(20, self.settings.longest_rest_ms));
+    }
+
+    fn work(&mut self, env: &mut Env<'_>) {
+        if self.holding.epoch > 0 && self.session_end <= env.now {
+            // A member that has stalled commits before it looks at its clock.
+            self.commit(env);
+            self.abandon(env);
+        }
+        if env.rng.permille(80) {
+            self.cluster.refresh();
+        }
+        let command = match self.settings.protocol {
+            Protocol::Classic => self.classic_request(env),
+            _ => self.heartbeat(env),
+        };
+        self.ask(env, command);
+        if env.rng.permille(150) {
+            // The heartbeat may raise the epoch before this commit arrives (KIP-1251).
+            self.commit(env);
+        }
+    }
+
+    fn coordinator(&self) -> Option<Addr> {
+        coordinator_of(&self.cluster.image, OFFSETS_TOPIC, self.settings.group).map(|(_, leader)| leader)
+    }
+
+    /// Sends a request and waits for its response.
+    fn ask(&mut self, env: &mut Env<'_>, command: Command) {
+        let patience_ms = if classic::waits_for_others(&command) { i64::from(TIMEOUT_MS) } else { 0 };
+        let (Some(from), Some(id)) = (self.coordinator(), self.send(env, command)) else { return };
+        let confirmation = Confirmation { from, sent: env.now, used: self.holding.used() };
+        self.asked = Some(Asked { id, deadline: env.now.plus(patience_ms + PATIENCE_MS), confirmation });
+    }
+
+    /// Returns the id of the request, or `None` if the coordinator is unknown.
+    fn send(&mut self, env: &mut Env<'_>, command: Command) -> Option<u64> {
+        let Some((tp, to)) = coordinator_of(&self.cluster.image, OFFSETS_TOPIC, self.settings.group) else {
+            self.cluster.refresh();
+            return None;
+        };
+        let id = env.id();
+        env.send(to, Message::Group { id, partition: tp.partition, command: Box::new(command) });
+        Some(id)
+    }
+
+    pub(crate) fn deadline(&self) -> Millis {
+        let own = self.asked.as_ref().map_or(self.next, |asked| asked.deadline);
+        let revoke_at = (!self.holding.revoking.is_empty()).then_some(self.revoke_at);
+        self.cluster.deadline().into_iter().chain(revoke_at).fold(own, Millis::min)
+    }
+}

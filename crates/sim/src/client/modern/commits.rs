@@ -1,0 +1,52 @@
+//! Commits with the member's epoch.
+
+use std::sync::Arc;
+
+use ottla_groups::{Answer, CommitPartition, CommitTopic, OffsetCommit};
+use ottla_machine::Ask as _;
+use ottla_types::ErrorCode;
+
+use super::ModernMember;
+use crate::{
+    env::{Env, Note},
+    holding::{Source, Unit},
+};
+
+/// True for the answer to a commit without any error.
+pub(super) fn is_accepted(answer: &Answer) -> bool {
+    let Answer::OffsetCommit(answer) = answer else { return false };
+    answer.topics.iter().flatten().chain([&answer.error]).all(|error| *error == ErrorCode::NONE)
+}
+
+impl ModernMember {
+    /// Commits offsets for the partitions and active tasks in use. The member does not wait for the response.
+    pub(super) fn commit(&mut self, env: &mut Env<'_>) {
+        let (image, offset) = (&self.cluster.image, env.now.0);
+        let entry = |unit: Unit| {
+            let topic = match &unit.source {
+                Source::Topic(id) => image.topic_by_id(*id)?,
+                Source::Subtopology(name) => image.topic(name)?,
+            };
+            let (partition, metadata) = (unit.partition, Arc::from(""));
+            let partitions = vec![CommitPartition { partition, offset, leader_epoch: -1, metadata }];
+            Some(CommitTopic { name: topic.name.clone(), topic_id: topic.id, partitions })
+        };
+        let active = self.holding.used().into_iter().filter(|unit| !unit.is_standby);
+        let topics: Vec<CommitTopic> = active.filter_map(entry).collect();
+        if topics.is_empty() {
+            return;
+        }
+        let commit = OffsetCommit {
+            group_id: self.settings.group.into(),
+            generation_id: self.holding.epoch,
+            member_id: self.member_id.clone(),
+            group_instance_id: None,
+            retention_time_ms: None,
+            knows_member_epochs: true,
+            topics,
+        };
+        if let Some(id) = self.send(env, commit.command()) {
+            env.note(Note::Commits { id });
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! ConsumerGroupHeartbeat and StreamsGroupHeartbeat. Like real clients, members send only the changed fields.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use ottla_groups::{
+    Command,
+    consumer::ConsumerHeartbeat,
+    modern::{AWAY_EPOCH, JOIN_EPOCH, Kind, LEAVE_EPOCH, MemberAnswer, MemberHeartbeat},
+    streams::{Role, StreamsHeartbeat, Subtopology, Task, TopicInfo, Topology},
+};
+use ottla_machine::Ask as _;
+use ottla_types::TopicPartitionId;
+
+use super::{ModernMember, Protocol};
+use crate::{
+    env::Env,
+    holding::{Confirmation, STATEFUL, Source, TIMEOUT_MS, Unit},
+};
+
+impl From<TopicPartitionId> for Unit {
+    fn from(tp: TopicPartitionId) -> Self {
+        Self::of_topic(tp.topic, tp.partition)
+    }
+}
+
+impl From<Task> for Unit {
+    fn from(Task { role, subtopology, partition }: Task) -> Self {
+        Self { source: Source::Subtopology(subtopology), partition, is_standby: role != Role::Active }
+    }
+}
+
+fn as_partition(unit: Unit) -> Option<TopicPartitionId> {
+    let Source::Topic(topic) = unit.source else { return None };
+    Some(TopicPartitionId { topic, partition: unit.partition })
+}
+
+fn as_task(unit: Unit) -> Option<Task> {
+    let Source::Subtopology(subtopology) = unit.source else { return None };
+    let role = if unit.is_standby { Role::Standby } else { Role::Active };
+    Some(Task { role, subtopology, partition: unit.partition })
+}
+
+/// Returns a topology with one subtopology per topic.
+fn topology(topics: &[&str]) -> Topology {
+    let subtopology = |name: &str| {
+        // The source topic is also the changelog, so both keep equal partition counts when the topic grows.
+        let changelog = (name == STATEFUL).then(|| TopicInfo { name: name.into(), ..TopicInfo::default() });
+        let changelog_topics = changelog.into_iter().collect();
+        Subtopology { source_topics: vec![name.into()], changelog_topics, ..Subtopology::default() }
+    };
+    Topology {
+        epoch: 0,
+        subtopologies: topics.iter().map(|name| (Arc::from(*name), subtopology(name))).collect(),
+    }
+}
+
+impl ModernMember {
+    /// Returns the next heartbeat. It has all fields, unless the same coordinator has answered the last one.
+    pub(super) fn heartbeat(&self, env: &Env<'_>) -> Command {
+        let confirmed = self.confirmed.as_ref().filter(|it| Some(it.from) == self.coordinator());
+        let (is_full, used) = (confirmed.is_none(), self.holding.used());
+        let owned = confirmed.is_none_or(|it| it.used != used).then_some(used);
+        let rebalance_timeout_ms = is_full.then_some(TIMEOUT_MS);
+        let member = MemberHeartbeat { rebalance_timeout_ms, ..self.identity(env, self.holding.epoch) };
+        self.request(member, owned)
+    }
+
+    /// Returns the heartbeat that leaves the group.
+    pub(super) fn leave(&self, env: &Env<'_>) -> Command {
+        let epoch = if self.settings.is_static { AWAY_EPOCH } else { LEAVE_EPOCH };
+        self.request(self.identity(env, epoch), None)
+    }
+
+    fn identity(&self, env: &Env<'_>, member_epoch: i32) -> MemberHeartbeat {
+        MemberHeartbeat {
+            group_id: self.settings.group.into(),
+            member_id: self.member_id.clone(),
+            member_epoch,
+            instance_id: self.settings.is_static.then(|| format!("instance-{}", env.node).into()),
+            client_id: "modern".into(),
+            client_host: "/simulated".into(),
+            ..MemberHeartbeat::default()
+        }
+    }
+
+    fn request(&self, member: MemberHeartbeat, owned: Option<BTreeSet<Unit>>) -> Command {
+        let (is_full, joins) = (member.rebalance_timeout_ms.is_some(), member.member_epoch == JOIN_EPOCH);
+        let names = self.subscription.names;
+        if self.settings.protocol == Protocol::Streams {
+            let heartbeat = StreamsHeartbeat {
+                member,
+                topology: joins.then(|| Arc::new(topology(names))),
+                owned: owned.map(|units| units.into_iter().filter_map(as_task).collect()),
+                process_id: self.settings.process.filter(|_| is_full).map(Arc::from),
+                ..StreamsHeartbeat::default()
+            };
+            return heartbeat.command();
+        }
+        let heartbeat = ConsumerHeartbeat {
+            member,
+            topics: is_full.then(|| Arc::new(names.iter().copied().map(Arc::from).collect())),
+            regex: is_full.then(|| self.subscription.regex.into()),
+            assignor: self.assignor.filter(|_| is_full).map(Arc::from),
+            owned: owned.map(|units| units.into_iter().filter_map(as_partition).collect()),
+            ..ConsumerHeartbeat::default()
+        };
+        heartbeat.command()
+    }
+
+    pub(super) fn heartbeat_answered<K: Kind<Unit: Into<Unit>>>(
+        &mut self,
+        env: &mut Env<'_>,
+        request: Confirmation,
+        answer: &MemberAnswer<K>,
+    ) {
+        self.holding.epoch = answer.member_epoch;
+        self.next = env.now.plus(answer.heartbeat_interval_ms.into());
+        if let Some(current) = &answer.assignment {
+            self.take(env, current.assigned.keys().cloned().map(Into::into).collect());
+        }
+        self.confirm(env, request);
+    }
+}

@@ -1,0 +1,208 @@
+//! Checks of consumer groups and Streams groups, from the responses that their members got.
+//!
+//! A member that was removed uses its units until it notices that. So the coordinator promises a lease:
+//!
+//! - The lease ends one timeout after the member *sent* its last request that was answered without an error.
+//! - A request does not renew the lease if the member used a unit outside the answered assignment. The
+//!   rebalance timeout may be running then.
+//! - Answers of a former coordinator promise nothing. That broker confirms members until it learns of its
+//!   successor, as in Kafka.
+//!
+//! Within their leases, no two members use one partition or active task. No process has two copies of a task.
+//! A member cannot commit after its unit went to another member, whatever the time. After the faults, every
+//! group becomes stable with a complete assignment.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_metadata::Image;
+use ottla_types::{LeaderEpoch, Millis};
+
+use super::{Violation, wrong};
+use crate::{
+    env::Addr,
+    holding::{Confirmation, Holding, STATEFUL, Source, TIMEOUT_MS, Unit},
+};
+
+/// Length of a lease in milliseconds. The coordinator's clock may run 5 % too fast.
+const LEASE_MS: i64 = TIMEOUT_MS as i64 * 94 / 100;
+
+#[derive(Default)]
+pub(crate) struct Ownership {
+    members: BTreeMap<Addr, Member>,
+    /// The newest leader of the only partition of `__consumer_offsets`.
+    coordinator: Option<Coordinator>,
+    /// The member that last got each partition or active task, by group.
+    last_owners: BTreeMap<(&'static str, Unit), Addr>,
+    /// Commits that must fail, by the id of the request.
+    zombie_commits: BTreeMap<u64, ZombieCommit>,
+    /// Time of the last change of any member's epoch or units.
+    changed_at: Millis,
+    /// Number of checked moves of a partition or active task to another member.
+    pub(crate) handovers: usize,
+    /// True after an allowed loss of records of `__consumer_offsets`. Then only stability is checked.
+    pub(super) tainted: bool,
+}
+
+#[derive(Default)]
+struct Member {
+    holding: Holding,
+    /// The used units that the member got under a lease.
+    leased: BTreeSet<Unit>,
+    lease_end: Millis,
+}
+
+struct Coordinator {
+    node: Addr,
+    epoch: LeaderEpoch,
+    since: Millis,
+}
+
+struct ZombieCommit {
+    sent: Millis,
+    /// A unit that has gone to another member before.
+    unit: Unit,
+}
+
+impl Ownership {
+    /// Notes a broker that starts to lead `__consumer_offsets`.
+    pub(super) fn led(&mut self, now: Millis, node: Addr, epoch: LeaderEpoch) {
+        if self.coordinator.as_ref().is_none_or(|known| known.epoch <= epoch) {
+            self.coordinator = Some(Coordinator { node, epoch, since: now });
+        }
+    }
+
+    /// True if `node` has been the newest coordinator from `sent` until now.
+    fn has_coordinated(&self, node: Addr, sent: Millis) -> bool {
+        self.coordinator.as_ref().is_some_and(|known| known.node == node && known.since < sent)
+    }
+
+    /// Checks the new view of the member at `addr`.
+    pub(super) fn holds(
+        &mut self,
+        now: Millis,
+        addr: Addr,
+        holding: &Holding,
+        confirmation: Option<&Confirmation>,
+    ) -> Result<(), Violation> {
+        let confirmation = confirmation.filter(|it| self.has_coordinated(it.from, it.sent));
+        let member = self.members.entry(addr).or_default();
+        if member.holding != *holding {
+            member.holding = holding.clone();
+            self.changed_at = now;
+        }
+        member.leased = &member.leased & &holding.used();
+        if holding.epoch == 0 {
+            member.lease_end = now;
+        }
+        let Some(confirmation) = confirmation else { return Ok(()) };
+        if confirmation.used.is_subset(&holding.assigned) {
+            member.lease_end = confirmation.sent.plus(LEASE_MS);
+        }
+        if member.lease_end <= now || self.tainted {
+            return Ok(());
+        }
+        member.leased.extend(holding.assigned.iter().cloned());
+        for unit in holding.assigned.iter().filter(|unit| !unit.is_standby) {
+            let former = self.last_owners.insert((holding.group, unit.clone()), addr);
+            self.handovers += usize::from(former.is_some_and(|former| former != addr));
+        }
+        self.check_conflicts(now, addr, holding)
+    }
+
+    /// Compares the assignment of the member at `addr` with all leased units of its group.
+    fn check_conflicts(&self, now: Millis, addr: Addr, holding: &Holding) -> Result<(), Violation> {
+        let group = holding.group;
+        let rivals = self.members.iter().filter(|(_, it)| it.holding.group == group && it.lease_end > now);
+        for (other, member) in rivals {
+            let shares_process = holding.process.is_some() && holding.process == member.holding.process;
+            for used in &member.leased {
+                for unit in holding.assigned.iter().filter(|unit| unit.is_copy_of(used)) {
+                    let what = || format!("{group}: {addr} gets {unit:?} while {other} uses {used:?}");
+                    if *other == addr && unit == used {
+                        continue;
+                    }
+                    if !unit.is_standby && !used.is_standby {
+                        return wrong("one-owner", what());
+                    }
+                    if shares_process {
+                        return wrong("one-copy-per-process", what());
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes that the member at `addr` sends the commit `id`.
+    pub(super) fn commits(&mut self, now: Millis, addr: Addr, id: u64) {
+        let Some(member) = self.members.get(&addr) else { return };
+        let has_moved = |unit: &&Unit| {
+            self.last_owners.get(&(member.holding.group, (*unit).clone())).is_some_and(|owner| *owner != addr)
+        };
+        if let Some(unit) = member.leased.iter().find(has_moved) {
+            self.zombie_commits.insert(id, ZombieCommit { sent: now, unit: unit.clone() });
+        }
+    }
+
+    /// Checks a commit that the broker `from` has accepted.
+    pub(super) fn committed(&self, from: Addr, id: u64) -> Result<(), Violation> {
+        match self.zombie_commits.get(&id) {
+            Some(ZombieCommit { sent, unit }) if self.has_coordinated(from, *sent) && !self.tainted => {
+                wrong("zombies-cannot-commit", format!("node {from} accepts a former owner of {unit:?}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the reason why a group is not stable. `image` has the committed metadata.
+    pub(crate) fn unstable(&self, now: Millis, image: &Image) -> Option<String> {
+        let mut groups: BTreeMap<&str, Vec<&Holding>> = BTreeMap::new();
+        for (addr, Member { holding, lease_end, .. }) in &self.members {
+            if holding.topics.is_empty() {
+                continue;
+            }
+            if *lease_end <= now || !holding.revoking.is_empty() {
+                return Some(format!("member {addr} has not settled: {holding:?}"));
+            }
+            groups.entry(holding.group).or_default().push(holding);
+        }
+        let flawed =
+            groups.values().find_map(|members| Some(format!("{}: {members:?}", flaw(members, image)?)));
+        // The sessions of crashed members end within this time.
+        let is_recent = now < self.changed_at.plus(TIMEOUT_MS.into());
+        flawed.or_else(|| is_recent.then(|| "the assignments of groups keep changing".to_owned()))
+    }
+}
+
+/// Returns the way in which the members of one group differ from a complete assignment.
+fn flaw(members: &[&Holding], image: &Image) -> Option<&'static str> {
+    if members.iter().any(|member| member.epoch != members[0].epoch) {
+        return Some("the epochs differ");
+    }
+    if members.iter().any(|member| !member.assigned.is_subset(&wanted(member, image))) {
+        return Some("a member has a unit that it does not want");
+    }
+    let all: BTreeSet<Unit> = members.iter().flat_map(|member| wanted(member, image)).collect();
+    let owners = |unit: &Unit| members.iter().filter(|member| member.assigned.contains(unit)).count();
+    all.iter().any(|unit| owners(unit) != 1).then_some("a unit does not have exactly one owner")
+}
+
+/// Returns all units that a member may get.
+fn wanted(member: &Holding, image: &Image) -> BTreeSet<Unit> {
+    let topics: Vec<_> = member.topics.iter().filter_map(|name| image.topic(name)).collect();
+    let mut units = BTreeSet::new();
+    for topic in &topics {
+        for partition in 0..topic.partition_count() {
+            if member.process.is_none() {
+                units.insert(Unit::of_topic(topic.id, partition));
+            } else if topics.len() == member.topics.len() {
+                // A Streams group has tasks only while all its topics exist.
+                let task =
+                    Unit { source: Source::Subtopology(topic.name.clone()), partition, is_standby: false };
+                units.insert(Unit { is_standby: &*topic.name == STATEFUL, ..task.clone() });
+                units.insert(task);
+            }
+        }
+    }
+    units
+}
