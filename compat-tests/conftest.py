@@ -11,6 +11,7 @@ import pytest
 
 from harness import settings
 from harness.clients.jvm import Jvm
+from harness.clients.member import Member
 from harness.nodes.broker import Broker
 from harness.wire.relay import Relay
 
@@ -85,6 +86,20 @@ def topic(broker, unique):
         return create_topic(broker.bootstrap, name or unique("topic"), partitions, config)
 
     return make
+
+
+@pytest.fixture
+def new_member():
+    """Starts group members, with the arguments of `Member`. Those that still run at the end are killed."""
+    members: list[Member] = []
+
+    def start(*arguments, **config) -> Member:
+        members.append(Member(*arguments, **config))
+        return members[-1]
+
+    yield start
+    for member in members:
+        member.kill()
 
 
 # ---- Java

@@ -1,6 +1,6 @@
 """The groups of rows. Each is a function that gets a `Run`, starts brokers and records values."""
 
-from bench.rows import cluster, compaction, node, partitions, security, transactions
+from bench.rows import cluster, compaction, groups, node, partitions, security, transactions
 
 GROUPS = {
     "start": node.start,
@@ -12,6 +12,8 @@ GROUPS = {
     "many-partitions": partitions.hundred_thousand,
     "transactions": transactions.commits,
     "transactional-ids": transactions.idle_ids,
+    "rebalances": groups.rebalances,
+    "large-group": groups.large_group,
     "compaction": compaction.compaction,
     "cluster": cluster.three_nodes,
     "replication": cluster.replication,
@@ -28,6 +30,7 @@ SUITES = {
     "node": ["start", "idle", "throughput", "latency", "partitions"],
     "cluster": ["cluster", "cluster-partitions"],
     "transactions": ["transactions", "transactional-ids"],
+    "groups": ["rebalances", "large-group"],
     "compaction": ["compaction"],
     "security": ["tls", "idle-tls", "acls", "hostile"],
 }

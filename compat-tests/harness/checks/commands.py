@@ -23,6 +23,7 @@ from harness import settings
 from harness.clients import rdkafka
 from harness.clients.jvm import Jvm, Outcome
 from harness.clients.member import Member, until_balanced
+from harness.wire import idle_members
 
 TOOLS = "org.apache.kafka.tools."
 
@@ -37,9 +38,11 @@ MAIN = {
     "kafka-delete-records": TOOLS + "DeleteRecordsCommand",
     "kafka-dump-log": TOOLS + "DumpLogSegments",
     "kafka-get-offsets": TOOLS + "GetOffsetShell",
+    "kafka-groups": TOOLS + "GroupsCommand",
     "kafka-leader-election": TOOLS + "LeaderElectionCommand",
     "kafka-log-dirs": TOOLS + "LogDirsCommand",
     "kafka-metadata-quorum": TOOLS + "MetadataQuorumCommand",
+    "kafka-streams-groups": TOOLS + "streams.StreamsGroupCommand",
     "kafka-topics": TOOLS + "TopicCommand",
     "kafka-transactions": TOOLS + "TransactionsCommand",
 }
@@ -87,13 +90,15 @@ class Shell:
     def __init__(self, broker, directory: Path, jvm: Jvm | None):
         self.broker, self.directory, self.jvm = broker, directory, jvm
         self.members: list[Member] = []
+        self.idle: list[idle_members.IdleMember] = []
         self.links = directory / "bin"
         self.links.mkdir(exist_ok=True)
 
     def close(self) -> None:
         """Ends all consumers."""
-        while self.members:
-            self.members.pop().leave()
+        for members in (self.members, self.idle):
+            while members:
+                members.pop().leave()
 
     def run(self, step: Step) -> list[str]:
         """Runs a step and returns its output."""
@@ -126,6 +131,8 @@ class Shell:
             (self.broker.cluster_id, "CLUSTER-ID"),
         ]:
             text = text.replace(value, word)
+        # In ToolHost, `System.exit` is an exception, which this tool reports on standard output.
+        text = text.replace("\nError: Executing streams group command failed due to null\n", "")
         text = re.sub(r"(TopicId: )[\w-]{22}", r"\1TOPIC-ID", text)
         # Kafka's order of a user's credentials changes from one start to the next.
         text = re.sub(r"(SCRAM-SHA-512=iterations=\d+), (SCRAM-SHA-256=iterations=\d+)", r"\2, \1", text)
@@ -155,6 +162,17 @@ class Shell:
         """Adds a consumer to a group and waits until it has all partitions: `member GROUP TOPIC PARTITIONS`."""
         self.members.append(Member(self.broker.bootstrap, group, topic, client_id="the-client"))
         until_balanced(self.members, int(partitions))
+
+    def consumer(self, group: str, topic: str, partitions: str) -> None:
+        """Same as `member`, with the consumer protocol: `consumer GROUP TOPIC PARTITIONS`."""
+        self.idle.append(idle_members.consumer(self.broker, group, "the-member", [topic]))
+        idle_members.settle(self.idle[-1:], int(partitions))
+
+    def streams(self, group: str, topic: str, tasks: str) -> None:
+        """Adds a member to a Streams group. Waits for its tasks, unless there are 0: `streams GROUP TOPIC TASKS`."""
+        self.idle.append(idle_members.streams(self.broker, group, "the-member", topic))
+        if int(tasks):
+            idle_members.settle(self.idle[-1:], int(tasks))
 
     def leave(self) -> None:
         """Ends all consumers: `leave`."""

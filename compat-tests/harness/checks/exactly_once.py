@@ -19,6 +19,7 @@ from harness.checks.chaos import make_topic
 from harness.clients.jvm import launch
 from harness.clients.rdkafka import consumer, produce, until_stable, values
 from harness.nodes import view
+from harness.nodes.broker import short_sessions
 from harness.nodes.cluster import Cluster
 from harness.waiting import until
 
@@ -31,6 +32,7 @@ OVERRIDES = {
     "transaction.state.log.num.partitions": "5",
     "offsets.topic.num.partitions": "5",
     "group.initial.rebalance.delay.ms": "0",
+    **short_sessions("consumer"),
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000",
 }
 
@@ -38,7 +40,8 @@ OVERRIDES = {
 class ExactlyOnce:
     """Running copiers on a cluster. Use: `with ExactlyOnce(cluster, seed) as copies: copies.run(5); copies.check()`."""
 
-    def __init__(self, cluster: Cluster, seed: int, say=print):
+    def __init__(self, cluster: Cluster, seed: int, say=print, protocol: str = "classic"):
+        self.protocol = protocol
         self.cluster, self.dice, self.say = cluster, random.Random(seed), say
         self.count = self.failures = 0
         self.errors = cluster.directory / "copiers.stderr"
@@ -60,7 +63,9 @@ class ExactlyOnce:
         self.watcher.close()
 
     def _start(self, name: str) -> subprocess.Popen:
-        return launch(settings.KAFKA_BROKER_VERSION, "Copier", self.cluster.bootstrap, name, errors=self.errors)
+        return launch(
+            settings.KAFKA_BROKER_VERSION, "Copier", self.cluster.bootstrap, name, self.protocol, errors=self.errors
+        )
 
     # ---- rounds
 
@@ -144,13 +149,16 @@ def main() -> None:
     )
     parser.add_argument("--rounds", type=int, default=100)
     parser.add_argument("--seed", type=int, default=int(time.time()) % 1_000_000)
+    parser.add_argument("--protocol", choices=["classic", "consumer"], default="classic")
     args = parser.parse_args()
     directory = Path(tempfile.mkdtemp(prefix="ottla-exactly-once-"))
     print(f"{settings.TARGET}: {args.rounds} rounds, seed {args.seed}, {directory}", flush=True)
     cluster = Cluster(directory, overrides=OVERRIDES)
     try:
         cluster.start()
-        with ExactlyOnce(cluster, args.seed, say=lambda text: print(text, flush=True)) as copies:
+        with ExactlyOnce(
+            cluster, args.seed, say=lambda text: print(text, flush=True), protocol=args.protocol
+        ) as copies:
             copies.run(args.rounds)
             copies.check()
         print(f"{copies.count * PARTITIONS} records copied exactly once; {copies.failures} copiers ended with an error")

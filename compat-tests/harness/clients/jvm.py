@@ -10,6 +10,7 @@ import os
 import select
 import subprocess
 import time
+from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -38,14 +39,16 @@ def _decode(field: str) -> str:
     return base64.b64decode(field[1:]).decode(errors="replace")
 
 
-def launch(version: str, main: str, *arguments: str, errors: Path, options: str = "", **streams) -> subprocess.Popen:
-    """Starts a main class of Kafka or of java/ in its own process. Its standard error is appended to the file `errors`.
-    `options` are system properties."""
+def launch(
+    version: str, main: str, *arguments: str, errors: Path | None = None, options: str = "", **streams
+) -> subprocess.Popen:
+    """Starts a main class of Kafka or of java/ in its own process. Its standard error is appended to the file `errors`,
+    if there is one. `options` are system properties."""
     environment = {k: v for k, v in os.environ.items() if not k.startswith("KAFKA_")} | {
         "CLASSPATH": str(settings.CACHE / "java-classes")
     }
     environment["KAFKA_OPTS"] = options
-    with errors.open("ab") as file:
+    with errors.open("ab") if errors else nullcontext() as file:
         return subprocess.Popen(
             [str(settings.ROOT / "kafka/run-class"), version, main, *arguments],
             stdin=subprocess.PIPE,

@@ -1,22 +1,48 @@
 """A consumer group member in a separate process, so that tests can kill it.
 
-As a program, this module is the member. It prints its events as JSON lines and ends when its standard input ends. As
-a module, it has `Member`, the handle for tests.
+`Member` is the handle for tests. Each client has a program: this module, java/client/GroupMember.java and go/main.go.
+
+- The arguments are a topic, and settings as `key=value`. A topic that begins with `^` is a regular expression.
+- Each line of the standard input lets the member leave, or join again. The program ends with its input.
+- The program prints its events as JSON lines: assigned, revoked, record and error. It commits each record.
 """
 
+import fcntl
+import functools
 import json
+import os
 import subprocess
 import sys
 import threading
 
 from harness import settings
+from harness.clients.jvm import launch
 from harness.waiting import until
+
+CLIENTS = ["librdkafka", "java", "franz-go"]
+
+
+@functools.cache
+def _go_member() -> str:
+    """Returns the program with franz-go, and builds it if needed."""
+    with (settings.CACHE / "go.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        subprocess.run([settings.ROOT / "setup", "go"], check=True)
+    return str(settings.CACHE / "go/member")
+
+
+def _start(client: str, arguments: list[str]) -> subprocess.Popen:
+    output = {"stdout": subprocess.PIPE, "text": True}
+    if client == "java":
+        return launch(settings.KAFKA_BROKER_VERSION, "GroupMember", *arguments, **output)
+    program = [_go_member()] if client == "franz-go" else [sys.executable, "-m", "harness.clients.member"]
+    return subprocess.Popen([*program, *arguments], stdin=subprocess.PIPE, cwd=settings.ROOT, **output)
 
 
 class Member:
     """A running member and its events so far."""
 
-    def __init__(self, bootstrap: str, group: str, topic: str, **config):
+    def __init__(self, bootstrap: str, group: str, topic: str, client: str = "librdkafka", **config):
         self.assigned: set[int] = set()
         self.revoked: list[set[int]] = []
         self.assignments = 0
@@ -26,18 +52,13 @@ class Member:
             "bootstrap.servers": bootstrap,
             "group.id": group,
             "auto.offset.reset": "earliest",
-            "session.timeout.ms": 6000,
-            "heartbeat.interval.ms": 300,
-            "enable.auto.commit": False,
+            "enable.auto.commit": "false",
         }
+        # With the consumer protocol, the broker sets these times.
+        if config.get("group_protocol") != "consumer":
+            full |= {"session.timeout.ms": 6000, "heartbeat.interval.ms": 300}
         full |= {key.replace("_", "."): value for key, value in config.items()}
-        self.process = subprocess.Popen(
-            [sys.executable, "-m", "harness.clients.member", topic, json.dumps(full)],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-            cwd=settings.ROOT,
-        )
+        self.process = _start(client, [topic, *(f"{key}={value}" for key, value in full.items())])
         self._lock = threading.Lock()
         threading.Thread(target=self._listen, daemon=True).start()
 
@@ -60,6 +81,10 @@ class Member:
         """Returns the consumed values so far."""
         with self._lock:
             return list(self.values)
+
+    def toggle(self) -> None:
+        """Lets the member leave, or join again as a new member. The process stays."""
+        print(file=self.process.stdin, flush=True)
 
     def leave(self) -> None:
         """Closes the consumer cleanly and waits until the process has ended."""
@@ -84,7 +109,7 @@ def until_balanced(members: list[Member], partitions: int) -> None:
     until(f"{len(members)} members to share {partitions} partitions", lambda: balanced(members, partitions))
 
 
-def _main(topic: str, config: dict) -> None:
+def _consume(topic: str, config: dict) -> None:
     from confluent_kafka import Consumer
 
     ended = threading.Event()
@@ -95,7 +120,7 @@ def _main(topic: str, config: dict) -> None:
     def numbers(partitions) -> list[int]:
         return [p.partition for p in partitions]
 
-    threading.Thread(target=lambda: (sys.stdin.read(), ended.set()), daemon=True).start()
+    threading.Thread(target=lambda: (sys.stdin.readline(), ended.set()), daemon=True).start()
     client = Consumer(config)
     client.subscribe(
         [topic],
@@ -110,7 +135,8 @@ def _main(topic: str, config: dict) -> None:
         if message.error():
             tell("error", message.error().name())
             if message.error().fatal():
-                break
+                client.close()
+                os._exit(0)
         else:
             tell("record", message.value().decode())
             client.commit(message, asynchronous=True)
@@ -118,4 +144,7 @@ def _main(topic: str, config: dict) -> None:
 
 
 if __name__ == "__main__":
-    _main(sys.argv[1], json.loads(sys.argv[2]))
+    while True:
+        _consume(sys.argv[1], dict(pair.split("=", 1) for pair in sys.argv[2:]))
+        if not sys.stdin.readline():
+            break

@@ -162,6 +162,13 @@ def _added_topic(w: World) -> dict:
     return {"Name": w.topic(), "Partitions": w.one([0], [0, 1], odd=[[-1], [0, 99]])}
 
 
+def _topology(w: World) -> dict:
+    """Returns a topology without internal topics, because Kafka creates them after its response."""
+    odd = [{"SourceTopicRegex": ["~t.*"]}, {"StateChangelogTopics": [{"Name": "~log", "Partitions": 1}]}]
+    subtopology = {"SubtopologyId": "0", "SourceTopics": [w.topic()]} | w.one({}, odd=odd)
+    return {"Epoch": w.one(0, odd=[1]), "Subtopologies": [subtopology]}
+
+
 #: Functions or fixed values by `API.Field` or `Field`.
 VALUES = {
     "TopicId": World.topic_id,
@@ -243,6 +250,13 @@ VALUES = {
     "DescribeGroups.Groups": lambda w: w.one(*w.groups, odd=["", "~nothing"]),
     "StatesFilter": lambda w: w.one("Stable", "Empty", "empty", "Dead", odd=["", "x"]),
     "TypesFilter": lambda w: w.one("classic", "Consumer", odd=["", "x"]),
+    # Single heartbeats are from one dynamic member, because the brokers may share out partitions differently.
+    "ConsumerGroupHeartbeat.MemberId": "~m",
+    "StreamsGroupHeartbeat.MemberId": lambda w: w.one("~m", odd=[""]),
+    "ConsumerGroupHeartbeat.MemberEpoch": lambda w: w.one(0, 0, 0, 2, -1, odd=[1, 3, -2, -3]),
+    "StreamsGroupHeartbeat.MemberEpoch": lambda w: w.one(0, 0, 0, 0, -1, odd=[2, -2, -3]),
+    "ServerAssignor": lambda w: w.one("uniform", "range", odd=["", "other"]),
+    "ProcessId": "process",
     # topics
     "CreateTopics.Name": lambda w: w.one("~t3", "~t4", "~t5", odd=[*w.topics, *ODD_NAMES]),
     "NumPartitions": lambda w: w.one(-1, 1, 2, odd=[0, -2, 20000]),
@@ -288,6 +302,25 @@ VALUES = {
     "ResponsePartitionLimit": lambda w: w.one(2000, 1, 2, odd=[0, -1]),
     "NodeId": lambda w: w.one(-1, 1, odd=[7]),
 }
+#: Functions for whole fields by `API.Field`. Unlike VALUES, they also decide on null and on the length of an array.
+WHOLE = {
+    "ConsumerGroupHeartbeat.InstanceId": lambda w: w.one(None, odd=[""], chance=0.04),
+    "ConsumerGroupHeartbeat.RackId": lambda w: w.one(None, "rack", odd=[""], chance=0.04),
+    "ConsumerGroupHeartbeat.SubscribedTopicNames": lambda w: w.one([w.topic()], list(w.topics), odd=[None, []]),
+    # The time at which a valid regex is resolved differs.
+    "ConsumerGroupHeartbeat.SubscribedTopicRegex": lambda w: w.one(None, odd=["", "("]),
+    "ConsumerGroupHeartbeat.TopicPartitions": lambda w: w.one([], odd=[None, [{"TopicId": w.topic_id()}]]),
+    "StreamsGroupHeartbeat.InstanceId": lambda w: w.one(None, odd=[""], chance=0.04),
+    "StreamsGroupHeartbeat.RackId": lambda w: w.one(None, "rack", odd=[""], chance=0.04),
+    "StreamsGroupHeartbeat.Topology": lambda w: w.one(_topology(w), odd=[None]),
+    "StreamsGroupHeartbeat.ActiveTasks": lambda w: w.one([], odd=[None, [{"SubtopologyId": "none"}]]),
+    "StreamsGroupHeartbeat.StandbyTasks": lambda w: [],
+    "StreamsGroupHeartbeat.WarmupTasks": lambda w: w.one([], odd=[None], chance=0.04),
+    # Kafka answers UNKNOWN_SERVER_ERROR if a member has an endpoint and a source topic is missing.
+    "StreamsGroupHeartbeat.UserEndpoint": lambda w: None,
+    "StreamsGroupHeartbeat.ClientTags": lambda w: w.one(None, [], [{"Key": "zone", "Value": "a"}]),
+    "StreamsGroupHeartbeat.ShutdownApplication": lambda w: w.one(False, odd=[True]),
+}
 ENTITIES = {
     "topicName": World.topic,
     "groupId": lambda w: w.one(*w.groups, odd=["", "~nothing"]),
@@ -312,6 +345,7 @@ SINGLE = {"AlterConfigs.Resources", "UpdateFeatures.FeatureUpdates", "WriteTxnMa
 #: respond to such a WriteTxnMarkers.
 DISTINCT = {
     "AddPartitionsToTxn",
+    "ConsumerGroupDescribe",
     "DescribeConfigs",
     "DescribeGroups",
     "DescribeProducers",
@@ -320,6 +354,7 @@ DISTINCT = {
     "OffsetCommit",
     "OffsetFetch",
     "Produce",
+    "StreamsGroupDescribe",
     "TxnOffsetCommit",
     "WriteTxnMarkers",
 }
@@ -341,6 +376,8 @@ def _struct(w: World, api: str, version: int, fields: tuple[Field, ...], given: 
 
 
 def _value(w: World, api: str, version: int, each: Field):
+    if whole := WHOLE.get(f"{api}.{each.name}"):
+        return whole(w)
     if version in each.nullable and w.dice.random() < (0.5 if each.default == "null" else 0.06):
         return None
     if each.is_array:

@@ -33,6 +33,9 @@ _VOLATILE = {
 _NAMED = ("topicName", "groupId", "transactionalId", "ListConfigResources.ResourceName")
 #: Lists of topics that name one twice in only one of the responses, see `_merged`.
 _MERGED = {"Fetch", "OffsetCommit", "OffsetFetch", "Produce", "TxnOffsetCommit"}
+#: APIs with assignments. Only the numbers of partitions and tasks count, because assignors may choose any of them.
+_ASSIGNING = {"ConsumerGroupHeartbeat", "ConsumerGroupDescribe", "StreamsGroupHeartbeat", "StreamsGroupDescribe"}
+_INVALID_REGULAR_EXPRESSION = 128
 _DAY = 86_400_000
 #: `Target.settle` changes this broker config to see if Kafka has applied all changes. Conversations do not use it.
 MARK = "remote.fetch.max.wait.ms"
@@ -70,6 +73,8 @@ class Mask:
         """Returns the masked response."""
         if not isinstance(answer, dict):
             return answer
+        if step.api in _ASSIGNING and answer.get("ErrorCode") == _INVALID_REGULAR_EXPRESSION:
+            answer = answer | {"ErrorMessage": "<some>"}  # the text is from the library for regexes
         asked = json.dumps(step.body)
         return self._struct(step.api, messages(step.api)[1].fields, answer, asked)
 
@@ -87,7 +92,9 @@ class Mask:
             return self._scalar(api, each, value)
         if not each.fields:
             items = [self._scalar(api, each, item) for item in value]
-            return sorted(items) if api == "DescribeTransactions" else items
+            if api in _ASSIGNING and each.name == "Partitions":
+                return f"<{len(items)} partitions>"
+            return sorted(items) if api == "DescribeTransactions" or api in _ASSIGNING else items
         items = [self._struct(api, each.fields, item, asked) for item in value]
         names = [one.name for one in each.fields if one.entity in _NAMED or f"{api}.{one.name}" in _NAMED]
         own = [item for item in items if all(self._own(item.get(name), asked) for name in names)]
@@ -111,6 +118,8 @@ class Mask:
         if each.item == "records":
             return [self._plain(batch) for batch in batches.describe(value)]
         if (each.name in _VOLATILE or f"{api}.{each.name}" in _VOLATILE) and value != -1:
+            return "<some>"
+        if each.name == "HeartbeatIntervalMs" and value > 0:  # Ottla names shorter intervals (docs/differences.md)
             return "<some>"
         return self._named(each.name, value)
 

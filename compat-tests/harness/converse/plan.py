@@ -3,6 +3,7 @@
 import random
 from typing import Callable
 
+from harness.converse.groups import consumers, streams
 from harness.converse.guess import OTHER_CONFIGS, OTHER_VALUES, World, body
 from harness.converse.steps import Step
 from harness.converse.transactions import timeout, transactional
@@ -23,6 +24,11 @@ APIS = {
     "SyncGroup": 1,
     "DescribeGroups": 2,
     "ListGroups": 1,
+    "ConsumerGroupHeartbeat": 2,
+    "ConsumerGroupDescribe": 1,
+    "StreamsGroupHeartbeat": 2,
+    "StreamsGroupDescribe": 1,
+    "StreamsGroupTopologyDescriptionUpdate": 0.3,
     "ApiVersions": 1,
     "CreateTopics": 3,
     "DeleteTopics": 1,
@@ -384,6 +390,8 @@ SCENES: dict[Callable[[Plan], None], str] = {
     timeout: "EndTxn",
     member: "JoinGroup",
     rebalance: "SyncGroup",
+    consumers: "ConsumerGroupHeartbeat",
+    streams: "StreamsGroupHeartbeat",
     settings: "IncrementalAlterConfigs",
     session: "Fetch",
     waiting: "Fetch",

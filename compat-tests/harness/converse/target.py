@@ -11,17 +11,21 @@ from harness.nodes.broker import Broker
 from harness.waiting import until
 
 #: Records have old timestamps, which must neither expire nor begin new segments. Kafka aborts late transactions soon.
+#: Groups get their assignments at once, so that responses do not depend on the time.
 PROPERTIES = {
     "log.retention.ms": "-1",
     "log.roll.ms": str(2**63 - 1),
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "50",
+    "group.consumer.assignment.interval.ms": "0",
+    "group.streams.assignment.interval.ms": "0",
+    "group.streams.initial.rebalance.delay.ms": "0",
 }
 
 
 class _Broker(Broker):
     def format_options(self) -> list[str]:
         """Disables features that Ottla does not support yet."""
-        return ["--feature", "share.version=0", "--feature", "streams.version=0"] if self.target == "kafka" else []
+        return ["--feature", "share.version=0"] if self.target == "kafka" else []
 
 
 class Target:

@@ -17,6 +17,8 @@ LAST = [
     "EndTxn",
     "WriteTxnMarkers",
     "InitProducerId",
+    "ConsumerGroupHeartbeat",
+    "StreamsGroupHeartbeat",
     "JoinGroup",
     "LeaveGroup",
     "OffsetDelete",

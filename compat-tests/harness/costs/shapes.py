@@ -44,12 +44,14 @@ class Shape(NamedTuple):
 
 
 def served(connection: Connection) -> dict[str, range]:
-    """Returns the versions of each API that the broker lists."""
+    """Returns the versions of each API that the broker serves. It lists client telemetry only with a subscription."""
     found = {}
     for api in connection.ask("ApiVersions", 0)["ApiKeys"]:
         name = api_names()[api["ApiKey"]]
         valid = messages(name)[0].valid
         found[name] = range(max(api["MinVersion"], valid.first), min(api["MaxVersion"], valid.last) + 1)
+    if "Produce" in found:
+        found |= dict.fromkeys(["GetTelemetrySubscriptions", "PushTelemetry"], range(1))
     return found
 
 

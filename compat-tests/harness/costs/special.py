@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from harness.costs.bombs import CODECS, MIB, header_bomb, most_zeros, value_bomb
-from harness.costs.values import RECOMPRESSED, Known
+from harness.costs.values import CONSUMER_JOIN, MEMBER, QUERIED, RECOMPRESSED, STREAMS_JOIN, Known
 from harness.wire import requests
 from harness.wire.connection import Request
 from harness.wire.schema import message
@@ -14,6 +14,10 @@ _ZEROS, _HEADERS = 80 * MIB, 2_000_000
 _SMALL_BOMB = 400
 #: The number of subscriptions with a costly pattern.
 _SUBSCRIPTIONS = 10
+#: Valid patterns that are slow to compile or to match.
+_REGEXES = (r"(?i)\p{Any}\p{Any}.*", "(.*a?){200}")
+#: Bytes for each subtopology of a large topology.
+_SUBTOPOLOGY = 40
 
 
 def special(api: str, known: Known, size: int) -> Iterator[tuple[str, Request]]:
@@ -29,6 +33,37 @@ def special(api: str, known: Known, size: int) -> Iterator[tuple[str, Request]]:
         names = [f"costly{number}" for number in range(_SUBSCRIPTIONS)]
         resources = [{"ResourceType": 16, "ResourceName": name, "Configs": [match]} for name in names]
         yield f"{len(names)} subscriptions with costly patterns", Request(api, 2, {"Resources": resources})
+    if api == "ConsumerGroupHeartbeat":
+        for number, regex in enumerate(_REGEXES):
+            body = CONSUMER_JOIN | {"GroupId": f"regex{number}-{size}", "SubscribedTopicRegex": regex}
+            yield f"a new group with the regex `{regex}`", Request(api, 1, body)
+    if api == "StreamsGroupHeartbeat":
+        for number, (text, parts) in enumerate(_topologies(known, size // _SUBTOPOLOGY - 5)):
+            parts = [part | {"SubtopologyId": str(index)} for index, part in enumerate(parts)]
+            body = STREAMS_JOIN | {"GroupId": f"topology{number}-{size}", "Topology": {"Subtopologies": parts}}
+            yield f"a new group with {text}", Request(api, 1, body)
+        tasks = [{"SubtopologyId": "s" * min(255, size // 4), "Partitions": list(range(size // 8))}]
+        body = STREAMS_JOIN | {"MemberEpoch": 1, "ActiveTasks": tasks}
+        yield f"{size // 8} owned tasks with a long subtopology id", Request(api, 1, body)
+        body = {"GroupId": QUERIED, "MemberId": MEMBER, "MemberEpoch": known.queried_epoch}
+        yield "a wrong epoch of endpoints, with many tasks", Request(api, 1, body | {"EndpointInformationEpoch": -1})
+
+
+def _topologies(known: Known, count: int) -> Iterator[tuple[str, list[dict]]]:
+    """Yields lists of subtopologies. Their internal topics need two brokers, so that they stay missing."""
+    internal = lambda number, **more: {"Name": f"i{number}", "ReplicationFactor": 2} | more
+    largest = {"SourceTopics": known.topics[:1]}
+    yield f"{count} subtopologies that read the largest topic", [largest] * count
+    yield (
+        f"{count} changelog topics",
+        [{"SourceTopics": known.topics[-1:], "StateChangelogTopics": [*map(internal, range(count))]}],
+    )
+    # The partition count passes from the last subtopology to the first.
+    link = lambda number: {"RepartitionSourceTopics": [internal(number + 1)], "RepartitionSinkTopics": [f"i{number}"]}
+    first = {"SourceTopics": known.topics[-1:], "RepartitionSinkTopics": [f"i{count}"]}
+    yield f"a chain of {count} repartition topics", [*map(link, range(count)), first]
+    huge = {"RepartitionSourceTopics": [internal(0, Partitions=2**31 - 1)]}
+    yield "a repartition topic of the most partitions", [largest | {"RepartitionSinkTopics": ["i0"]}, huge]
 
 
 def _bombs(known: Known, size: int) -> Iterator[tuple[str, Request]]:

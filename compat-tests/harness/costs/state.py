@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from harness.costs.bombs import MIB, value_bomb
-from harness.costs.values import RECOMPRESSED, Known
+from harness.costs.values import CONSUMER_JOIN, QUERIED, RECOMPRESSED, STREAMS_JOIN, Known
 from harness.nodes import acls, sasl
 from harness.ports import free_port
 from harness.waiting import until
@@ -15,11 +15,16 @@ from harness.wire.raw import build_batch
 
 #: The first topic has PARTITIONS partitions, and the others have one. USERS have quotas and SCRAM credentials.
 TOPICS, PARTITIONS, GROUPS, TRANSACTIONS, PRODUCERS, ACLS, USERS = 1000, 2000, 100, 200, 500, 1000, 500
+#: The size of one consumer group and of one Streams group. Each member reads as many topics.
+MEMBERS = 100
+#: The subtopologies of the group QUERIED. Each reads the first topic.
+SUBTOPOLOGIES = 50
 DENIED, ALLOWED = "denied", "allowed"
 #: The listeners with SASL.
 BROKER, CONTROLLER = "SASL", "OPERATORS"
 _PASSWORD = "secret"
 _LONG_MS = 600_000
+_DESCRIPTIONS = "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin"
 
 
 class Client(NamedTuple):
@@ -49,7 +54,11 @@ class StatefulBroker(sasl.SaslBroker):
             "transaction.state.log.num.partitions": "2",
             "log.initial.task.delay.ms": "3600000",
             "ottla.http.address": f"{self.host}:{self.http_port}",
+            "group.streams.initial.rebalance.delay.ms": "0",
+            "group.streams.topology.description.plugin.class": _DESCRIPTIONS,
         }
+        for kind in ("consumer", "streams"):
+            self.properties |= {f"group.{kind}.{limit}session.timeout.ms": str(_LONG_MS) for limit in ("", "max.")}
         self.write_config()
 
     def log_in(self, client: Client) -> Connection:
@@ -79,6 +88,8 @@ def fill(broker: StatefulBroker, divisor: int = 1) -> Known:
         wait_until_loaded(broker, known)
         _records(connection, known, PRODUCERS // divisor)
         _groups(connection, known, counts)
+        _members(connection, names("m", MEMBERS), names("t", MEMBERS))
+        _queried_group(connection, known)
         _transactions(connection, known, counts)
     return known
 
@@ -152,6 +163,25 @@ def _groups(connection: Connection, known: Known, counts: dict[str, int]) -> Non
     generation = joined[0]["GenerationId"]
     known.chosen |= {"MemberId": joined[0]["MemberId"], "GenerationId": generation}
     known.chosen |= {"GenerationIdOrMemberEpoch": generation}
+
+
+def _members(connection: Connection, members: list[str], topics: list[str]) -> None:
+    parts = [{"SubtopologyId": topic, "SourceTopics": [topic]} for topic in topics]
+    joins = {
+        "ConsumerGroupHeartbeat": CONSUMER_JOIN | {"SubscribedTopicNames": topics},
+        "StreamsGroupHeartbeat": STREAMS_JOIN | {"Topology": {"Subtopologies": parts}},
+    }
+    for api, body in joins.items():
+        _ask(connection, [Request(api, 1, body | {"MemberId": member}) for member in members])
+
+
+def _queried_group(connection: Connection, known: Known) -> None:
+    """Lets one member with an endpoint get all tasks. Notes its epoch."""
+    parts = [{"SubtopologyId": str(number), "SourceTopics": known.topics[:1]} for number in range(SUBTOPOLOGIES)]
+    own = {"GroupId": QUERIED, "UserEndpoint": {"Host": "host", "Port": 1}}
+    join = Request("StreamsGroupHeartbeat", 1, STREAMS_JOIN | own | {"Topology": {"Subtopologies": parts}})
+    joined = until("the tasks", lambda: (answer := _ask(connection, [join])[0])["ActiveTasks"] and answer)
+    known.queried_epoch = joined["MemberEpoch"]
 
 
 def _transactions(connection: Connection, known: Known, counts: dict[str, int]) -> None:

@@ -7,6 +7,14 @@ from harness.wire.schema import NO_ID, Field, default
 
 #: A topic whose batches the broker compresses again.
 RECOMPRESSED = "recompressed"
+#: A consumer group (KIP-848) and a Streams group (KIP-1071). Both have this member.
+CONSUMERS, STREAMS, MEMBER = "consumers", "streams", "m000"
+#: The fields of heartbeats that join these groups, except for subscription and topology.
+_JOIN = {"MemberId": MEMBER, "MemberEpoch": 0, "RebalanceTimeoutMs": 600_000}
+CONSUMER_JOIN = {"GroupId": CONSUMERS, "TopicPartitions": []} | _JOIN
+STREAMS_JOIN = {"GroupId": STREAMS, "ActiveTasks": [], "StandbyTasks": [], "WarmupTasks": [], "ProcessId": "p"} | _JOIN
+#: A Streams group with endpoints and many tasks. It has this member, too.
+QUERIED = "queried"
 
 
 @dataclass
@@ -20,6 +28,8 @@ class Known:
     partitions: int
     #: Values that the broker has chosen, by field: its ids, a group's member and a transaction's producer.
     chosen: dict = field(default_factory=dict)
+    #: The epoch of the member of the group QUERIED.
+    queried_epoch: int = 0
 
 
 #: Values by the name of a field. Nothing waits, and no node or feature changes.
@@ -42,6 +52,7 @@ _BY_NAME = {
     "MaxBytes": 1 << 20,
     "MaxVersionLevel": 2,
     "Mechanism": 1,
+    "NodeType": 2,
     "NumPartitions": 1,
     "Operation": 3,
     "OwnerPrincipalName": None,
@@ -80,6 +91,7 @@ _BY_PLACE = {
     "Filters.PrincipalFilter": "User:none",
     "Ops.Value": 1e9,
     "Protocols.Name": "range",
+    "Source.NodeType": 1,
 }
 _RESOURCES = [
     {},
@@ -101,6 +113,14 @@ VARIANTS = {
     "FetchSnapshot": [{"Topics.Name": "__cluster_metadata"}],
     **dict.fromkeys(("AlterPartition", "AllocateProducerIds", "AssignReplicasToDirs"), [{"BrokerId": 1}]),
     "Produce": [{"TransactionalId": None}],
+    "ConsumerGroupHeartbeat": [
+        CONSUMER_JOIN | {"SubscribedTopicNames": []},
+        {"MemberEpoch": 1, "GroupId": CONSUMERS, "MemberId": MEMBER},
+    ],
+    "ConsumerGroupDescribe": [{"GroupIds": CONSUMERS}],
+    "StreamsGroupHeartbeat": [STREAMS_JOIN | {"Topology": {}}],
+    "StreamsGroupDescribe": [{"GroupIds": STREAMS}],
+    "StreamsGroupTopologyDescriptionUpdate": [{"GroupId": STREAMS, "MemberId": MEMBER}],
 }
 #: Values that let a request change something.
 FOR_REAL = {"ValidateOnly": False, "validateOnly": False}
@@ -108,6 +128,7 @@ FOR_REAL = {"ValidateOnly": False, "validateOnly": False}
 NO_MEMBER = {"GenerationId": -1, "GenerationIdOrMemberEpoch": -1, "MemberId": ""}
 #: Arrays that narrow a request, or contradict other fields. They are empty unless a shape fills them.
 _EMPTY = {"StateFilters", "ProducerIdFilters", "StatesFilter", "TypesFilter", "ForgottenTopicsData", "Assignments"}
+_EMPTY |= {"SourceTopicRegex", "CopartitionGroups", "RepartitionSourceTopics", "StateChangelogTopics"}
 _PARTITIONS = {"Partition", "Partitions", "PartitionIndex", "PartitionIndexes", "Index"}
 
 
@@ -133,12 +154,14 @@ class Usual:
     variant: dict
 
     def struct(self, fields: tuple[Field, ...], parent: str = "") -> dict:
-        """Returns a struct. Its arrays are null if possible, because null asks for everything."""
+        """Returns a struct. Arrays that the variant lacks are null if possible, because null asks for everything."""
         body = {}
         for each in fields:
             if self.version not in each.versions or self.version in each.tagged:
                 continue
-            if (each.is_array or each.fields) and self.version in each.nullable:
+            if isinstance(self.variant.get(each.name), (list, dict)):
+                body[each.name] = self.variant[each.name]
+            elif (each.is_array or each.fields) and self.version in each.nullable:
                 body[each.name] = None
             elif each.is_array:
                 body[each.name] = [] if each.name in _EMPTY else [self.item(each, parent)]

@@ -20,6 +20,12 @@ def cluster_id() -> str:
     return base64.urlsafe_b64encode(b"O" + os.urandom(15)).decode()[:22]
 
 
+def short_sessions(protocol: str) -> dict[str, str]:
+    """Returns properties with which `consumer` or `streams` groups remove a killed member after 6 s."""
+    times = {"session.timeout.ms": "6000", "heartbeat.interval.ms": "500"}
+    return {f"group.{protocol}.{bound}{key}": value for key, value in times.items() for bound in ("", "min.")}
+
+
 class Broker:
     """One broker process with its own directory. Both targets get the same properties."""
 
@@ -80,7 +86,7 @@ class Broker:
         }
 
     def receive_telemetry(self) -> None:
-        """Lets Kafka accept the metrics of clients, with java/client/TelemetryReceiver. Ottla always does.
+        """Lets Kafka accept the metrics of clients, with java/client/TelemetryReceiver. Ottla needs no reporter.
         Call this before the start."""
         if self.target == "kafka":
             self.properties["metric.reporters"] = "org.apache.kafka.common.metrics.JmxReporter,TelemetryReceiver"

@@ -49,6 +49,14 @@ def cluster(operation: str) -> tuple:
 
 
 _OFFSET = {"PartitionIndex": 0, "CommittedOffset": 1}
+#: A heartbeat that does not join the group.
+_MEMBER = {"GroupId": "g", "MemberId": "m", "MemberEpoch": 1}
+_SUBTOPOLOGY = {
+    "SourceTopics": ["t"],
+    "RepartitionSinkTopics": ["sink"],
+    "RepartitionSourceTopics": [{"Name": "source"}],
+    "StateChangelogTopics": [{"Name": "changelog"}],
+}
 _ACL = {
     "ResourceType": 2,
     "ResourceName": "n",
@@ -175,6 +183,16 @@ BROKER = [
         (group("read"),),
     ),
     Row("DescribeGroups", 5, {"Groups": ["g"]}, (group("describe"),)),
+    Row("ConsumerGroupHeartbeat", 1, _MEMBER | {"SubscribedTopicNames": ["t"]}, (group("read"), topic("describe"))),
+    Row("ConsumerGroupDescribe", 1, {"GroupIds": ["g"]}, (group("describe"),)),
+    Row(
+        "StreamsGroupHeartbeat",
+        1,
+        _MEMBER | {"Topology": {"Subtopologies": [_SUBTOPOLOGY]}},
+        (group("read"), *(topic("describe", name) for name in ("t", "sink", "source", "changelog"))),
+    ),
+    Row("StreamsGroupDescribe", 1, {"GroupIds": ["g"]}, (group("describe"),)),
+    Row("StreamsGroupTopologyDescriptionUpdate", 0, {"GroupId": "g", "MemberId": "m"}, (group("read"),)),
     Row("DeleteGroups", 2, {"GroupsNames": ["g"]}, (group("delete"),), repeatable=False),
     Row(
         "OffsetDelete",

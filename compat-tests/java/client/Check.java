@@ -1,15 +1,24 @@
 import java.util.Objects;
+import java.util.Properties;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
 import java.util.function.BooleanSupplier;
 
-/** Assertions and waits for the scenarios. */
+/** Assertions, waits and arguments for the scenarios. */
 final class Check {
 
     /** Timeout for a hanging scenario. No scenario measures time. */
     static final long PATIENCE_MS = 60_000;
 
     private Check() {
+    }
+
+    /** Returns the settings of arguments that have the form `key=value`. */
+    static Properties properties(String[] pairs) {
+        Properties properties = new Properties();
+        for (String pair : pairs)
+            properties.put(pair.split("=", 2)[0], pair.split("=", 2)[1]);
+        return properties;
     }
 
     static void that(boolean holds, String what) {

@@ -1,5 +1,6 @@
 import java.io.IOException;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
@@ -11,28 +12,31 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * `Copier BOOTSTRAP NAME`: copies records from one topic to another in transactions, together with the group's offsets. It
+ * `Copier BOOTSTRAP NAME PROTOCOL`: copies records from one topic to another in transactions, with the group's offsets. It
  * aborts every fifth transaction on purpose. It ends after an error that it cannot handle, and with its standard input.
  *
- * The name is both the transactional id and the group instance id, so a new process with the same name takes over at once.
+ * The name is the transactional id. In a classic group it is also the instance id, so a new process takes over at once.
+ * The consumer protocol would refuse that process until the old session ends.
  */
 public final class Copier {
     private final Random dice;
     private final KafkaProducer<String, String> producer;
     private final KafkaConsumer<String, String> consumer;
 
-    private Copier(String bootstrap, String name) {
+    private Copier(String bootstrap, String name, String protocol) {
         dice = new Random(name.hashCode());
         producer = new KafkaProducer<>(
             Map.of("bootstrap.servers", bootstrap, "transactional.id", name, "transaction.timeout.ms", 5000),
             new StringSerializer(), new StringSerializer());
-        consumer = new KafkaConsumer<>(
-            Map.of("bootstrap.servers", bootstrap, "group.id", "copiers", "group.instance.id", name, "group.protocol", "classic",
-                "session.timeout.ms", 6000, "isolation.level", "read_committed", "auto.offset.reset", "earliest",
+        Map<String, Object> config = new HashMap<>(
+            Map.of("bootstrap.servers", bootstrap, "group.id", "copiers", "group.protocol", protocol,
+                "isolation.level", "read_committed", "auto.offset.reset", "earliest",
                 "enable.auto.commit", false, "max.poll.records", 50,
                 // A rebalance waits this long for a member.
-                "max.poll.interval.ms", 20_000),
-            new StringDeserializer(), new StringDeserializer());
+                "max.poll.interval.ms", 20_000));
+        if (protocol.equals("classic"))
+            config.putAll(Map.of("group.instance.id", name, "session.timeout.ms", 6000));
+        consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer());
     }
 
     public static void main(String[] args) throws Exception {
@@ -47,7 +51,7 @@ public final class Copier {
         parent.setDaemon(true);
         parent.start();
         try {
-            new Copier(args[0], args[1]).run();
+            new Copier(args[0], args[1], args[2]).run();
         } catch (Exception e) {
             e.printStackTrace();
             Runtime.getRuntime().halt(1);

@@ -19,7 +19,7 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** `Groups SCENARIO BOOTSTRAP TOPIC GROUP`: consumer groups of the classic protocol. The topic has 6 partitions. */
+/** `Groups SCENARIO BOOTSTRAP TOPIC GROUP PROTOCOL`: consumer groups. The topic has 6 partitions. */
 public final class Groups {
 
     private static final int PARTITIONS = 6;
@@ -27,17 +27,21 @@ public final class Groups {
     private final String bootstrap;
     private final String topic;
     private final String group;
+    private final String protocol;
 
-    private Groups(String bootstrap, String topic, String group) {
+    private Groups(String bootstrap, String topic, String group, String protocol) {
         this.bootstrap = bootstrap;
         this.topic = topic;
         this.group = group;
+        this.protocol = protocol;
     }
 
     public static void main(String[] args) throws Exception {
-        Groups scenarios = new Groups(args[1], args[2], args[3]);
+        Groups scenarios = new Groups(args[1], args[2], args[3], args[4]);
         switch (args[0]) {
-            case "RangeAssignor", "RoundRobinAssignor", "CooperativeStickyAssignor" -> scenarios.balance(args[0]);
+            case "RangeAssignor", "RoundRobinAssignor", "CooperativeStickyAssignor" ->
+                scenarios.balance(Map.of("partition.assignment.strategy", "org.apache.kafka.clients.consumer." + args[0]));
+            case "uniform" -> scenarios.balance(Map.of("group.remote.assignor", args[0]));
             case "commits" -> scenarios.commits();
             case "static" -> scenarios.staticMembers();
             default -> throw new IllegalArgumentException(args[0]);
@@ -89,8 +93,7 @@ public final class Groups {
     }
 
     /** Three members join and consume all records. Then one leaves. */
-    private void balance(String assignor) throws Exception {
-        Map<String, String> config = Map.of("partition.assignment.strategy", "org.apache.kafka.clients.consumer." + assignor);
+    private void balance(Map<String, String> config) throws Exception {
         List<Member> members = new ArrayList<>();
         try {
             for (int i = 0; i < 3; i++)
@@ -99,8 +102,8 @@ public final class Groups {
             Set<String> sent = new TreeSet<>();
             try (var producer = producer()) {
                 for (int i = 0; i < 60; i++) {
-                    sent.add(assignor + i);
-                    producer.send(new ProducerRecord<>(topic, i % PARTITIONS, null, assignor + i));
+                    sent.add("" + i);
+                    producer.send(new ProducerRecord<>(topic, i % PARTITIONS, null, "" + i));
                 }
             }
             Check.until("all records", Groups::pause, () -> union(members).equals(sent));
@@ -202,10 +205,11 @@ public final class Groups {
         Properties properties = new Properties();
         properties.put("bootstrap.servers", bootstrap);
         properties.put("group.id", group);
-        properties.put("group.protocol", "classic");
+        properties.put("group.protocol", protocol);
         properties.put("auto.offset.reset", "earliest");
         properties.put("enable.auto.commit", "false");
-        properties.put("heartbeat.interval.ms", "300");
+        if (protocol.equals("classic"))
+            properties.put("heartbeat.interval.ms", "300");
         properties.putAll(config);
         return new KafkaConsumer<>(properties, new StringDeserializer(), new StringDeserializer());
     }

@@ -36,7 +36,8 @@ public final class Transactions {
         switch (args[0]) {
             case "outcomes" -> scenarios.outcomes();
             case "fencing" -> scenarios.fencing();
-            case "pipeline" -> scenarios.pipeline();
+            case "pipeline" -> scenarios.pipeline("classic");
+            case "consumer-pipeline" -> scenarios.pipeline("consumer");
             case "late" -> scenarios.late();
             default -> throw new IllegalArgumentException(args[0]);
         }
@@ -88,7 +89,7 @@ public final class Transactions {
     }
 
     /** Consumes, transforms and produces, with offsets in the transaction. Every second attempt is aborted and repeated. */
-    private void pipeline() throws Exception {
+    private void pipeline(String protocol) throws Exception {
         String output = topic + "-out";
         List<String> expected = new ArrayList<>();
         try (var producer = producer(name + "-input")) {
@@ -101,7 +102,8 @@ public final class Transactions {
             commit(producer);
         }
         TopicPartition place = new TopicPartition(topic, 0);
-        try (var producer = producer(name); var consumer = consumer("read_committed", Map.of("max.poll.records", "10", "group.id", name))) {
+        Map<String, String> member = Map.of("max.poll.records", "10", "group.id", name, "group.protocol", protocol);
+        try (var producer = producer(name); var consumer = consumer("read_committed", member)) {
             producer.initTransactions();
             consumer.subscribe(List.of(topic));
             long done = 0;

@@ -213,6 +213,7 @@ SERVED = (
     "kraft.version",
     "transaction.version",
     "group.version",
+    "streams.version",
     "eligible.leader.replicas.version",
 )
 

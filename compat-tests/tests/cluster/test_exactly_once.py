@@ -6,8 +6,9 @@ from harness.checks.exactly_once import OVERRIDES, ExactlyOnce
 
 
 @pytest.mark.heavy
-def test_copies_each_record_once_during_kills(new_cluster):
+@pytest.mark.parametrize("protocol", ["classic", pytest.param("consumer", marks=pytest.mark.long)])
+def test_copies_each_record_once_during_kills(new_cluster, protocol):
     cluster = new_cluster("3", overrides=OVERRIDES).start()
-    with ExactlyOnce(cluster, seed=1) as copies:
+    with ExactlyOnce(cluster, seed=1, protocol=protocol) as copies:
         copies.run(4)
         copies.check()

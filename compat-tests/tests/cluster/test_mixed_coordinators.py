@@ -3,16 +3,20 @@
 import pytest
 from confluent_kafka import KafkaException, TopicPartition
 
+from harness import settings
 from harness.checks.chaos import make_topic
 from harness.clients.rdkafka import commit, consumer, produce
 from harness.nodes import view
-from harness.nodes.mixed import PAIRS, RELEASE, TOPIC, named, rearrange, there, version
+from harness.nodes.mixed import KAFKA_NEW, NEWEST, OTTLA, PAIRS, RELEASE, TOPIC, named, rearrange, there, version
 from harness.waiting import until
 from harness.wire.connection import Connection
+from harness.wire.groups import Client, Group, partitions
+from harness.wire.members import KINDS, Classic, settle
 
 pytestmark = [pytest.mark.long, pytest.mark.heavy]
 
 OFFSETS = "__consumer_offsets"
+NOT_COORDINATOR = 16
 
 
 def move(cluster, leader: int, other: int) -> None:
@@ -96,6 +100,44 @@ def test_group_coordinator_moves_between_the_kinds(new_cluster, quorum, joiner):
     move(cluster, 3 - kafkas[0], kafkas[0])
     until("no offsets", lambda: committed(cluster, "outsiders") == {})
     until("the others' offset", lambda: (committed(cluster, "members") or {}).get(2) == (8, "turn 3"))
+
+
+def test_live_groups_move_between_the_kinds(new_cluster):
+    """Members of consumer groups and Streams groups keep their epochs and assignments, also during a rebalance.
+    KAFKA-20115: a JoinGroup that waits must get a response when its coordinator moves."""
+    joiner = OTTLA if settings.TARGET == "ottla" else KAFKA_NEW
+    overrides = {"offsets.topic.num.partitions": "1", "group.initial.rebalance.delay.ms": "0"}
+    for kind in KINDS:
+        overrides |= {f"group.{kind.TYPE}.{key}.timeout.ms": "600000" for key in ("session", "max.session")}
+    cluster = new_cluster("1", kind="kafka", version=version(KAFKA_NEW), release=NEWEST, overrides=overrides)
+    cluster.add(2, "broker", joiner[0], version(joiner))
+    for node in cluster.nodes.values():
+        node.overrides = {"broker.rack": f"rack{node.number}"}
+        node.configure()
+    cluster.start()
+    until("the broker to join", lambda: there(cluster, {1, 2}))
+    client = Client(cluster.nodes[1])
+    client.create(TOPIC, 4, copies=2)
+    until("a coordinator", lambda: view.coordinator(cluster, "any"))
+    move(cluster, 1, 2)
+    live = [[kind(Group(client, kind.TYPE), "first", [TOPIC]).join()] for kind in KINDS]
+    for turn, leader in enumerate((2, 1, 2)):
+        for members in live:
+            members.append(type(members[0])(members[0].group, f"new{turn}", [TOPIC]).join())
+            members[0].beat()
+        classic = Group(client, f"classic{turn}", {})
+        Classic(classic, TOPIC).join()
+        with Connection(cluster.nodes[3 - leader]) as waiting:
+            waiting.send(Classic(classic, TOPIC, GroupInstanceId="waiting").join_request())
+            until("the rebalance", lambda: classic.listed()[2] == "PreparingRebalance")
+            move(cluster, leader, 3 - leader)
+            assert waiting.response()["ErrorCode"] == NOT_COORDINATOR
+        client.connect(cluster.nodes[leader])
+        for members in live:
+            kept = members[0].owned
+            settle(members, partitions(TOPIC, 4))
+            assert ({member.epoch for member in members}, members[0].owned) == ({3 + turn}, kept)
+            assert all(member.commit(place) == 0 for member in members for place in member.owned)
 
 
 def removed(cluster, group: str) -> bool:

@@ -20,13 +20,18 @@ def test_producer(broker, java, topic, scenario):
     "scenario", ["RangeAssignor", "RoundRobinAssignor", "CooperativeStickyAssignor", "commits", "static"]
 )
 def test_classic_group(broker, java, topic, unique, scenario):
-    java.run("Groups", scenario, broker.bootstrap, topic(partitions=6), unique("group")).ok()
+    java.run("Groups", scenario, broker.bootstrap, topic(partitions=6), unique("group"), "classic").ok()
 
 
-@pytest.mark.parametrize("scenario", ["outcomes", "fencing", "pipeline"])
+@pytest.mark.parametrize("scenario", ["uniform", "commits"])
+def test_consumer_group(broker, java, topic, unique, scenario):
+    java.run("Groups", scenario, broker.bootstrap, topic(partitions=6), unique("group"), "consumer").ok()
+
+
+@pytest.mark.parametrize("scenario", ["outcomes", "fencing", "pipeline", "consumer-pipeline"])
 def test_transactions(broker, java, topic, unique, scenario):
     name = topic(partitions=4)
-    if scenario == "pipeline":
+    if scenario.endswith("pipeline"):
         topic(name=f"{name}-out")
     java.run("Transactions", scenario, broker.bootstrap, name, unique("txn")).ok()
 

@@ -1,11 +1,13 @@
 """librdkafka in consumer groups of the classic protocol: joins, leaves, crashes, static members and commits."""
 
+from functools import partial
+
 import pytest
 from confluent_kafka import ConsumerGroupState, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import NewPartitions
 
 from harness import settings
-from harness.clients.member import Member, until_balanced
+from harness.clients.member import until_balanced
 from harness.clients.rdkafka import admin, commit, consumer, create_topic, once_coordinated, produce, read
 from harness.waiting import until
 
@@ -14,17 +16,9 @@ STRATEGIES = ["range", "roundrobin", "cooperative-sticky"]
 
 
 @pytest.fixture
-def join(broker):
-    """Starts members. Those that still run at the end are killed."""
-    members: list[Member] = []
-
-    def start(group: str, topic: str, **config) -> Member:
-        members.append(Member(broker.bootstrap, group, topic, **config))
-        return members[-1]
-
-    yield start
-    for member in members:
-        member.kill()
+def join(broker, new_member):
+    """Starts members on the shared broker."""
+    return partial(new_member, broker.bootstrap)
 
 
 @pytest.mark.parametrize("strategy", STRATEGIES)

@@ -1,14 +1,19 @@
 """Clients push their metrics to the broker (KIP-714)."""
 
+import logging
+
 import pytest
 from confluent_kafka import Producer
 
+from harness import settings
 from harness.checks.metrics import Monitored, sample
 from harness.clients.rdkafka import create_topic
 from harness.nodes.broker import Broker
 from harness.waiting import until
+from harness.wire.connection import Connection
 
 CLIENT_METRICS = "org.apache.kafka.tools.ClientMetricsCommand"
+SET, DELETE = 0, 1
 
 
 @pytest.fixture(scope="module")
@@ -24,6 +29,45 @@ def tool(monitored, tools):
     return lambda *arguments: (
         tools.run(CLIENT_METRICS, "--bootstrap-server", monitored.broker.bootstrap, *arguments).ok().out
     )
+
+
+def lines_of_librdkafka(broker: Broker, topic: str) -> list[str]:
+    """Returns the log lines of a producer with default settings that writes a few records."""
+    lines, logger = [], logging.Logger("librdkafka")
+    logger.handle = lambda record: lines.append(record.getMessage())
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "logger": logger})
+    for _ in range(20):
+        producer.produce(topic, b"x")
+        assert producer.flush(settings.PATIENCE) == 0
+    producer.poll(0)
+    return lines
+
+
+def test_librdkafka_logs_nothing_when_nobody_subscribes(tmp_path):
+    broker = Broker(tmp_path)
+    try:
+        broker.start()
+        assert lines_of_librdkafka(broker, create_topic(broker.bootstrap, "quiet")) == []
+    finally:
+        broker.kill()
+
+
+@pytest.mark.only("ottla", reason="Kafka lists these APIs whenever it has a reporter for them")
+def test_lists_apis_only_when_a_subscription_exists(monitored):
+    with Connection(monitored.broker) as connection:
+
+        def listed_after(operation: int) -> set[int]:
+            change = {"Name": "metrics", "ConfigOperation": operation, "Value": "unknown."}
+            resource = {"ResourceType": 16, "ResourceName": "offered", "Configs": [change]}
+            assert (
+                connection.ask("IncrementalAlterConfigs", 1, {"Resources": [resource]})["Responses"][0]["ErrorCode"]
+                == 0
+            )
+            return {api["ApiKey"] for api in connection.ask("ApiVersions", 0)["ApiKeys"]} & {71, 72}
+
+        assert listed_after(SET) == {71, 72}
+        assert listed_after(DELETE) == set()
+        assert connection.ask("GetTelemetrySubscriptions", 0)["ErrorCode"] == 0, "connected clients may still ask"
 
 
 def test_librdkafka_pushes_wanted_metrics(monitored, tool):

@@ -52,6 +52,17 @@ def test_refuses_start_when_a_key_cannot_be_obeyed(new_broker, key, value, reaso
 
 
 @OWN
+@pytest.mark.parametrize("key", ["group.consumer.assignors", "group.streams.assignors"])
+def test_refuses_start_when_an_assignor_is_foreign(new_broker, key):
+    broker = new_broker()
+    broker.format()
+    broker.properties[key] = "com.example.Assignor"
+    broker.write_config()
+    assert broker.spawn().wait(settings.PATIENCE) == 1
+    assert key in broker.log and "com.example.Assignor" in broker.log and STARTED not in broker.log
+
+
+@OWN
 def test_warns_when_mistakes_leave_a_listener_open(new_broker):
     module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required"
     properties = {

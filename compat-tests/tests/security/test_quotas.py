@@ -8,9 +8,12 @@ from harness.clients.rdkafka import consumer, create_topic
 from harness.nodes.broker import Broker
 from harness.waiting import until
 from harness.wire.connection import Connection, Request
+from harness.wire.groups import Client, Group, partitions
+from harness.wire.members import KINDS, Streams, reading, settle, topology
 from harness.wire.quotas import NOTHING, PLENTY, alter, change, fetched, produced, quotas, throttle
 
 USER = "ANONYMOUS"
+MISSING_INTERNAL_TOPICS = 3
 #: A question of a partition's leader to the coordinator of a transaction.
 TRANSACTION = {
     "TransactionalId": "t",
@@ -207,6 +210,34 @@ def test_changes_of_partitions_above_the_quota_are_refused(limited, unique):
     assert deleted["Responses"][0]["ErrorMessage"] is None
     deleted = ask("DeleteTopics", 4, {"TopicNames": [topic], "TimeoutMs": 10_000})
     assert (deleted["Responses"][0]["ErrorCode"], deleted["ThrottleTimeMs"] > 0) == (0, True)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.TYPE)
+def test_delays_heartbeats_when_request_time_is_used(limited, unique, kind):
+    client, name = Client(limited), unique("client")
+    member = kind(Group(client, unique("group")), "a", [client.create(unique("topic"))]).join()
+    with Connection(limited, client_id=name) as member.connection:
+        assert member.beat()["ThrottleTimeMs"] == 0
+        change(limited, {"client-id": name}, request_percentage=1e-5)
+        assert 0 < until("a delayed member", lambda: member.beat()["ThrottleTimeMs"]) <= 1000
+
+
+@pytest.mark.long
+def test_creates_no_internal_topic_when_quota_is_used(limited, unique):
+    client, name, changelog = Client(limited), unique("client"), unique("changelog")
+    source = client.create(unique("source"))
+    stateful = topology(reading(source, StateChangelogTopics=[{"Name": changelog}]))
+    member = Streams(Group(client, unique("group")), "a", [], Topology=stateful)
+    change(limited, {"client-id": name}, controller_mutation_rate=0.1)
+    new = lambda: {"Topics": [{"Name": unique("many"), "NumPartitions": 30, "ReplicationFactor": 1}]}
+    until("a used quota", lambda: throttle(limited, name, "CreateTopics", 7, new() | {"timeoutMs": 10_000}))
+    with Connection(limited, client_id=name) as member.connection:
+        member.join()
+        until("the cause", lambda: member.beat() and "quota" in member.status[MISSING_INTERNAL_TOPICS].lower())
+        assert client.partition_count(changelog) == 0
+        change(limited, {"client-id": name}, controller_mutation_rate=PLENTY)
+        settle([member], partitions(source))
 
 
 def test_controller_limits_clients_that_connect_to_it(limited, unique):

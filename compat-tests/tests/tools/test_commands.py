@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness.checks.commands import Shell, check
+from harness.wire import idle_members
 
 pytestmark = pytest.mark.xdist_group("tools")
 
@@ -21,7 +22,8 @@ FILES = [pytest.param(file, id=file.stem) for file in sorted((Path(__file__).par
 @pytest.mark.parametrize("tool", ["java", "ottla"])
 def test_prints_the_same_as_kafka(new_broker, tmp_path, tools, tool, file):
     # Timestamps of records are old, and retention must not delete them.
-    broker = new_broker({"log.initial.task.delay.ms": "3600000"}).start()
+    config = {"log.initial.task.delay.ms": "3600000"} | (idle_members.CONFIG if file.stem == "kafka-groups" else {})
+    broker = new_broker(config).start()
     shell = Shell(broker, tmp_path, tools if tool == "java" else None)
     try:
         check(shell, file)

@@ -11,7 +11,7 @@ from harness import settings
 from harness.checks.commands import start
 from harness.clients import rdkafka
 from harness.waiting import until
-from harness.wire import requests
+from harness.wire import idle_members, requests
 from harness.wire.connection import Connection
 
 pytestmark = pytest.mark.xdist_group("tools")
@@ -19,9 +19,10 @@ pytestmark = pytest.mark.xdist_group("tools")
 REBALANCE_IN_PROGRESS = 27
 
 
-def committed(broker, group: str, topic: str) -> int:
+def committed(broker, group: str, topic: str, partition: int = 0) -> int:
     client = rdkafka.consumer(broker.bootstrap, group)
-    [place] = rdkafka.once_coordinated(lambda: client.committed([TopicPartition(topic, 0)], timeout=settings.PATIENCE))
+    wanted = [TopicPartition(topic, partition)]
+    [place] = rdkafka.once_coordinated(lambda: client.committed(wanted, timeout=settings.PATIENCE))
     client.close()
     return place.offset
 
@@ -123,6 +124,73 @@ def test_consumer_goes_on_after_a_restart_of_the_broker(new_broker, unique):
         assert "after\n" in iter(consumer.stdout.readline, "")
     finally:
         consumer.kill()
+
+
+def new_consumer(broker, group: str, topic: str, *properties: str) -> subprocess.Popen:
+    """Starts a console consumer with the consumer protocol."""
+    given = [word for one in ("group.protocol=consumer", *properties) for word in ("--command-property", one)]
+    arguments = ["--topic", topic, "--group", group, "--from-beginning", *given]
+    return start("kafka-console-consumer", broker.bootstrap, *arguments, stdout=subprocess.PIPE)
+
+
+def members(broker, group: str) -> list[dict]:
+    with Connection(broker) as connection:
+        return connection.ask("ConsumerGroupDescribe", 0, {"GroupIds": [group]})["Groups"][0]["Members"]
+
+
+def test_consumer_commits_before_it_gives_a_partition_up(broker, topic, unique):
+    name, group = topic(partitions=2), unique("group")
+    rdkafka.produce(broker.bootstrap, name, [{"value": "old", "partition": partition} for partition in (0, 1)])
+    consumer = new_consumer(broker, group, name, "auto.commit.interval.ms=3600000")
+    try:
+        assert [consumer.stdout.readline() for _ in range(2)] == ["old\n"] * 2
+        other = idle_members.consumer(broker, group, "other", [name])
+        idle_members.settle([other], 1)
+        [moved] = other.owned["TopicPartitions"][0]["Partitions"]
+        assert committed(broker, group, name, moved) == 1
+        for partition, value in [(moved, "moved"), (1 - moved, "kept")]:
+            rdkafka.produce(broker.bootstrap, name, [{"value": value, "partition": partition}])
+        assert consumer.stdout.readline() == "kept\n"
+        other.leave()
+        assert consumer.stdout.readline() == "moved\n"
+        consumer.terminate()
+        assert consumer.wait(settings.PATIENCE) == 128 + signal.SIGTERM
+    finally:
+        consumer.kill()
+    assert [committed(broker, group, name, partition) for partition in (0, 1)] == [2, 2]
+    assert members(broker, group) == []
+
+
+def test_consumer_joins_again_when_it_was_removed(broker, topic, unique):
+    name, group = topic(), unique("group")
+    rdkafka.produce(broker.bootstrap, name, [{"value": "one"}])
+    consumer = new_consumer(broker, group, name, "enable.auto.commit=false")
+    try:
+        assert consumer.stdout.readline() == "one\n"
+        [member] = members(broker, group)
+        leave = {"GroupId": group, "MemberId": member["MemberId"], "MemberEpoch": -1}
+        with Connection(broker) as connection:
+            assert connection.ask("ConsumerGroupHeartbeat", 1, leave)["ErrorCode"] == 0
+        # The consumer has lost its partition and its position.
+        assert consumer.stdout.readline() == "one\n"
+        assert [again["MemberId"] for again in members(broker, group)] == [member["MemberId"]]
+    finally:
+        consumer.kill()
+
+
+def test_static_consumer_keeps_its_place_when_it_ends(broker, topic, unique):
+    name, group = topic(), unique("group")
+    for value in ("one", "two"):
+        rdkafka.produce(broker.bootstrap, name, [{"value": value}])
+        consumer = new_consumer(broker, group, name, "group.instance.id=static")
+        try:
+            assert consumer.stdout.readline() == f"{value}\n"
+            consumer.terminate()
+            consumer.wait(settings.PATIENCE)
+        finally:
+            consumer.kill()
+        [member] = members(broker, group)
+        assert (member["InstanceId"], member["MemberEpoch"]) == ("static", -2)
 
 
 def test_producer_fails_when_it_cannot_read_its_input(broker, topic, tmp_path):

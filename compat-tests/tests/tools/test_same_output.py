@@ -14,6 +14,7 @@ from harness.checks.commands import Shell, Step
 from harness.clients import rdkafka
 from harness.clients.rdkafka import TopicPartition, commit, create_topic
 from harness.nodes import log_files
+from harness.wire import idle_members, requests
 
 pytestmark = pytest.mark.xdist_group("tools")
 
@@ -83,6 +84,15 @@ kafka-transactions --bootstrap-server BROKER find-hanging --topic same-words --m
 kafka-transactions --bootstrap-server BROKER find-hanging --partition 1
 kafka-transactions --bootstrap-server BROKER abort --topic same-words --partition 0 --start-offset 0
 kafka-transactions --bootstrap-server BROKER abort --topic same-words --partition 0
+kafka-groups --bootstrap-server BROKER --list
+kafka-consumer-groups --bootstrap-server BROKER --list --type --state
+kafka-consumer-groups --bootstrap-server BROKER --describe --group same-moving --verbose
+kafka-consumer-groups --bootstrap-server BROKER --describe --group same-moving --members --verbose
+kafka-consumer-groups --bootstrap-server BROKER --describe --group same-moving --state --verbose
+kafka-consumer-groups --bootstrap-server BROKER --describe --group same-mixed --members --verbose
+kafka-streams-groups --bootstrap-server BROKER --describe --all-groups --verbose
+kafka-streams-groups --bootstrap-server BROKER --describe --all-groups --members --verbose
+kafka-streams-groups --bootstrap-server BROKER --describe --all-groups --state --verbose
 kafka-dump-log --files DIR/sound/{LOG}
 kafka-dump-log --files DIR/sound/{LOG} --deep-iteration
 kafka-dump-log --files DIR/sound/{LOG},DIR/cut/{LOG} --print-data-log
@@ -124,10 +134,12 @@ def shells(tmp_path_factory, tools):
             "offsets.topic.num.partitions": "1",
             "transaction.state.log.num.partitions": "1",
             "log.initial.task.delay.ms": "3600000",
-        },
+        }
+        | idle_members.CONFIG,
     )
     broker.start()
     fill(broker)
+    add_new_groups(broker)
     files = directory / "files"
     log_files.write(files)
     partitions = [
@@ -171,6 +183,31 @@ def fill(broker) -> None:
             producer.commit_transaction(30)
 
 
+def add_new_groups(broker) -> None:
+    """Creates consumer groups and a Streams group. They stay in the middle of a rebalance."""
+    moving = idle_members.consumer(broker, "same-moving", "first", ["same-words", "same-other"], InstanceId="static")
+    idle_members.settle([moving], 13)
+    member = {"MemberId": "first", "GenerationIdOrMemberEpoch": moving.epoch}
+    answer = moving.connection.ask(*requests.offset_commit(9, "same-moving", "same-words", 1, **member))
+    assert requests.only_partition(answer, "same-words")["ErrorCode"] == 0
+    idle_members.consumer(broker, "same-moving", "second", ["same-words"])
+
+    matching = idle_members.consumer(broker, "same-regex", "first", [], SubscribedTopicRegex="same-o.*")
+    idle_members.settle([matching], 2)
+    matching.leave()
+
+    mixed = idle_members.consumer(broker, "same-mixed", "first", ["same-other"])
+    join = requests.join_group(3, "same-mixed", requests.subscription("same-other"), 1_800_000)
+    assert mixed.connection.ask(*join)["ErrorCode"] == 0
+
+    standby = requests.alter_configs(32, "same-app", {"streams.num.standby.replicas": "1"})
+    assert mixed.connection.ask(*standby)["Responses"][0]["ErrorCode"] == 0
+    tasks = [idle_members.streams(broker, "same-app", name, "same-other") for name in ("first", "second")]
+    # Four active tasks, and a standby task for each of the two with a store.
+    idle_members.settle(tasks, 6)
+    idle_members.streams(broker, "same-app", "third", "same-other")
+
+
 #: Columns whose values change while the commands run.
 MOVING = {"LogEndOffset", "Lag", "LastFetchTimestamp", "LastCaughtUpTimestamp", "TransactionDurationMs"}
 
@@ -193,6 +230,13 @@ def test_prints_the_same_as_kafkas_tool(shells, command):
     line = command.replace("CONTROLLER", f"127.0.0.1:{broker.controller_port}").replace("CONFIG", str(broker.config))
     expected, printed = (moving(shell.run(Step(f"$ {line}"))) for shell in (java, ottla))
     assert printed == expected
+
+
+def test_dumps_every_record_type_of_the_new_groups(shells):
+    _, _, ottla = shells
+    lines = ottla.run(Step(f"$ kafka-dump-log --files DIR/offsets/{LOG} --offsets-decoder"))
+    types = {int(found) for found in re.findall(r'key: \{"type":"(\d+)".* payload: \{"version"', "\n".join(lines))}
+    assert types >= {3, 5, 6, 7, 8, 16, 17, 19, 20, 21, 22, 23}
 
 
 def test_shows_the_same_api_versions(shells):

@@ -167,14 +167,16 @@ KAFKA = {
 
 
 #: GetTelemetrySubscriptions and PushTelemetry. Kafka only has them with a metrics reporter for the metrics of clients.
-TELEMETRY = {71: (0, 0), 72: (0, 0)}
-#: The APIs of the new consumer groups, share groups and Streams groups. Ottla lacks them (docs/API-SUPPORT.md).
-NOT_YET = {68, 69, *range(76, 80), *range(83, 94)}
+#: Ottla lists them while a subscription exists, which tests/metrics/test_telemetry.py checks.
+TELEMETRY = {71, 72}
+#: The APIs of share groups. Ottla lacks them (docs/API-SUPPORT.md).
+NOT_YET = {*range(76, 80), *range(83, 88), *range(90, 93)}
 
 
 def test_advertises_the_same_versions_as_kafka(connection):
-    table = versions_in(connection.ask("ApiVersions", 0))
-    ottla = {key: versions for key, versions in (KAFKA | TELEMETRY).items() if key not in NOT_YET}
+    listed = versions_in(connection.ask("ApiVersions", 0))
+    table = {key: versions for key, versions in listed.items() if key not in TELEMETRY}
+    ottla = {key: versions for key, versions in KAFKA.items() if key not in NOT_YET}
     assert table == (KAFKA if settings.TARGET == "kafka" else ottla)
 
 
