@@ -72,6 +72,11 @@ groups:
         for: 10m
         annotations:
           summary: "Group {{ $labels.consumergroup }} has not read {{ $value }} records of {{ $labels.topic }}"
+      - alert: GroupStaysRebalancing
+        expr: max by (job, consumergroup) (ottla_group_rebalancing) == 1
+        for: 10m
+        annotations:
+          summary: "Group {{ $labels.consumergroup }} does not become stable. A member may hang, or topics of a Streams group are missing"
       - alert: FileDescriptorsRunOut
         expr: process_open_fds{job="ottla"} / process_max_fds{job="ottla"} > 0.9
         for: 5m

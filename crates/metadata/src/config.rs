@@ -96,6 +96,12 @@ impl Configs {
         self.by_resource.iter()
     }
 
+    /// True if a resource of this type has dynamic configuration.
+    pub fn has_any(&self, kind: ResourceType) -> bool {
+        let first = ConfigResource { kind, name: "".into() };
+        self.by_resource.range(first..).next().is_some_and(|(resource, _)| resource.kind == kind)
+    }
+
     pub(crate) fn set(&mut self, resource: ConfigResource, key: &str, value: Option<&str>) {
         let values = Arc::make_mut(self.by_resource.entry(resource.clone()).or_default());
         match value {
