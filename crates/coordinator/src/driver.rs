@@ -167,8 +167,10 @@ impl<C: Kind> Driver<C> {
         token: Token,
         command: C::Command,
     ) -> Outcome<Option<C::Answer>> {
-        let decision = self.world.with_ctx(|ctx| state.shard.decide(ctx, token, command))?;
-        Ok(self.carry_out(state, decision, Some(token)))
+        blocking::block_in_place_if(state.shard.is_long(&command), || {
+            let decision = self.world.with_ctx(|ctx| state.shard.decide(ctx, token, command))?;
+            Ok(self.carry_out(state, decision, Some(token)))
+        })
     }
 
     /// Decides on an event that no client waits for.
@@ -188,9 +190,11 @@ impl<C: Kind> Driver<C> {
     fn notify_all(self: &Arc<Self>, state: &mut State<C>, commands: Vec<C::Command>) {
         for command in commands {
             let token = state.new_token();
-            if let Some(decision) = self.world.with_ctx(|ctx| state.shard.notify(ctx, token, command)) {
-                self.carry_out(state, decision, None);
-            }
+            blocking::block_in_place_if(state.shard.is_long(&command), || {
+                if let Some(decision) = self.world.with_ctx(|ctx| state.shard.notify(ctx, token, command)) {
+                    self.carry_out(state, decision, None);
+                }
+            });
         }
     }
 

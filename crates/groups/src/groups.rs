@@ -20,9 +20,12 @@ use refusal::Journal;
 use crate::{
     Answer, Command, GroupsConfig, MetadataChange, Record, Timer, Work,
     catalog::Catalog,
+    consumer::{ConsumerCommand, ConsumerHeartbeat},
     group::{Group, Members},
+    modern::ModernTimer,
     query,
     replay::OpenTransactions,
+    streams::StreamsCommand,
     turn::{Shared, Turn, Undo},
 };
 
@@ -255,6 +258,27 @@ impl Coordinator for Groups {
 
     fn is_inseparable(previous: &Record, next: &Record) -> bool {
         previous.is_inseparable_from(next)
+    }
+
+    /// A step of a member takes as long as the member has units.
+    fn is_long(&self, command: &Command) -> bool {
+        let (group, member_id, instance_id) = match command {
+            Command::Consumer(ConsumerCommand::Heartbeat(ConsumerHeartbeat { member, .. })) => {
+                (&member.group_id, &member.member_id, member.instance_id.as_ref())
+            }
+            Command::Streams(StreamsCommand::Heartbeat(it)) => {
+                (&it.member.group_id, &it.member.member_id, it.member.instance_id.as_ref())
+            }
+            Command::Due(Timer::Modern(group, ModernTimer::Session(id) | ModernTimer::Rebalance(id))) => {
+                (group, id, None)
+            }
+            _ => return false,
+        };
+        match self.groups.get(group).map(|group| &group.members) {
+            Some(Members::Consumer(group)) => group.has_many_units(member_id, instance_id),
+            Some(Members::Streams(group)) => group.has_many_units(member_id, instance_id),
+            _ => false,
+        }
     }
 
     fn load(

@@ -36,6 +36,11 @@ pub trait Coordinator: Core {
         false
     }
 
+    /// True if the decision on a command may take more than a few milliseconds.
+    fn is_long(&self, _: &Self::Command) -> bool {
+        false
+    }
+
     /// Applies one record of the partition, in the order of the log. `producer` is set for records of a
     /// transaction.
     ///
@@ -213,6 +218,11 @@ impl<C: Coordinator> Shard<C> {
     /// True if leadership was lost.
     pub fn is_closed(&self) -> bool {
         matches!(self.stage, Stage::Closed(_))
+    }
+
+    /// Calls [`Coordinator::is_long`].
+    pub fn is_long(&self, command: &C::Command) -> bool {
+        matches!(&self.stage, Stage::Leading(leader) if leader.core.is_long(command))
     }
 
     /// Decides on a request.

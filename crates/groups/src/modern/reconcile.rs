@@ -7,7 +7,7 @@ use std::{
 
 use ottla_metadata::Image;
 
-use super::{Current, Fact, JOIN_EPOCH, MemberState, ModernGroup, Profile, Rules};
+use super::{Current, Fact, JOIN_EPOCH, MemberState, ModernGroup, Profile, Rules, SMALL};
 use crate::turn::Turn;
 
 /// One member with its last report.
@@ -57,6 +57,13 @@ impl<K: Rules> ModernGroup<K> {
         let changed = next.assigned != current.assigned;
         self.put(turn, Fact::Current(id.clone(), Some(Arc::new(next))));
         changed
+    }
+
+    /// True if a member, or the static member that it replaces, has or gets more than [`SMALL`] units.
+    pub(crate) fn has_many_units(&self, id: &Arc<str>, instance_id: Option<&Arc<str>>) -> bool {
+        let id = self.static_member(instance_id).unwrap_or(id);
+        self.targets.get(id).is_some_and(|target| target.len() > SMALL)
+            || self.currents.get(id).is_some_and(|it| it.assigned.len() + it.revoking.len() > SMALL)
     }
 
     /// True if the member waits for a unit that another member still has.
