@@ -138,9 +138,9 @@ faults! {
     /// Each heartbeat of a consumer says that the member has given up its partitions.
     ConfirmRevocation = "confirm-revocation", seed 0;
     /// A coordinator confirms the commit of a member that it has removed.
-    AcceptZombieCommit = "accept-zombie-commit", seed 5;
+    AcceptZombieCommit = "accept-zombie-commit", seed 7;
     /// The topics of regular expressions never reach the coordinator.
-    LoseWork = "lose-work", seed 0;
+    LoseWork = "lose-work", seed 1;
     /// A group coordinator keeps the metadata that it was loaded with.
     LoseMetadataChange = "lose-metadata-change", seed 0;
 }

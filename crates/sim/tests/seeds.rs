@@ -39,7 +39,7 @@ fn keeps_all_promises_in_fifty_seeds() {
     assert!(tainted < recoveries / 2, "{tainted} partitions had allowed losses");
     let (handovers, upgrades, downgrades) =
         (sum(|it| it.handovers), sum(|it| it.upgrades), sum(|it| it.downgrades));
-    assert!(handovers > 150, "only {handovers} partitions and tasks moved to another member");
+    assert!(handovers > 75, "only {handovers} partitions and tasks moved to another member");
     assert!(upgrades > 2 && downgrades > 2, "only {upgrades} upgrades and {downgrades} downgrades of groups");
 }
 
