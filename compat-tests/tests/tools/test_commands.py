@@ -19,7 +19,7 @@ FILES = [pytest.param(file, id=file.stem) for file in sorted((Path(__file__).par
 
 
 @pytest.mark.parametrize("file", FILES)
-@pytest.mark.parametrize("tool", ["java", "ottla"])
+@pytest.mark.parametrize("tool", [pytest.param("java", marks=pytest.mark.long), "ottla"])
 def test_prints_the_same_as_kafka(new_broker, tmp_path, tools, tool, file):
     # Timestamps of records are old, and retention must not delete them.
     config = {"log.initial.task.delay.ms": "3600000"} | (idle_members.CONFIG if file.stem == "kafka-groups" else {})

@@ -200,12 +200,13 @@ def add_new_groups(broker) -> None:
     join = requests.join_group(3, "same-mixed", requests.subscription("same-other"), 1_800_000)
     assert mixed.connection.ask(*join)["ErrorCode"] == 0
 
-    standby = requests.alter_configs(32, "same-app", {"streams.num.standby.replicas": "1"})
+    standby = requests.alter_configs(32, "same-stream", {"streams.num.standby.replicas": "1"})
     assert mixed.connection.ask(*standby)["Responses"][0]["ErrorCode"] == 0
-    tasks = [idle_members.streams(broker, "same-app", name, "same-other") for name in ("first", "second")]
+    # With this name, no two partitions share a bucket of Java's hash map. Kafka's tool prints those in a random order.
+    tasks = [idle_members.streams(broker, "same-stream", name, "same-other") for name in ("first", "second")]
     # Four active tasks, and a standby task for each of the two with a store.
     idle_members.settle(tasks, 6)
-    idle_members.streams(broker, "same-app", "third", "same-other")
+    idle_members.streams(broker, "same-stream", "third", "same-other")
 
 
 #: Columns whose values change while the commands run.
