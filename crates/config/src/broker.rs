@@ -8,7 +8,7 @@ use crate::{
     controller::{ControllerConfig, DelegationTokens},
     cross,
     fields::{FromValue, fields},
-    groups::GroupLimits,
+    groups::{GroupLimits, ShareGroupLimits},
     listeners::{Listeners, parse_server},
     placeholders::dynamic::Secrets,
     reader::Reader,
@@ -62,6 +62,10 @@ fields! {
         topic_defaults: Arc<TopicConfig> = { Arc::new(TopicConfig::resolve(&Overrides::new(), from.layers)) };
         /// `group.*`.
         groups: GroupLimits = { GroupLimits::read(from) };
+        /// `group.share.*` and `errors.deadletterqueue.*`.
+        share: ShareGroupLimits = { ShareGroupLimits::read(from) };
+        /// `share.coordinator.*`.
+        share_coordinator: ShareCoordinatorConfig = { ShareCoordinatorConfig::read(from) };
         /// `offsets.*`.
         offsets: OffsetsConfig = { OffsetsConfig::read(from) };
         producer_id_expiration_ms: i32 = "producer.id.expiration.ms";
@@ -285,6 +289,21 @@ fields! {
         topic_num_partitions: i32 = "offsets.topic.num.partitions";
         topic_replication_factor: i32 = "offsets.topic.replication.factor";
         topic_segment_bytes: i32 = "offsets.topic.segment.bytes";
+    }
+}
+
+fields! {
+    /// `share.coordinator.*`.
+    ShareCoordinatorConfig(from: Reader<'_>) {
+        updates_per_snapshot: u32 = "share.coordinator.snapshot.update.records.per.snapshot";
+        cold_snapshot_interval_ms: i32 = "share.coordinator.cold.partition.snapshot.interval.ms";
+        prune_interval_ms: i32 = "share.coordinator.state.topic.prune.interval.ms";
+        write_timeout_ms: u32 = "share.coordinator.write.timeout.ms";
+        topic_compression_codec: i32 = "share.coordinator.state.topic.compression.codec";
+        topic_num_partitions: i32 = "share.coordinator.state.topic.num.partitions";
+        topic_replication_factor: i32 = "share.coordinator.state.topic.replication.factor";
+        topic_segment_bytes: i32 = "share.coordinator.state.topic.segment.bytes";
+        topic_min_isr: i32 = "share.coordinator.state.topic.min.isr";
     }
 }
 

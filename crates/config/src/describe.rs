@@ -1,7 +1,7 @@
 //! Entries of DescribeConfigs responses (KIP-133, KIP-226, KIP-569): values with their sources and synonyms.
 
 use crate::{
-    groups::{STREAMS_ASSIGNORS, assignors},
+    groups::{MAX_BACKOFF, STREAMS_ASSIGNORS, assignors},
     key::{DefaultValue, Key, Kind, Scope},
     settings::{Layers, Overrides},
     synonyms, table, topic,
@@ -141,6 +141,7 @@ fn shown<'a>(scope: Scope, overrides: &'a Overrides) -> impl Iterator<Item = &'s
 fn broker_key_of_group(name: &str) -> Option<&'static str> {
     let broker = match name {
         "streams.assignor.name" => STREAMS_ASSIGNORS.to_owned(),
+        "share.release.backoff.max.ms" => MAX_BACKOFF.to_owned(),
         name => format!("group.{name}"),
     };
     table::find(Scope::Broker, &broker).map(|key| key.name)

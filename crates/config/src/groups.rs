@@ -1,16 +1,19 @@
-//! The typed configuration of groups: classic, consumer (KIP-848) and Streams (KIP-1071).
+//! The typed configuration of groups: classic, consumer (KIP-848), Streams (KIP-1071) and share (KIP-932).
 
 use crate::{fields::fields, key::Scope, reader::Reader, settings::Layers, table};
 
 pub(crate) const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 pub(crate) const CONSUMER_ASSIGNORS: &str = "group.consumer.assignors";
 pub(crate) const STREAMS_ASSIGNORS: &str = "group.streams.assignors";
+pub(crate) const SHARE_ASSIGNORS: &str = "group.share.assignors";
+pub(crate) const MAX_BACKOFF: &str = "group.share.max.release.backoff.ms";
 
 /// Kafka's own assignors: key, name, and class in the package `org.apache.kafka.coordinator.group`.
-const ASSIGNORS: [(&str, &str, &str); 3] = [
+const ASSIGNORS: [(&str, &str, &str); 4] = [
     (CONSUMER_ASSIGNORS, "uniform", "assignor.UniformAssignor"),
     (CONSUMER_ASSIGNORS, "range", "assignor.RangeAssignor"),
     (STREAMS_ASSIGNORS, "sticky", "streams.assignor.StickyTaskAssignor"),
+    (SHARE_ASSIGNORS, "simple", "assignor.SimpleAssignor"),
 ];
 
 fields! {
@@ -53,11 +56,11 @@ fields! {
         modern: ModernGroupLimits = { ModernGroupLimits::read(from.layers, "streams") };
         initial_rebalance_delay_ms: i32 = "group.streams.initial.rebalance.delay.ms";
         /// `group.streams.num.standby.replicas`.
-        standby_replicas: GroupSetting = { GroupSetting::read(from.layers, "streams", "num.standby.replicas") };
+        standby_replicas: Bounded = { Bounded::read(from.layers, "streams", "num.standby.replicas") };
         rack_aware_tags: Vec<String> = "group.streams.rack.aware.assignment.tags";
         /// `group.streams.task.offset.interval.ms`.
-        task_offset_interval_ms: GroupSetting = {
-            GroupSetting::read(from.layers, "streams", "task.offset.interval.ms")
+        task_offset_interval_ms: Bounded = {
+            Bounded::read(from.layers, "streams", "task.offset.interval.ms")
         };
         acceptable_recovery_lag: i64 = "group.streams.acceptable.recovery.lag";
         /// Only Kafka's plug-in for memory is valid.
@@ -65,17 +68,43 @@ fields! {
     }
 }
 
-/// Keys that consumer groups and Streams groups both have, behind `group.consumer.` or `group.streams.`.
+fields! {
+    /// `group.share.*` and `errors.deadletterqueue.*`.
+    ShareGroupLimits(from: Reader<'_>) {
+        /// Times and limits of members.
+        modern: ModernGroupLimits = { ModernGroupLimits::read(from.layers, "share") };
+        /// True if the operator has set `group.share.assignment.interval.ms`, even to its default.
+        is_assignment_interval_set: bool = {
+            from.layers.set_text("group.share.assignment.interval.ms").is_some()
+        };
+        initialize_retry_interval_ms: i32 = "group.share.initialize.retry.interval.ms";
+        /// `group.share.record.lock.duration.ms`.
+        lock_ms: Bounded = { Bounded::read(from.layers, "share", "record.lock.duration.ms") };
+        /// `group.share.delivery.count.limit`.
+        delivery_limit: Bounded = { Bounded::read(from.layers, "share", "delivery.count.limit") };
+        /// `group.share.partition.max.record.locks`.
+        max_locks: Bounded = { Bounded::read(from.layers, "share", "partition.max.record.locks") };
+        max_backoff_ms: i32 = "group.share.max.release.backoff.ms";
+        max_sessions: usize = "group.share.max.share.sessions";
+        /// `errors.deadletterqueue.topic.name.prefix`. The empty prefix allows all names.
+        dead_letter_prefix: String = {
+            from.layers.text("errors.deadletterqueue.topic.name.prefix").unwrap_or_default()
+        };
+        creates_dead_letter_topics: bool = "errors.deadletterqueue.auto.create.topics.enable";
+    }
+}
+
+/// Keys that consumer, Streams and share groups all have, behind a prefix such as `group.consumer.`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ModernGroupLimits {
     /// `session.timeout.ms`.
-    pub session_timeout_ms: GroupSetting,
+    pub session_timeout_ms: Bounded,
     /// `heartbeat.interval.ms`.
-    pub heartbeat_interval_ms: GroupSetting,
+    pub heartbeat_interval_ms: Bounded,
     /// True if the operator has set `heartbeat.interval.ms`, even to its default.
     pub is_heartbeat_interval_set: bool,
     /// `assignment.interval.ms`.
-    pub assignment_interval_ms: GroupSetting,
+    pub assignment_interval_ms: Bounded,
     /// `assignor.offload.enable`.
     pub offloads_assignor: bool,
     /// `max.size`.
@@ -86,10 +115,10 @@ impl ModernGroupLimits {
     fn read(layers: &Layers, kind: &str) -> Self {
         let key = |name: &str| format!("group.{kind}.{name}");
         Self {
-            session_timeout_ms: GroupSetting::read(layers, kind, "session.timeout.ms"),
-            heartbeat_interval_ms: GroupSetting::read(layers, kind, "heartbeat.interval.ms"),
+            session_timeout_ms: Bounded::read(layers, kind, "session.timeout.ms"),
+            heartbeat_interval_ms: Bounded::read(layers, kind, "heartbeat.interval.ms"),
             is_heartbeat_interval_set: layers.set_text(&key("heartbeat.interval.ms")).is_some(),
-            assignment_interval_ms: GroupSetting::read(layers, kind, "assignment.interval.ms"),
+            assignment_interval_ms: Bounded::read(layers, kind, "assignment.interval.ms"),
             offloads_assignor: layers.flag(&key("assignor.offload.enable")),
             max_size: layers.int(&key("max.size")),
         }
@@ -98,7 +127,7 @@ impl ModernGroupLimits {
 
 /// The broker's value of a setting, and its limits for the value of a single group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GroupSetting {
+pub struct Bounded {
     /// The value for groups without their own.
     pub value: i32,
     /// The lowest value; 0 if no key limits it.
@@ -107,19 +136,27 @@ pub struct GroupSetting {
     pub max: i32,
 }
 
-impl GroupSetting {
+impl Bounded {
     fn read(layers: &Layers, kind: &str, name: &str) -> Self {
         let limit = |which: &str| limit_key(kind, which, name).map(|key| layers.int(key));
         let (min, max) = (limit("min").unwrap_or(0), limit("max").unwrap_or(i32::MAX));
         // A dynamic value may be older than its limits. Kafka also uses the nearest limit then.
         Self { value: layers.int(&format!("group.{kind}.{name}")).min(max).max(min), min, max }
     }
+
+    /// Returns the value for a group with the value `own`. Beyond a limit, the group gets that limit.
+    pub fn or_own(self, own: Option<i32>) -> i32 {
+        own.map_or(self.value, |own| own.min(self.max).max(self.min))
+    }
 }
 
 /// Returns the broker key that limits a setting, if there is one. `which` is `min` or `max`. For example,
 /// `group.streams.max.standby.replicas` limits `num.standby.replicas` of the kind `streams`.
 pub(crate) fn limit_key(kind: &str, which: &str, name: &str) -> Option<&'static str> {
-    let name = name.strip_prefix("num.").unwrap_or(name);
+    let name = match name {
+        "release.backoff.max.ms" => "release.backoff.ms",
+        name => name.strip_prefix("num.").unwrap_or(name),
+    };
     table::find(Scope::Broker, &format!("group.{kind}.{which}.{name}")).map(|key| key.name)
 }
 

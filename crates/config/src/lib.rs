@@ -21,6 +21,7 @@ mod client_metrics;
 mod controller;
 mod cross;
 mod describe;
+mod duration;
 pub mod environment;
 mod error;
 mod fields;
@@ -59,7 +60,7 @@ pub use bearer::{
 };
 pub use broker::{
     AcksAllFsync, BrokerConfig, ConnectionLimits, Dirs, NewTopics, OffsetsConfig, Quorum, ReplicaFetch,
-    ReplicationThrottle, Sockets, Voter, WriteMode,
+    ReplicationThrottle, ShareCoordinatorConfig, Sockets, Voter, WriteMode,
 };
 pub use cleaner::CleanerConfig;
 pub use client_metrics::{ClientCondition, ClientProperty, Subscription};
@@ -68,8 +69,11 @@ pub use describe::{
     ConfigEntry, ConfigSource, ConfigSynonym, describe_broker, describe_broker_default,
     describe_client_metrics, describe_group, describe_topic,
 };
+pub use duration::{java_duration_ms, reset_duration_ms};
 pub use error::{ConfigError, ConfigErrors};
-pub use groups::{ConsumerGroupLimits, GroupLimits, GroupSetting, ModernGroupLimits, StreamsGroupLimits};
+pub use groups::{
+    Bounded, ConsumerGroupLimits, GroupLimits, ModernGroupLimits, ShareGroupLimits, StreamsGroupLimits,
+};
 pub use jaas::{LoginContexts, LoginModule, Secret, parse_file as parse_login_file};
 pub use jvm::Jvm;
 pub use kerberos::{KerberosIdentity, KerberosLogin, KerberosRules};

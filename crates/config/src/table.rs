@@ -172,21 +172,16 @@ mod tests {
 
     #[test]
     fn has_every_key_of_kafka_once() {
-        let ours = |key: &&Key| key.name.starts_with("ottla.");
         let extra = extra::EXTRA.len() + extra::ADDRESS_QUOTA.len();
-        assert_eq!(all().filter(|key| !ours(key)).count() - extra, 451);
+        assert_eq!(all().filter(|key| !key.is_own()).count() - extra, 451);
         assert_eq!(INDEX.len(), all().count(), "names are unique in their scope");
         assert!(all().all(|key| key.doc.ends_with('.') && key.doc.len() > 15), "every key has a description");
     }
 
     #[test]
     fn postpones_only_keys_of_open_features() {
-        // Remove a feature's line when the feature works.
-        let features: [&[&str]; 2] = [
-            &["group.share.", "share.", "errors.deadletterqueue."],
-            &["remote.", "log.remote.", "local.", "log.local.", "follower.fetch.last.tiered."],
-        ];
-        let prefixes = features.concat();
+        // Tiered storage is the only missing feature.
+        let prefixes = ["remote.", "log.remote.", "local.", "log.local.", "follower.fetch.last.tiered."];
         let postponed = || all().filter(|key| key.status == Status::Accepted).map(|key| key.name);
         for name in postponed() {
             assert!(

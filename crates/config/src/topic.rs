@@ -88,6 +88,7 @@ fields! {
         segment_index_bytes: u32 = "segment.index.bytes";
         segment_jitter_ms: i64 = "segment.jitter.ms";
         segment_ms: i64 = "segment.ms";
+        takes_dead_letters: bool = "errors.deadletterqueue.group.enable";
         unclean_leader_election_enable: bool = "unclean.leader.election.enable";
     }
 }

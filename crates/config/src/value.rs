@@ -2,7 +2,10 @@
 
 use std::{collections::HashSet, fmt};
 
-use crate::key::{Key, Kind, Range};
+use crate::{
+    duration::reset_duration_ms,
+    key::{Key, Kind, Range},
+};
 
 /// A valid value of a key.
 #[derive(Clone, Debug, PartialEq)]
@@ -165,12 +168,7 @@ fn check_throttled(key: &Key, items: &[String]) -> Result<(), String> {
 }
 
 fn check_offset_reset(key: &Key, text: &str) -> Result<(), String> {
-    let duration = |text: &str| {
-        let rest = text.strip_prefix(['P', 'p']).unwrap_or_default();
-        rest.bytes().any(|byte| byte.is_ascii_digit())
-            && rest.bytes().all(|byte| byte.is_ascii_digit() || b"DdTtHhMmSs.,+".contains(&byte))
-    };
-    if matches!(text, "latest" | "earliest") || text.strip_prefix("by_duration:").is_some_and(duration) {
+    if matches!(text, "latest" | "earliest") || reset_duration_ms(text).is_some() {
         return Ok(());
     }
     let problem = format!(

@@ -82,11 +82,13 @@ pub const RELEASES: [Release; 27] = [
 /// The newest supported level.
 pub const LATEST: Release = RELEASES[RELEASES.len() - 1];
 
-/// Features that a new cluster begins with: name, first level of `metadata.version`, and feature level. Ottla
-/// does not serve share groups yet. Their feature is missing here, because clients would use it.
-const FEATURES: [(&str, i16, i16); 4] = [
+/// Features that a new cluster begins with: name, first level of `metadata.version`, and feature level. Of
+/// several rows for one feature, the first that fits counts.
+const FEATURES: [(&str, i16, i16); 6] = [
     (feature::ELIGIBLE_LEADER_REPLICAS_VERSION, 26, 1),
     (feature::GROUP_VERSION, 22, 1),
+    (feature::SHARE_VERSION, 31, 2),
+    (feature::SHARE_VERSION, 28, 1),
     (feature::STREAMS_VERSION, 29, 1),
     (feature::TRANSACTION_VERSION, 24, 2),
 ];
@@ -115,8 +117,10 @@ impl Release {
     #[must_use]
     pub fn features(self) -> Vec<(String, i16)> {
         let rest = FEATURES.into_iter().filter(|(_, from, _)| *from <= self.level);
-        let rest = rest.map(|(name, _, level)| (name.to_owned(), level));
-        std::iter::once((feature::METADATA_VERSION.to_owned(), self.level)).chain(rest).collect()
+        let mut features = vec![(feature::METADATA_VERSION.to_owned(), self.level)];
+        features.extend(rest.map(|(name, _, level)| (name.to_owned(), level)));
+        features.dedup_by(|later, first| later.0 == first.0);
+        features
     }
 
     /// True if a downgrade from `current` to this release loses no metadata: no level in between added
@@ -151,11 +155,13 @@ mod tests {
         };
         assert_eq!(of("3.9"), "metadata.version=21");
         assert_eq!(of("4.0-IV1"), "metadata.version=23 group.version=1");
-        let full =
-            "eligible.leader.replicas.version=1 group.version=1 streams.version=1 transaction.version=2";
-        assert!(!of("4.2-IV0").contains("streams"));
-        assert_eq!(of("4.2"), format!("metadata.version=29 {full}"));
-        assert_eq!(of("4.3"), format!("metadata.version=30 {full}"));
-        assert_eq!(of("4.4"), format!("metadata.version=33 {full}"));
+        let (before, behind) =
+            ("eligible.leader.replicas.version=1 group.version=1", "streams.version=1 transaction.version=2");
+        assert!(!of("4.1").contains("share"));
+        assert!(!of("4.2-IV0").contains("streams") && of("4.2-IV0").contains("share.version=1"));
+        assert_eq!(of("4.2"), format!("metadata.version=29 {before} share.version=1 {behind}"));
+        assert_eq!(of("4.3"), format!("metadata.version=30 {before} share.version=1 {behind}"));
+        assert_eq!(of("4.4-IV0"), format!("metadata.version=31 {before} share.version=2 {behind}"));
+        assert_eq!(of("4.4"), format!("metadata.version=33 {before} share.version=2 {behind}"));
     }
 }

@@ -76,6 +76,12 @@ impl Configs {
         self.get(&ConfigResource::topic(name))
     }
 
+    /// Returns the value that a group has for `key`. The controller has checked its form.
+    pub fn group_value<T: std::str::FromStr>(&self, group: &Arc<str>, key: &str) -> Option<T> {
+        let resource = ConfigResource { kind: ResourceType::GROUP, name: group.clone() };
+        self.get(&resource).get(key)?.trim().parse().ok()
+    }
+
     /// Returns one configured value of a topic.
     pub fn topic_value(&self, name: &str, key: &str) -> Option<&Arc<str>> {
         self.topic(name).get(key)

@@ -1,7 +1,9 @@
-//! Checks the keys of consumer groups and Streams groups.
+//! Checks the keys of consumer, Streams and share groups.
 
 use crate::{
-    groups::{CONSUMER_ASSIGNORS, PROTOCOLS, STREAMS_ASSIGNORS, assignor, limit_key, serves},
+    groups::{
+        CONSUMER_ASSIGNORS, PROTOCOLS, SHARE_ASSIGNORS, STREAMS_ASSIGNORS, assignor, limit_key, serves,
+    },
     key::{Key, Scope},
     refused::foreign_class,
     rule::Rule,
@@ -14,7 +16,7 @@ pub(super) fn check(layers: &Layers, rules: &mut Vec<Rule>) {
     if !serves(layers, "classic") && !layers.list(PROTOCOLS).is_empty() {
         rules.push(Rule::new(PROTOCOLS, "Disabling the 'classic' protocol is not supported.", "add classic"));
     }
-    for kind in ["consumer", "streams"] {
+    for kind in ["consumer", "share", "streams"] {
         for name in ["heartbeat.interval.ms", "session.timeout.ms", "assignment.interval.ms"] {
             rules.extend(limits(layers, kind, name));
         }
@@ -35,6 +37,29 @@ pub(super) fn check(layers: &Layers, rules: &mut Vec<Rule>) {
     }
     assignors(layers, CONSUMER_ASSIGNORS, rules);
     assignors(layers, STREAMS_ASSIGNORS, rules);
+    assignors(layers, SHARE_ASSIGNORS, rules);
+    deliveries(layers, rules);
+}
+
+/// Checks the keys for the deliveries of share groups. Kafka's messages name the larger key first.
+fn deliveries(layers: &Layers, rules: &mut Vec<Rule>) {
+    let mut at_least = |high: &str, low: &str| {
+        let (high, low) = (key("share", high).name, key("share", low).name);
+        if layers.number(high) < layers.number(low) {
+            rules.push(out_of_order(layers, high, "greater", low));
+        }
+    };
+    for name in ["delivery.count.limit", "partition.max.record.locks", "record.lock.duration.ms"] {
+        at_least(&format!("max.{name}"), name);
+        at_least(name, &format!("min.{name}"));
+    }
+    at_least("max.share.sessions", "max.size");
+}
+
+/// Returns the rule that `key` breaks. `than` is `greater` or `less`.
+fn out_of_order(layers: &Layers, key: &'static str, than: &str, limit: &str) -> Rule {
+    let remedy = format!("change one of them: they are {} and {}", layers.number(key), layers.number(limit));
+    Rule::new(key, format!("{key} must be {than} than or equal to {limit}"), remedy)
 }
 
 fn key(kind: &str, name: &str) -> &'static Key {
@@ -45,11 +70,7 @@ fn key(kind: &str, name: &str) -> &'static Key {
 fn limits(layers: &Layers, kind: &str, name: &str) -> Option<Rule> {
     let value = key(kind, name).name;
     let (min, max) = (limit_key(kind, "min", name), limit_key(kind, "max", name));
-    let broken = |key: &'static str, than: &str, limit: &str| {
-        let remedy =
-            format!("change one of them: they are {} and {}", layers.number(key), layers.number(limit));
-        Rule::new(key, format!("{key} must be {than} than or equal to {limit}"), remedy)
-    };
+    let broken = |key: &'static str, than: &str, limit: &str| out_of_order(layers, key, than, limit);
     let is_less = |low: &str, high: &str| layers.number(low) < layers.number(high);
     match (min, max) {
         (Some(min), Some(max)) if is_less(max, min) => Some(broken(max, "greater", min)),

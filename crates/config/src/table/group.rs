@@ -14,29 +14,41 @@ keys! { GROUP: Group;
         "Heartbeat interval handed to the group's members."
     done "consumer.session.timeout.ms": Int = "45000", AtLeast(1), Medium, Dynamic;
         "Session timeout of the group's members."
-    accepted "errors.deadletterqueue.copy.record.enable": Boolean = "false", Any, Medium, Dynamic;
-        "Copies the whole record into the dead letter queue."
-    accepted "errors.deadletterqueue.topic.name": String = "", Any, Medium, Dynamic;
-        "Topic for the records that the group rejects."
-    accepted "share.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, Dynamic;
+    done "errors.deadletterqueue.copy.record.enable": Boolean = "false", Any, Medium, Dynamic;
+        "Copies the key and the value of a record into its dead letter."
+    done "errors.deadletterqueue.topic.name": String = "", Any, Medium, Dynamic;
+        "Topic for the records that the share group rejects, or that reach its delivery count limit."
+    done "ottla.share.count.open.records.enable": Boolean = "false", Any, Medium, Dynamic, internal;
+        "Makes share.partition.max.record.locks count open records, so that one slow record does not stop the others."
+    done "ottla.share.key.order.enable": Boolean = "false", Any, Medium, Dynamic, internal;
+        "Delivers a record only when no earlier record of its key is open. Records without a key have no order."
+    done "ottla.share.record.lock.max.ms": Int = "0", Between(0, 43_200_000), Medium, Dynamic, internal;
+        "Time up to which the broker extends the locks of members that are still in the group; 0 turns this off."
+    done "share.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, Dynamic;
         "Minimum time between two assignments of this share group."
-    accepted "share.assignor.offload.enable": Boolean = "true", Any, Medium, Dynamic, internal;
+    done "share.assignor.offload.enable": Boolean = "true", Any, Medium, Dynamic, internal;
         "Computes this share group's assignments outside the coordinator's threads."
-    accepted "share.auto.offset.reset": String = "latest", OffsetReset, Medium, Dynamic;
+    done "share.auto.offset.reset": String = "latest", OffsetReset, Medium, Dynamic;
         "Start offset of a new share group: latest, earliest or by_duration:."
-    accepted "share.delivery.count.limit": Int = "5", AtLeast(2), Medium, Dynamic;
+    done "share.delivery.count.limit": Int = "5", AtLeast(2), Medium, Dynamic;
         "Maximum number of deliveries of a record."
-    accepted "share.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, Dynamic;
+    done "share.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, Dynamic;
         "Heartbeat interval handed to the share group's members."
-    accepted "share.isolation.level": String = "read_uncommitted", OneOf(&["read_committed", "read_uncommitted"]), Medium, Dynamic;
+    done "share.isolation.level": String = "read_uncommitted", OneOf(&["read_committed", "read_uncommitted"]), Medium, Dynamic;
         "Isolation level of the share group: read_committed hides records of open and aborted transactions."
-    accepted "share.partition.max.record.locks": Int = "2000", AtLeast(100), Medium, Dynamic;
+    done "share.partition.max.record.locks": Int = "2000", AtLeast(100), Medium, Dynamic;
         "Maximum number of records of one partition that are in flight."
-    accepted "share.record.lock.duration.ms": Int = "30000", AtLeast(1000), Medium, Dynamic;
+    done "share.record.lock.duration.ms": Int = "30000", AtLeast(1000), Medium, Dynamic;
         "Time for which a member may lock a record."
-    accepted "share.renew.acknowledge.enable": Boolean = "true", Any, Medium, Dynamic;
+    done "share.release.backoff.max.ms": Int = "60000", AtLeast(0), Medium, Dynamic, internal;
+        "Longest wait before a retry; by default group.share.max.release.backoff.ms. Kafka 4.4 lacks this key."
+    done "share.release.backoff.mode": String = "off", OneOf(&["off", "fixed", "exponential"]), Medium, Dynamic, internal;
+        "Wait before a record is delivered again (KIP-1395). Kafka 4.4 lacks this key."
+    done "share.release.backoff.ms": Int = "2000", AtLeast(0), Medium, Dynamic, internal;
+        "Fixed wait before a retry, or the first exponential wait. Kafka 4.4 lacks this key."
+    done "share.renew.acknowledge.enable": Boolean = "true", Any, Medium, Dynamic;
         "Allows members to extend the lock of a record."
-    accepted "share.session.timeout.ms": Int = "45000", AtLeast(1), Medium, Dynamic;
+    done "share.session.timeout.ms": Int = "45000", AtLeast(1), Medium, Dynamic;
         "Session timeout of the share group's members."
     done "streams.acceptable.recovery.lag": Long = "10000", AtLeast(0), Medium, Dynamic, internal;
         "Maximum lag of a task's replica that counts as caught up."

@@ -6,55 +6,57 @@
 use super::keys;
 
 keys! { NEW_GROUPS: Broker;
-    accepted "group.share.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, ClusterWide;
-        "Minimum time between two assignments of a share group."
-    accepted "group.share.assignor.offload.enable": Boolean = "true", Any, Medium, ClusterWide, internal;
+    done "group.share.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, ClusterWide;
+        "Minimum time between two assignments of a share group. Unless it is set, new members do not wait for it."
+    done "group.share.assignor.offload.enable": Boolean = "true", Any, Medium, ClusterWide, internal;
         "Computes share group assignments outside the coordinator's threads."
-    accepted "group.share.assignors": List = "simple", Any, Medium, ReadOnly;
-        "Assignors of share groups."
-    accepted "group.share.delivery.count.limit": Int = "5", Between(2, 10), Medium, ReadOnly;
+    done "group.share.assignors": List = "simple", Any, Medium, ReadOnly;
+        "Assignor of share groups: only simple, by name or class."
+    done "group.share.delivery.count.limit": Int = "5", Between(2, 10), Medium, ReadOnly;
         "Maximum number of deliveries of a record in a share group."
-    accepted "group.share.dlq.manager.class.name": String = "org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager", Any, Medium, ReadOnly, internal;
+    refused "group.share.dlq.manager.class.name": String = "org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager", Any, Medium, ReadOnly, internal;
         "Java class that writes rejected records of share groups to dead letter queues."
-    accepted "group.share.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
-        "Heartbeat interval handed to members of share groups."
-    accepted "group.share.initialize.retry.interval.ms": Int = "30000", AtLeast(1), Low, ReadOnly, internal;
+    done "group.share.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
+        "Heartbeat interval handed to members of share groups (KIP-932). Unless it is set, small groups get a shorter one."
+    done "group.share.initialize.retry.interval.ms": Int = "30000", AtLeast(1), Low, ReadOnly, internal;
         "Wait before the state of a share partition is initialised again."
-    accepted "group.share.max.assignment.interval.ms": Int = "15000", AtLeast(0), Medium, ReadOnly;
+    done "group.share.max.assignment.interval.ms": Int = "15000", AtLeast(0), Medium, ReadOnly;
         "Largest assignment interval a share group may ask for."
-    accepted "group.share.max.delivery.count.limit": Int = "10", Between(5, 25), Medium, ReadOnly;
+    done "group.share.max.delivery.count.limit": Int = "10", Between(5, 25), Medium, ReadOnly;
         "Largest delivery count limit a share group may ask for."
-    accepted "group.share.max.heartbeat.interval.ms": Int = "15000", AtLeast(1), Medium, ReadOnly;
+    done "group.share.max.heartbeat.interval.ms": Int = "15000", AtLeast(1), Medium, ReadOnly;
         "Largest heartbeat interval a share group may ask for."
-    accepted "group.share.max.partition.max.record.locks": Int = "4000", Between(2000, 10_000), Medium, ReadOnly;
+    done "group.share.max.partition.max.record.locks": Int = "4000", Between(2000, 10_000), Medium, ReadOnly;
         "Largest number of record locks per partition a share group may ask for."
-    accepted "group.share.max.record.lock.duration.ms": Int = "60000", Between(30_000, 3_600_000), Medium, ReadOnly;
+    done "group.share.max.record.lock.duration.ms": Int = "60000", Between(30_000, 3_600_000), Medium, ReadOnly;
         "Longest record lock a share group may ask for."
-    accepted "group.share.max.session.timeout.ms": Int = "60000", AtLeast(1), Medium, ReadOnly;
+    done "group.share.max.release.backoff.ms": Int = "60000", AtLeast(1), Medium, ReadOnly, internal;
+        "Longest wait before a retry that a share group may ask for (KIP-1395). Kafka 4.4 lacks this key."
+    done "group.share.max.session.timeout.ms": Int = "60000", AtLeast(1), Medium, ReadOnly;
         "Longest session timeout a share group may ask for."
-    accepted "group.share.max.share.sessions": Int = "2000", AtLeast(1), Medium, ReadOnly;
+    done "group.share.max.share.sessions": Int = "2000", AtLeast(1), Medium, ReadOnly;
         "Maximum number of share sessions."
-    accepted "group.share.max.size": Int = "200", Between(1, 1000), Medium, ReadOnly;
+    done "group.share.max.size": Int = "200", Between(1, 1000), Medium, ReadOnly;
         "Maximum number of members of a share group."
-    accepted "group.share.min.assignment.interval.ms": Int = "0", AtLeast(0), Medium, ReadOnly;
+    done "group.share.min.assignment.interval.ms": Int = "0", AtLeast(0), Medium, ReadOnly;
         "Smallest assignment interval a share group may ask for."
-    accepted "group.share.min.delivery.count.limit": Int = "2", Between(2, 5), Medium, ReadOnly;
+    done "group.share.min.delivery.count.limit": Int = "2", Between(2, 5), Medium, ReadOnly;
         "Smallest delivery count limit a share group may ask for."
-    accepted "group.share.min.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
+    done "group.share.min.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
         "Smallest heartbeat interval a share group may ask for."
-    accepted "group.share.min.partition.max.record.locks": Int = "100", Between(100, 2000), Medium, ReadOnly;
+    done "group.share.min.partition.max.record.locks": Int = "100", Between(100, 2000), Medium, ReadOnly;
         "Smallest number of record locks per partition a share group may ask for."
-    accepted "group.share.min.record.lock.duration.ms": Int = "15000", Between(1000, 30_000), Medium, ReadOnly;
+    done "group.share.min.record.lock.duration.ms": Int = "15000", Between(1000, 30_000), Medium, ReadOnly;
         "Shortest record lock a share group may ask for."
-    accepted "group.share.min.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly;
+    done "group.share.min.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly;
         "Shortest session timeout a share group may ask for."
-    accepted "group.share.partition.max.record.locks": Int = "2000", Between(100, 10_000), Medium, ReadOnly;
+    done "group.share.partition.max.record.locks": Int = "2000", Between(100, 10_000), Medium, ReadOnly;
         "Maximum number of records of one partition that a share group has in flight."
-    accepted "group.share.persister.class.name": String = "org.apache.kafka.server.share.persister.DefaultStatePersister", Any, Medium, ReadOnly, internal;
+    refused "group.share.persister.class.name": String = "org.apache.kafka.server.share.persister.DefaultStatePersister", Any, Medium, ReadOnly, internal;
         "Java class that stores the state of share groups."
-    accepted "group.share.record.lock.duration.ms": Int = "30000", Between(1000, 3_600_000), Medium, ReadOnly;
+    done "group.share.record.lock.duration.ms": Int = "30000", Between(1000, 3_600_000), Medium, ReadOnly;
         "Time for which a member of a share group may lock a record."
-    accepted "group.share.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly;
+    done "group.share.session.timeout.ms": Int = "45000", AtLeast(1), Medium, ReadOnly;
         "Session timeout of members of share groups."
     done "group.streams.acceptable.recovery.lag": Long = "10000", AtLeast(0), Medium, ReadOnly, internal;
         "Maximum lag of a streams task's replica that counts as caught up."
@@ -100,31 +102,31 @@ keys! { NEW_GROUPS: Broker;
         "Interval at which members of a streams group report their task offsets."
     refused "group.streams.topology.description.plugin.class": Class = null, Any, Medium, ReadOnly;
         "Keeps descriptions of topologies (KIP-1331). Only org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin is valid."
-    accepted "share.coordinator.append.linger.ms": Int = "-1", AtLeast(-1), Medium, ReadOnly;
-        "Time that writes of share state wait to be batched, -1 to adapt to the load."
-    accepted "share.coordinator.cached.buffer.max.bytes": Int = "1048588", AtLeast(524_288), Medium, ClusterWide;
-        "Largest append buffer the share coordinator keeps for reuse."
-    accepted "share.coordinator.cold.partition.snapshot.interval.ms": Int = "300000", AtLeast(1), Low, ReadOnly, internal;
+    needless "share.coordinator.append.linger.ms": Int = "-1", AtLeast(-1), Medium, ReadOnly;
+        "Time that writes of share state wait to be batched, -1 to adapt to the load. Ottla does not wait, and syncs all pending writes together."
+    needless "share.coordinator.cached.buffer.max.bytes": Int = "1048588", AtLeast(524_288), Medium, ClusterWide;
+        "Largest append buffer that Kafka's share coordinator keeps for reuse. Ottla keeps none."
+    done "share.coordinator.cold.partition.snapshot.interval.ms": Int = "300000", AtLeast(1), Low, ReadOnly, internal;
         "Interval between snapshots of idle share partitions."
-    accepted "share.coordinator.load.buffer.size": Int = "5242880", AtLeast(1), High, ReadOnly;
-        "Batch size while share state is loaded."
-    accepted "share.coordinator.snapshot.update.records.per.snapshot": Int = "500", Between(0, 500), Medium, ReadOnly;
+    needless "share.coordinator.load.buffer.size": Int = "5242880", AtLeast(1), High, ReadOnly;
+        "Batch size while share state is loaded. Ottla chooses the size of its reads."
+    done "share.coordinator.snapshot.update.records.per.snapshot": Int = "500", Between(0, 500), Medium, ReadOnly;
         "Updates of share state between two snapshots."
-    accepted "share.coordinator.state.topic.compression.codec": Int = "0", Any, High, ReadOnly;
+    done "share.coordinator.state.topic.compression.codec": Int = "0", Any, High, ReadOnly;
         "Codec number of the batches of __share_group_state."
-    accepted "share.coordinator.state.topic.min.isr": Short = "2", AtLeast(1), High, ReadOnly;
+    done "share.coordinator.state.topic.min.isr": Short = "2", AtLeast(1), High, ReadOnly;
         "Minimum number of in-sync replicas for writes to __share_group_state."
-    accepted "share.coordinator.state.topic.num.partitions": Int = "50", AtLeast(1), High, ReadOnly;
+    done "share.coordinator.state.topic.num.partitions": Int = "50", AtLeast(1), High, ReadOnly;
         "Partitions of __share_group_state."
-    accepted "share.coordinator.state.topic.prune.interval.ms": Int = "300000", AtLeast(1), Low, ReadOnly, internal;
+    done "share.coordinator.state.topic.prune.interval.ms": Int = "300000", AtLeast(1), Low, ReadOnly, internal;
         "Interval at which obsolete share state is deleted from its topic."
-    accepted "share.coordinator.state.topic.replication.factor": Short = "3", AtLeast(1), High, ReadOnly;
+    done "share.coordinator.state.topic.replication.factor": Short = "3", AtLeast(1), High, ReadOnly;
         "Replicas of __share_group_state."
-    accepted "share.coordinator.state.topic.segment.bytes": Int = "104857600", AtLeast(1), High, ReadOnly;
+    done "share.coordinator.state.topic.segment.bytes": Int = "104857600", AtLeast(1), High, ReadOnly;
         "Segment size of __share_group_state."
-    accepted "share.coordinator.threads": Int = "1", AtLeast(1), Medium, ReadOnly;
-        "Threads of the share coordinator."
-    accepted "share.coordinator.write.timeout.ms": Int = "5000", AtLeast(1), High, ReadOnly;
+    needless "share.coordinator.threads": Int = "1", AtLeast(1), Medium, ReadOnly;
+        "Threads of the share coordinator. Ottla has one thread per processor for all connections and coordinators."
+    done "share.coordinator.write.timeout.ms": Int = "5000", AtLeast(1), High, ReadOnly;
         "Timeout for writes of share state."
     needless "share.fetch.purgatory.purge.interval.requests": Int = "1000", Any, Medium, ReadOnly;
         "Requests between two purges of Kafka's ShareFetch purgatory. Ottla does not need it."

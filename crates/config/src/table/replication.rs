@@ -24,9 +24,9 @@ keys! { REPLICATION: Broker;
         "Requests between two purges of Kafka's DeleteRecords purgatory. Ottla does not need it."
     done "delete.topic.enable": Boolean = "true", Any, High, ReadOnly;
         "Allows topics to be deleted."
-    accepted "errors.deadletterqueue.auto.create.topics.enable": Boolean = "false", Any, Medium, ClusterWide;
+    done "errors.deadletterqueue.auto.create.topics.enable": Boolean = "false", Any, Medium, ClusterWide;
         "Creates the dead letter topics of share groups when they are missing."
-    accepted "errors.deadletterqueue.topic.name.prefix": String = "dlq.", Any, Medium, ClusterWide;
+    done "errors.deadletterqueue.topic.name.prefix": String = "dlq.", Any, Medium, ClusterWide;
         "Prefix of the topics that serve as dead letter queues of share groups."
     accepted "follower.fetch.last.tiered.offset.enable": Boolean = "false", Any, Medium, ClusterWide;
         "Lets a new follower start at the last tiered offset instead of the earliest local offset."

@@ -18,7 +18,7 @@ keys! { TOPIC: Topic;
         "Level used when batches are compressed with zstd."
     done "delete.retention.ms" ("log.cleaner.delete.retention.ms"): Long = "86400000", AtLeast(0), Medium, Dynamic;
         "Time that delete markers stay in a compacted topic."
-    accepted "errors.deadletterqueue.group.enable": Boolean = "false", Any, Medium, Dynamic;
+    done "errors.deadletterqueue.group.enable": Boolean = "false", Any, Medium, Dynamic;
         "Lets the topic serve as a dead letter queue of share groups."
     done "file.delete.delay.ms" ("log.segment.delete.delay.ms"): Long = "60000", AtLeast(0), Medium, Dynamic;
         "Delay before the files of a deleted segment are removed."

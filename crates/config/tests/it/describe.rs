@@ -41,6 +41,19 @@ fn as_kafka_answers([path]: [&Path; 1]) {
     }
 }
 
+#[test]
+fn lists_own_keys_of_a_group_when_they_are_set() {
+    let layers = Layers::fixed_only(Settings::default());
+    let set = [("ottla.share.key.order.enable", "true"), ("share.release.backoff.max.ms", "7")];
+    let overrides: Overrides = set.iter().map(|&(key, value)| (key.into(), value.into())).collect();
+    let is_own = |entry: &&ConfigEntry| entry.name.starts_with("ottla.") || entry.name.contains("backoff");
+    let lines: Vec<String> = describe_group(&overrides, &layers).iter().filter(is_own).map(show).collect();
+    let backoff = "share.release.backoff.max.ms | int | rw | G 7 | \
+                   G share.release.backoff.max.ms=7; D group.share.max.release.backoff.ms=60000";
+    assert!(lines[0].starts_with("ottla.share.key.order.enable | boolean | rw | G true |"), "{lines:?}");
+    assert_eq!(lines[1..], [backoff]);
+}
+
 #[derive(Default)]
 struct Situation {
     fixed: Settings,
