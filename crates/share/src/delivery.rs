@@ -1,0 +1,187 @@
+//! The deliveries of one share partition, at the partition's leader (ADR 0031).
+//!
+//! ```text
+//!                  acquire            accept, gap
+//!    Available ─────────────► Held ───────────────────────────► Finished
+//!        ▲                    │  │ reject, delivery limit          ▲
+//!        │                    │  └──────────────────► Archiving ───┘ dead letter written
+//!        └───── Waiting ◄─────┘ release, expired lock, closed session
+//! ```
+//!
+//! Locks are not stored. Each other change takes effect in two steps. The record changes at once, so that its
+//! holder cannot change it again. The consequences wait until the change is stored: a new delivery, a dead
+//! letter, the next record of the key, a higher start offset. A failed write undoes nothing, and is repeated.
+//!
+//! After each call, a driver looks at [`SharePartition::take_write`], [`SharePartition::dead_letters`] and
+//! [`SharePartition::deadline`].
+
+mod acknowledge;
+mod acquire;
+mod keys;
+mod locks;
+mod records;
+mod writes;
+
+use std::{ops::Range, sync::Arc};
+
+use ottla_types::{LeaderEpoch, Millis, Offset};
+
+pub use acknowledge::{Acknowledgement, Outcome, WireBatch};
+pub use acquire::{AcquireMode, Acquired, Acquisition, BatchKeys, OfferedBatch, Wanted};
+use keys::Keys;
+pub use locks::Expired;
+use records::{Entry, Records, State, Storage};
+pub use writes::{Cause, DeadLetter};
+
+use crate::{DeliverySettings, RecordState, StoredState, UNKNOWN_START};
+
+/// Maximum number of open records, whatever the size of a batch. So the stored state fits into one record.
+pub const MAX_OPEN: i64 = 20_000;
+
+/// One partition as one group sees it.
+#[derive(Clone, Debug)]
+pub struct SharePartition {
+    settings: Arc<DeliverySettings>,
+    state_epoch: i32,
+    leader_epoch: LeaderEpoch,
+    records: Records,
+    /// Exists while the group orders keys.
+    keys: Option<Keys>,
+    /// The start offset that the share coordinator has confirmed.
+    stored_start: Offset,
+    /// True if some records have [`Storage::Changed`].
+    has_changes: bool,
+    /// The start offset of the write that is on its way.
+    writing: Option<Offset>,
+    /// No lock and no wait ends before this time.
+    deadline: Option<Millis>,
+}
+
+/// Numbers about a share partition, for metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Numbers {
+    /// The first record that is not finished.
+    pub start: Offset,
+    /// No record from this offset on was delivered.
+    pub end: Offset,
+    /// Records between these two that are not finished.
+    pub open: i64,
+    /// Records that wait for their dead letter.
+    pub archiving: i64,
+    /// Ranges of records with the same state.
+    pub ranges: usize,
+}
+
+impl SharePartition {
+    /// Continues from the stored state. `reset` is the start offset if the state has none. Deliveries then
+    /// wait until it is stored, because the next leader would choose another one.
+    #[must_use]
+    pub fn load(
+        stored: &StoredState,
+        reset: Offset,
+        leader_epoch: LeaderEpoch,
+        settings: Arc<DeliverySettings>,
+    ) -> Self {
+        let stored_start = stored.start.max(UNKNOWN_START);
+        let mut records = Records::new(if stored_start == UNKNOWN_START { reset } else { stored_start });
+        for batch in &stored.batches {
+            // Records between two batches were acquired, but their outcome was never stored (KAFKA-18494).
+            records.extend_to(batch.offsets.end);
+            let count = batch.delivery_count.max(0);
+            let entry = match batch.state {
+                RecordState::Available | RecordState::Acquired => Entry::stored(State::Available, count),
+                RecordState::Archiving if count < settings.delivery_limit => {
+                    Entry::stored(State::Archiving(Cause::Rejected), count)
+                }
+                RecordState::Archiving => Entry::stored(State::Archiving(Cause::LimitReached), count),
+                RecordState::Acknowledged | RecordState::Archived => Entry::FINISHED,
+            };
+            records.update(batch.offsets.clone(), |_| Some(entry.clone()));
+        }
+        records.drop_finished();
+        Self {
+            keys: settings.orders_keys.then(Keys::default),
+            settings,
+            state_epoch: stored.state_epoch,
+            leader_epoch,
+            records,
+            stored_start,
+            has_changes: false,
+            writing: None,
+            deadline: None,
+        }
+    }
+
+    /// Returns the group's settings.
+    #[must_use]
+    pub fn settings(&self) -> &Arc<DeliverySettings> {
+        &self.settings
+    }
+
+    /// Follows a change of the group's settings. Running locks and waits keep their end.
+    pub fn configure(&mut self, settings: Arc<DeliverySettings>) {
+        if settings.orders_keys != self.keys.is_some() {
+            self.keys = settings.orders_keys.then(Keys::default);
+            self.records.update_all(|entry| entry.is_blocked.then(|| entry.blocked(false)));
+        }
+        self.settings = settings;
+    }
+
+    /// Returns the epoch of the stored state.
+    #[must_use]
+    pub fn state_epoch(&self) -> i32 {
+        self.state_epoch
+    }
+
+    /// Returns the start offset that the share coordinator has confirmed, or [`UNKNOWN_START`].
+    #[must_use]
+    pub fn stored_start(&self) -> Offset {
+        self.stored_start
+    }
+
+    /// Finishes the records that retention has deleted. Held records stay with their holder, and pending dead
+    /// letters are still written.
+    pub fn follow_log_start(&mut self, log_start: Offset) {
+        if log_start > self.records.start() {
+            self.skip(self.records.start()..log_start);
+        }
+    }
+
+    /// True if dropping this value loses nothing: no lock, wait, dead letter or change that is not stored.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        let is_at_rest = |entry: &Entry| matches!(entry.state, State::Available | State::Finished(_));
+        !self.needs_write()
+            && self.writing.is_none()
+            && self.records.iter().all(|(_, entry)| is_at_rest(entry))
+    }
+
+    /// Returns numbers for metrics.
+    #[must_use]
+    pub fn numbers(&self) -> Numbers {
+        self.records.numbers()
+    }
+
+    /// Finishes the unheld records in a range that has nothing to deliver. This needs no write, because the
+    /// next leader finds the same in the log.
+    fn skip(&mut self, offsets: Range<Offset>) {
+        if offsets.start <= self.records.end() {
+            self.records.extend_to(offsets.end);
+        }
+        let is_unheld = |entry: &Entry| matches!(entry.state, State::Available | State::Waiting(_));
+        let skipped = self.records.update(offsets, |entry| {
+            (is_unheld(entry) && entry.storage == Storage::Stored).then_some(Entry::FINISHED)
+        });
+        self.after_finishing(&skipped);
+    }
+
+    /// Draws the consequences of records that are finished for good.
+    fn after_finishing(&mut self, finished: &[Range<Offset>]) {
+        if let Some(keys) = &mut self.keys {
+            for next in finished.iter().flat_map(|offsets| keys.remove(offsets.clone())) {
+                self.records.update(next..next + 1, |entry| Some(entry.blocked(false)));
+            }
+        }
+        self.records.drop_finished();
+    }
+}

@@ -1,0 +1,154 @@
+//! Acknowledgements: a member tells what has become of its records.
+
+use std::ops::Range;
+
+use ottla_machine::Ctx;
+use ottla_types::{ApiError, ErrorCode, Offset};
+
+use super::{
+    Cause, SharePartition,
+    locks::{give_up, retry},
+    records::{Lock, State},
+};
+use crate::RecordState;
+
+/// The type of an acknowledgement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The offset has no record for the application.
+    Gap,
+    /// The work is done.
+    Accept,
+    /// The record should be delivered again.
+    Release,
+    /// The record must not be delivered again.
+    Reject,
+    /// The work goes on, and needs a new lock (KIP-1222).
+    Renew,
+}
+
+/// Neighbouring records with one outcome.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acknowledgement {
+    /// The offsets.
+    pub offsets: Range<Offset>,
+    /// The outcome of each.
+    pub outcome: Outcome,
+}
+
+/// An `AcknowledgementBatch` of a request.
+#[derive(Clone, Copy, Debug)]
+pub struct WireBatch<'a> {
+    /// The first offset.
+    pub first: Offset,
+    /// The last offset.
+    pub last: Offset,
+    /// One type for all offsets, or one for each.
+    pub types: &'a [i8],
+}
+
+impl Acknowledgement {
+    /// Checks the batches of one partition. `may_renew` is `IsRenewAck` of the request.
+    ///
+    /// # Errors
+    /// `INVALID_REQUEST` for batches out of order, an unknown type, or a wrong number of types.
+    pub fn parse<'a>(
+        batches: impl IntoIterator<Item = WireBatch<'a>>,
+        may_renew: bool,
+    ) -> Result<Vec<Self>, ErrorCode> {
+        const OUTCOMES: [Outcome; 5] =
+            [Outcome::Gap, Outcome::Accept, Outcome::Release, Outcome::Reject, Outcome::Renew];
+        let outcomes = &OUTCOMES[..4 + usize::from(may_renew)];
+        let (mut parsed, mut previous) = (Vec::new(), -1);
+        for WireBatch { first, last, types } in batches {
+            let has_one_each = last.checked_sub(first) == Some(types.len() as i64 - 1);
+            if first > last || first < previous || !(types.len() == 1 || has_one_each) {
+                return Err(ErrorCode::INVALID_REQUEST);
+            }
+            let mut start = first;
+            for same in types.chunk_by(|a, b| a == b) {
+                let outcome = usize::try_from(same[0]).ok().and_then(|id| outcomes.get(id));
+                let end = if has_one_each {
+                    start.saturating_add(same.len() as i64)
+                } else {
+                    last.saturating_add(1)
+                };
+                parsed
+                    .push(Self { offsets: start..end, outcome: *outcome.ok_or(ErrorCode::INVALID_REQUEST)? });
+                start = end;
+            }
+            previous = last;
+        }
+        Ok(parsed)
+    }
+}
+
+impl SharePartition {
+    /// Applies the acknowledgements of a member, which are in order. Those below the start offset have no
+    /// effect. Returns true if the answer must wait for the next write.
+    ///
+    /// # Errors
+    /// `INVALID_RECORD_STATE` if the member does not hold one of the records, or may not renew its lock.
+    /// `INVALID_REQUEST` if a record was never delivered. Nothing changes then.
+    pub fn acknowledge(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        member: &str,
+        acknowledgements: &[Acknowledgement],
+    ) -> Result<bool, ApiError> {
+        let mut previous_end = 0;
+        for acknowledgement in acknowledgements.iter().filter(|one| one.offsets.end > self.records.start()) {
+            self.check(member, acknowledgement)?;
+            if acknowledgement.offsets.start
+                < std::mem::replace(&mut previous_end, acknowledgement.offsets.end)
+            {
+                return Err(ApiError::new(ErrorCode::INVALID_RECORD_STATE, NOT_HELD));
+            }
+        }
+        let (settings, random) = (self.settings.clone(), (ctx.rng)());
+        let until = ctx.now.plus(settings.lock_ms.into());
+        let mut is_changed = false;
+        for Acknowledgement { offsets, outcome } in acknowledgements {
+            let changed = self.change(offsets.clone(), |entry| match outcome {
+                Outcome::Gap => Some(entry.changed(State::Finished(RecordState::Archived))),
+                Outcome::Accept => Some(entry.changed(State::Finished(RecordState::Acknowledged))),
+                Outcome::Release => Some(retry(entry, &settings, ctx.now, random)),
+                Outcome::Reject => Some(give_up(entry, &settings, Cause::Rejected)),
+                Outcome::Renew => {
+                    entry.lock().map(|lock| entry.with(State::Held(Lock { until, ..lock.clone() })))
+                }
+            });
+            is_changed |= changed > 0 && *outcome != Outcome::Renew;
+        }
+        Ok(is_changed)
+    }
+
+    fn check(&self, member: &str, acknowledgement: &Acknowledgement) -> Result<(), ApiError> {
+        let refuse = |text| Err(ApiError::new(ErrorCode::INVALID_RECORD_STATE, text));
+        let Acknowledgement { offsets, outcome } = acknowledgement;
+        if self.records.start() == self.records.end() {
+            return refuse("Batch record not found. The request batch offsets are not found in the cache.");
+        }
+        if offsets.end > self.records.end() {
+            let which = if offsets.start >= self.records.end() { "first" } else { "last" };
+            let text =
+                format!("Batch record not found. The {which} offset in request is past acquired records.");
+            return Err(ApiError::new(ErrorCode::INVALID_REQUEST, text));
+        }
+        for (_, entry) in self.records.within(offsets.clone()) {
+            match entry.lock() {
+                None => return refuse(NOT_HELD),
+                Some(lock) if *lock.member != *member => {
+                    return refuse("Member is not the owner of batch record");
+                }
+                Some(_) => {}
+            }
+        }
+        if *outcome == Outcome::Renew && !self.settings.allows_renewal {
+            return refuse("Renewing acquisition locks is not enabled for the group.");
+        }
+        Ok(())
+    }
+}
+
+const NOT_HELD: &str = "The batch cannot be acknowledged. The batch is not in the acquired state.";

@@ -1,0 +1,245 @@
+//! Hands records to a member, one batch of the log at a time.
+//!
+//! The driver asks [`SharePartition::wanted`] for an offset, finds its batch in the log, and calls
+//! [`SharePartition::offer`]. So it reads only batches with deliverable records. A record is never acquired
+//! unless its batch is at hand (KAFKA-19808). Other calls may come between these two.
+
+use std::{ops::Range, sync::Arc};
+
+use ottla_types::{Millis, Offset};
+
+use super::{
+    MAX_OPEN, SharePartition,
+    records::{Entry, Lock, State, length},
+};
+use crate::UNKNOWN_START;
+
+/// The meaning of a fetch's record limit (KIP-1206).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AcquireMode {
+    /// The last batch is acquired to its end. Adjacent batches are reported as one range up to this size.
+    Batches {
+        /// `BatchSize` of the request.
+        range_size: i64,
+    },
+    /// The limit is exact.
+    Records,
+}
+
+/// Records that a fetch has acquired.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acquired {
+    /// The offsets. Some may have no record, or a transaction marker.
+    pub offsets: Range<Offset>,
+    /// Number of deliveries, with this one.
+    pub delivery_count: i16,
+}
+
+/// One fetch from one share partition.
+#[derive(Clone, Debug)]
+pub struct Acquisition {
+    member: Arc<str>,
+    mode: AcquireMode,
+    now: Millis,
+    /// Number of records that are still wanted.
+    remaining: i64,
+    /// Records before this offset were looked at.
+    cursor: Offset,
+    /// Set if the records are near the delivery limit. Only records with this many deliveries may follow.
+    suspects: Option<i16>,
+    acquired: Vec<Acquired>,
+}
+
+impl Acquisition {
+    /// Begins a fetch of `max_records` at the monotonic time `now`.
+    #[must_use]
+    pub fn new(member: Arc<str>, max_records: i64, mode: AcquireMode, now: Millis) -> Self {
+        Self { member, mode, now, remaining: max_records, cursor: 0, suspects: None, acquired: Vec::new() }
+    }
+
+    /// Returns the acquired records, in order.
+    #[must_use]
+    pub fn finish(self) -> Vec<Acquired> {
+        self.acquired
+    }
+
+    fn add(&mut self, offsets: Range<Offset>, delivery_count: i16) {
+        self.remaining -= length(&offsets);
+        let most = if let AcquireMode::Batches { range_size } = self.mode { range_size } else { i64::MAX };
+        match self.acquired.last_mut() {
+            Some(last)
+                if last.offsets.end == offsets.start
+                    && last.delivery_count == delivery_count
+                    && length(&last.offsets) < most =>
+            {
+                last.offsets.end = offsets.end;
+            }
+            _ => self.acquired.push(Acquired { offsets, delivery_count }),
+        }
+    }
+}
+
+/// The next batch that a fetch needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Wanted {
+    /// The batch is the first one that ends after this offset.
+    pub from: Offset,
+    /// Set if the keys of the records from this offset on are needed.
+    pub keys_from: Option<Offset>,
+}
+
+impl Wanted {
+    /// Returns the offsets of a batch whose keys are needed.
+    #[must_use]
+    pub fn keys_of(&self, batch: &Range<Offset>) -> Option<Range<Offset>> {
+        let start = self.keys_from?.max(batch.start);
+        (start < batch.end).then(|| start..batch.end.min(start.saturating_add(MAX_OPEN)))
+    }
+}
+
+/// A batch of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OfferedBatch {
+    /// The offsets that the batch covers.
+    pub offsets: Range<Offset>,
+    /// True if the batch is finished without a delivery, for example because its transaction was aborted.
+    pub is_hidden: bool,
+    /// The keys, if [`Wanted::keys_of`] asks for them.
+    pub keys: Option<BatchKeys>,
+}
+
+/// The keys of some records of a batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BatchKeys {
+    /// The result of [`Wanted::keys_of`].
+    pub offsets: Range<Offset>,
+    /// The offset and the hash of the key of each such record that has a key, in order.
+    pub hashes: Vec<(Offset, u64)>,
+}
+
+impl SharePartition {
+    /// Returns the offset at which a new fetch would begin. `None` if the group must finish records first.
+    #[must_use]
+    pub fn next_offset(&self) -> Option<Offset> {
+        self.next_from(0)
+    }
+
+    /// Returns the next batch for a fetch. `None` ends the fetch.
+    #[must_use]
+    pub fn wanted(&self, fetch: &Acquisition) -> Option<Wanted> {
+        let from = self.next_from(fetch.cursor).filter(|_| fetch.remaining > 0)?;
+        let known_end = self.keys.as_ref().map(|keys| keys.known_end.max(from));
+        Some(Wanted { from, keys_from: known_end.filter(|end| *end < self.records.end() || self.room() > 0) })
+    }
+
+    /// Acquires records of the batch that `wanted` has asked for. Returns true if the member needs the batch.
+    pub fn offer(&mut self, fetch: &mut Acquisition, wanted: Wanted, batch: &OfferedBatch) -> bool {
+        fetch.cursor = batch.offsets.end.max(wanted.from.saturating_add(1));
+        let first_record = if batch.is_hidden { batch.offsets.end } else { batch.offsets.start };
+        if wanted.from < first_record {
+            self.skip(wanted.from..first_record);
+        }
+        if batch.is_hidden {
+            // Its records may be held, but they block no key.
+            self.learn_keys(wanted.from, &BatchKeys { offsets: batch.offsets.clone(), hashes: Vec::new() });
+            return false;
+        }
+        self.admit(fetch, &batch.offsets);
+        if let Some(keys) = &batch.keys {
+            self.learn_keys(wanted.from, keys);
+        }
+        let end = self.keys.as_ref().map_or(Offset::MAX, |keys| keys.known_end).min(batch.offsets.end);
+        let found = self.records.within(batch.offsets.start.max(wanted.from)..end);
+        let deliverable = found.filter(|(_, entry)| entry.is_deliverable());
+        let ranges: Vec<_> = deliverable.map(|(offsets, entry)| (offsets, entry.count)).collect();
+        let mut is_needed = false;
+        for (offsets, count) in ranges {
+            if !self.narrow(fetch, offsets.start, count, length(&batch.offsets)) {
+                fetch.remaining = 0;
+                break;
+            }
+            let is_exact = fetch.mode == AcquireMode::Records || fetch.suspects.is_some();
+            let taken = if is_exact { fetch.remaining } else { MAX_OPEN }.min(length(&offsets));
+            if taken <= 0 {
+                break;
+            }
+            self.lock(fetch, offsets.start..offsets.start + taken, count.saturating_add(1));
+            is_needed = true;
+        }
+        is_needed
+    }
+
+    fn next_from(&self, cursor: Offset) -> Option<Offset> {
+        if self.stored_start == UNKNOWN_START {
+            return None;
+        }
+        let (end, known_end) = (self.records.end(), self.keys.as_ref().map(|keys| keys.known_end));
+        let known_end = known_end.unwrap_or(end).max(cursor);
+        let deliverable = self.records.within(cursor..known_end).find(|(_, entry)| entry.is_deliverable());
+        let found = deliverable.map(|(offsets, _)| offsets.start).or_else(|| self.first_open(known_end));
+        found.or_else(|| (cursor <= end && self.room() > 0).then_some(end))
+    }
+
+    fn first_open(&self, from: Offset) -> Option<Offset> {
+        let open = self.records.within(from..self.records.end()).find(|(_, entry)| entry.is_open());
+        open.map(|(offsets, _)| offsets.start)
+    }
+
+    /// Returns the number of further records that `share.partition.max.record.locks` allows.
+    fn room(&self) -> i64 {
+        let numbers = self.records.numbers();
+        let used = if self.settings.counts_open_records { numbers.open } else { numbers.end - numbers.start };
+        self.settings.max_locks.min(MAX_OPEN) - used
+    }
+
+    /// Opens the new records of a batch. As in Kafka, one free place admits the whole batch.
+    fn admit(&mut self, fetch: &mut Acquisition, batch: &Range<Offset>) {
+        let (numbers, room) = (self.records.numbers(), self.room());
+        if room <= 0 || !batch.contains(&numbers.end) {
+            return;
+        }
+        if fetch.mode == AcquireMode::Records && self.keys.is_none() {
+            fetch.remaining = fetch.remaining.min(room + (numbers.end - batch.start.max(numbers.start)));
+        }
+        self.records.extend_to(batch.end.min(numbers.end.saturating_add(MAX_OPEN - numbers.open)));
+    }
+
+    /// Blocks the records that have an earlier open record of their key. The log has no batch between `from`
+    /// and these records.
+    fn learn_keys(&mut self, from: Offset, batch: &BatchKeys) {
+        let Some(known_end) = self.keys.as_ref().map(|keys| keys.known_end) else { return };
+        // The order holds only if keys are learned in the order of the log.
+        let follows = self.first_open(known_end).is_none_or(|open| open >= from);
+        let Some(keys) = self.keys.as_mut().filter(|_| follows) else { return };
+        let new = known_end..batch.offsets.end.min(self.records.end());
+        keys.known_end = known_end.max(new.end);
+        for &(offset, hash) in batch.hashes.iter().filter(|(offset, _)| new.contains(offset)) {
+            if self.records.at(offset).is_some_and(|(_, entry)| entry.is_open()) && keys.add(offset, hash) {
+                self.records.update(offset..offset + 1, |entry| Some(entry.blocked(true)));
+            }
+        }
+    }
+
+    /// Shrinks a fetch whose records are near the delivery limit, as Kafka does. So one bad record does not
+    /// take its neighbours with it. Returns false if the records at `offset` must wait for another fetch.
+    fn narrow(&self, fetch: &mut Acquisition, offset: Offset, count: i16, batch_length: i64) -> bool {
+        let limit = self.settings.delivery_limit;
+        let threshold = (limit - limit / 2).max(2);
+        let suspects = (count >= threshold).then_some(count);
+        if !fetch.acquired.is_empty() || suspects.is_none() {
+            return fetch.suspects == suspects;
+        }
+        let neighbours = self.records.at(offset).map_or(0, |(offsets, _)| length(offsets)).max(batch_length);
+        let most =
+            if count >= limit - 1 { 1 } else { (neighbours >> (count - threshold + 1).min(62)).max(1) };
+        (fetch.suspects, fetch.remaining) = (suspects, fetch.remaining.min(most));
+        true
+    }
+
+    fn lock(&mut self, fetch: &mut Acquisition, offsets: Range<Offset>, count: i16) {
+        let until = fetch.now.plus(self.settings.lock_ms.into());
+        let lock = Lock { member: fetch.member.clone(), since: fetch.now, until };
+        self.change(offsets.clone(), |_| Some(Entry::stored(State::Held(lock.clone()), count)));
+        fetch.add(offsets, count);
+    }
+}

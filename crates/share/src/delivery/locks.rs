@@ -1,0 +1,108 @@
+//! The end of locks, and the wait before the next delivery.
+
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
+
+use ottla_machine::Ctx;
+use ottla_types::{Millis, Offset};
+
+use super::{
+    Cause, SharePartition,
+    records::{Entry, Lock, State, Storage, length},
+};
+use crate::{Backoff, DeliverySettings, RecordState};
+
+/// The result of [`SharePartition::expire`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Expired {
+    /// Number of records that their holders have lost.
+    pub records: i64,
+    /// Members whose locks were extended for long work. The driver asks whether each is still in the group,
+    /// and calls [`SharePartition::release_all`] if not.
+    pub extended: BTreeSet<Arc<str>>,
+}
+
+impl SharePartition {
+    /// Returns when [`expire`](Self::expire) must be called next, in monotonic time.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Millis> {
+        self.deadline
+    }
+
+    /// Ends the locks and waits whose time has come.
+    pub fn expire(&mut self, ctx: &mut Ctx<'_>) -> Expired {
+        let (settings, now, random) = (self.settings.clone(), ctx.now, (ctx.rng)());
+        let mut extended = BTreeSet::new();
+        self.records.update_all(|entry| match &entry.state {
+            State::Waiting(until) if *until <= now => Some(entry.with(State::Available)),
+            State::Held(lock) if lock.until <= now => {
+                let until =
+                    lock.since.plus(settings.max_lock_ms.into()).min(now.plus(settings.lock_ms.into()));
+                (until > now).then(|| {
+                    extended.insert(lock.member.clone());
+                    entry.with(State::Held(Lock { until, ..lock.clone() }))
+                })
+            }
+            _ => None,
+        });
+        let records = self.take_back(now, random, |lock| lock.until <= now);
+        self.deadline = self.records.iter().filter_map(|(_, entry)| end_of(entry)).min();
+        Expired { records, extended }
+    }
+
+    /// Takes back all records of a member whose session has ended. Returns true if it held any.
+    pub fn release_all(&mut self, ctx: &mut Ctx<'_>, member: &str) -> bool {
+        self.take_back(ctx.now, (ctx.rng)(), |lock| *lock.member == *member) > 0
+    }
+
+    fn take_back(&mut self, now: Millis, random: u64, is_over: impl Fn(&Lock) -> bool) -> i64 {
+        let settings = self.settings.clone();
+        self.change(self.records.start()..self.records.end(), |entry| {
+            entry.lock().is_some_and(&is_over).then(|| retry(entry, &settings, now, random))
+        })
+    }
+
+    /// Replaces entries, and notes the writes and deadlines that they need. Returns the number of records.
+    pub(super) fn change(&mut self, offsets: Range<Offset>, change: impl Fn(&Entry) -> Option<Entry>) -> i64 {
+        let (has_changes, deadline) = (&mut self.has_changes, &mut self.deadline);
+        let changed = self.records.update(offsets, |entry| {
+            let new = change(entry)?;
+            *has_changes |= new.storage == Storage::Changed;
+            *deadline = deadline.iter().copied().chain(end_of(&new)).min();
+            Some(new)
+        });
+        changed.iter().map(length).sum()
+    }
+}
+
+/// Returns the end of an entry's lock or wait.
+fn end_of(entry: &Entry) -> Option<Millis> {
+    match entry.state {
+        State::Waiting(until) | State::Held(Lock { until, .. }) => Some(until),
+        _ => None,
+    }
+}
+
+/// Returns the entry of a record whose delivery has failed.
+pub(super) fn retry(entry: &Entry, settings: &DeliverySettings, now: Millis, random: u64) -> Entry {
+    if entry.count >= settings.delivery_limit {
+        return give_up(entry, settings, Cause::LimitReached);
+    }
+    let wait_ms = match settings.backoff {
+        Backoff::Off => 0,
+        Backoff::Fixed(ms) => i64::from(ms),
+        Backoff::Exponential { first_ms, max_ms } => {
+            let doubled = i64::from(first_ms) << (entry.count - 1).clamp(0, 30);
+            let percent = 80 + (random % 41) as i64;
+            (doubled.min(max_ms.into()) * percent / 100).min(max_ms.into())
+        }
+    };
+    entry.changed(if wait_ms > 0 { State::Waiting(now.plus(wait_ms)) } else { State::Available })
+}
+
+/// Returns the entry of a record that is not delivered again.
+pub(super) fn give_up(entry: &Entry, settings: &DeliverySettings, cause: Cause) -> Entry {
+    entry.changed(match settings.dead_letters {
+        Some(_) => State::Archiving(cause),
+        None => State::Finished(RecordState::Archived),
+    })
+}

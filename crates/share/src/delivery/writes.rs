@@ -1,0 +1,155 @@
+//! Writes to the share coordinator and to the topic of dead letters.
+
+use std::ops::Range;
+
+use ottla_types::Offset;
+
+use super::{
+    SharePartition,
+    records::{Entry, State, Storage, length},
+};
+use crate::{RecordState, StateBatch, StateWrite};
+
+/// Maximum number of dead letters that are written together.
+const LETTERS: i64 = 500;
+
+/// The reason for a dead letter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A consumer has rejected the record.
+    Rejected,
+    /// The record has reached `share.delivery.count.limit`.
+    LimitReached,
+}
+
+/// Neighbouring records that need dead letters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadLetter {
+    /// The offsets.
+    pub offsets: Range<Offset>,
+    /// Number of deliveries of each record.
+    pub delivery_count: i16,
+    /// The reason.
+    pub cause: Cause,
+}
+
+impl SharePartition {
+    /// True if some changes are neither stored nor on their way.
+    #[must_use]
+    pub fn needs_write(&self) -> bool {
+        self.has_changes || self.records.start() > self.writing.unwrap_or(self.stored_start)
+    }
+
+    /// Returns all changes since the last write. Returns `None` without changes, and until
+    /// [`written`](Self::written) has ended the last write. So acknowledgements share writes under load.
+    pub fn take_write(&mut self) -> Option<StateWrite> {
+        if self.writing.is_some() || !self.needs_write() {
+            return None;
+        }
+        let is_finished = |entry: &Entry| matches!(entry.state, State::Finished(_));
+        let unfinished = self.records.iter().find(|(_, entry)| !is_finished(entry));
+        let start = unfinished.map_or(self.records.end(), |(offsets, _)| offsets.start);
+        let (mut batches, mut finished) = (Vec::new(), 0);
+        for (offsets, entry) in self.records.within(start..self.records.end()) {
+            finished += if is_finished(entry) { length(&offsets) } else { 0 };
+            if entry.storage == Storage::Changed {
+                push(&mut batches, self.batch_of(offsets, entry));
+            }
+        }
+        self.set_storage(Storage::Changed, Storage::Writing);
+        (self.has_changes, self.writing) = (false, Some(start));
+        let finished = i32::try_from(finished).unwrap_or(i32::MAX);
+        Some(StateWrite {
+            state_epoch: self.state_epoch,
+            leader_epoch: self.leader_epoch,
+            start,
+            finished,
+            batches,
+        })
+    }
+
+    /// Ends the write of [`take_write`](Self::take_write). The changes of a failed one go into the next one.
+    pub fn written(&mut self, is_stored: bool) {
+        let Some(start) = self.writing.take() else { return };
+        if !is_stored {
+            self.set_storage(Storage::Writing, Storage::Changed);
+            self.has_changes = true;
+            return;
+        }
+        self.stored_start = start;
+        let finished = self.records.update_all(|entry| {
+            (entry.storage == Storage::Writing && matches!(entry.state, State::Finished(_)))
+                .then_some(Entry::FINISHED)
+        });
+        self.set_storage(Storage::Writing, Storage::Stored);
+        self.after_finishing(&finished);
+    }
+
+    /// Returns the first records that wait for their dead letters. They stay open until
+    /// [`archive`](Self::archive). A group without a topic for dead letters archives them at once.
+    #[must_use]
+    pub fn dead_letters(&self) -> Vec<DeadLetter> {
+        let mut letters = Vec::new();
+        let mut room = LETTERS.min(self.records.numbers().archiving);
+        for (offsets, entry) in self.records.iter() {
+            if room == 0 {
+                break;
+            }
+            if let (State::Archiving(cause), Storage::Stored) = (&entry.state, entry.storage) {
+                let offsets = offsets.start..offsets.start + length(offsets).min(room);
+                room -= length(&offsets);
+                letters.push(DeadLetter { offsets, delivery_count: entry.count, cause: *cause });
+            }
+        }
+        letters
+    }
+
+    /// Finishes the records of `letters` before `end`, whose dead letters are durable. Returns their number.
+    pub fn archive(&mut self, letters: &[DeadLetter], end: Offset) -> i64 {
+        let archive = |entry: &Entry| {
+            matches!(entry.state, State::Archiving(_))
+                .then(|| entry.changed(State::Finished(RecordState::Archived)))
+        };
+        letters
+            .iter()
+            .map(|letter| self.change(letter.offsets.start..letter.offsets.end.min(end), archive))
+            .sum()
+    }
+
+    fn set_storage(&mut self, from: Storage, storage: Storage) {
+        self.records.update_all(|entry| (entry.storage == from).then(|| Entry { storage, ..entry.clone() }));
+    }
+
+    fn batch_of(&self, offsets: Range<Offset>, entry: &Entry) -> StateBatch {
+        let state = match entry.state {
+            State::Finished(_) if self.settings.counts_open_records => return self.finished_batch(offsets),
+            State::Finished(state) => state,
+            State::Archiving(_) => RecordState::Archiving,
+            State::Available | State::Waiting(_) | State::Held(_) => RecordState::Available,
+        };
+        StateBatch { offsets, state, delivery_count: entry.count }
+    }
+
+    /// Returns a batch that replaces the stored batches of its finished neighbours, too. Any number of
+    /// records may finish behind a slow one. Their different outcomes would let the stored state grow without
+    /// a limit.
+    fn finished_batch(&self, offsets: Range<Offset>) -> StateBatch {
+        let finished_at = |offset| self.records.at(offset).filter(|(_, entry)| !entry.is_open());
+        let start = finished_at(offsets.start - 1).map_or(offsets.start, |(before, _)| before.start);
+        let end = finished_at(offsets.end).map_or(offsets.end, |(after, _)| after.end);
+        StateBatch { offsets: start..end, state: RecordState::Archived, delivery_count: i16::MAX }
+    }
+}
+
+/// Adds a batch, and merges it with an equal one that it touches.
+fn push(batches: &mut Vec<StateBatch>, batch: StateBatch) {
+    match batches.last_mut() {
+        Some(last)
+            if last.offsets.end >= batch.offsets.start
+                && (last.state, last.delivery_count) == (batch.state, batch.delivery_count) =>
+        {
+            last.offsets.end = batch.offsets.end;
+        }
+        _ => batches.push(batch),
+    }
+}

@@ -1,0 +1,254 @@
+//! Share sessions: the partitions that each consumer fetches from this broker.
+//!
+//! A session belongs to a member of a group, and ends with its connection. Epoch 0 opens it, and -1 closes
+//! it. ShareFetch and ShareAcknowledge count on the same epoch. A refused request changes nothing.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use ottla_types::{ErrorCode, TopicPartitionId};
+
+/// The epoch of a request that opens a session.
+pub const OPEN: i32 = 0;
+/// The epoch of a request that closes a session.
+pub const CLOSE: i32 = -1;
+
+/// Maximum number of partitions of one session. Each small request looks at all of them.
+const SESSION_PARTITIONS: usize = 16_384;
+/// Maximum number of partitions of all sessions.
+const ALL_PARTITIONS: usize = 1 << 19;
+
+/// The owner of a session.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Member {
+    /// The group's id.
+    pub group: Arc<str>,
+    /// The member's id.
+    pub id: Arc<str>,
+}
+
+/// The fields of a ShareFetch request that change a session.
+#[derive(Clone, Copy, Debug)]
+pub struct SessionFetch<'a> {
+    /// The number of the request's connection.
+    pub connection: u64,
+    /// The request's epoch.
+    pub epoch: i32,
+    /// Partitions that join the session, also if the request only acknowledges their records.
+    pub listed: &'a BTreeSet<TopicPartitionId>,
+    /// Partitions that leave the session.
+    pub forgotten: &'a BTreeSet<TopicPartitionId>,
+}
+
+/// The partitions of one fetch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Selection {
+    /// All partitions of the session. Each fetch begins with another one, so that none starves.
+    pub partitions: Vec<TopicPartitionId>,
+    /// True if the request has opened the only session of its group.
+    pub is_first: bool,
+    /// Identifies the session's latest request, for [`Sessions::check`].
+    pub request: u64,
+}
+
+/// Numbers of sessions, for metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SessionCounts {
+    /// Open sessions.
+    pub sessions: usize,
+    /// Partitions of all sessions.
+    pub partitions: usize,
+}
+
+#[derive(Debug)]
+struct Session {
+    connection: u64,
+    /// The epoch of the next request.
+    epoch: i32,
+    request: u64,
+    fetches: usize,
+    partitions: BTreeSet<TopicPartitionId>,
+}
+
+/// The share sessions of a broker.
+#[derive(Debug, Default)]
+pub struct Sessions {
+    sessions: BTreeMap<Member, Session>,
+    by_connection: BTreeMap<u64, BTreeSet<Member>>,
+    partitions: usize,
+    requests: u64,
+}
+
+impl Sessions {
+    /// Opens or continues a session. With [`CLOSE`], only checks that it exists.
+    ///
+    /// # Errors
+    /// Those of [`acknowledge`](Self::acknowledge). `SHARE_SESSION_LIMIT_REACHED` if there would be more than
+    /// `max_sessions`, or too many partitions.
+    pub fn fetch(
+        &mut self,
+        member: &Member,
+        fetch: SessionFetch<'_>,
+        max_sessions: usize,
+    ) -> Result<Selection, ErrorCode> {
+        if fetch.epoch == CLOSE {
+            return self.acknowledge(member, CLOSE).map(|()| Selection::default());
+        }
+        let none = BTreeSet::new();
+        let old = self.sessions.get(member).map_or(&none, |session| &session.partitions);
+        let (kept, forgotten) = if fetch.epoch == OPEN { (&none, &none) } else { (old, fetch.forgotten) };
+        let added: Vec<_> =
+            fetch.listed.difference(kept).filter(|id| !forgotten.contains(id)).copied().collect();
+        let size = kept.len() + added.len() - forgotten.intersection(kept).count();
+        let all = self.partitions - old.len() + size;
+        let is_full =
+            fetch.epoch == OPEN && !self.sessions.contains_key(member) && self.sessions.len() >= max_sessions;
+        if is_full || size > SESSION_PARTITIONS || all > ALL_PARTITIONS {
+            return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+        }
+        if fetch.epoch == OPEN {
+            self.open(member, fetch.connection);
+        }
+        let session = next_request(self.sessions.get_mut(member), fetch.epoch, &mut self.requests)?;
+        session.partitions.extend(&added);
+        for id in forgotten {
+            session.partitions.remove(id);
+        }
+        self.partitions = all;
+        let mut partitions: Vec<_> = session.partitions.iter().copied().collect();
+        partitions.rotate_left(session.fetches.checked_rem(size).unwrap_or(0));
+        session.fetches = session.fetches.wrapping_add(1);
+        let request = session.request;
+        Ok(Selection { partitions, is_first: fetch.epoch == OPEN && self.is_alone(member), request })
+    }
+
+    /// Continues a session for ShareAcknowledge. With [`CLOSE`], only checks that it exists.
+    ///
+    /// # Errors
+    /// `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`.
+    pub fn acknowledge(&mut self, member: &Member, epoch: i32) -> Result<(), ErrorCode> {
+        match epoch {
+            OPEN => Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
+            CLOSE => self.sessions.get(member).map(drop).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND),
+            _ => next_request(self.sessions.get_mut(member), epoch, &mut self.requests).map(drop),
+        }
+    }
+
+    /// Checks that a waiting fetch is still the latest request of its session.
+    ///
+    /// # Errors
+    /// `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`.
+    pub fn check(&self, member: &Member, request: u64) -> Result<(), ErrorCode> {
+        let session = self.sessions.get(member).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
+        if session.request == request { Ok(()) } else { Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH) }
+    }
+
+    /// Removes a session. The driver then releases the member's records.
+    pub fn close(&mut self, member: &Member) {
+        let Some(session) = self.sessions.remove(member) else { return };
+        self.partitions -= session.partitions.len();
+        let members = self.by_connection.entry(session.connection).or_default();
+        members.remove(member);
+        if members.is_empty() {
+            self.by_connection.remove(&session.connection);
+        }
+    }
+
+    /// Removes the sessions of a closed connection, and returns their members.
+    pub fn close_connection(&mut self, connection: u64) -> BTreeSet<Member> {
+        let members = self.by_connection.remove(&connection).unwrap_or_default();
+        members.iter().for_each(|member| self.close(member));
+        members
+    }
+
+    /// Returns numbers for metrics.
+    #[must_use]
+    pub fn counts(&self) -> SessionCounts {
+        SessionCounts { sessions: self.sessions.len(), partitions: self.partitions }
+    }
+
+    fn is_alone(&self, member: &Member) -> bool {
+        let first = Member { group: member.group.clone(), id: "".into() };
+        self.sessions.range(first..).nth(1).is_none_or(|(other, _)| other.group != member.group)
+    }
+
+    /// Replaces the member's session. As in Kafka, the member keeps its records.
+    fn open(&mut self, member: &Member, connection: u64) {
+        self.close(member);
+        let session =
+            Session { connection, epoch: OPEN, request: 0, fetches: 0, partitions: BTreeSet::new() };
+        self.sessions.insert(member.clone(), session);
+        self.by_connection.entry(connection).or_default().insert(member.clone());
+    }
+}
+
+fn next_request<'a>(
+    session: Option<&'a mut Session>,
+    epoch: i32,
+    requests: &mut u64,
+) -> Result<&'a mut Session, ErrorCode> {
+    let session = session.ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
+    if session.epoch != epoch {
+        return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
+    }
+    *requests += 1;
+    (session.epoch, session.request) = (epoch.checked_add(1).unwrap_or(1), *requests);
+    Ok(session)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use ottla_types::TopicId;
+
+    use super::*;
+
+    fn member(id: &str) -> Member {
+        Member { group: "g".into(), id: id.into() }
+    }
+
+    fn fetch(
+        sessions: &mut Sessions,
+        id: &str,
+        epoch: i32,
+        listed: Range<i32>,
+    ) -> Result<Vec<i32>, ErrorCode> {
+        let listed = listed.map(|partition| TopicPartitionId { topic: TopicId::ZERO, partition }).collect();
+        let fetch = SessionFetch { connection: 7, epoch, listed: &listed, forgotten: &BTreeSet::new() };
+        Ok(sessions.fetch(&member(id), fetch, 2)?.partitions.iter().map(|id| id.partition).collect())
+    }
+
+    #[test]
+    fn begins_each_fetch_with_another_partition() {
+        let mut sessions = Sessions::default();
+        assert_eq!(fetch(&mut sessions, "a", 0, 0..2), Ok(vec![0, 1]));
+        // Acknowledgements between the fetches must not keep one partition in front.
+        assert_eq!(sessions.acknowledge(&member("a"), 1), Ok(()));
+        assert_eq!(fetch(&mut sessions, "a", 2, 0..0), Ok(vec![1, 0]));
+    }
+
+    #[test]
+    fn keeps_the_session_when_a_request_is_refused() {
+        let mut sessions = Sessions::default();
+        assert_eq!(fetch(&mut sessions, "a", 0, 0..1), Ok(vec![0]));
+        assert_eq!(fetch(&mut sessions, "a", 0, 0..20_000), Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED));
+        assert_eq!(fetch(&mut sessions, "a", 5, 1..2), Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH));
+        assert_eq!(fetch(&mut sessions, "a", 1, 0..0), Ok(vec![0]));
+    }
+
+    #[test]
+    fn frees_places_when_the_connection_closes() {
+        let mut sessions = Sessions::default();
+        for id in ["a", "b", "b"] {
+            assert_eq!(fetch(&mut sessions, id, 0, 0..1), Ok(vec![0]));
+        }
+        assert_eq!(fetch(&mut sessions, "c", 0, 0..1), Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED));
+        assert_eq!(sessions.counts(), SessionCounts { sessions: 2, partitions: 2 });
+        assert_eq!(sessions.close_connection(7), [member("a"), member("b")].into());
+        assert_eq!(sessions.counts(), SessionCounts::default());
+        assert!(sessions.by_connection.is_empty());
+    }
+}

@@ -1,0 +1,207 @@
+//! The share coordinator: stores the state of share partitions in `__share_group_state`.
+//!
+//! [`ShareStates`] holds the share partitions of one partition of that topic. A
+//! [`Shard`](ottla_machine::Shard) runs it. The state of a share partition is its newest snapshot, and the
+//! updates after that snapshot. A tombstone deletes the state.
+//!
+//! The topic is not compacted. The coordinator deletes the log before the oldest snapshot that it needs. Idle
+//! share partitions get new snapshots, so that they do not hold the log back.
+
+mod batches;
+mod command;
+mod key;
+mod partition;
+mod record;
+mod requests;
+mod upkeep;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use ottla_machine::{Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, Token};
+use ottla_metadata::Image;
+use ottla_types::{ErrorCode, Millis, Offset, ProducerId};
+
+use crate::ShareKey;
+pub use batches::MAX_BATCHES;
+pub use command::{Answer, Command, Delete, Initialize, Prune, Question, Read, Summarize, Write};
+use partition::Stored;
+pub use record::{Record, Snapshot, Update};
+use upkeep::Timers;
+
+/// Number of share partitions and batches from which a decision counts as long.
+const MANY: usize = 10_000;
+
+/// Settings of the share coordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StateConfig {
+    /// `share.coordinator.snapshot.update.records.per.snapshot`.
+    pub updates_per_snapshot: u32,
+    /// `share.coordinator.cold.partition.snapshot.interval.ms`.
+    pub cold_snapshot_interval_ms: i32,
+    /// `share.coordinator.state.topic.prune.interval.ms`.
+    pub prune_interval_ms: i32,
+}
+
+impl Default for StateConfig {
+    fn default() -> Self {
+        Self { updates_per_snapshot: 500, cold_snapshot_interval_ms: 300_000, prune_interval_ms: 300_000 }
+    }
+}
+
+/// The share partitions of one partition of `__share_group_state`.
+#[derive(Debug)]
+pub struct ShareStates {
+    config: StateConfig,
+    image: Arc<Image>,
+    states: BTreeMap<ShareKey, Stored>,
+    /// The offset of the next record. It is too low if a client has written to the log. Pruning then keeps
+    /// more.
+    next_offset: Offset,
+    /// Number of records that were loaded.
+    loaded: usize,
+    timers: Timers,
+    work: Vec<Prune>,
+}
+
+impl ShareStates {
+    /// Returns the coordinator of an empty partition.
+    #[must_use]
+    pub fn new(config: StateConfig, image: Arc<Image>) -> Self {
+        let (states, timers) = (BTreeMap::new(), Timers::default());
+        Self { config, image, states, next_offset: 0, loaded: 0, timers, work: Vec::new() }
+    }
+
+    /// Sets the offset of the next record that is loaded. Without this call, records count from 0.
+    pub fn set_next_offset(&mut self, offset: Offset) {
+        self.next_offset = offset;
+    }
+
+    fn apply(&mut self, record: &Record) {
+        let offset = self.next_offset;
+        self.next_offset += 1;
+        match record {
+            Record::Snapshot(key, snapshot) => {
+                self.states.entry(key.clone()).or_default().replace(snapshot, offset);
+            }
+            // A pruned log may begin with updates. A snapshot or a tombstone of their key follows.
+            Record::Update(key, update) => {
+                self.states.entry(key.clone()).or_insert_with(|| Stored::starting_at(offset)).update(update);
+            }
+            Record::Tombstone(key) => {
+                self.states.remove(key);
+            }
+        }
+    }
+
+    fn is_large(&self) -> bool {
+        self.states.values().map(|state| 1 + state.batches.len()).sum::<usize>() >= MANY
+    }
+}
+
+impl Core for ShareStates {
+    type Command = Command;
+    type Record = Record;
+    type Answer = Answer;
+
+    fn decide(&mut self, ctx: &mut Ctx<'_>, from: Token, command: Command) -> DecisionOf<Self> {
+        let mut records = Vec::new();
+        let answer = match command {
+            Command::Initialize(it) => {
+                Answer::Done(self.initialize(it, ctx.wall).map(|it| records.extend(it)))
+            }
+            Command::Read(it) => Answer::State(self.read(it, ctx.wall, &mut records)),
+            Command::Write(it) => Answer::Done(self.write(it, ctx.wall).map(|it| records.push(it))),
+            Command::Summarize(it) => Answer::Summary(self.summarize(&it.key)),
+            Command::Delete(it) => Answer::Done(self.delete(it.key).map(|it| records.extend(it))),
+            Command::SetImage { image, has_deletions } => {
+                self.image = image;
+                return if has_deletions { self.forget_deleted_topics(ctx.now) } else { Decision::nothing() };
+            }
+            Command::SnapshotCold { before } => return self.snapshot_cold(ctx, before),
+            Command::Prune => return self.prune(),
+        };
+        self.plan_upkeep(ctx.now, &records);
+        Decision::with(records, from, answer)
+    }
+
+    fn accept(&mut self, records: &[Record]) {
+        records.iter().for_each(|record| self.apply(record));
+    }
+
+    fn deadline(&self) -> Option<Millis> {
+        self.timers.deadline()
+    }
+
+    fn due(&mut self, now: Millis) -> Vec<Command> {
+        self.timers.due(now)
+    }
+}
+
+impl Coordinator for ShareStates {
+    type Work = Prune;
+
+    const NAME: &'static str = "ShareCoordinator";
+
+    fn encode(record: &Record) -> Result<(Bytes, Option<Bytes>), RecordError> {
+        record.encode()
+    }
+
+    fn is_long(&self, command: &Command) -> bool {
+        match command {
+            Command::Write(it) => it.write.batches.len() >= MANY,
+            Command::SnapshotCold { .. } | Command::SetImage { has_deletions: true, .. } => self.is_large(),
+            _ => false,
+        }
+    }
+
+    fn load(&mut self, key: &[u8], value: Option<&[u8]>, _: Option<ProducerId>) -> Result<(), RecordError> {
+        if let Some(record) = Record::decode(key, value)? {
+            self.apply(&record);
+            self.loaded += 1;
+        }
+        Ok(())
+    }
+
+    /// Does nothing, because `__share_group_state` has no transactional records.
+    fn load_marker(&mut self, _: ProducerId, _: bool) {}
+
+    fn lead(&mut self, ctx: &mut Ctx<'_>) -> DecisionOf<Self> {
+        if self.loaded > self.states.len() {
+            self.timers.start(&self.config, ctx.now, self.next_offset);
+        }
+        self.forget_deleted_topics(ctx.now)
+    }
+
+    /// Has nothing to undo, because only accepted records change the state.
+    fn refused(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        decision: DecisionOf<Self>,
+        error: ErrorCode,
+    ) -> DecisionOf<Self> {
+        // The next round of cold snapshots repeats refused snapshots and tombstones.
+        self.timers.start(&self.config, ctx.now, self.next_offset);
+        let answers = decision.answers.into_iter().map(|(to, answer)| (to, Self::failed(answer, error)));
+        Decision { records: Vec::new(), answers: answers.collect() }
+    }
+
+    fn failed(answer: Answer, error: ErrorCode) -> Answer {
+        match answer {
+            Answer::Done(_) => Answer::Done(Err(error.into())),
+            Answer::State(_) => Answer::State(Err(error.into())),
+            Answer::Summary(_) => Answer::Summary(Err(error.into())),
+        }
+    }
+
+    fn take_work(&mut self) -> Vec<Prune> {
+        std::mem::take(&mut self.work)
+    }
+
+    fn take_notes(&mut self) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,126 @@
+//! Merges the batches of a share partition, and converts them to and from Kafka's structures.
+
+use ottla_protocol::{
+    messages::{read_share_group_state_response, write_share_group_state_request},
+    persisted::share::{share_snapshot_value, share_update_value},
+};
+use ottla_types::{ApiError, ErrorCode, Offset};
+use rangemap::RangeMap;
+
+use crate::{RecordState, StateBatch};
+
+/// Maximum number of batches of a share partition. A write that exceeds it gets `INVALID_REQUEST`.
+///
+/// A batch takes 20 bytes. So a snapshot fits into the default `max.message.bytes`, with any group id.
+pub const MAX_BATCHES: usize = 50_000;
+
+/// The state of a record. The higher rank wins, so the order of the fields matters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    delivery_count: i16,
+    state: RecordState,
+}
+
+impl Rank {
+    fn of(batch: &StateBatch) -> Self {
+        Self { delivery_count: batch.delivery_count, state: batch.state }
+    }
+}
+
+/// Batches that do not overlap. Equal neighbours are one batch.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Batches(RangeMap<Offset, Rank>);
+
+impl Batches {
+    /// Merges batches of any order, and drops their offsets before `start`.
+    pub(super) fn of(batches: &[StateBatch], start: Offset) -> Self {
+        // In ascending rank, each batch simply overwrites the earlier ones. Overlaps then cost no extra time.
+        let mut ranked: Vec<&StateBatch> = batches.iter().collect();
+        ranked.sort_unstable_by_key(|batch| Rank::of(batch));
+        let cut = |batch: &StateBatch| (batch.offsets.start.max(start)..batch.offsets.end, Rank::of(batch));
+        Self(ranked.into_iter().map(cut).filter(|(offsets, _)| !offsets.is_empty()).collect())
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Drops the offsets before `start`, and takes those of `changes` that have a higher rank.
+    pub(super) fn merge(&mut self, changes: &Self, start: Offset) {
+        if self.0.first_range_value().is_some_and(|(first, _)| first.start < start) {
+            self.0.remove(Offset::MIN..start);
+        }
+        for (offsets, rank) in changes.0.iter() {
+            let higher: Vec<_> = self
+                .0
+                .overlapping(offsets)
+                .filter(|(_, stored)| *stored > rank)
+                .map(|(at, stored)| (at.start.max(offsets.start)..at.end.min(offsets.end), *stored))
+                .collect();
+            self.0.insert(offsets.clone(), *rank);
+            self.0.extend(higher);
+        }
+    }
+
+    /// True if [`merge`](Self::merge) keeps within [`MAX_BATCHES`].
+    pub(super) fn has_room(&self, changes: &Self, start: Offset) -> bool {
+        // A state that Kafka wrote may be larger. It must be able to shrink.
+        let limit = MAX_BATCHES.max(self.len());
+        // A change adds at most one batch more than it overlaps. Only a state near the limit is copied.
+        let added: usize = changes.0.iter().map(|(offsets, _)| self.0.overlapping(offsets).count() + 1).sum();
+        if self.len() + added <= limit {
+            return true;
+        }
+        let mut merged = self.clone();
+        merged.merge(changes, start);
+        changes.len() <= MAX_BATCHES && merged.len() <= limit
+    }
+
+    pub(super) fn to_vec(&self) -> Vec<StateBatch> {
+        let batches = self.0.iter().map(|(offsets, rank)| StateBatch {
+            offsets: offsets.clone(),
+            state: rank.state,
+            delivery_count: rank.delivery_count,
+        });
+        batches.collect()
+    }
+}
+
+/// True if a leader can have written the batch.
+pub(super) fn is_valid(batch: &StateBatch) -> bool {
+    batch.offsets.start >= 0 && !batch.offsets.is_empty() && batch.delivery_count >= 0
+}
+
+pub(super) fn invalid_batch() -> ApiError {
+    ApiError::new(ErrorCode::INVALID_REQUEST, "A state batch has invalid offsets, state or delivery count.")
+}
+
+/// Converts between [`StateBatch`] and the equal structures of Kafka's messages and records.
+macro_rules! conversions {
+    ($($module:ident)*) => {$(
+        impl From<&StateBatch> for $module::StateBatch {
+            fn from(batch: &StateBatch) -> Self {
+                Self::default()
+                    .with_first_offset(batch.offsets.start)
+                    .with_last_offset(batch.offsets.end.saturating_sub(1))
+                    .with_delivery_state(batch.state as i8)
+                    .with_delivery_count(batch.delivery_count)
+            }
+        }
+
+        impl TryFrom<&$module::StateBatch> for StateBatch {
+            type Error = ApiError;
+
+            fn try_from(batch: &$module::StateBatch) -> Result<Self, ApiError> {
+                let end = batch.last_offset.checked_add(1).ok_or_else(invalid_batch)?;
+                let state = RecordState::from_id(batch.delivery_state).ok_or_else(invalid_batch)?;
+                let (offsets, delivery_count) = (batch.first_offset..end, batch.delivery_count);
+                Some(Self { offsets, state, delivery_count }).filter(is_valid).ok_or_else(invalid_batch)
+            }
+        }
+    )*};
+}
+
+conversions! {
+    read_share_group_state_response write_share_group_state_request share_snapshot_value share_update_value
+}

@@ -1,0 +1,161 @@
+//! The questions to the share coordinator, and its answers.
+
+use std::sync::Arc;
+
+use ottla_machine::{Ask, asks};
+use ottla_metadata::{Image, TopicsDelta};
+use ottla_types::{ApiError, LeaderEpoch, Offset};
+
+use super::ShareStates;
+use crate::{ShareKey, StateSummary, StateWrite, StoredState};
+
+/// Creates the state of a share partition, or replaces it. The group coordinator asks this.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Initialize {
+    /// The share partition.
+    pub key: ShareKey,
+    /// The epoch of the new state. It must not be lower than the stored one. With the stored epoch and an
+    /// unknown start, the request changes nothing.
+    pub state_epoch: i32,
+    /// The start offset. May be [`UNKNOWN_START`](crate::UNKNOWN_START).
+    pub start: Offset,
+}
+
+/// Reads the state, and fences the earlier leaders of the partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Read {
+    /// The share partition.
+    pub key: ShareKey,
+    /// The leader epoch of the partition.
+    pub leader_epoch: LeaderEpoch,
+}
+
+/// Merges changes into the state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Write {
+    /// The share partition.
+    pub key: ShareKey,
+    /// The changes.
+    pub write: StateWrite,
+}
+
+/// Reads the state without its batches. A share partition without state has an unknown start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Summarize {
+    /// The share partition.
+    pub key: ShareKey,
+}
+
+/// Deletes the state, if there is one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Delete {
+    /// The share partition.
+    pub key: ShareKey,
+}
+
+/// A request or event.
+#[derive(Clone, Debug)]
+pub enum Command {
+    /// InitializeShareGroupState for one share partition.
+    Initialize(Initialize),
+    /// ReadShareGroupState for one share partition.
+    Read(Read),
+    /// WriteShareGroupState for one share partition.
+    Write(Write),
+    /// ReadShareGroupStateSummary for one share partition.
+    Summarize(Summarize),
+    /// DeleteShareGroupState for one share partition.
+    Delete(Delete),
+    /// The set of partitions has changed. See [`on_change`](Self::on_change).
+    SetImage {
+        /// The newest metadata.
+        image: Arc<Image>,
+        /// True if topics were deleted. Their state is deleted, too.
+        has_deletions: bool,
+    },
+    /// Timer: share partitions with an old snapshot get a new one.
+    SnapshotCold {
+        /// Snapshots before this offset of the log are old.
+        before: Offset,
+    },
+    /// Timer: the log is deleted up to the oldest snapshot that is needed.
+    Prune,
+}
+
+impl Command {
+    /// Returns the command after the metadata changed from `before` to `image`, if the change matters.
+    #[must_use]
+    pub fn on_change(before: &Image, image: &Arc<Image>) -> Option<Self> {
+        let TopicsDelta { created, changed, deleted } = TopicsDelta::between(before, image);
+        let has_deletions = !deleted.is_empty();
+        let has_grown = changed.iter().any(|(old, new)| old.partition_count() != new.partition_count());
+        (has_deletions || has_grown || !created.is_empty())
+            .then(|| Self::SetImage { image: image.clone(), has_deletions })
+    }
+}
+
+/// The response to a command. Errors of the log have no message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// The answer to [`Initialize`], [`Write`] and [`Delete`].
+    Done(Result<(), ApiError>),
+    /// The answer to [`Read`].
+    State(Result<StoredState, ApiError>),
+    /// The answer to [`Summarize`].
+    Summary(Result<StateSummary, ApiError>),
+}
+
+/// Work for the driver: delete the start of the log.
+///
+/// Each replica must sync its log before it stores the new log start. Otherwise a power cut could keep the
+/// deletion, and lose the snapshots that replace the deleted records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Prune {
+    /// The first offset that stays.
+    pub before: Offset,
+}
+
+asks! {
+    ShareStates;
+    Initialize => Answer::Done(Result<(), ApiError>), |it| Command::Initialize(it);
+    Read => Answer::State(Result<StoredState, ApiError>), |it| Command::Read(it);
+    Write => Answer::Done(Result<(), ApiError>), |it| Command::Write(it);
+    Summarize => Answer::Summary(Result<StateSummary, ApiError>), |it| Command::Summarize(it);
+    Delete => Answer::Done(Result<(), ApiError>), |it| Command::Delete(it);
+}
+
+/// A question about one share partition.
+pub trait Question:
+    Ask<ShareStates, Answer = Result<<Self as Question>::Value, ApiError>> + Clone + Send + Sync
+{
+    /// The content of a successful answer.
+    type Value: Send + 'static;
+
+    /// True for [`Write`].
+    const IS_WRITE: bool;
+
+    /// Returns the share partition.
+    fn key(&self) -> &ShareKey;
+}
+
+macro_rules! questions {
+    ($($question:ty => $value:ty, $is_write:literal;)*) => {$(
+        impl Question for $question {
+            type Value = $value;
+
+            const IS_WRITE: bool = $is_write;
+
+            fn key(&self) -> &ShareKey {
+                &self.key
+            }
+        }
+    )*};
+}
+
+questions! {
+    Initialize => (), false;
+    Read => StoredState, false;
+    Write => (), true;
+    Summarize => StateSummary, false;
+    Delete => (), false;
+}

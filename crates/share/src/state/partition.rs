@@ -1,0 +1,78 @@
+//! The stored state of one share partition.
+
+use ottla_types::{LeaderEpoch, Millis, Offset};
+
+use super::{Snapshot, Update, batches::Batches};
+use crate::UNKNOWN_START;
+
+/// The newest snapshot of a share partition, with all later updates.
+#[derive(Debug, Default)]
+pub(super) struct Stored {
+    pub(super) snapshot_epoch: i32,
+    pub(super) state_epoch: i32,
+    /// The leader epoch of the last read. As in Kafka, a new state begins with 0.
+    pub(super) leader_epoch: LeaderEpoch,
+    /// The highest leader epoch, also of replaced states. Lower ones are fenced.
+    pub(super) fence: LeaderEpoch,
+    pub(super) start: Offset,
+    pub(super) finished: i32,
+    pub(super) batches: Batches,
+    /// See [`Snapshot::created`].
+    pub(super) created: Millis,
+    /// Number of updates after the newest snapshot.
+    pub(super) updates: u32,
+    /// The offset of the first record in the log that this state needs.
+    pub(super) needed_from: Offset,
+}
+
+impl Stored {
+    /// Returns the state before an update at `offset` that follows no snapshot.
+    pub(super) fn starting_at(offset: Offset) -> Self {
+        Self { start: UNKNOWN_START, needed_from: offset, ..Self::default() }
+    }
+
+    /// Applies the snapshot at `offset`.
+    pub(super) fn replace(&mut self, snapshot: &Snapshot, offset: Offset) {
+        let Update { snapshot_epoch, leader_epoch, start, finished, ref batches } = snapshot.content;
+        *self = Self {
+            snapshot_epoch,
+            state_epoch: snapshot.state_epoch,
+            leader_epoch,
+            fence: self.fence.max(leader_epoch),
+            start,
+            finished,
+            batches: Batches::of(batches, start),
+            created: snapshot.created,
+            updates: 0,
+            needed_from: offset,
+        };
+    }
+
+    pub(super) fn update(&mut self, update: &Update) {
+        if update.leader_epoch != -1 {
+            self.leader_epoch = update.leader_epoch;
+            self.fence = self.fence.max(update.leader_epoch);
+        }
+        if update.start != UNKNOWN_START {
+            self.start = update.start;
+        }
+        self.finished = update.finished;
+        self.batches.merge(&Batches::of(&update.batches, self.start), self.start);
+        self.updates = self.updates.saturating_add(1);
+    }
+
+    /// Returns an update that changes nothing.
+    pub(super) fn unchanged(&self) -> Update {
+        let Self { snapshot_epoch, leader_epoch, start, finished, .. } = *self;
+        Update { snapshot_epoch, leader_epoch, start, finished, batches: Vec::new() }
+    }
+
+    /// Returns the next snapshot: this state after `update`.
+    pub(super) fn snapshot(&self, update: Update, wall: Millis) -> Snapshot {
+        let mut batches = self.batches.clone();
+        batches.merge(&Batches::of(&update.batches, update.start), update.start);
+        let snapshot_epoch = self.snapshot_epoch.wrapping_add(1);
+        let content = Update { snapshot_epoch, batches: batches.to_vec(), ..update };
+        Snapshot { state_epoch: self.state_epoch, created: wall, written: wall, content }
+    }
+}

@@ -1,0 +1,150 @@
+//! Decides on the five requests. The checks have Kafka's order and texts.
+
+use std::cmp::Ordering;
+
+use ottla_types::{ApiError, ErrorCode, LeaderEpoch, Millis};
+
+use super::{
+    Initialize, MAX_BATCHES, Read, Record, ShareStates, Snapshot, Update, Write,
+    batches::{Batches, invalid_batch, is_valid},
+    partition::Stored,
+};
+use crate::{ShareKey, StateSummary, StoredState, UNKNOWN_START};
+
+impl ShareStates {
+    pub(super) fn initialize(&self, request: Initialize, wall: Millis) -> Result<Option<Record>, ApiError> {
+        let Initialize { key, state_epoch, start } = request;
+        check_sign("partition id", key.partition.partition)?;
+        check_sign("state epoch", state_epoch)?;
+        let old = self.states.get(&key);
+        old.map_or(Ok(()), |old| check_state_epoch(old, state_epoch))?;
+        self.check_exists(&key)?;
+        // A repeated request may arrive after the first deliveries. Unlike in Kafka, their outcomes stay.
+        if start == UNKNOWN_START && old.is_some_and(|old| old.state_epoch == state_epoch) {
+            return Ok(None);
+        }
+        let content = Update {
+            snapshot_epoch: old.map_or(0, |old| old.snapshot_epoch.wrapping_add(1)),
+            leader_epoch: 0,
+            start,
+            finished: if start == UNKNOWN_START { -1 } else { 0 },
+            batches: Vec::new(),
+        };
+        Ok(Some(Record::Snapshot(key, Snapshot { state_epoch, created: wall, written: wall, content })))
+    }
+
+    /// Adds a record to `records` if the leader epoch is new.
+    pub(super) fn read(
+        &self,
+        request: Read,
+        wall: Millis,
+        records: &mut Vec<Record>,
+    ) -> Result<StoredState, ApiError> {
+        let Read { key, leader_epoch } = request;
+        check_sign("partition id", key.partition.partition)?;
+        check_sign("leader epoch", leader_epoch)?;
+        let stored = self.states.get(&key).ok_or_else(|| uninitialized("Read"))?;
+        check_leader_epoch(stored, leader_epoch)?;
+        self.check_exists(&key)?;
+        if stored.leader_epoch != leader_epoch {
+            records.push(self.record(key, stored, Update { leader_epoch, ..stored.unchanged() }, wall));
+        }
+        Ok(StoredState {
+            state_epoch: stored.state_epoch,
+            start: stored.start,
+            batches: stored.batches.to_vec(),
+        })
+    }
+
+    pub(super) fn write(&self, request: Write, wall: Millis) -> Result<Record, ApiError> {
+        let Write { key, write } = request;
+        check_sign("partition id", key.partition.partition)?;
+        check_sign("leader epoch", write.leader_epoch)?;
+        check_sign("state epoch", write.state_epoch)?;
+        let stored = self.states.get(&key).ok_or_else(|| uninitialized("Write"))?;
+        check_leader_epoch(stored, write.leader_epoch)?;
+        // A higher epoch belongs to a deleted group with the same id. Kafka accepts it.
+        if write.state_epoch != stored.state_epoch {
+            return Err(fenced_state());
+        }
+        self.check_exists(&key)?;
+        if !write.batches.iter().all(is_valid) {
+            return Err(invalid_batch());
+        }
+        // Writes may arrive out of order. The start never goes back, and a count belongs to its start.
+        let (start, finished) = match write.start.cmp(&stored.start) {
+            Ordering::Less => (stored.start, stored.finished),
+            Ordering::Equal => (stored.start, stored.finished.max(write.finished)),
+            Ordering::Greater => (write.start, write.finished),
+        };
+        let changes = Batches::of(&write.batches, start);
+        if !stored.batches.has_room(&changes, start) {
+            let text = format!("A share partition cannot have more than {MAX_BATCHES} state batches.");
+            return Err(ApiError::new(ErrorCode::INVALID_REQUEST, text));
+        }
+        let update = Update { start, finished, batches: changes.to_vec(), ..stored.unchanged() };
+        Ok(self.record(key, stored, update, wall))
+    }
+
+    pub(super) fn summarize(&self, key: &ShareKey) -> Result<StateSummary, ApiError> {
+        check_sign("partition id", key.partition.partition)?;
+        self.check_exists(key)?;
+        Ok(match self.states.get(key) {
+            Some(&Stored { state_epoch, leader_epoch, start, finished, .. }) => {
+                StateSummary { state_epoch, leader_epoch, start, finished }
+            }
+            None => StateSummary { state_epoch: 0, leader_epoch: 0, start: UNKNOWN_START, finished: -1 },
+        })
+    }
+
+    pub(super) fn delete(&self, key: ShareKey) -> Result<Option<Record>, ApiError> {
+        check_sign("partition id", key.partition.partition)?;
+        self.check_exists(&key)?;
+        Ok(self.states.contains_key(&key).then_some(Record::Tombstone(key)))
+    }
+
+    /// Returns the record of a change: an update, or a snapshot after enough updates.
+    fn record(&self, key: ShareKey, stored: &Stored, update: Update, wall: Millis) -> Record {
+        if stored.updates < self.config.updates_per_snapshot {
+            Record::Update(key, update)
+        } else {
+            Record::Snapshot(key, stored.snapshot(update, wall))
+        }
+    }
+
+    fn check_exists(&self, key: &ShareKey) -> Result<(), ApiError> {
+        let partition = self.image.partition_by_id(key.partition.topic, key.partition.partition);
+        let text = "This server does not host this topic-partition.";
+        partition.map(|_| ()).ok_or_else(|| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text))
+    }
+}
+
+fn check_sign(field: &str, value: i32) -> Result<(), ApiError> {
+    if value < 0 {
+        let text = format!("The {field} cannot be a negative number.");
+        return Err(ApiError::new(ErrorCode::INVALID_REQUEST, text));
+    }
+    Ok(())
+}
+
+fn check_leader_epoch(stored: &Stored, leader_epoch: LeaderEpoch) -> Result<(), ApiError> {
+    if leader_epoch < stored.fence {
+        let text = "The leader epoch in the request is older than the epoch on the broker.";
+        return Err(ApiError::new(ErrorCode::FENCED_LEADER_EPOCH, text));
+    }
+    Ok(())
+}
+
+fn check_state_epoch(stored: &Stored, state_epoch: i32) -> Result<(), ApiError> {
+    if state_epoch < stored.state_epoch { Err(fenced_state()) } else { Ok(()) }
+}
+
+fn fenced_state() -> ApiError {
+    let text = "The coordinator rejected the request because the state epoch did not match.";
+    ApiError::new(ErrorCode::FENCED_STATE_EPOCH, text)
+}
+
+fn uninitialized(operation: &str) -> ApiError {
+    let text = format!("{operation} operation on uninitialized share partition not allowed.");
+    ApiError::new(ErrorCode::INVALID_REQUEST, text)
+}
