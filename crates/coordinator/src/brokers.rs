@@ -1,4 +1,4 @@
-//! Requests of the transaction coordinator to other brokers.
+//! Requests of transaction coordinators and group coordinators to other brokers.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -9,8 +9,8 @@ use ottla_net::peer::PeerOptions;
 use ottla_protocol::{
     Request,
     messages::{
-        AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, WriteTxnMarkersRequest,
-        WriteTxnMarkersResponse,
+        AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ShareGroupDescribeRequest,
+        ShareGroupDescribeResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
     },
 };
 use ottla_types::NodeId;
@@ -37,6 +37,14 @@ pub trait Brokers: Send + Sync + 'static {
         broker: NodeId,
         request: AddPartitionsToTxnRequest,
     ) -> BoxFuture<'static, Option<AddPartitionsToTxnResponse>>;
+
+    /// Sends ShareGroupDescribe to a broker of the image. Returns `None` if there is no answer.
+    fn describe_share_groups(
+        &self,
+        image: &Image,
+        broker: NodeId,
+        request: ShareGroupDescribeRequest,
+    ) -> BoxFuture<'static, Option<ShareGroupDescribeResponse>>;
 }
 
 /// Sends requests to the inter-broker listeners of brokers.
@@ -83,7 +91,7 @@ impl ClusterBrokers {
             match peer?.ask::<R>(versions, |_| request).await {
                 Ok((_, response)) => Some(response),
                 Err(error) => {
-                    tracing::debug!("Broker {broker} did not answer a transaction coordinator: {error}");
+                    tracing::debug!("Broker {broker} did not answer a coordinator: {error}");
                     None
                 }
             }
@@ -114,6 +122,15 @@ impl Brokers for ClusterBrokers {
         request: AddPartitionsToTxnRequest,
     ) -> BoxFuture<'static, Option<AddPartitionsToTxnResponse>> {
         self.ask(&self.connections, image, broker, 4..=5, request)
+    }
+
+    fn describe_share_groups(
+        &self,
+        image: &Image,
+        broker: NodeId,
+        request: ShareGroupDescribeRequest,
+    ) -> BoxFuture<'static, Option<ShareGroupDescribeResponse>> {
+        self.ask(&self.connections, image, broker, 1..=1, request)
     }
 }
 

@@ -1,9 +1,12 @@
 //! Group coordinators, on `__consumer_offsets`.
 
+mod share;
+
 use std::sync::Arc;
 
 use ottla_groups::{
-    Command, Groups, GroupsConfig, ListGroups, ListedGroup, MetadataChange, Record, Work, modern::Fact,
+    Command, Computation, Groups, GroupsConfig, ListGroups, ListedGroup, MetadataChange, Record, Work,
+    modern::Fact,
 };
 use ottla_metadata::Image;
 use ottla_metrics::Counter;
@@ -12,24 +15,28 @@ use ottla_types::{ErrorCode, OFFSETS_TOPIC};
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
-use crate::{Coordinators, Kind, driver::Driver};
+use crate::{Brokers, Coordinators, Kind, StateStore, driver::Driver};
 
-/// Maximum number of threads that run [`Work`], as in Kafka by default. Further work waits without a thread.
+/// Maximum number of threads for a [`Computation`], as in Kafka by default. Further ones wait.
 const COMPUTATIONS: usize = 2;
 
 /// The parts that all group coordinators of this broker share.
 pub struct GroupParts {
     /// The newest configuration. A shard starts with it.
     config: Mutex<Arc<GroupsConfig>>,
-    /// One permit for each [`Work`] that may run.
+    /// One permit for each [`Computation`] that may run.
     pub(crate) computations: Semaphore,
+    state_store: Arc<StateStore>,
+    /// For questions about share groups that other brokers coordinate.
+    brokers: Arc<dyn Brokers>,
 }
 
 impl GroupParts {
     /// Returns the parts with the first configuration. [`Coordinators::reconfigure`] replaces it.
     #[must_use]
-    pub fn new(config: GroupsConfig) -> Self {
-        Self { config: Mutex::new(Arc::new(config)), computations: Semaphore::new(COMPUTATIONS) }
+    pub fn new(config: GroupsConfig, state_store: Arc<StateStore>, brokers: Arc<dyn Brokers>) -> Self {
+        let (config, computations) = (Mutex::new(Arc::new(config)), Semaphore::new(COMPUTATIONS));
+        Self { config, computations, state_store, brokers }
     }
 }
 
@@ -46,6 +53,7 @@ impl Kind for Groups {
                 Record::Group { value, .. } if !value.members.is_empty() => counts.rebalances.add(1),
                 Record::Consumer(_, Fact::Epoch(Some(_))) => counts.consumer_rebalances.add(1),
                 Record::Streams(_, Fact::Epoch(Some(_))) => counts.streams_rebalances.add(1),
+                Record::Share(_, Fact::Epoch(Some(_))) => counts.share_rebalances.add(1),
                 _ => {}
             }
         }
@@ -61,12 +69,16 @@ impl Kind for Groups {
     }
 
     fn start_work(_: &GroupParts, shard: &Arc<Driver<Self>>, work: Work) {
-        shard.world.runtime.spawn(compute(shard.clone(), work));
+        let runtime = &shard.world.runtime;
+        match work {
+            Work::Compute(work) => runtime.spawn(compute(shard.clone(), work)),
+            Work::State(work) => runtime.spawn(share::change_state(shard.clone(), work)),
+        };
     }
 }
 
 /// Runs work beside the workers and without the shard's lock. Then passes the result to the shard.
-async fn compute(shard: Arc<Driver<Groups>>, work: Work) {
+async fn compute(shard: Arc<Driver<Groups>>, work: Computation) {
     let permit = shard.world.parts.computations.acquire().await;
     let result = spawn_blocking(move || work.run()).await;
     // The shard may wait for a hung disk. The work of other shards must not wait for that.
@@ -91,6 +103,8 @@ pub struct GroupCounts {
     pub consumer_rebalances: Counter,
     /// New epochs of Streams groups.
     pub streams_rebalances: Counter,
+    /// New epochs of share groups.
+    pub share_rebalances: Counter,
 }
 
 /// The groups of this broker that pass a filter.

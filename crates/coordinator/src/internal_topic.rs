@@ -1,6 +1,6 @@
 //! Settings of the internal topics that coordinators run on.
 
-use ottla_types::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ottla_types::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 
 /// Settings of an internal topic, which is created when a client first looks for a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,5 +43,20 @@ impl InternalTopic {
         ];
         let replication_key = "transaction.state.log.replication.factor";
         Self { name: TRANSACTIONS_TOPIC, partitions, replication_factor, replication_key, configs }
+    }
+
+    /// Returns `__share_group_state`, from the keys `share.coordinator.state.topic.*`. Only its coordinators
+    /// delete records.
+    #[must_use]
+    pub fn share_states(partitions: i32, replication_factor: i16, segment_bytes: i32, min_isr: i32) -> Self {
+        let configs = vec![
+            ("cleanup.policy", "delete".to_owned()),
+            ("compression.type", "producer".to_owned()),
+            ("min.insync.replicas", min_isr.to_string()),
+            ("retention.ms", "-1".to_owned()),
+            ("segment.bytes", segment_bytes.to_string()),
+        ];
+        let replication_key = "share.coordinator.state.topic.replication.factor";
+        Self { name: SHARE_STATE_TOPIC, partitions, replication_factor, replication_key, configs }
     }
 }

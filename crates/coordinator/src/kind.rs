@@ -1,9 +1,10 @@
-//! The interface of a coordinator to this crate. Groups and transactions implement it.
+//! The interface of a coordinator to this crate. Groups, transactions and share states implement it.
 
 use std::sync::Arc;
 
 use ottla_machine::Coordinator;
 use ottla_metadata::Image;
+use ottla_types::Offset;
 
 use crate::driver::Driver;
 
@@ -25,6 +26,9 @@ pub trait Kind:
 
     /// Returns the coordinator of an empty partition.
     fn new(parts: &Self::Parts, image: &Arc<Image>) -> Self;
+
+    /// Notes the offset of the record that is loaded next. Only a coordinator that prunes its log needs it.
+    fn before_load(&mut self, _offset: Offset) {}
 
     /// Returns the command for every coordinator after the metadata changed from `before` to `image`.
     fn on_change(before: &Image, image: &Arc<Image>) -> Option<Self::Command>;

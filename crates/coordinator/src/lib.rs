@@ -1,5 +1,5 @@
-//! Runs coordinators on internal topics: group coordinators on `__consumer_offsets`, and transaction
-//! coordinators on `__transaction_state`.
+//! Runs coordinators on internal topics: group coordinators on `__consumer_offsets`, transaction
+//! coordinators on `__transaction_state`, and share coordinators on `__share_group_state`.
 //!
 //! This broker has one [`Shard`](ottla_machine::Shard) per partition of these topics that it leads. The shard
 //! is loaded when the broker becomes the partition's leader, and dropped when another broker does. The thread
@@ -16,8 +16,10 @@
 //! - [`MarkerSender`] sends WriteTxnMarkers to the leaders at the end, until every partition has its marker.
 //!   Each leader writes its markers with a [`MarkerWriter`].
 //!
-//! Other crates have the rules (`groups`, `transactions`), the order of decisions and answers (`machine`),
-//! the wire versions (`router`) and the logs (`replica`).
+//! Group coordinators and the leaders of partitions reach the share coordinators through a [`StateStore`].
+//!
+//! Other crates have the rules (`groups`, `transactions`, `share`), the order of decisions and answers
+//! (`machine`), the wire versions (`router`) and the logs (`replica`).
 
 mod brokers;
 mod coordinators;
@@ -30,6 +32,8 @@ mod log;
 mod marker_writer;
 mod markers;
 mod replicas;
+mod share_state;
+mod state_store;
 mod timer;
 mod transaction;
 
@@ -46,6 +50,8 @@ pub use ottla_groups as groups;
 pub use ottla_machine::{Ask, ShardState};
 pub use ottla_transactions as transactions;
 pub use replicas::ReplicasLog;
+pub use share_state::{StateCounts, StateParts};
+pub use state_store::StateStore;
 pub use transaction::TransactionParts;
 
 #[cfg(test)]

@@ -85,6 +85,7 @@ fn load_batch<C: Kind>(core: &mut C, batch: &Batch) -> Result<usize, BatchError>
     let mut records = batch.records()?;
     let mut loaded = 0;
     while let Some(record) = records.try_next()? {
+        core.before_load(record.offset);
         if batch.header.is_control() {
             if let Some(marker) = record.key.and_then(Marker::from_key) {
                 core.load_marker(batch.header.producer_id, marker == Marker::Commit);

@@ -62,6 +62,13 @@ pub trait TopicLog: Send + Sync + 'static {
     /// If this broker has no replica of the partition. After an item that is an error, no more items follow.
     fn batches(&self, partition: i32, from: Offset) -> Result<BatchIterator, ErrorCode>;
 
+    /// Moves the log start of a partition that this broker leads to `offset`. Followers do the same later.
+    /// Blocks.
+    ///
+    /// # Errors
+    /// If this broker does not lead the partition, or its disk fails.
+    fn delete_before(&self, partition: i32, offset: Offset) -> Result<(), ErrorCode>;
+
     /// Returns the state of the disk that holds a partition.
     fn disk_state(&self, partition: i32) -> ottla_replica::DiskState {
         let _ = partition;

@@ -55,6 +55,11 @@ impl TopicLog for ReplicasLog {
         Ok(durable(self.replica(partition)?.settle(epoch)?))
     }
 
+    fn delete_before(&self, partition: i32, offset: Offset) -> Result<(), ErrorCode> {
+        let replica = self.replica(partition)?;
+        self.replicas.delete_records(&[(&*replica, offset)]).into_iter().try_for_each(|it| it.map(drop))
+    }
+
     fn disk_state(&self, partition: i32) -> DiskState {
         // A shard whose replica is removed can still be locked by an append to a hung disk.
         self.replica(partition).map_or(DiskState::Hangs, |replica| replica.disk_state())

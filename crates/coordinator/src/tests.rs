@@ -1,6 +1,8 @@
 //! Shards over a log in memory. The test decides when appends are durable.
 
 mod consumers;
+mod share_groups;
+mod share_states;
 mod stalls;
 mod transactions;
 mod whole;
@@ -32,7 +34,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::{
-    BatchIterator, Durable, GroupParts, Outcome, Pending, TopicLog,
+    BatchIterator, Durable, Outcome, Pending, TopicLog,
     driver::{Driver, World},
     load::load,
 };
@@ -53,6 +55,7 @@ impl Clock for TestClock {
 #[derive(Default)]
 struct Partition {
     batches: Vec<Batch>,
+    start: Offset,
     end: Offset,
 }
 
@@ -155,7 +158,15 @@ impl TopicLog for MemoryLog {
 
     fn bounds(&self, partition: i32) -> Result<Range<Offset>, ErrorCode> {
         self.readable()?;
-        Ok(0..self.partitions.lock().get(&partition).map_or(0, |log| log.end))
+        Ok(self.partitions.lock().get(&partition).map_or(0..0, |log| log.start..log.end))
+    }
+
+    fn delete_before(&self, partition: i32, offset: Offset) -> Result<(), ErrorCode> {
+        let mut partitions = self.partitions.lock();
+        let log = partitions.entry(partition).or_default();
+        log.start = offset;
+        log.batches.retain(|batch| batch.header.next_offset() > offset);
+        Ok(())
     }
 
     fn batches(&self, partition: i32, _: Offset) -> Result<BatchIterator, ErrorCode> {
@@ -169,7 +180,7 @@ impl TopicLog for MemoryLog {
 fn world(log: &Arc<MemoryLog>) -> Arc<World<Groups>> {
     let mut drawn = 0;
     Arc::new(World {
-        parts: GroupParts::new(config()),
+        parts: share_groups::parts(),
         image: ottla_metadata::ImageCell::default(),
         log: log.clone(),
         clock: Arc::new(TestClock(tokio::time::Instant::now())),

@@ -1,6 +1,6 @@
 //! Answers of the coordinator. Each kind of answer can carry an error.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use ottla_types::{ApiError, ErrorCode, TopicId};
@@ -8,6 +8,7 @@ use ottla_types::{ApiError, ErrorCode, TopicId};
 use crate::{
     GroupType, INVALID_OFFSET, LeavingMember, NO_GENERATION, State,
     consumer::{ConsumerAnswer, DescribedConsumerGroup},
+    share::{AlterOffsetsAnswer, DeleteOffsetsAnswer, DescribedShareGroup, ShareAnswer, StateTopic},
     streams::{DescribedStreamsGroup, StreamsAnswer},
 };
 
@@ -40,6 +41,18 @@ pub enum Answer {
     StreamsDescribe(Result<DescribedStreamsGroup, ApiError>),
     /// Answer to StreamsGroupTopologyDescriptionUpdate.
     DescriptionUpdate(Result<(), ApiError>),
+    /// Answer to ShareGroupHeartbeat.
+    ShareHeartbeat(Result<ShareAnswer, ApiError>),
+    /// Answer to ShareGroupDescribe.
+    ShareDescribe(Result<DescribedShareGroup, ApiError>),
+    /// True if the share group has the member.
+    ShareMember(Result<bool, ErrorCode>),
+    /// The partitions of a share group that have state.
+    SharePartitions(BTreeMap<TopicId, StateTopic>),
+    /// Answer to AlterShareGroupOffsets.
+    ShareOffsetsAlter(AlterOffsetsAnswer),
+    /// Answer to DeleteShareGroupOffsets.
+    ShareOffsetsDelete(DeleteOffsetsAnswer),
     /// Answer to ListGroups, sorted by group id.
     List(Vec<ListedGroup>),
     /// Answer to commands that return only an error code.
@@ -267,7 +280,16 @@ impl Answer {
             Self::ConsumerHeartbeat(_) => Self::ConsumerHeartbeat(Err(error.into())),
             Self::StreamsHeartbeat(_) => Self::StreamsHeartbeat(Err(error.into())),
             Self::DescriptionUpdate(_) => Self::DescriptionUpdate(Err(error.into())),
-            Self::Describe(_) | Self::ConsumerDescribe(_) | Self::StreamsDescribe(_) | Self::List(_) => self,
+            Self::ShareHeartbeat(_) => Self::ShareHeartbeat(Err(error.into())),
+            Self::ShareMember(_) => Self::ShareMember(Err(error)),
+            Self::ShareOffsetsAlter(_) => Self::ShareOffsetsAlter(Err(error.into())),
+            Self::ShareOffsetsDelete(_) => Self::ShareOffsetsDelete(Err(error.into())),
+            Self::Describe(_)
+            | Self::ConsumerDescribe(_)
+            | Self::StreamsDescribe(_)
+            | Self::ShareDescribe(_)
+            | Self::SharePartitions(_)
+            | Self::List(_) => self,
             Self::Done(_) => Self::Done(error),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, str::FromStr, sync::Arc};
 
-use ottla_metadata::{ConfigResource, Image, ResourceType, Topic, TopicsDelta};
+use ottla_metadata::{Image, Topic, TopicsDelta};
 use twox_hash::XxHash3_64;
 
 use crate::DeletedTopic;
@@ -67,8 +67,7 @@ impl Catalog {
 
     /// Returns the value that a group has for `key`. The controller has checked its form.
     pub(crate) fn group_value<T: FromStr>(&self, group: &Arc<str>, key: &str) -> Option<T> {
-        let resource = ConfigResource { kind: ResourceType::GROUP, name: group.clone() };
-        self.image.configs.get(&resource).get(key)?.trim().parse().ok()
+        self.image.configs.group_value(group, key)
     }
 
     /// Returns Kafka's hash of the existing topics among `names`, which are sorted (KIP-1101). With the same

@@ -3,7 +3,11 @@
 //! Strings and bytes of a command stay in the group after the request. The caller must copy them out of the
 //! network buffer.
 
-use std::{collections::HashSet, fmt, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashSet},
+    fmt,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use ottla_machine::Marker;
@@ -16,6 +20,11 @@ use crate::{
         ConsumerAnswer, ConsumerCommand, ConsumerHeartbeat, DescribeConsumerGroup, DescribedConsumerGroup,
     },
     modern::ModernTimer,
+    share::{
+        AlterOffsetsAnswer, AlterShareOffsets, DeleteOffsetsAnswer, DeleteShareOffsets, DescribeShareGroup,
+        DescribedShareGroup, HasShareMember, InitializedPartitions, ShareAnswer, ShareCommand,
+        ShareHeartbeat, StateTopic, StateWork,
+    },
     streams::{
         DescribeStreamsGroup, DescribedStreamsGroup, StreamsAnswer, StreamsCommand, StreamsHeartbeat,
         UpdateDescription,
@@ -31,6 +40,8 @@ pub enum Command {
     Consumer(ConsumerCommand),
     /// A request or event for a Streams group.
     Streams(StreamsCommand),
+    /// A request or event for a share group.
+    Share(ShareCommand),
     /// A request about committed offsets.
     Offsets(OffsetsCommand),
     /// Lists groups of all types.
@@ -93,6 +104,18 @@ ottla_machine::asks! { Groups;
         |it| Command::Streams(StreamsCommand::Describe(it));
     UpdateDescription => Answer::DescriptionUpdate(Result<(), ApiError>),
         |it| Command::Streams(StreamsCommand::UpdateDescription(it));
+    ShareHeartbeat => Answer::ShareHeartbeat(Result<ShareAnswer, ApiError>),
+        |it| Command::Share(ShareCommand::Heartbeat(it));
+    DescribeShareGroup => Answer::ShareDescribe(Result<DescribedShareGroup, ApiError>),
+        |it| Command::Share(ShareCommand::Describe(it));
+    HasShareMember => Answer::ShareMember(Result<bool, ErrorCode>),
+        |it| Command::Share(ShareCommand::HasMember(it));
+    InitializedPartitions => Answer::SharePartitions(BTreeMap<TopicId, StateTopic>),
+        |it| Command::Share(ShareCommand::Partitions(it));
+    AlterShareOffsets => Answer::ShareOffsetsAlter(AlterOffsetsAnswer),
+        |it| Command::Share(ShareCommand::AlterOffsets(it));
+    DeleteShareOffsets => Answer::ShareOffsetsDelete(DeleteOffsetsAnswer),
+        |it| Command::Share(ShareCommand::DeleteOffsets(it));
     OffsetCommit => Answer::OffsetCommit(OffsetCommitAnswer), |it| Command::Offsets(OffsetsCommand::Commit(it));
     TxnOffsetCommit => Answer::OffsetCommit(OffsetCommitAnswer),
         |it| Command::Offsets(OffsetsCommand::TxnCommit(it));
@@ -103,21 +126,36 @@ ottla_machine::asks! { Groups;
     DeleteGroup => Answer::Done(ErrorCode), |it| Command::Delete(it);
 }
 
-/// A long computation: the assignment of a large group, or the topics of regular expressions. The driver runs
-/// it without the shard's lock, and submits the resulting command. A group waits for that command.
-#[derive(Clone)]
-pub struct Work(pub(crate) Arc<dyn Fn() -> Command + Send + Sync>);
+/// Work that the driver does without the shard's lock. The driver submits the resulting command. A group
+/// waits for that command.
+#[derive(Clone, Debug)]
+pub enum Work {
+    /// Work for a thread.
+    Compute(Computation),
+    /// Work for the share coordinators.
+    State(StateWork),
+}
 
 impl Work {
+    pub(crate) fn compute(run: impl Fn() -> Command + Send + Sync + 'static) -> Self {
+        Self::Compute(Computation(Arc::new(run)))
+    }
+}
+
+/// A long computation: the assignment of a large group, or the topics of regular expressions.
+#[derive(Clone)]
+pub struct Computation(Arc<dyn Fn() -> Command + Send + Sync>);
+
+impl Computation {
     /// Computes the result. May take seconds.
     pub fn run(self) -> Command {
         (self.0)()
     }
 }
 
-impl fmt::Debug for Work {
+impl fmt::Debug for Computation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Work")
+        f.write_str("Computation")
     }
 }
 
@@ -126,7 +164,7 @@ impl fmt::Debug for Work {
 pub enum Timer {
     /// A timer of a classic group.
     Classic(Arc<str>, ClassicTimer),
-    /// A timer of a consumer group or Streams group.
+    /// A timer of a consumer group, Streams group or share group.
     Modern(Arc<str>, ModernTimer),
     /// The next check for expired offsets of a group. This check also deletes an empty group without offsets.
     Expiry(Arc<str>),
@@ -149,7 +187,8 @@ pub enum ClassicTimer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribeGroup(pub Arc<str>);
 
-/// Deletes the group of this id, if it has no members.
+/// Deletes the group of this id, if it has no members. The answer for a share group comes when the state of
+/// its partitions is deleted, too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteGroup(pub Arc<str>);
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+pub use ottla_config::Bounded;
+
 use crate::consumer::Assignor;
 
 /// Limits and times of the group coordinator. Each field is named after its configuration key.
@@ -29,6 +31,8 @@ pub struct GroupsConfig {
     pub consumer: ConsumerConfig,
     /// `group.streams.*`.
     pub streams: StreamsConfig,
+    /// `group.share.*`.
+    pub share: ShareConfig,
 }
 
 impl GroupsConfig {
@@ -50,29 +54,12 @@ impl Default for GroupsConfig {
             offsets_retention_check_interval_ms: 600_000,
             consumer: ConsumerConfig::default(),
             streams: StreamsConfig::default(),
+            share: ShareConfig::default(),
         }
     }
 }
 
-/// The broker's value of a setting, and the limits for the value of a single group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounded {
-    /// The value for groups without their own.
-    pub value: i32,
-    /// The lowest value. A group with a lower one gets this one.
-    pub min: i32,
-    /// The highest value. A group with a higher one gets this one.
-    pub max: i32,
-}
-
-impl Bounded {
-    /// Returns the value for a group with the value `own`.
-    pub(crate) fn or_own(self, own: Option<i32>) -> i32 {
-        own.map_or(self.value, |own| own.min(self.max).max(self.min))
-    }
-}
-
-/// Settings that consumer groups and Streams groups both have.
+/// Settings that consumer groups, Streams groups and share groups all have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ModernConfig {
     /// `session.timeout.ms`.
@@ -164,6 +151,28 @@ impl Default for StreamsConfig {
             task_offset_interval_ms: Bounded { value: 60_000, min: 15_000, max: i32::MAX },
             acceptable_recovery_lag: 10_000,
             keeps_descriptions: false,
+        }
+    }
+}
+
+/// Settings for the members of share groups (KIP-932).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareConfig {
+    /// Times and limits.
+    pub modern: ModernConfig,
+    /// True if the operator has not set `assignment.interval.ms`. A member without partitions then does not
+    /// wait for that interval.
+    pub assigns_at_once: bool,
+    /// `initialize.retry.interval.ms`: longest time until a failed request to share coordinators is repeated.
+    pub initialize_retry_interval_ms: i32,
+}
+
+impl Default for ShareConfig {
+    fn default() -> Self {
+        Self {
+            modern: ModernConfig { max_size: 200, ..ModernConfig::default() },
+            assigns_at_once: true,
+            initialize_retry_interval_ms: 30_000,
         }
     }
 }

@@ -19,6 +19,7 @@ use ottla_metadata::{Image, Topic};
 use ottla_types::{TopicId, TopicPartitionId};
 
 use assignor::Subscriber;
+pub(crate) use heartbeat::is_too_large;
 use regexes::Refresh;
 pub use types::{
     Assignor, ClassicDetails, Consumer, ConsumerAnswer, ConsumerCommand, ConsumerFact, ConsumerHeartbeat,
@@ -49,12 +50,7 @@ pub(crate) struct Subscriptions {
 impl Subscriptions {
     /// Returns the topics of all members by name, without those that do not exist.
     fn existing_topics(&self, image: &Image) -> BTreeMap<Arc<str>, Arc<Topic>> {
-        // Members may name far more topics than the cluster has.
-        let named: Vec<&Arc<Topic>> = if self.topics.len() > image.topics.len() {
-            image.topics.iter().filter(|topic| self.topics.contains_key(&topic.name)).collect()
-        } else {
-            self.topics.keys().filter_map(|name| image.topic(name)).collect()
-        };
+        let named = existing(&self.topics, image);
         let matched =
             self.resolved.values().flat_map(|regex| &regex.topics).filter_map(|name| image.topic(name));
         named.into_iter().chain(matched).map(|topic| (topic.name.clone(), topic.clone())).collect()
@@ -79,7 +75,17 @@ impl ConsumerGroup {
     }
 }
 
-fn count(counts: &mut BTreeMap<Arc<str>, usize>, key: &Arc<str>, comes: bool) {
+/// Returns the topics among `names` that exist, in any order.
+pub(crate) fn existing<'a>(names: &BTreeMap<Arc<str>, usize>, image: &'a Image) -> Vec<&'a Arc<Topic>> {
+    // Members may name far more topics than the cluster has.
+    if names.len() > image.topics.len() {
+        image.topics.iter().filter(|topic| names.contains_key(&topic.name)).collect()
+    } else {
+        names.keys().filter_map(|name| image.topic(name)).collect()
+    }
+}
+
+pub(crate) fn count(counts: &mut BTreeMap<Arc<str>, usize>, key: &Arc<str>, comes: bool) {
     let count = counts.entry(key.clone()).or_default();
     *count = if comes { *count + 1 } else { count.saturating_sub(1) };
     if *count == 0 {

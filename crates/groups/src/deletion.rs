@@ -8,7 +8,7 @@ use std::{
 use ottla_types::{ErrorCode, TopicId};
 
 use crate::{
-    GroupType, OffsetDeleteTopic, Record, expiry,
+    OffsetDeleteTopic, Record, expiry,
     group::{Group, Members},
     turn::Turn,
 };
@@ -18,10 +18,6 @@ impl Group {
     pub(crate) fn delete(&self, turn: &mut Turn<'_, '_>) -> ErrorCode {
         if !self.members.is_empty() {
             return ErrorCode::NON_EMPTY_GROUP;
-        }
-        if self.members.group_type() == GroupType::Share {
-            // The group's state in `__share_group_state` would stay, and fence a later group of this id.
-            return ErrorCode::UNSUPPORTED_VERSION;
         }
         let (id, before) = (&self.id, turn.records.len());
         for (topic, partition) in self.offsets.stored() {

@@ -10,7 +10,7 @@ use crate::{
     consumer::Consumer,
     modern::{MemberHeartbeat, ModernGroup},
     offsets::OffsetTable,
-    share::ShareGroup,
+    share::Share,
     streams::Streams,
     turn::{Turn, Undo},
 };
@@ -59,7 +59,8 @@ impl Group {
     }
 
     /// Prepares the group for a heartbeat of a modern group. A join gives the type to a new group, and to a
-    /// classic group without members. `is_new` is true if the group did not exist before the heartbeat.
+    /// classic group without members. As in Kafka, only a new group becomes a share group. `is_new` is true
+    /// if the group did not exist before the heartbeat.
     pub(crate) fn open_modern(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -71,6 +72,7 @@ impl Group {
             let name = match group_type {
                 _ if member.leaves() => "Group",
                 GroupType::Streams => "Streams group",
+                GroupType::Share => "Share group",
                 _ => "Consumer group",
             };
             return Err(ApiError::new(
@@ -80,7 +82,10 @@ impl Group {
         } else if is_new {
             self.members = Members::new(group_type, &self.id);
             crate::expiry::check_within(turn, &self.id, 0);
-        } else if member.joins() && self.members.group_type() == GroupType::Classic && self.members.is_empty()
+        } else if member.joins()
+            && group_type != GroupType::Share
+            && self.members.group_type() == GroupType::Classic
+            && self.members.is_empty()
         {
             self.change_type(turn, Members::new(group_type, &self.id));
         }
@@ -105,7 +110,7 @@ pub(crate) enum Members {
     Classic(Box<ClassicGroup>),
     Consumer(Box<ModernGroup<Consumer>>),
     Streams(Box<ModernGroup<Streams>>),
-    Share(ShareGroup),
+    Share(Box<ModernGroup<Share>>),
 }
 
 impl Members {
@@ -114,7 +119,7 @@ impl Members {
             GroupType::Classic => Self::Classic(Box::new(ClassicGroup::new(id.clone()))),
             GroupType::Consumer => Self::Consumer(Box::new(ModernGroup::new(id.clone()))),
             GroupType::Streams => Self::Streams(Box::new(ModernGroup::new(id.clone()))),
-            GroupType::Share => Self::Share(ShareGroup::new(id.clone())),
+            GroupType::Share => Self::Share(Box::new(ModernGroup::new(id.clone()))),
         }
     }
 
@@ -133,7 +138,7 @@ impl Members {
             Self::Classic(group) => group.state == State::Empty,
             Self::Consumer(group) => group.is_empty(),
             Self::Streams(group) => group.is_empty(),
-            Self::Share(_) => true,
+            Self::Share(group) => group.is_empty(),
         }
     }
 
@@ -186,7 +191,7 @@ impl Members {
             Self::Classic(group) => (group.state.name(), group.members.len()),
             Self::Consumer(group) => (group.state().name(), group.len()),
             Self::Streams(group) => (group.state().name(), group.len()),
-            Self::Share(_) => (State::Empty.name(), 0),
+            Self::Share(group) => (group.shown_state().name(), group.len()),
         };
         let protocol_type = match self {
             Self::Classic(group) => group.protocol_type.clone().unwrap_or_default(),
@@ -204,7 +209,7 @@ impl Members {
             (Self::Classic(old), Record::GroupTombstone { group }) => **old = ClassicGroup::new(group),
             (Self::Consumer(group), Record::Consumer(_, fact)) => drop(group.apply(fact)),
             (Self::Streams(group), Record::Streams(_, fact)) => drop(group.apply(fact)),
-            (Self::Share(group), Record::Share { key, value, .. }) => group.apply(key, value),
+            (Self::Share(group), Record::Share(_, fact)) => drop(group.apply(fact)),
             _ => {}
         }
     }
@@ -246,7 +251,7 @@ impl Members {
             Self::Classic(group) => group.start_timers(turn),
             Self::Consumer(group) => group.start_timers(turn),
             Self::Streams(group) => group.start_timers(turn),
-            Self::Share(_) => {}
+            Self::Share(group) => group.start_timers(turn),
         }
     }
 
@@ -256,7 +261,7 @@ impl Members {
             Self::Classic(group) => group.stop(turn),
             Self::Consumer(group) => group.stop_timers(turn),
             Self::Streams(group) => group.stop_timers(turn),
-            Self::Share(_) => {}
+            Self::Share(group) => group.stop_timers(turn),
         }
     }
 }

@@ -25,6 +25,7 @@ use crate::{
     modern::ModernTimer,
     query,
     replay::OpenTransactions,
+    share::ShareCommand,
     streams::StreamsCommand,
     turn::{Shared, Turn, Undo},
 };
@@ -125,11 +126,14 @@ impl Groups {
         self.shared.catalog.apply(change);
         let mut turn = self.shared.turn(ctx);
         if !change.deleted.is_empty() {
-            let mut groups: Vec<&Group> = self.groups.values().collect();
+            let mut groups: Vec<&mut Group> = self.groups.values_mut().collect();
             groups.sort_by(|a, b| a.id.cmp(&b.id));
             let ids: HashMap<&str, _> = change.deleted.iter().map(|topic| (&*topic.name, topic.id)).collect();
             for group in groups {
                 group.delete_topics(&mut turn, &ids);
+                if let Members::Share(group) = &mut group.members {
+                    group.forget_topics(&mut turn, &change.deleted);
+                }
             }
             turn.answer(from, Answer::Done(ErrorCode::NONE));
         }
@@ -148,6 +152,7 @@ impl Groups {
             (Timer::Classic(_, timer), Members::Classic(group)) => group.on_timer(turn, timer),
             (Timer::Modern(_, timer), Members::Consumer(_)) => group.on_consumer_timer(turn, timer),
             (Timer::Modern(_, timer), Members::Streams(group)) => group.on_timer(turn, timer),
+            (Timer::Modern(_, timer), Members::Share(_)) => group.on_share_timer(turn, timer),
             (Timer::Expiry(_), _) => {
                 group.expire(turn);
                 group.schedule_expiry(turn);
@@ -181,9 +186,13 @@ impl Core for Groups {
             Command::Classic(command) => self.decide_classic(ctx, from, command),
             Command::Consumer(command) => self.decide_consumer(ctx, from, command),
             Command::Streams(command) => self.decide_streams(ctx, from, command),
+            Command::Share(command) => self.decide_share(ctx, from, command),
             Command::Offsets(command) => self.decide_offsets(ctx, from, command),
             Command::List(filter) => {
                 Decision::answer(from, Answer::List(query::list(self.groups.values(), &filter)))
+            }
+            Command::Delete(delete) if self.share_group(&delete.0).is_ok() => {
+                self.delete_share_group(ctx, from, &delete.0)
             }
             Command::Delete(delete) => {
                 let mut turn = self.shared.turn(ctx);
@@ -227,7 +236,7 @@ impl Core for Groups {
                 Record::GroupTombstone { .. }
                 | Record::Consumer(..)
                 | Record::Streams(..)
-                | Record::Share { .. } => {}
+                | Record::Share(..) => {}
             }
         }
         if let Some(id) = records.last().and_then(Record::deleted_group) {
@@ -266,6 +275,7 @@ impl Coordinator for Groups {
             Command::Consumer(ConsumerCommand::Heartbeat(ConsumerHeartbeat { member, .. })) => {
                 (&member.group_id, &member.member_id, member.instance_id.as_ref())
             }
+            Command::Share(ShareCommand::Heartbeat(it)) => (&it.member.group_id, &it.member.member_id, None),
             Command::Streams(StreamsCommand::Heartbeat(it)) => {
                 (&it.member.group_id, &it.member.member_id, it.member.instance_id.as_ref())
             }
@@ -277,6 +287,7 @@ impl Coordinator for Groups {
         match self.groups.get(group).map(|group| &group.members) {
             Some(Members::Consumer(group)) => group.has_many_units(member_id, instance_id),
             Some(Members::Streams(group)) => group.has_many_units(member_id, instance_id),
+            Some(Members::Share(group)) => group.has_many_units(member_id, instance_id),
             _ => false,
         }
     }
@@ -314,7 +325,7 @@ impl Coordinator for Groups {
                 Members::Classic(group) => group.shrink_if_too_large(&mut turn),
                 Members::Consumer(group) => group.expel_second_owners(&mut turn),
                 Members::Streams(group) => group.start_leading(&mut turn),
-                Members::Share(_) => {}
+                Members::Share(group) => group.start_leading(&mut turn),
             }
             group.schedule_expiry(&mut turn);
         }

@@ -8,9 +8,8 @@
 //!
 //! - **Classic** groups let one member assign the partitions. Most of their state is not in the log. As in
 //!   Kafka, a record is written only when a generation becomes stable (KIP-62, KIP-345).
-//! - [`consumer`] groups (KIP-848) and [`streams`] groups (KIP-1071) get their assignments from the
-//!   coordinator. [`modern`] has the rules that they share. The log has all of their state.
-//! - **Share** groups (KIP-932) are not served. Their records are kept, and their ids stay reserved.
+//! - [`consumer`] groups (KIP-848), [`streams`] groups (KIP-1071) and [`share`] groups (KIP-932) get their
+//!   assignments from the coordinator. [`modern`] has their common rules. The log has all of their state.
 
 mod answer;
 mod catalog;
@@ -27,7 +26,7 @@ mod offsets;
 mod query;
 mod record;
 mod replay;
-mod share;
+pub mod share;
 pub mod streams;
 mod turn;
 
@@ -39,12 +38,14 @@ pub use answer::{
 pub use catalog::MetadataChange;
 pub use classic::{Member, State};
 pub use command::{
-    ClassicCommand, ClassicTimer, Command, CommitPartition, CommitTopic, DeleteGroup, DeletedTopic,
-    DescribeGroup, EndTransaction, FetchTopic, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, ListGroups,
-    OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, OffsetsCommand, Protocol, SyncGroup, Timer,
-    TxnOffsetCommit, Work,
+    ClassicCommand, ClassicTimer, Command, CommitPartition, CommitTopic, Computation, DeleteGroup,
+    DeletedTopic, DescribeGroup, EndTransaction, FetchTopic, Heartbeat, JoinGroup, LeaveGroup, LeavingMember,
+    ListGroups, OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, OffsetsCommand, Protocol,
+    SyncGroup, Timer, TxnOffsetCommit, Work,
 };
-pub use config::{Bounded, ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, StreamsConfig};
+pub use config::{
+    Bounded, ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, ShareConfig, StreamsConfig,
+};
 pub use group::GroupType;
 pub use groups::Groups;
 pub use record::{CommittedOffset, GroupSnapshot, MemberSnapshot, Record, RecordError};

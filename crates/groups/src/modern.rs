@@ -95,7 +95,7 @@ pub(crate) trait Rules: Kind {
     /// True if another member must give up something before this member gets the unit.
     fn must_wait(group: &ModernGroup<Self>, member_id: &str, unit: &Self::Unit) -> bool;
 
-    /// True if at most one member may have the unit. Other units are standby copies.
+    /// True if at most one member may have the unit. Other units are standby copies, or shared.
     fn is_exclusive(_: &Self::Unit) -> bool {
         true
     }
@@ -110,6 +110,11 @@ pub(crate) trait Rules: Kind {
 
     /// True if a short heartbeat interval would harm the members.
     fn needs_full_interval(_: &Self::State) -> bool {
+        false
+    }
+
+    /// True if members will soon get further units, although the group has no new epoch yet.
+    fn expects_units(_: &Self::State) -> bool {
         false
     }
 

@@ -7,7 +7,7 @@ pub use ottla_machine::RecordError;
 use ottla_machine::{Marker, Transactional};
 use ottla_types::{ProducerEpoch, ProducerId, TopicId};
 
-use crate::{GroupType, consumer::Consumer, modern::Fact, streams::Streams};
+use crate::{GroupType, consumer::Consumer, modern::Fact, share::Share, streams::Streams};
 
 mod format;
 
@@ -50,15 +50,8 @@ pub enum Record {
     Consumer(Arc<str>, Fact<Consumer>),
     /// A record of the Streams group with this id.
     Streams(Arc<str>, Fact<Streams>),
-    /// A record of a share group, as the log has it.
-    Share {
-        /// The group.
-        group: Arc<str>,
-        /// The key.
-        key: Bytes,
-        /// The value; `None` for a tombstone.
-        value: Option<Bytes>,
-    },
+    /// A record of the share group with this id.
+    Share(Arc<str>, Fact<Share>),
     /// An offset in an open transaction. It takes effect when the transaction commits.
     Pending {
         /// The producer of the transaction.
@@ -137,7 +130,7 @@ impl Record {
             Self::Group { group, .. } | Self::GroupTombstone { group } => Some((group, GroupType::Classic)),
             Self::Consumer(group, _) => Some((group, GroupType::Consumer)),
             Self::Streams(group, _) => Some((group, GroupType::Streams)),
-            Self::Share { group, .. } => Some((group, GroupType::Share)),
+            Self::Share(group, _) => Some((group, GroupType::Share)),
             _ => None,
         }
     }
@@ -148,7 +141,8 @@ impl Record {
         match self {
             Self::GroupTombstone { group }
             | Self::Consumer(group, Fact::Epoch(None))
-            | Self::Streams(group, Fact::Epoch(None)) => Some(group),
+            | Self::Streams(group, Fact::Epoch(None))
+            | Self::Share(group, Fact::Epoch(None)) => Some(group),
             _ => None,
         }
     }
@@ -159,7 +153,7 @@ impl Record {
             Self::OffsetTombstone { .. } | Self::GroupTombstone { .. } => true,
             Self::Consumer(_, fact) => fact.is_tombstone(),
             Self::Streams(_, fact) => fact.is_tombstone(),
-            Self::Share { value, .. } => value.is_none(),
+            Self::Share(_, fact) => fact.is_tombstone(),
             _ => false,
         }
     }
@@ -170,7 +164,9 @@ impl Record {
         let is_target = |record: &Self| {
             matches!(
                 record,
-                Self::Consumer(_, Fact::Target(_, Some(_))) | Self::Streams(_, Fact::Target(_, Some(_)))
+                Self::Consumer(_, Fact::Target(_, Some(_)))
+                    | Self::Streams(_, Fact::Target(_, Some(_)))
+                    | Self::Share(_, Fact::Target(_, Some(_)))
             )
         };
         match (self.about_members(), next.about_members()) {

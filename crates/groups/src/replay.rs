@@ -62,7 +62,7 @@ impl Groups {
             | Record::GroupTombstone { .. }
             | Record::Consumer(..)
             | Record::Streams(..)
-            | Record::Share { .. } => self.replay_members(record),
+            | Record::Share(..) => self.replay_members(record),
             Record::Offset { group, topic, partition, value } => {
                 self.committed((group, topic, partition), value)
             }

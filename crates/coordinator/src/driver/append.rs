@@ -12,6 +12,8 @@ use crate::{Durable, Kind};
 /// Size in bytes at which a batch ends and the next one begins, except between inseparable records. Kafka's
 /// default limit for a batch is twice this.
 const BATCH_BYTES: usize = 512 << 10;
+/// Maximum bytes that a record takes in a batch, beside its key and value.
+const RECORD_OVERHEAD: usize = 32;
 
 impl<C: Kind> Driver<C> {
     /// Appends records in one or more batches, up to the first batch that the log refuses.
@@ -73,13 +75,17 @@ fn encode<C: Kind>(
     }
     let mut count: usize = 0;
     for record in records {
-        let is_full = count > 0
-            && builder.size_in_bytes() >= BATCH_BYTES
-            && !C::is_inseparable(&records[count - 1], record);
+        let may_end = count > 0 && !C::is_inseparable(&records[count - 1], record);
+        let is_full = may_end && builder.size_in_bytes() >= BATCH_BYTES;
         if is_full || C::transaction(record) != transaction {
             break;
         }
         let (key, value) = C::encode(record).map_err(|_| ErrorCode::INVALID_REQUEST)?;
+        // A large record may fit only into a batch of its own.
+        let bytes = key.len() + value.as_ref().map_or(0, Bytes::len);
+        if may_end && builder.size_in_bytes() + bytes > 2 * BATCH_BYTES - RECORD_OVERHEAD {
+            break;
+        }
         builder.append(wall.0, Some(&key), value.as_deref(), &[]);
         count += 1;
     }

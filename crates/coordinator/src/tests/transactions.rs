@@ -4,8 +4,8 @@ use ottla_metadata::Fact;
 use ottla_protocol::{
     StrBytes,
     messages::{
-        AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, WriteTxnMarkersRequest,
-        WriteTxnMarkersResponse,
+        AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ShareGroupDescribeRequest,
+        ShareGroupDescribeResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
         add_partitions_to_txn_response::{
             AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
         },
@@ -104,6 +104,15 @@ impl Brokers for TestBrokers {
             None => response.with_error_code(ErrorCode::NOT_COORDINATOR.0),
         };
         async move { Some(response) }.boxed()
+    }
+
+    fn describe_share_groups(
+        &self,
+        _: &Image,
+        _: NodeId,
+        _: ShareGroupDescribeRequest,
+    ) -> BoxFuture<'static, Option<ShareGroupDescribeResponse>> {
+        unreachable!("only group coordinators ask")
     }
 }
 

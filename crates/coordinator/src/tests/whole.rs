@@ -23,7 +23,7 @@ pub(super) fn start(log: &Arc<MemoryLog>) -> Arc<Coordinators> {
         drawn
     });
     let clock = Arc::new(TestClock(tokio::time::Instant::now()));
-    let parts = GroupParts::new(config());
+    let parts = super::share_groups::parts();
     Coordinators::start(1, 50, parts, log.clone(), clock, rng, tokio::runtime::Handle::current())
 }
 

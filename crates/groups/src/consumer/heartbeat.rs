@@ -71,7 +71,7 @@ impl Groups {
 }
 
 /// True if the names have more than 1 MiB. The record of the member would not fit into a batch.
-fn is_too_large(topics: &BTreeSet<Arc<str>>) -> bool {
+pub(crate) fn is_too_large(topics: &BTreeSet<Arc<str>>) -> bool {
     let mut bytes = 0;
     topics.iter().any(|name| {
         bytes += name.len() + 1;

@@ -62,7 +62,7 @@ impl ConsumerGroup {
         state.refresh =
             Refresh { job: Some(job), last: if is_due { Some((now, version)) } else { state.refresh.last } };
         let may_describe = may_describe.cloned();
-        turn.work.push(Work(Arc::new(move || {
+        turn.work.push(Work::compute(move || {
             let resolve = |regex: &Arc<str>| {
                 let topics = matching(regex, &image, may_describe.as_ref());
                 let metadata_offset = image.position.offset;
@@ -74,7 +74,7 @@ impl ConsumerGroup {
                 job,
                 regexes,
             }))
-        })));
+        }));
     }
 
     /// Logs the expressions whose topics are new or different.

@@ -41,7 +41,11 @@ impl Journal {
         let is_slight = undone.iter().all(|(_, undo)| {
             matches!(
                 undo,
-                Undo::Apply(Record::Consumer(_, Fact::Member(..)) | Record::Streams(_, Fact::Member(..)))
+                Undo::Apply(
+                    Record::Consumer(_, Fact::Member(..))
+                        | Record::Streams(_, Fact::Member(..))
+                        | Record::Share(_, Fact::Member(..))
+                )
             )
         });
         let (mut ids, mut is_restored) = (Vec::new(), false);
@@ -49,7 +53,8 @@ impl Journal {
             match undo {
                 Undo::Apply(record) => {
                     if let Record::Consumer(_, Fact::Current(id, _))
-                    | Record::Streams(_, Fact::Current(id, _)) = &record
+                    | Record::Streams(_, Fact::Current(id, _))
+                    | Record::Share(_, Fact::Current(id, _)) = &record
                     {
                         ids.push(id.clone());
                     }
@@ -74,6 +79,7 @@ impl Journal {
             }
             Members::Consumer(group) if !is_slight => group.resume(turn, &ids),
             Members::Streams(group) if !is_slight => group.resume(turn, &ids),
+            Members::Share(group) if !is_slight => group.resume(turn, &ids),
             _ => {}
         }
     }
@@ -96,6 +102,11 @@ impl Groups {
                 join.member_id = Arc::default();
             }
         }
+        if let Some(Record::Share(id, _)) = decision.records.last()
+            && let Some(Members::Share(group)) = self.groups.get_mut(id).map(|group| &mut group.members)
+        {
+            group.withdraw(&mut turn, &decision.records, error);
+        }
         let accepted = self.journal.records.saturating_sub(decision.records.len());
         let changed_type = self.journal.undo.iter().any(|(_, undo)| matches!(undo, Undo::Restore(_)));
         self.journal.undo_from(accepted, &mut self.groups, &mut turn);
@@ -103,12 +114,14 @@ impl Groups {
         let is_large = |record: &Record| match record {
             Record::Consumer(_, Fact::Current(_, Some(current))) => current.assigned.len() > SMALL,
             Record::Streams(_, Fact::Current(_, Some(current))) => current.assigned.len() > SMALL,
+            Record::Share(_, Fact::Current(_, Some(current))) => current.assigned.len() > SMALL,
             _ => false,
         };
         if error == ErrorCode::UNKNOWN_SERVER_ERROR && decision.records.iter().any(is_large) {
             match self.groups.get_mut(&self.journal.group).map(|group| &mut group.members) {
                 Some(Members::Consumer(group)) => group.pause(&turn),
                 Some(Members::Streams(group)) => group.pause(&turn),
+                Some(Members::Share(group)) => group.pause(&turn),
                 _ => {}
             }
         }

@@ -8,7 +8,7 @@ use super::{
     AWAY_EPOCH, Current, Fact, JOIN_EPOCH, LEAVE_EPOCH, MemberAnswer, MemberHeartbeat, MemberState,
     ModernGroup, Profile, Rules, TargetEpoch,
 };
-use crate::{expiry, turn::Turn};
+use crate::{GroupType, expiry, turn::Turn};
 
 /// Shortest heartbeat interval in milliseconds that idle members get. librdkafka also takes the interval as
 /// the timeout of its next heartbeat, so half of this is about the lowest safe value.
@@ -27,8 +27,8 @@ pub(crate) enum Admission {
 }
 
 impl MemberHeartbeat {
-    /// Checks the fields that all types of group have.
-    pub(crate) fn check(&self, needs_member_id: bool) -> Result<(), ApiError> {
+    /// Checks the names, which all types of group have.
+    pub(crate) fn check_names(&self, needs_member_id: bool) -> Result<(), ApiError> {
         // Java's `trim` removes all control characters.
         let is_blank = |text: &str| text.chars().all(|char| char <= ' ');
         let problem = if needs_member_id && is_blank(&self.member_id) {
@@ -39,7 +39,16 @@ impl MemberHeartbeat {
             "InstanceId can't be empty."
         } else if self.rack_id.as_deref().is_some_and(is_blank) {
             "RackId can't be empty."
-        } else if self.joins() && self.rebalance_timeout_ms.is_none() {
+        } else {
+            return Ok(());
+        };
+        Err(ApiError::new(ErrorCode::INVALID_REQUEST, problem))
+    }
+
+    /// Checks the fields that consumer groups and Streams groups have.
+    pub(crate) fn check(&self, needs_member_id: bool) -> Result<(), ApiError> {
+        self.check_names(needs_member_id)?;
+        let problem = if self.joins() && self.rebalance_timeout_ms.is_none() {
             "RebalanceTimeoutMs must be provided in first request."
         } else if self.member_epoch == AWAY_EPOCH && self.instance_id.is_none() {
             "InstanceId can't be null."
@@ -117,9 +126,13 @@ impl<K: Rules> ModernGroup<K> {
         if sent == current.epoch || has_missed_response {
             return Ok(());
         }
+        let previous = match K::TYPE == GroupType::Share && sent < current.epoch {
+            true => format!(", and it does not match the previous member epoch ({})", current.previous_epoch),
+            false => String::new(),
+        };
         let message = format!(
-            "The {} group member has a {} member epoch ({sent}) than the one known by the group coordinator ({}). \
-             The member must abandon all its partitions and rejoin.",
+            "The {} group member has a {} member epoch ({sent}) than the one known by the group coordinator \
+             ({}){previous}. The member must abandon all its partitions and rejoin.",
             K::TYPE.name(),
             if sent > current.epoch { "greater" } else { "smaller" },
             current.epoch
@@ -237,7 +250,9 @@ impl<K: Rules> ModernGroup<K> {
         }
         let members = i32::try_from(self.len()).unwrap_or(i32::MAX);
         let idle = members.saturating_mul(INTERVAL_MS_PER_MEMBER).max(SHORT_INTERVAL_MS).min(configured);
-        let waits = current.state != MemberState::Stable || self.group_epoch() > self.target_epoch();
+        let waits = current.state != MemberState::Stable
+            || self.group_epoch() > self.target_epoch()
+            || K::expects_units(&self.own);
         if waits { idle / 2 } else { idle }
     }
 

@@ -45,7 +45,14 @@ impl<K: Rules> ModernGroup<K> {
 
     /// Computes a new target assignment if the group needs one, or starts its computation.
     pub(crate) fn assign(&mut self, turn: &mut Turn<'_, '_>) {
-        if self.target_epoch() >= self.group_epoch() || self.job.is_some() || self.waits_for_interval(turn) {
+        if !self.waits_for_interval(turn) {
+            self.assign_now(turn);
+        }
+    }
+
+    /// Works like [`assign`](Self::assign), but does not wait for the assignment interval.
+    pub(crate) fn assign_now(&mut self, turn: &mut Turn<'_, '_>) {
+        if self.target_epoch() >= self.group_epoch() || self.job.is_some() {
             return;
         }
         let Assignor { size, assign } = K::assignor(self, turn);
@@ -64,7 +71,7 @@ impl<K: Rules> ModernGroup<K> {
         };
         (self.job, self.is_job_void) = (Some(job), false);
         if size > SMALL && may_offload {
-            turn.work.push(Work(Arc::new(move || K::command(run()))));
+            turn.work.push(Work::compute(move || K::command(run())));
         } else {
             self.assigned(turn, run());
         }

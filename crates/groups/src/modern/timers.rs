@@ -80,7 +80,9 @@ impl<K: Rules> ModernGroup<K> {
 
     pub(crate) fn stop_timers(&self, turn: &mut Turn<'_, '_>) {
         self.ids().into_iter().for_each(|id| self.cancel_timers(turn, id));
-        turn.timers.cancel(&self.timer(ModernTimer::InitialDelay));
+        for timer in [ModernTimer::InitialDelay, ModernTimer::HeldJoins, ModernTimer::StateJob] {
+            turn.timers.cancel(&self.timer(timer));
+        }
     }
 
     /// Ends the sessions of members whose units another member has with a higher epoch. Only a damaged log
@@ -104,7 +106,7 @@ impl<K: Rules> ModernGroup<K> {
                 let is_late = is_classic || !self.current(id).revoking.is_empty();
                 is_late.then(|| (id.clone(), "it has not finished the rebalance in time"))
             }
-            ModernTimer::InitialDelay => None,
+            ModernTimer::InitialDelay | ModernTimer::HeldJoins | ModernTimer::StateJob => None,
         }
     }
 }

@@ -100,7 +100,8 @@ pub struct Profile<K: Kind> {
     pub details: K::Details,
 }
 
-/// The units that a member has now, each with the epoch of its assignment (KIP-1251). Standby tasks have 0.
+/// The units that a member has now, each with the epoch of its assignment (KIP-1251). Units that are not
+/// exclusive have 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Current<K: Kind> {
     /// The member's epoch, or [`AWAY_EPOCH`].
@@ -242,4 +243,8 @@ pub enum ModernTimer {
     Rebalance(Arc<str>),
     /// The wait of a new Streams group for more members.
     InitialDelay,
+    /// The wait of the members that join a share group for their partitions.
+    HeldJoins,
+    /// The pause of a share group before its next requests to share coordinators.
+    StateJob,
 }

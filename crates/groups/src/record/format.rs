@@ -1,6 +1,7 @@
 //! Kafka's encoding of the records. Writes what Kafka 4.4 writes, and reads what every older broker wrote.
 
 mod consumer;
+mod share;
 mod streams;
 
 use std::sync::Arc;
@@ -51,7 +52,7 @@ impl Record {
             Self::GroupTombstone { group } => (group_key(group)?, None),
             Self::Consumer(group, fact) => consumer::encode(bytes(group), fact)?,
             Self::Streams(group, fact) => streams::encode(bytes(group), fact)?,
-            Self::Share { key, value, .. } => (key.clone(), value.clone()),
+            Self::Share(group, fact) => share::encode(bytes(group), fact)?,
             Self::Pending { offset, .. } => offset.try_encode()?,
             Self::TransactionEnd { marker, .. } => {
                 let kind = if marker.commit { ControlType::Commit } else { ControlType::Abort };
@@ -84,25 +85,15 @@ impl Record {
                 decode_group(text(&key.group), value)?
             }
             other if Stored::names(other).is_none() => return Ok(None),
-            _ => return Ok(decode_modern(Stored::decode(key, value)?, key, value)),
+            _ => return Ok(decode_modern(&Stored::decode(key, value)?, value)),
         };
         Ok(Some(record))
     }
 }
 
-/// Returns a record of a consumer group, Streams group or share group. `stored` is the decoded key and value.
-fn decode_modern(stored: Stored, key: &[u8], value: Option<&[u8]>) -> Option<Record> {
-    let group = match &stored {
-        Stored::ShareGroupMetadata(key, _) => &key.group_id,
-        Stored::ShareGroupMemberMetadata(key, _) => &key.group_id,
-        Stored::ShareGroupTargetAssignmentMetadata(key, _) => &key.group_id,
-        Stored::ShareGroupTargetAssignmentMember(key, _) => &key.group_id,
-        Stored::ShareGroupCurrentMemberAssignment(key, _) => &key.group_id,
-        Stored::ShareGroupStatePartitionMetadata(key, _) => &key.group_id,
-        _ => return consumer::decode(&stored, value).or_else(|| streams::decode(&stored)),
-    };
-    let (key, value) = (Bytes::copy_from_slice(key), value.map(Bytes::copy_from_slice));
-    Some(Record::Share { group: text(group), key, value })
+/// Returns a record of a consumer group, Streams group or share group. `value` is the encoded value.
+fn decode_modern(stored: &Stored, value: Option<&[u8]>) -> Option<Record> {
+    consumer::decode(stored, value).or_else(|| streams::decode(stored)).or_else(|| share::decode(stored))
 }
 
 /// Returns a member's state from its number. `first` is the number of the first state. An unknown number

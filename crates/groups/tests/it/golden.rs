@@ -32,7 +32,14 @@
 //! - `topic NAME PARTITIONS`, `drop-topic NAME`, `group-config GROUP KEY VALUE`: change the metadata.
 //! - `work`: finishes the computations that the coordinator has asked for.
 //! - `forget TEXT`: removes the records with this text from the log, as a compaction or a fault does.
-//! - `share GROUP`: writes a share group to the log. `records on|off`: prints records, or only answers.
+//! - `records on|off`: prints records, or only answers.
+//!
+//! Commands for share groups:
+//!
+//! - `share TOKEN GROUP [epoch=] [topics=] [rack=]`: a heartbeat.
+//! - `describe-share TOKEN GROUP`, `has-member TOKEN GROUP`, `partitions TOKEN GROUP`
+//! - `alter TOKEN GROUP TOPIC:PARTITION:OFFSET...`, `delete-share-offsets TOKEN GROUP TOPIC...`
+//! - `work [fail=CODE] [only=PARTITION]`: prints the requests to share coordinators, and answers them.
 //!
 //! Member ids are printed as `m1`, `m2` and so on, in the order in which they were assigned. Scripts can use
 //! these names.

@@ -1,6 +1,8 @@
 //! Random members of all types in one group. After every step, a coordinator that loads the log must equal
 //! the one that wrote it, wherever the log was compacted.
 
+mod shares;
+
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
@@ -216,7 +218,13 @@ impl World {
             }
             Move::DropTopic(topic) => Vec::from_iter(self.cluster.delete(TOPICS[topic])),
             Move::Delete => vec![DeleteGroup("g".into()).command()],
-            Move::Work => self.work.drain(..).map(Work::run).collect(),
+            Move::Work => {
+                let run = |work: Work| match work {
+                    Work::Compute(computation) => computation.run(),
+                    Work::State(work) => unreachable!("{work:?} is for share groups"),
+                };
+                self.work.drain(..).map(run).collect()
+            }
             Move::Pass(ms) => return self.pass(ms),
             Move::Refuse => return self.refuses = true,
             Move::Restart => {

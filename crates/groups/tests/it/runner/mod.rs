@@ -1,6 +1,7 @@
 //! Runs the commands of the scripts on a coordinator with a log in memory.
 
 mod modern;
+mod share;
 mod show;
 mod show_modern;
 
@@ -57,7 +58,7 @@ pub(crate) struct Conversation {
     members: Vec<String>,
     refuse: Option<ErrorCode>,
     cluster: Cluster,
-    /// Computations that have not run yet.
+    /// Work that is not done yet.
     work: Vec<Work>,
     /// True if records are not printed.
     is_quiet: bool,
@@ -104,9 +105,10 @@ impl goldenscript::Runner for Conversation {
                 None => "none\n".to_owned(),
             },
             "log" => self.log.iter().map(|entry| show::entry(entry, self)).collect(),
-            "topic" | "drop-topic" | "group-config" | "work" | "records" | "forget" | "share" => {
+            "topic" | "drop-topic" | "group-config" | "records" | "forget" => {
                 self.event(&line.name, &mut args)?
             }
+            "work" => self.finish_work(&mut args)?,
             "delete-topics" => {
                 let token = self.token(required(args.next_pos(), "TOKEN")?);
                 let (id, name) =

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use goldenscript::ArgumentConsumer;
 use ottla_groups::{
-    Command, GroupsConfig, MigrationPolicy, Record,
+    Command, GroupsConfig, MigrationPolicy,
     consumer::{ConsumerHeartbeat, DescribeConsumerGroup, TopicFilter},
     modern::MemberHeartbeat,
     streams::{
@@ -16,19 +16,20 @@ use ottla_groups::{
 use ottla_machine::Ask;
 use ottla_types::TopicPartitionId;
 
-use super::{Conversation, Entry, Result, UNASKED, list, number, required, show};
+use super::{Conversation, Result, UNASKED, list, number, required, show};
 
-type Args<'a, 'b> = &'a mut ArgumentConsumer<'b>;
+pub(super) type Args<'a, 'b> = &'a mut ArgumentConsumer<'b>;
 
 pub(super) fn configure(config: &mut GroupsConfig, args: Args<'_, '_>) -> Result<()> {
     let interval = args.take_key("interval").map(str::parse).transpose()?;
     let heartbeat = args.take_key("heartbeat").map(str::parse).transpose()?;
-    for modern in [&mut config.consumer.modern, &mut config.streams.modern] {
+    for modern in [&mut config.consumer.modern, &mut config.streams.modern, &mut config.share.modern] {
         modern.max_size = config.max_size;
         modern.assignment_interval_ms.value = interval.unwrap_or(modern.assignment_interval_ms.value);
         modern.heartbeat_interval_ms.value = heartbeat.unwrap_or(modern.heartbeat_interval_ms.value);
         modern.shortens_heartbeats = heartbeat.is_none();
     }
+    config.share.assigns_at_once = interval.is_none();
     config.streams.initial_rebalance_delay_ms = config.initial_rebalance_delay_ms;
     config.streams.keeps_descriptions = number(args, "descriptions", false)?;
     let (upgrade, downgrade) = (number(args, "upgrade", true)?, number(args, "downgrade", true)?);
@@ -56,23 +57,14 @@ impl Conversation {
             "group-config" => {
                 Vec::from_iter(self.cluster.configure(&next("GROUP")?, &next("KEY")?, &next("VALUE")?))
             }
-            "work" => self.work.drain(..).map(ottla_groups::Work::run).collect(),
             "records" => {
                 self.is_quiet = next("on|off")? == "off";
                 Vec::new()
             }
-            "forget" => {
+            _ => {
                 let (pattern, log) = (next("TEXT")?, std::mem::take(&mut self.log));
                 self.log =
                     log.into_iter().filter(|entry| !show::entry(entry, self).contains(&pattern)).collect();
-                Vec::new()
-            }
-            _ => {
-                // The epoch record of a share group: type 11, the id, and epoch 1.
-                let group = next("GROUP")?;
-                let key = [&[0, 11, 0, group.len() as u8], group.as_bytes()].concat();
-                let value = [&[0, 0, 0, 0, 0, 1][..], &[0; 9]].concat();
-                self.log.extend(Record::decode(&key, Some(&value))?.map(Entry::Plain));
                 Vec::new()
             }
         };
@@ -98,7 +90,7 @@ impl Conversation {
                 description: Bytes::from(vec![b'x'; number(args, "bytes", 3)?]),
             }
             .command(),
-            other => return Err(format!("no such command: {other}").into()),
+            other => self.share_command(other, sender, group, args)?,
         })
     }
 
@@ -127,7 +119,7 @@ impl Conversation {
     }
 }
 
-fn member(sender: &str, group_id: Arc<str>, args: Args<'_, '_>) -> Result<MemberHeartbeat> {
+pub(super) fn member(sender: &str, group_id: Arc<str>, args: Args<'_, '_>) -> Result<MemberHeartbeat> {
     let member_epoch = number(args, "epoch", 0)?;
     let timeout = number(args, "rebalance", if member_epoch == 0 { 20_000 } else { -1 })?;
     Ok(MemberHeartbeat {

@@ -56,8 +56,8 @@ pub(super) fn record(record: &Record, talk: &Conversation) -> String {
         Record::Streams(group, fact) => {
             format!("log streams {group} {}", show_modern::fact(fact, &talk.cluster.image))
         }
-        Record::Share { group, key, value } => {
-            format!("log share {group} type {}{}", key[1], if value.is_some() { "" } else { " gone" })
+        Record::Share(group, fact) => {
+            format!("log share {group} {}", show_modern::fact(fact, &talk.cluster.image))
         }
         Record::Pending { producer: (id, epoch), offset } => {
             return format!("txn {id}/{epoch} {}", self::record(offset, talk));

@@ -1,4 +1,4 @@
-//! Formats the records and answers of consumer groups and Streams groups.
+//! Formats the records and answers of consumer groups, Streams groups and share groups.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,11 @@ use ottla_groups::{
     Answer,
     consumer::{Consumer, ConsumerFact, Subscription},
     modern::{Current, Described, Fact, Kind, MemberAnswer},
+    share::{Share, StateTopic, TopicNames},
     streams::{Process, Role, Streams, StreamsAnswer, Task},
 };
 use ottla_metadata::Image;
-use ottla_types::TopicPartitionId;
+use ottla_types::{ApiError, TopicId, TopicPartitionId};
 
 pub(super) trait Show: Kind {
     fn unit(unit: &Self::Unit, image: &Image) -> String;
@@ -63,6 +64,37 @@ impl Show for Streams {
     fn own(own: &Self::Own) -> String {
         format!("topology{}", optional("epoch", own.as_ref().map(|it| it.epoch)))
     }
+}
+
+impl Show for Share {
+    fn unit(unit: &TopicPartitionId, image: &Image) -> String {
+        Consumer::unit(unit, image)
+    }
+
+    fn details(it: &TopicNames) -> String {
+        format!("topics={}", joined(it.iter()))
+    }
+
+    fn own(own: &Self::Own) -> String {
+        let Some(it) = own else { return "partitions".to_owned() };
+        let lists = [
+            ("initializing", state_topics(&it.initializing)),
+            ("initialized", state_topics(&it.initialized)),
+            ("deleting", joined(it.deleting.values())),
+        ];
+        let lists = lists.map(|(key, list)| optional(key, Some(list).filter(|list| !list.is_empty())));
+        format!("partitions{}", lists.concat())
+    }
+}
+
+fn state_topics(topics: &BTreeMap<TopicId, StateTopic>) -> String {
+    joined(
+        topics.values().flat_map(|it| it.partitions.iter().map(move |index| format!("{}{index}", it.name))),
+    )
+}
+
+fn refusal(error: &ApiError) -> String {
+    format!("{} {}", error.code.name(), error.message.as_deref().unwrap_or("-"))
 }
 
 fn units<'a, K: Show>(units: impl IntoIterator<Item = &'a K::Unit>, image: &Image) -> String {
@@ -141,7 +173,19 @@ pub(super) fn answer(answer: &Answer, image: &Image) -> String {
             described(&it.group, image) + &optional("description", it.description.as_ref().map(|it| it.len()))
         }),
         Answer::DescriptionUpdate(it) => it.as_ref().map(|()| "stored".to_owned()),
+        Answer::ShareHeartbeat(it) => it.as_ref().map(|it| member(it, image)),
+        Answer::ShareDescribe(it) => it.as_ref().map(|it| described(it, image)),
+        Answer::ShareMember(it) => Ok(format!("{it:?}")),
+        Answer::SharePartitions(it) => Ok(format!("[{}]", state_topics(it))),
+        Answer::ShareOffsetsAlter(it) => it.as_ref().map(|errors| {
+            let each =
+                errors.iter().map(|(unit, error)| format!("{} {}", Share::unit(unit, image), refusal(error)));
+            format!("altered failed=[{}]", joined(each))
+        }),
+        Answer::ShareOffsetsDelete(it) => {
+            it.as_ref().map(|errors| format!("deleted failed=[{}]", joined(errors.values().map(refusal))))
+        }
         other => unreachable!("{other:?} is classic"),
     };
-    text.unwrap_or_else(|error| format!("{} {}", error.code.name(), error.message.as_deref().unwrap_or("-")))
+    text.unwrap_or_else(refusal)
 }

@@ -1,0 +1,106 @@
+//! Share groups: requests to share coordinators, and the question of a partition's leader for a member.
+
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
+
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
+use ottla_groups::{
+    Groups,
+    share::{HasShareMember, StateChange, StateWork},
+};
+use ottla_net::blocking::block_in_place_if;
+use ottla_protocol::{
+    StrBytes,
+    messages::{GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse},
+};
+use ottla_share::ShareKey;
+use ottla_types::{ApiError, ErrorCode, TopicPartitionId};
+use tokio::time::timeout;
+
+use crate::{Coordinators, StateStore, driver::Driver};
+
+/// Maximum number of a group's requests that wait for share coordinators. Further ones are sent later.
+const IN_FLIGHT: usize = 1_024;
+/// Time between two checks that this broker still has the group, while its requests are repeated.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Sends a group's requests to the share coordinators. Then passes the results to the shard.
+pub(super) async fn change_state(shard: Arc<Driver<Groups>>, work: StateWork) {
+    let mut errors = pin!(send_all(shard.world.parts.state_store.clone(), work.clone()));
+    let errors = loop {
+        match timeout(CHECK_INTERVAL, &mut errors).await {
+            Ok(errors) => break errors,
+            // No epoch fences a deletion. A late one could remove the state of the next coordinator.
+            Err(_) if shard.with_shard(|shard| shard.is_closed()) => return,
+            Err(_) => {}
+        }
+    };
+    block_in_place_if(work.changes.len() > IN_FLIGHT, || shard.notify(work.done(errors)));
+}
+
+/// Returns the partitions whose requests have failed.
+async fn send_all(store: Arc<StateStore>, work: StateWork) -> BTreeMap<TopicPartitionId, ApiError> {
+    let group = work.group_id;
+    let send = move |(partition, change): (TopicPartitionId, StateChange)| {
+        let key = ShareKey { group: group.clone(), partition };
+        let sent = match change {
+            StateChange::Initialize { state_epoch, start } => store.initialize(&key, state_epoch, start),
+            StateChange::Delete => store.delete(&key),
+        };
+        sent.map(move |result| result.err().map(|error| (partition, error))).boxed()
+    };
+    let mut results = stream::iter(work.changes).map(send).buffer_unordered(IN_FLIGHT).boxed();
+    let mut errors = BTreeMap::new();
+    while let Some(result) = results.next().await {
+        errors.extend(result);
+    }
+    errors
+}
+
+impl Coordinators<Groups> {
+    /// Asks the coordinator of a share group, on whichever broker, whether the group has a member. Returns
+    /// `None` if the coordinator does not answer, or loads.
+    pub fn has_share_member(&self, group: &Arc<str>, member: &str) -> BoxFuture<'static, Option<bool>> {
+        let (image, member_id) = (self.world.image.get(), Arc::<str>::from(member));
+        match self.leader(&image, group) {
+            None => std::future::ready(None).boxed(),
+            Some(broker) if broker == self.node_id => {
+                let pending = self.submit(group, HasShareMember { group_id: group.clone(), member_id });
+                pending.outcome().map(|outcome| outcome.ok()?.ok()).boxed()
+            }
+            Some(broker) => {
+                let id = GroupId(StrBytes::from_string(group.to_string()));
+                let request = ShareGroupDescribeRequest::default().with_group_ids(vec![id]);
+                let response = self.world.parts.brokers.describe_share_groups(&image, broker, request);
+                response.map(move |response| has_member(&response?, &member_id)).boxed()
+            }
+        }
+    }
+}
+
+fn has_member(response: &ShareGroupDescribeResponse, member_id: &str) -> Option<bool> {
+    let group = response.groups.first()?;
+    match ErrorCode(group.error_code) {
+        ErrorCode::NONE => Some(group.members.iter().any(|member| member.member_id.as_str() == member_id)),
+        ErrorCode::GROUP_ID_NOT_FOUND => Some(false),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::messages::share_group_describe_response::{DescribedGroup, Member};
+
+    use super::*;
+
+    #[test]
+    fn knows_no_answer_when_the_coordinator_loads() {
+        let ask = |error: ErrorCode, member_id: &str| {
+            let members = vec![Member::default().with_member_id(StrBytes::from_static_str("a"))];
+            let group = DescribedGroup::default().with_error_code(error.0).with_members(members);
+            has_member(&ShareGroupDescribeResponse::default().with_groups(vec![group]), member_id)
+        };
+        assert_eq!([ask(ErrorCode::NONE, "a"), ask(ErrorCode::NONE, "b")], [Some(true), Some(false)]);
+        assert_eq!(ask(ErrorCode::GROUP_ID_NOT_FOUND, "a"), Some(false));
+        assert_eq!(ask(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, "a"), None);
+    }
+}

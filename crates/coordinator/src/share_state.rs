@@ -1,0 +1,107 @@
+//! Share coordinators, on `__share_group_state`.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use ottla_metadata::Image;
+use ottla_metrics::{Counter, RecentTimes};
+use ottla_share::state::{Command, Prune, Question, Record, ShareStates, StateConfig};
+use ottla_types::{ApiError, Offset, SHARE_STATE_TOPIC};
+use tokio::{sync::Semaphore, task::spawn_blocking};
+
+use crate::{Coordinators, Kind, Pending, driver::Driver};
+
+/// The parts that all share coordinators of this broker share.
+pub struct StateParts {
+    config: StateConfig,
+    /// One log is pruned at a time, so that the syncs take only one thread.
+    pruning: Semaphore,
+}
+
+impl StateParts {
+    /// Returns the parts with these settings.
+    #[must_use]
+    pub fn new(config: StateConfig) -> Self {
+        Self { config, pruning: Semaphore::new(1) }
+    }
+}
+
+/// Counters of the share coordinators.
+#[derive(Debug, Default)]
+pub struct StateCounts {
+    /// Writes of state, one for each share partition of a request.
+    pub writes: Counter,
+    /// Times until such writes are answered.
+    pub write_times: RecentTimes,
+}
+
+impl Kind for ShareStates {
+    const TOPIC: &'static str = SHARE_STATE_TOPIC;
+    type Parts = StateParts;
+    type Counts = StateCounts;
+
+    fn count(_: &StateCounts, _: &[Record], _: bool) {}
+
+    fn new(parts: &StateParts, image: &Arc<Image>) -> Self {
+        Self::new(parts.config, image.clone())
+    }
+
+    fn before_load(&mut self, offset: Offset) {
+        self.set_next_offset(offset);
+    }
+
+    fn on_change(before: &Image, image: &Arc<Image>) -> Option<Command> {
+        Command::on_change(before, image)
+    }
+
+    fn start_work(_: &StateParts, shard: &Arc<Driver<Self>>, work: Prune) {
+        shard.world.runtime.spawn(prune(shard.clone(), work.before));
+    }
+}
+
+/// Deletes the log of a shard before an offset. After a failure, the next pruning deletes these records.
+async fn prune(shard: Arc<Driver<ShareStates>>, before: Offset) {
+    let world = shard.world.clone();
+    let _permit = world.parts.pruning.acquire().await;
+    let delete = move || {
+        let (log, partition) = (&shard.world.log, shard.partition);
+        let is_done = log.bounds(partition).is_ok_and(|bounds| bounds.start >= before);
+        if is_done || shard.with_shard(|shard| shard.is_closed()) {
+            return;
+        }
+        if let Err(error) = log.delete_before(partition, before) {
+            let error = error.name();
+            tracing::warn!(
+                partition,
+                error,
+                "{SHARE_STATE_TOPIC} could not be pruned; a later write retries"
+            );
+        }
+    };
+    // Fails if the runtime stops, or after a panic, which has written its own message.
+    let _ = spawn_blocking(delete).await;
+}
+
+impl Coordinators<ShareStates> {
+    /// Submits a question to the shard of its share partition, and counts writes.
+    #[must_use]
+    pub fn ask<Q: Question>(&self, question: Q) -> Pending<Result<Q::Value, ApiError>> {
+        let key = question.key().to_string();
+        if !Q::IS_WRITE {
+            return self.submit(&key, question);
+        }
+        let (world, started) = (self.world.clone(), self.world.clock.monotonic());
+        let count = move || {
+            world.counts.writes.add(1);
+            world.counts.write_times.add(world.clock.monotonic().saturating_sub(started));
+        };
+        match self.submit(&key, question) {
+            Pending::Now(Err(error)) => Pending::Now(Err(error)),
+            Pending::Now(answer) => {
+                count();
+                Pending::Now(answer)
+            }
+            Pending::Later(answer) => Pending::Later(answer.inspect(move |_| count()).boxed()),
+        }
+    }
+}

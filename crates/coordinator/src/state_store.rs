@@ -1,0 +1,208 @@
+//! The client of the share coordinators: finds the coordinator of a share partition, and retries.
+
+pub(crate) mod outbox;
+mod wire;
+
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use futures::{FutureExt, future::BoxFuture};
+use ottla_metadata::Image;
+use ottla_net::peer::PeerOptions;
+use ottla_share::{
+    ShareKey, StateSummary, StateWrite, StoredState,
+    state::{Delete, Initialize, Read, ShareStates, Summarize, Write},
+};
+use ottla_types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset, SHARE_STATE_TOPIC};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+
+use crate::Coordinators;
+use outbox::{Outboxes, Remote};
+
+/// Time after which a question is no longer repeated. The caller then gets `COORDINATOR_NOT_AVAILABLE`.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// First pause before a question is repeated. It doubles up to [`LAST_RETRY`]. New metadata ends a pause.
+const FIRST_RETRY: Duration = Duration::from_millis(2);
+/// Longest pause before a question is repeated, and the pause between two attempts to create the topic.
+const LAST_RETRY: Duration = Duration::from_millis(200);
+
+type CreateTopic = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// Reads and writes the state of share partitions, on whichever broker their coordinator is.
+///
+/// A question is sent when its future is first polled. It is repeated while the coordinator loads, moves or
+/// cannot be reached. After about 5 s, the error is `COORDINATOR_NOT_AVAILABLE`, and the question may still
+/// take effect. All other errors are those of the coordinator.
+pub struct StateStore {
+    shards: Arc<Coordinators<ShareStates>>,
+    outboxes: Outboxes,
+    new_image: Notify,
+    create_topic: OnceLock<CreateTopic>,
+    is_creating: AtomicBool,
+}
+
+impl StateStore {
+    /// Returns the client. `shards` are this broker's coordinators, which need no connection. `listener`
+    /// names the inter-broker listener.
+    #[must_use]
+    pub fn new(shards: Arc<Coordinators<ShareStates>>, listener: &str, options: &PeerOptions) -> Arc<Self> {
+        let outboxes = Outboxes::new(&shards, listener, options);
+        Self::with_outboxes(shards, outboxes)
+    }
+
+    pub(crate) fn with_outboxes(shards: Arc<Coordinators<ShareStates>>, outboxes: Outboxes) -> Arc<Self> {
+        let (create_topic, is_creating) = (OnceLock::new(), AtomicBool::new(false));
+        Arc::new(Self { shards, outboxes, new_image: Notify::new(), create_topic, is_creating })
+    }
+
+    /// Sets the function that asks the controller for `__share_group_state`. Only the first call has an
+    /// effect.
+    pub fn create_topic_with<F>(&self, create: impl Fn() -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let create: CreateTopic = Box::new(move || create().boxed());
+        let _ = self.create_topic.set(create);
+    }
+
+    /// Passes the metadata to this broker's coordinators. Then wakes the questions that wait for a
+    /// coordinator.
+    pub fn apply_image(&self, image: &Arc<Image>) {
+        self.shards.apply_image(image);
+        self.new_image.notify_waiters();
+    }
+
+    /// Creates or replaces the state of a share partition.
+    pub fn initialize(
+        self: &Arc<Self>,
+        key: &ShareKey,
+        state_epoch: i32,
+        start: Offset,
+    ) -> BoxFuture<'static, Result<(), ApiError>> {
+        self.clone().ask(Initialize { key: key.clone(), state_epoch, start }).boxed()
+    }
+
+    /// Reads the state, and fences the earlier leaders of the partition.
+    pub fn read(
+        self: &Arc<Self>,
+        key: &ShareKey,
+        leader_epoch: LeaderEpoch,
+    ) -> BoxFuture<'static, Result<StoredState, ApiError>> {
+        self.clone().ask(Read { key: key.clone(), leader_epoch }).boxed()
+    }
+
+    /// Merges changes into the state. Completes when they are durable.
+    pub fn write(
+        self: &Arc<Self>,
+        key: &ShareKey,
+        write: StateWrite,
+    ) -> BoxFuture<'static, Result<(), ApiError>> {
+        self.clone().ask(Write { key: key.clone(), write }).boxed()
+    }
+
+    /// Reads the state without its batches.
+    pub fn summary(self: &Arc<Self>, key: &ShareKey) -> BoxFuture<'static, Result<StateSummary, ApiError>> {
+        self.clone().ask(Summarize { key: key.clone() }).boxed()
+    }
+
+    /// Deletes the state, if there is one.
+    pub fn delete(self: &Arc<Self>, key: &ShareKey) -> BoxFuture<'static, Result<(), ApiError>> {
+        self.clone().ask(Delete { key: key.clone() }).boxed()
+    }
+
+    async fn ask<Q: Remote>(self: Arc<Self>, question: Q) -> Result<Q::Value, ApiError> {
+        let (deadline, mut pause) = (Instant::now() + PATIENCE, FIRST_RETRY);
+        let key = question.key().to_string();
+        loop {
+            let answer = match self.coordinator(&key) {
+                Some(broker) if broker == self.shards.node_id => {
+                    let outcome = self.shards.ask(question.clone()).outcome().await;
+                    outcome.unwrap_or_else(|code| Err(code.into()))
+                }
+                // The box keeps the future of local questions small.
+                Some(broker) => Box::pin(self.ask_broker(broker, question.clone(), deadline)).await,
+                None => {
+                    self.create_missing_topic();
+                    Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into())
+                }
+            };
+            if !answer.as_ref().is_err_and(|error| self.may_pass(error.code, question.key())) {
+                return answer;
+            }
+            if Instant::now() >= deadline || self.shards.is_closed() {
+                let code = ErrorCode::COORDINATOR_NOT_AVAILABLE;
+                return Err(ApiError::new(code, "The share coordinator is not available."));
+            }
+            let has_news = timeout(pause, self.new_image.notified()).await.is_ok();
+            pause = if has_news { FIRST_RETRY } else { LAST_RETRY.min(2 * pause) };
+        }
+    }
+
+    /// Asks another broker. Stops waiting for it when the coordinator moves.
+    async fn ask_broker<Q: Remote>(
+        &self,
+        broker: NodeId,
+        question: Q,
+        deadline: Instant,
+    ) -> Result<Q::Value, ApiError> {
+        let key = question.key().clone();
+        let mut answer = Q::outbox(&self.outboxes).send(broker, question);
+        loop {
+            tokio::select! {
+                answer = &mut answer => match answer {
+                    Ok(answer) => return answer,
+                    Err(_) => break,
+                },
+                () = self.new_image.notified() => {
+                    if self.coordinator(&key.to_string()) != Some(broker) {
+                        break;
+                    }
+                }
+                () = sleep_until(deadline) => break,
+            }
+        }
+        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into())
+    }
+
+    fn coordinator(&self, key: &str) -> Option<NodeId> {
+        self.shards.leader(&self.shards.world.image.load(), key)
+    }
+
+    /// True if a later attempt may succeed.
+    fn may_pass(&self, error: ErrorCode, key: &ShareKey) -> bool {
+        match error {
+            ErrorCode::COORDINATOR_NOT_AVAILABLE
+            | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+            | ErrorCode::NOT_COORDINATOR => true,
+            // The coordinator's metadata may lack a new partition.
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
+                let image = self.shards.world.image.load();
+                image.partition_by_id(key.partition.topic, key.partition.partition).is_some()
+            }
+            _ => false,
+        }
+    }
+
+    /// Starts to create `__share_group_state`, unless it exists or an attempt is running.
+    fn create_missing_topic(self: &Arc<Self>) {
+        let is_missing = self.shards.world.image.load().topic(SHARE_STATE_TOPIC).is_none();
+        let Some(create) = self.create_topic.get().filter(|_| is_missing) else { return };
+        if self.is_creating.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let (store, created) = (self.clone(), create());
+        self.shards.world.runtime.spawn(async move {
+            created.await;
+            sleep(LAST_RETRY).await;
+            store.is_creating.store(false, Ordering::Release);
+        });
+    }
+}

@@ -1,0 +1,189 @@
+//! Records of share groups.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use ottla_protocol::{
+    EncodeError, StrBytes,
+    persisted::offsets::{
+        Record as Stored,
+        share_group_current_member_assignment_value::TopicPartitions,
+        share_group_state_partition_metadata_value::{TopicInfo, TopicPartitionsInfo},
+        share_group_target_assignment_member_value::TopicPartition,
+        *,
+    },
+};
+use ottla_types::{TopicId, TopicPartitionId};
+use uuid::Uuid;
+
+use super::{bytes, text};
+use crate::{
+    Record,
+    modern::{Current, Fact, GroupEpoch, Profile, TargetEpoch},
+    share::{Share, StatePartitions, StateTopic},
+};
+
+pub(super) fn encode(group: StrBytes, fact: &Fact<Share>) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+    let stored = match fact {
+        Fact::Epoch(value) => Stored::ShareGroupMetadata(
+            ShareGroupMetadataKey::default().with_group_id(group),
+            (value.as_ref()).map(|it| {
+                ShareGroupMetadataValue::default().with_epoch(it.epoch).with_metadata_hash(it.topics_hash)
+            }),
+        ),
+        Fact::TargetEpoch(value) => Stored::ShareGroupTargetAssignmentMetadata(
+            ShareGroupTargetAssignmentMetadataKey::default().with_group_id(group),
+            value.map(|it| {
+                ShareGroupTargetAssignmentMetadataValue::default()
+                    .with_assignment_epoch(it.epoch)
+                    .with_assignment_timestamp(it.computed_at_ms)
+            }),
+        ),
+        Fact::Member(id, value) => Stored::ShareGroupMemberMetadata(
+            ShareGroupMemberMetadataKey::default().with_group_id(group).with_member_id(bytes(id)),
+            value.as_deref().map(encode_member),
+        ),
+        Fact::Target(id, value) => Stored::ShareGroupTargetAssignmentMember(
+            ShareGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(bytes(id)),
+            value.as_ref().map(|units| {
+                let topics = by_topic(units.iter()).into_iter();
+                let topics =
+                    topics.map(|(id, it)| TopicPartition::default().with_topic_id(id).with_partitions(it));
+                ShareGroupTargetAssignmentMemberValue::default().with_topic_partitions(topics.collect())
+            }),
+        ),
+        Fact::Current(id, value) => Stored::ShareGroupCurrentMemberAssignment(
+            ShareGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(bytes(id)),
+            value.as_deref().map(encode_current),
+        ),
+        Fact::Own(value) => Stored::ShareGroupStatePartitionMetadata(
+            ShareGroupStatePartitionMetadataKey::default().with_group_id(group),
+            value.as_deref().map(encode_partitions),
+        ),
+    };
+    stored.encode(0)
+}
+
+/// Returns `None` for records of other types.
+pub(super) fn decode(stored: &Stored) -> Option<Record> {
+    let (group, fact): (_, Fact<Share>) = match stored {
+        Stored::ShareGroupMetadata(key, value) => {
+            let epoch = (value.as_ref()).map(|it| GroupEpoch {
+                epoch: it.epoch,
+                topics_hash: it.metadata_hash,
+                metadata: (),
+            });
+            (&key.group_id, Fact::Epoch(epoch))
+        }
+        Stored::ShareGroupTargetAssignmentMetadata(key, value) => {
+            let epoch = (value.as_ref()).map(|it| TargetEpoch {
+                epoch: it.assignment_epoch,
+                computed_at_ms: it.assignment_timestamp,
+            });
+            (&key.group_id, Fact::TargetEpoch(epoch))
+        }
+        Stored::ShareGroupMemberMetadata(key, value) => (
+            &key.group_id,
+            Fact::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
+        ),
+        Stored::ShareGroupTargetAssignmentMember(key, value) => {
+            let target = value.as_ref().map(|value| {
+                Arc::new(
+                    value.topic_partitions.iter().flat_map(|it| units(it.topic_id, &it.partitions)).collect(),
+                )
+            });
+            (&key.group_id, Fact::Target(text(&key.member_id), target))
+        }
+        Stored::ShareGroupCurrentMemberAssignment(key, value) => (
+            &key.group_id,
+            Fact::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
+        ),
+        Stored::ShareGroupStatePartitionMetadata(key, value) => {
+            (&key.group_id, Fact::Own(value.as_ref().map(decode_partitions).map(Arc::new)))
+        }
+        _ => return None,
+    };
+    Some(Record::Share(text(group), fact))
+}
+
+fn units(topic: Uuid, partitions: &[i32]) -> impl Iterator<Item = TopicPartitionId> {
+    partitions.iter().map(move |&partition| TopicPartitionId { topic: TopicId(topic), partition })
+}
+
+fn by_topic<'a>(units: impl Iterator<Item = &'a TopicPartitionId>) -> BTreeMap<Uuid, Vec<i32>> {
+    let mut topics: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
+    units.for_each(|unit| topics.entry(unit.topic.0).or_default().push(unit.partition));
+    topics
+}
+
+fn encode_member(profile: &Profile<Share>) -> ShareGroupMemberMetadataValue {
+    ShareGroupMemberMetadataValue::default()
+        .with_rack_id(profile.rack_id.as_deref().map(bytes))
+        .with_client_id(bytes(&profile.client_id))
+        .with_client_host(bytes(&profile.client_host))
+        .with_subscribed_topic_names(profile.details.iter().map(|topic| bytes(topic)).collect())
+}
+
+fn decode_member(value: &ShareGroupMemberMetadataValue) -> Profile<Share> {
+    Profile {
+        rack_id: value.rack_id.as_ref().map(text),
+        client_id: text(&value.client_id),
+        client_host: text(&value.client_host),
+        details: Arc::new(value.subscribed_topic_names.iter().map(text).collect()),
+        ..Profile::default()
+    }
+}
+
+fn encode_current(current: &Current<Share>) -> ShareGroupCurrentMemberAssignmentValue {
+    let topics = by_topic(current.assigned.keys()).into_iter();
+    let topics = topics.map(|(id, it)| TopicPartitions::default().with_topic_id(id).with_partitions(it));
+    ShareGroupCurrentMemberAssignmentValue::default()
+        .with_member_epoch(current.epoch)
+        .with_previous_member_epoch(current.previous_epoch)
+        .with_state(current.state as i8)
+        .with_assigned_partitions(topics.collect())
+}
+
+/// Returns a stable member. Members of share groups have no other state.
+fn decode_current(value: &ShareGroupCurrentMemberAssignmentValue) -> Current<Share> {
+    let assigned = value.assigned_partitions.iter().flat_map(|it| units(it.topic_id, &it.partitions));
+    Current {
+        epoch: value.member_epoch,
+        previous_epoch: value.previous_member_epoch,
+        assigned: assigned.map(|unit| (unit, 0)).collect(),
+        ..Current::default()
+    }
+}
+
+fn encode_partitions(state: &StatePartitions) -> ShareGroupStatePartitionMetadataValue {
+    let topic = |(id, topic): (&TopicId, &StateTopic)| {
+        TopicPartitionsInfo::default()
+            .with_topic_id(id.0)
+            .with_topic_name(bytes(&topic.name))
+            .with_partitions(topic.partitions.iter().copied().collect())
+    };
+    let deleting = state
+        .deleting
+        .iter()
+        .map(|(id, name)| TopicInfo::default().with_topic_id(id.0).with_topic_name(bytes(name)));
+    ShareGroupStatePartitionMetadataValue::default()
+        .with_initializing_topics(state.initializing.iter().map(topic).collect())
+        .with_initialized_topics(state.initialized.iter().map(topic).collect())
+        .with_deleting_topics(deleting.collect())
+}
+
+fn decode_partitions(value: &ShareGroupStatePartitionMetadataValue) -> StatePartitions {
+    let topic = |it: &TopicPartitionsInfo| {
+        let partitions = it.partitions.iter().copied().collect();
+        (TopicId(it.topic_id), StateTopic { name: text(&it.topic_name), partitions })
+    };
+    StatePartitions {
+        initializing: value.initializing_topics.iter().map(topic).collect(),
+        initialized: value.initialized_topics.iter().map(topic).collect(),
+        deleting: value
+            .deleting_topics
+            .iter()
+            .map(|it| (TopicId(it.topic_id), text(&it.topic_name)))
+            .collect(),
+    }
+}

@@ -1,0 +1,132 @@
+//! The assignor of share groups, which Kafka calls `simple`.
+//!
+//! If all members have the same topics, all partitions are one pool. Otherwise each topic is a pool. In a
+//! pool, every partition gets the same number of members: the fewest that give each member a partition. The
+//! numbers of partitions per member differ by at most one. Members keep their partitions where that fits.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    iter,
+};
+
+use ottla_metadata::Image;
+use ottla_types::{TopicId, TopicPartitionId};
+
+use super::{Share, StatePartitions};
+use crate::modern::MemberView;
+
+type Units = BTreeSet<TopicPartitionId>;
+
+/// A member, as the assignor sees it.
+#[derive(Debug)]
+struct Reader<'a> {
+    /// The member's topics. Equal subscriptions have the same order.
+    topics: Vec<TopicId>,
+    /// The last target. It may have partitions that are gone, or not subscribed.
+    previous: &'a Units,
+}
+
+/// Returns the partitions of each member. Only partitions with state are assigned.
+pub(super) fn assign_members(
+    members: &[MemberView<Share>],
+    state: &StatePartitions,
+    image: &Image,
+) -> Vec<Units> {
+    let mut partitions: BTreeMap<TopicId, Vec<TopicPartitionId>> = BTreeMap::new();
+    let mut readers = Vec::with_capacity(members.len());
+    for member in members {
+        let mut topics = Vec::new();
+        for topic in member.profile.details.iter().filter_map(|name| image.topic(name)) {
+            if !partitions.entry(topic.id).or_insert_with(|| state.usable(topic).collect()).is_empty() {
+                topics.push(topic.id);
+            }
+        }
+        readers.push(Reader { topics, previous: &member.target });
+    }
+    assign(&readers, &partitions)
+}
+
+/// Returns the partitions of each reader. `partitions` has the sorted partitions of the readers' topics.
+fn assign(readers: &[Reader<'_>], partitions: &BTreeMap<TopicId, Vec<TopicPartitionId>>) -> Vec<Units> {
+    let mut targets = vec![Units::new(); readers.len()];
+    let mut by_topic: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
+    for (index, reader) in readers.iter().enumerate() {
+        reader.topics.iter().for_each(|topic| by_topic.entry(*topic).or_default().push(index));
+    }
+    let mut pools: Vec<(Vec<usize>, Vec<TopicPartitionId>)> = Vec::new();
+    let is_uniform = readers.windows(2).all(|pair| pair[0].topics == pair[1].topics);
+    for (topic, members) in by_topic {
+        if pools.is_empty() || !is_uniform {
+            pools.push((members, Vec::new()));
+        }
+        if let Some((_, units)) = pools.last_mut() {
+            units.extend(partitions.get(&topic).into_iter().flatten());
+        }
+    }
+    for (mut members, units) in pools {
+        // Members with few partitions of other topics get the odd ones of this topic.
+        members.sort_by_key(|member| targets[*member].len());
+        let previous: Vec<&Units> = members.iter().map(|member| readers[*member].previous).collect();
+        for (member, indexes) in members.iter().zip(spread(&units, &previous)) {
+            targets[*member].extend(indexes.into_iter().map(|index| units[index]));
+        }
+    }
+    targets
+}
+
+/// Spreads a pool of sorted `units` over members with these `previous` targets. Returns indexes of units.
+fn spread(units: &[TopicPartitionId], previous: &[&Units]) -> Vec<Vec<usize>> {
+    let mut taken: Vec<Vec<usize>> = vec![Vec::new(); previous.len()];
+    let (Some(first), Some(last), false) = (units.first(), units.last(), previous.is_empty()) else {
+        return taken;
+    };
+    let sharing = previous.len().div_ceil(units.len());
+    let seats = sharing * units.len();
+    let (quota, mut extras) = (seats / previous.len(), seats % previous.len());
+    let mut room = vec![sharing; units.len()];
+
+    let known = |unit: &TopicPartitionId| units.binary_search(unit).ok();
+    let mut former: Vec<_> = previous.iter().map(|it| it.range(*first..=*last).filter_map(known)).collect();
+    for (own, former) in taken.iter_mut().zip(&mut former) {
+        while own.len() < quota
+            && let Some(index) = former.find(|index| room[*index] > 0)
+        {
+            room[index] -= 1;
+            own.push(index);
+        }
+    }
+    for (own, former) in taken.iter_mut().zip(&mut former) {
+        if extras > 0
+            && let Some(index) = former.find(|index| room[*index] > 0)
+        {
+            room[index] -= 1;
+            extras -= 1;
+            own.push(index);
+        }
+    }
+
+    // Members take turns, so that each gets partitions of all topics. Shared partitions mean a quota of one,
+    // so no member gets a partition twice here.
+    let mut free = room.into_iter().enumerate().flat_map(|(index, seats)| iter::repeat_n(index, seats));
+    let mut turns: VecDeque<usize> = (0..taken.len()).filter(|member| taken[*member].len() < quota).collect();
+    while let Some(member) = turns.pop_front()
+        && let Some(index) = free.next()
+    {
+        taken[member].push(index);
+        if taken[member].len() < quota {
+            turns.push_back(member);
+        }
+    }
+    let mut turns: VecDeque<usize> =
+        (0..taken.len()).filter(|member| taken[*member].len() == quota).collect();
+    for index in free {
+        let position = turns.iter().position(|member| sharing == 1 || !taken[*member].contains(&index));
+        if let Some(member) = position.and_then(|position| turns.remove(position)) {
+            taken[member].push(index);
+        }
+    }
+    taken
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,318 @@
+//! Jobs for the share coordinators: they create, replace and delete the state of partitions.
+//!
+//! ```text
+//!   record: initializing or deleting ──► requests to share coordinators ──► record: initialized, or nothing
+//! ```
+//!
+//! - A job starts when its record is durable. So a broker that has lost the group starts none.
+//! - Each job that initializes has a new group epoch as its state epoch. That fences the partitions' leaders,
+//!   and late requests of earlier jobs.
+//! - Members get a partition only after the second record. Until then, its state may be created again.
+//! - The group finishes a deletion by itself, after a failure and after a load.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::Arc,
+};
+
+use ottla_machine::Token;
+use ottla_types::{ApiError, ErrorCode, Offset, TopicId, TopicPartitionId};
+
+use super::{
+    ShareGroup, Sharing, StartOffsets, StateChange, StateChanged, StatePartitions, StateWork,
+    partitions::units_of,
+};
+use crate::{
+    Answer, DeletedTopic, Record, Work,
+    modern::{Fact, GroupEpoch, ModernTimer},
+    turn::Turn,
+};
+
+/// Maximum number of requests that wait for a group's job. Further ones get `COORDINATOR_LOAD_IN_PROGRESS`.
+const MAX_QUEUE: usize = 16;
+/// Pause in milliseconds after a failed job. It doubles with each further failure.
+const FIRST_PAUSE_MS: i64 = 100;
+/// Pause in milliseconds before the next job, after the log has refused records.
+const REFUSED_PAUSE_MS: i64 = 1_000;
+/// Largest step of the group epoch towards a higher state epoch. Further jobs take further steps.
+const MAX_EPOCH_STEP: i32 = 1 << 16;
+/// The start offset that leaves the choice to the first fetch.
+const UNKNOWN_START: Offset = -1;
+
+/// A request that needs the share coordinators, and an empty group.
+#[derive(Clone, Debug)]
+pub(super) enum Request {
+    AlterOffsets(BTreeMap<TopicId, StartOffsets>),
+    DeleteOffsets(BTreeSet<TopicId>),
+    DeleteGroup,
+}
+
+impl Request {
+    pub(super) fn refusal(&self, error: ApiError) -> Answer {
+        match self {
+            Self::AlterOffsets(_) => Answer::ShareOffsetsAlter(Err(error)),
+            Self::DeleteOffsets(_) => Answer::ShareOffsetsDelete(Err(error)),
+            Self::DeleteGroup => Answer::Done(error.code),
+        }
+    }
+}
+
+/// A request with its client.
+#[derive(Clone, Debug)]
+pub(super) struct Asked {
+    pub(super) from: Token,
+    pub(super) request: Request,
+}
+
+impl Asked {
+    fn refuse(&self, turn: &mut Turn<'_, '_>, error: ApiError) {
+        turn.answer(self.from, self.request.refusal(error));
+    }
+}
+
+/// A job, planned or running.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Job {
+    id: u64,
+    /// Partitions that get new state, with their start offsets.
+    starts: BTreeMap<TopicPartitionId, Offset>,
+    /// Topics whose state is deleted.
+    deletes: BTreeSet<TopicId>,
+    /// `None` if the group has started the job by itself.
+    asked: Option<Asked>,
+    /// Topics of the request that have no state to delete.
+    unknown: BTreeSet<TopicId>,
+}
+
+impl Job {
+    fn alters(&self) -> bool {
+        matches!(self.asked, Some(Asked { request: Request::AlterOffsets(_), .. }))
+    }
+}
+
+impl Sharing {
+    /// True while a job replaces offsets.
+    pub(super) fn is_altering(&self) -> bool {
+        self.job.as_ref().is_some_and(Job::alters)
+    }
+}
+
+fn not_empty() -> ApiError {
+    ApiError::new(ErrorCode::NON_EMPTY_GROUP, "The group is not empty.")
+}
+
+impl ShareGroup {
+    pub(super) fn enqueue(&mut self, turn: &mut Turn<'_, '_>, asked: Asked) {
+        if !self.is_empty() {
+            asked.refuse(turn, not_empty());
+        } else if self.own.queue.len() >= MAX_QUEUE {
+            asked.refuse(turn, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into());
+        } else {
+            self.own.queue.push_back(asked);
+        }
+    }
+
+    /// Starts the next job. Returns the client of DeleteGroups if the caller must delete the group now.
+    pub(super) fn advance(&mut self, turn: &mut Turn<'_, '_>) -> Option<Token> {
+        if !self.own.deleted.is_empty() {
+            let mut state = StatePartitions::clone(&self.own.state_partitions());
+            mem::take(&mut self.own.deleted).iter().for_each(|topic| state.forget(topic));
+            self.put(turn, Fact::Own(Some(Arc::new(state))));
+        }
+        while self.own.job.is_none()
+            && let Some(asked) = self.own.queue.pop_front()
+        {
+            let has_state = self.own.state_partitions().topics().next().is_some();
+            if !self.is_empty() {
+                asked.refuse(turn, not_empty());
+            } else if matches!(asked.request, Request::DeleteGroup) && !has_state {
+                self.fail_waiting(turn, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
+                self.stop_timers(turn);
+                return Some(asked.from);
+            } else {
+                self.start_request(turn, asked);
+            }
+        }
+        self.start_own_job(turn);
+        None
+    }
+
+    fn start_request(&mut self, turn: &mut Turn<'_, '_>, asked: Asked) {
+        let (mut job, mut state) = (Job::default(), StatePartitions::clone(&self.own.state_partitions()));
+        match &asked.request {
+            Request::AlterOffsets(topics) => {
+                for (id, topic) in topics {
+                    for (partition, start) in &topic.partitions {
+                        let unit = TopicPartitionId { topic: *id, partition: *partition };
+                        state.begin_initializing(&topic.name, unit);
+                        job.starts.insert(unit, *start);
+                    }
+                }
+            }
+            Request::DeleteOffsets(topics) => {
+                (job.deletes, job.unknown) = topics.iter().copied().partition(|topic| state.has(topic));
+            }
+            Request::DeleteGroup => job.deletes = state.topics().collect(),
+        }
+        job.deletes.iter().for_each(|topic| state.begin_deleting(*topic));
+        job.asked = Some(asked);
+        if job.starts.is_empty() && job.deletes.is_empty() {
+            self.report(turn, job, BTreeMap::new());
+        } else {
+            self.start(turn, job, state);
+        }
+    }
+
+    /// Starts a job that finishes deletions, and creates the state that members need.
+    pub(super) fn start_own_job(&mut self, turn: &mut Turn<'_, '_>) {
+        if self.own.job.is_some() || turn.timers.get(&self.timer(ModernTimer::StateJob)).is_some() {
+            return;
+        }
+        let before = self.own.state_partitions();
+        let mut job = Job { deletes: before.deleting.keys().copied().collect(), ..Job::default() };
+        let mut state = StatePartitions::clone(&before);
+        let topics = self.own.existing_topics(&turn.catalog.image);
+        for topic in topics.into_iter().filter(|topic| !before.deleting.contains_key(&topic.id)) {
+            // As in Kafka, a partition that is added to a topic of the group is read from its beginning.
+            let start = if before.initialized.contains_key(&topic.id) { 0 } else { UNKNOWN_START };
+            for unit in before.missing(topic) {
+                state.begin_initializing(&topic.name, unit);
+                job.starts.insert(unit, start);
+            }
+        }
+        if !job.starts.is_empty() || !job.deletes.is_empty() {
+            self.start(turn, job, state);
+        }
+    }
+
+    /// Logs `state`, also if it is unchanged, and asks for the job's requests.
+    fn start(&mut self, turn: &mut Turn<'_, '_>, job: Job, state: StatePartitions) {
+        let has_new_epoch = turn.records.iter().any(|it| matches!(it, Record::Share(_, Fact::Epoch(_))));
+        if !has_new_epoch && !job.starts.is_empty() {
+            self.raise_epoch(turn, 1);
+        }
+        self.put(turn, Fact::Own(Some(Arc::new(state))));
+        let state_epoch = self.group_epoch();
+        let starts =
+            job.starts.iter().map(|(unit, &start)| (*unit, StateChange::Initialize { state_epoch, start }));
+        // The record does not have the partitions of a deleting topic, so all get a request.
+        let topics = job.deletes.iter().filter_map(|id| turn.catalog.image.topic_by_id(*id));
+        let deletes = topics.flat_map(|topic| units_of(topic)).map(|unit| (unit, StateChange::Delete));
+        let changes: BTreeMap<_, _> = starts.chain(deletes).collect();
+        let (group_id, id) = (self.id.clone(), (turn.ctx.rng)());
+        self.own.job = Some(Job { id, ..job });
+        if changes.is_empty() {
+            // The topics are gone, and so is their state.
+            self.finish_job(turn, StateChanged { group_id, job: id, errors: BTreeMap::new() });
+        } else {
+            turn.work.push(Work::State(StateWork { group_id, job: id, changes }));
+        }
+    }
+
+    fn raise_epoch(&mut self, turn: &mut Turn<'_, '_>, step: i32) {
+        let (epoch, topics_hash) = (self.group_epoch().saturating_add(step), self.topics_hash());
+        self.put(turn, Fact::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata: () })));
+    }
+
+    /// Logs the result of a job.
+    pub(super) fn finish_job(&mut self, turn: &mut Turn<'_, '_>, result: StateChanged) {
+        let Some(job) = self.own.job.take_if(|job| job.id == result.job) else { return };
+        let (errors, before) = (result.errors, self.own.state_partitions());
+        let failed: BTreeSet<TopicId> = errors.keys().map(|unit| unit.topic).collect();
+        let mut state = StatePartitions::clone(&before);
+        state.deleting.retain(|topic, _| failed.contains(topic) || !job.deletes.contains(topic));
+        // New partitions of a topic succeed together. Else later ones would count as added, and start at 0.
+        let has_failed = |unit: &TopicPartitionId| match job.alters() {
+            true => errors.contains_key(unit),
+            false => failed.contains(&unit.topic),
+        };
+        job.starts.keys().filter(|unit| !has_failed(unit)).for_each(|unit| state.end_initializing(*unit));
+        let has_more = state.initialized != before.initialized && !self.is_empty();
+        if state != *before {
+            self.put(turn, Fact::Own(Some(Arc::new(state))));
+        }
+        if errors.values().any(|error| error.code == ErrorCode::FENCED_STATE_EPOCH) {
+            // A deleted group of this id has left state behind. Its epoch is unknown, so this one doubles.
+            self.raise_epoch(turn, self.group_epoch().clamp(1, MAX_EPOCH_STEP));
+        } else if has_more {
+            self.raise_epoch(turn, 1);
+        }
+        match errors.values().next() {
+            Some(error) => self.pause_jobs(turn, error),
+            None => self.own.failures = 0,
+        }
+        self.report(turn, job, errors);
+    }
+
+    fn pause_jobs(&mut self, turn: &mut Turn<'_, '_>, error: &ApiError) {
+        let longest_ms = i64::from(turn.config.share.initialize_retry_interval_ms);
+        let pause_ms = longest_ms.min(FIRST_PAUSE_MS << self.own.failures.min(30));
+        self.own.failures = self.own.failures.saturating_add(1);
+        turn.notes
+            .push(format!("Failed to change the state of partitions of share group {}: {error}", self.id));
+        turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(pause_ms));
+    }
+
+    /// Answers the client of a job.
+    fn report(&mut self, turn: &mut Turn<'_, '_>, job: Job, errors: BTreeMap<TopicPartitionId, ApiError>) {
+        let Some(asked) = job.asked else { return };
+        match asked.request {
+            Request::AlterOffsets(_) => turn.answer(asked.from, Answer::ShareOffsetsAlter(Ok(errors))),
+            Request::DeleteOffsets(_) => {
+                let text = "There is no offset information to delete.";
+                let unknown = (job.unknown.into_iter())
+                    .map(|topic| (topic, ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text)));
+                let failed = errors.into_iter().map(|(unit, error)| (unit.topic, error));
+                turn.answer(asked.from, Answer::ShareOffsetsDelete(Ok(unknown.chain(failed).collect())));
+            }
+            Request::DeleteGroup => match errors.into_values().next() {
+                Some(error) => asked.refuse(turn, error),
+                // The group is checked again, because a member may have joined.
+                None => self.own.queue.push_front(asked),
+            },
+        }
+    }
+
+    fn fail_waiting(&mut self, turn: &mut Turn<'_, '_>, error: ErrorCode) {
+        for asked in mem::take(&mut self.own.queue) {
+            asked.refuse(turn, error.into());
+        }
+        for from in mem::take(&mut self.own.joins).into_values() {
+            turn.answer(from, Answer::ShareHeartbeat(Err(error.into())));
+        }
+    }
+
+    /// Withdraws the job of a decision whose `records` the log has refused. Fails the requests that wait.
+    pub(crate) fn withdraw(&mut self, turn: &mut Turn<'_, '_>, records: &[Record], error: ErrorCode) {
+        if let Some(index) = turn.work.iter().position(|work| matches!(work, Work::State(_))) {
+            turn.work.remove(index);
+            self.own.queue.extend(self.own.job.take().and_then(|job| job.asked));
+        }
+        self.fail_waiting(turn, error);
+        turn.timers.cancel(&self.timer(ModernTimer::HeldJoins));
+        // Clients get this code for a batch that is too large. The next attempt would most likely fail, too.
+        let is_too_large = error == ErrorCode::UNKNOWN_SERVER_ERROR
+            && records.iter().any(|it| matches!(it, Record::Share(_, Fact::Own(_))));
+        let longest_ms = i64::from(turn.config.share.initialize_retry_interval_ms);
+        let pause_ms = if is_too_large { longest_ms } else { REFUSED_PAUSE_MS };
+        turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(pause_ms));
+    }
+
+    /// Finishes deletions that an earlier coordinator has begun. Heartbeats finish its other jobs.
+    pub(crate) fn start_leading(&self, turn: &mut Turn<'_, '_>) {
+        if !self.own.state_partitions().deleting.is_empty() {
+            turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(0));
+        }
+    }
+
+    /// Schedules the removal of deleted topics from the group's record. A topic that the image merely lacks
+    /// stays, because its partitions would get new state if it appeared.
+    pub(crate) fn forget_topics(&mut self, turn: &mut Turn<'_, '_>, deleted: &[DeletedTopic]) {
+        let state = self.own.state_partitions();
+        self.own.deleted.extend(deleted.iter().map(|topic| topic.id).filter(|id| state.has(id)));
+        if !self.own.deleted.is_empty() {
+            turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(0));
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The record of the partitions that have state.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_metadata::Topic;
+use ottla_types::{TopicId, TopicPartitionId};
+
+use super::{StatePartitions, StateTopic};
+
+fn add(topics: &mut BTreeMap<TopicId, StateTopic>, name: &Arc<str>, unit: TopicPartitionId) {
+    let new = || StateTopic { name: name.clone(), ..StateTopic::default() };
+    topics.entry(unit.topic).or_insert_with(new).partitions.insert(unit.partition);
+}
+
+/// Returns all partitions of a topic.
+pub(super) fn units_of(topic: &Topic) -> impl Iterator<Item = TopicPartitionId> + use<> {
+    let id = topic.id;
+    (0..topic.partition_count()).map(move |partition| TopicPartitionId { topic: id, partition })
+}
+
+impl StatePartitions {
+    fn is_initialized(&self, unit: &TopicPartitionId) -> bool {
+        self.initialized.get(&unit.topic).is_some_and(|topic| topic.partitions.contains(&unit.partition))
+    }
+
+    /// Returns the partitions of a topic that members may get.
+    pub(super) fn usable(&self, topic: &Topic) -> impl Iterator<Item = TopicPartitionId> {
+        units_of(topic).filter(move |unit| self.is_initialized(unit))
+    }
+
+    /// Returns the partitions of a topic whose state must be created.
+    pub(super) fn missing(&self, topic: &Topic) -> impl Iterator<Item = TopicPartitionId> {
+        units_of(topic).filter(move |unit| !self.is_initialized(unit))
+    }
+
+    /// Returns the topics that may have state. A topic may be repeated.
+    pub(super) fn topics(&self) -> impl Iterator<Item = TopicId> {
+        self.initializing.keys().chain(self.initialized.keys()).chain(self.deleting.keys()).copied()
+    }
+
+    /// True if the topic may have state.
+    pub(super) fn has(&self, topic: &TopicId) -> bool {
+        self.initializing.contains_key(topic)
+            || self.initialized.contains_key(topic)
+            || self.deleting.contains_key(topic)
+    }
+
+    /// Notes that the partition may get state.
+    pub(super) fn begin_initializing(&mut self, name: &Arc<str>, unit: TopicPartitionId) {
+        self.deleting.remove(&unit.topic);
+        if !self.is_initialized(&unit) {
+            add(&mut self.initializing, name, unit);
+        }
+    }
+
+    /// Notes that the partition has state, unless its topic was deleted meanwhile.
+    pub(super) fn end_initializing(&mut self, unit: TopicPartitionId) {
+        let Some(topic) = self.initializing.get_mut(&unit.topic) else { return };
+        if topic.partitions.remove(&unit.partition) {
+            add(&mut self.initialized, &topic.name, unit);
+        }
+        if topic.partitions.is_empty() {
+            self.initializing.remove(&unit.topic);
+        }
+    }
+
+    /// Notes that the topic's state is being deleted.
+    pub(super) fn begin_deleting(&mut self, topic: TopicId) {
+        let (initializing, initialized) = (self.initializing.remove(&topic), self.initialized.remove(&topic));
+        self.deleting.extend(initialized.or(initializing).map(|it| (topic, it.name)));
+    }
+
+    /// Removes a deleted topic. Share coordinators delete its state by themselves.
+    pub(super) fn forget(&mut self, topic: &TopicId) {
+        self.initializing.remove(topic);
+        self.initialized.remove(topic);
+        self.deleting.remove(topic);
+    }
+}
