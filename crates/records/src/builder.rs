@@ -169,6 +169,22 @@ impl BatchBuilder {
         self.bytes.len()
     }
 
+    /// Returns the uncompressed size in bytes that the batch would have after [`BatchBuilder::append`].
+    pub fn size_with<'h>(
+        &self,
+        timestamp: i64,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        headers: impl Iterator<Item = Header<'h>> + Clone,
+    ) -> usize {
+        let timestamp_delta =
+            if self.is_empty() { 0 } else { timestamp.wrapping_sub(self.header.base_timestamp) };
+        let offset_delta = self.header.last_offset_delta.saturating_add(1);
+        let count = headers.clone().count() as i64;
+        let size = RecordFields { timestamp_delta, offset_delta, key, value }.size(count, headers);
+        self.bytes.len() + varint::size(size as i64) + size
+    }
+
     /// Sets the last offset of the batch. Compaction keeps the last offset even if it removes the last
     /// record.
     ///
@@ -220,6 +236,19 @@ pub(crate) struct RecordFields<'a> {
 }
 
 impl RecordFields<'_> {
+    /// Returns the size of the record without its length field. `count` is the number of `headers`.
+    #[inline]
+    fn size<'h>(&self, count: i64, headers: impl Iterator<Item = Header<'h>>) -> usize {
+        let of_headers: usize =
+            headers.map(|header| field_size(Some(header.key)) + field_size(header.value)).sum();
+        1 + varint::size(self.timestamp_delta)
+            + varint::size(i64::from(self.offset_delta))
+            + field_size(self.key)
+            + field_size(self.value)
+            + varint::size(count)
+            + of_headers
+    }
+
     /// Appends the record with its length field.
     pub(crate) fn write<'h>(
         &self,
@@ -227,15 +256,7 @@ impl RecordFields<'_> {
         out: &mut Vec<u8>,
     ) {
         let count = headers.len() as i64;
-        let of_headers: usize =
-            headers.clone().map(|header| field_size(Some(header.key)) + field_size(header.value)).sum();
-        let size = 1
-            + varint::size(self.timestamp_delta)
-            + varint::size(i64::from(self.offset_delta))
-            + field_size(self.key)
-            + field_size(self.value)
-            + varint::size(count)
-            + of_headers;
+        let size = self.size(count, headers.clone());
         varint::write(out, size as i64);
         out.push(0);
         varint::write(out, self.timestamp_delta);

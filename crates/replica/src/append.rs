@@ -230,6 +230,17 @@ impl Replica {
         self.with_unless(DiskState::Hangs, ticket).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
+    /// Returns a ticket that is ready when the readable records before `end` are as safe as with acks=all.
+    /// Consumers can read a record before that, if this broker must sync it.
+    pub fn secure(&self, end: Offset) -> Ticket {
+        if self.place().reader.recovery_point() >= end {
+            return Ticket::DONE;
+        }
+        let ticket = |owned: &mut Owned| self.ticket(owned, end.min(owned.partition.high_watermark()));
+        self.with_unless(DiskState::Hangs, ticket)
+            .unwrap_or_else(|| Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR))
+    }
+
     /// Returns a ticket for the acks=all acknowledgement of all records before `end`.
     fn ticket(&self, owned: &mut Owned, end: Offset) -> Ticket {
         let (replicated, place) = (owned.partition.high_watermark() >= end, self.place());

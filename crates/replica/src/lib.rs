@@ -28,6 +28,7 @@ mod agenda;
 mod append;
 
 mod assignments;
+mod batches;
 mod changes;
 mod cleaner;
 mod controller;
@@ -70,6 +71,7 @@ mod worker;
 
 pub use append::{AppendOptions, Appended, FrameRef, ProduceRefusal};
 
+pub use batches::LogBatch;
 pub use changes::{Changes, Mark};
 pub use cleaner::CleanerStatus;
 pub use controller::ControllerLink;

@@ -60,6 +60,8 @@ pub struct Fetched {
     pub records: SmallVec<[Part; 2]>,
     /// Size of `records` in bytes.
     pub bytes: usize,
+    /// All of `records` are before this offset. 0 without records.
+    pub end: Offset,
     /// Set if the reader's log differs from this log after the given end. Then there are no records.
     pub diverging: Option<EpochEnd>,
     /// Aborted transactions among the records. `None` unless the reader has `read_committed`.
@@ -68,7 +70,7 @@ pub struct Fetched {
 
 impl Fetched {
     fn empty(view: View, error: ErrorCode) -> Self {
-        Self { error, view, records: SmallVec::new(), bytes: 0, diverging: None, aborted: None }
+        Self { error, view, records: SmallVec::new(), bytes: 0, end: 0, diverging: None, aborted: None }
     }
 
     /// True if a long poll must end because of this partition: an error, or a diverging log.
@@ -128,6 +130,7 @@ impl Replica {
         Fetched {
             records: slice.parts.into_iter().map(part).collect(),
             bytes: slice.bytes,
+            end: slice.end,
             aborted: aborted.flatten(),
             ..Fetched::empty(view, ErrorCode::NONE)
         }

@@ -1,10 +1,16 @@
 //! Results of a read.
 
-use std::{fs::File, sync::Arc};
+use std::{fs::File, ops::Range, sync::Arc};
 
 use bytes::Bytes;
+use ottla_records::BatchHeader;
 use ottla_types::Offset;
 use smallvec::SmallVec;
+
+use crate::{
+    Fault, LogReader,
+    scan::{At, HEADERS, Scanner, read_range},
+};
 
 /// A contiguous run of bytes to send.
 #[derive(Clone, Debug)]
@@ -59,5 +65,29 @@ impl Slice {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes == 0
+    }
+}
+
+impl LogReader {
+    /// Returns the headers of the batches of a [`Part::File`]. The list ends early if the log was truncated.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn headers(&self, file: &File, bytes: Range<u64>) -> Result<Vec<BatchHeader>, Fault> {
+        let (mut window, mut headers, mut at) = (Vec::new(), Vec::new(), bytes.start);
+        let mut scanner = Scanner::new(file, bytes.end, HEADERS, &mut window);
+        while let At::Batch(header) = scanner.at(at).map_err(|e| Fault::io("read", self.path())(e))? {
+            at += header.size_in_bytes() as u64;
+            headers.push(header);
+        }
+        Ok(headers)
+    }
+
+    /// Returns the bytes of a [`Part::File`], or fewer if the log was truncated.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn bytes(&self, file: &File, offset: u64, len: usize) -> Result<Bytes, Fault> {
+        read_range(file, offset, len).map_err(|e| Fault::io("read", self.path())(e))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, atomic::Ordering};
 use ottla_config::AcksAllFsync;
 use ottla_partition::{Effects, Event, FollowerFetch, Partition, Role, View};
 use ottla_storage::Log;
-use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, SHARE_STATE_TOPIC};
 use parking_lot::MutexGuard;
 
 use super::{Owned, Replica, waiting::Wakeup};
@@ -122,7 +122,10 @@ impl Replica {
         }
         if let Some(to) = effects.advance_log_start {
             let producers = load::snapshot_before(&owned.partition, to);
-            if self.on_disk(|| log.advance_log_start(to, &producers)).is_some() {
+            // Later snapshots replace the deleted records of this topic. A power cut must not keep the new
+            // log start and lose these snapshots.
+            let is_ready = &*self.name.topic != SHARE_STATE_TOPIC || self.on_disk(|| log.flush()).is_some();
+            if is_ready && self.on_disk(|| log.advance_log_start(to, &producers)).is_some() {
                 owned.partition.on(Millis(0), Event::LogStartMoved { to }, effects);
             }
         }

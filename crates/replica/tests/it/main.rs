@@ -7,6 +7,8 @@ mod manager;
 mod proposals;
 mod replication;
 mod retention;
+#[path = "../../../xtask/tests/size/mod.rs"]
+mod size;
 mod strays;
 mod support;
 mod transactions;

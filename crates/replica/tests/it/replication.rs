@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::cluster;
 use crate::cluster::Cluster;
+use crate::size::sized;
 
 const ALL: AppendOptions<'static> =
     AppendOptions { acks: -1, origin: Origin::Client, version: 9, frame: None, leader_epoch: None };
@@ -412,7 +413,7 @@ async fn keeps_acknowledged_records_in_chaos_seed_3() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keeps_acknowledged_records_while_others_are_deleted() {
-    for seed in 4..7 {
+    for seed in 4..sized(5, 7) {
         chaos(seed, true).await;
     }
 }

@@ -14,4 +14,6 @@ mod other_rocksdb;
 mod power_cut;
 mod recovery;
 mod rewrite;
+#[path = "../../../xtask/tests/size/mod.rs"]
+mod size;
 mod support;

@@ -7,6 +7,7 @@ use ottla_records::{BatchHeader, Codec, Producer, Stamped};
 use ottla_storage::{Collect, DirOptions, Fault, LoadReport, Log, LogConfig, LogDir};
 use ottla_types::{Clock, Offset, TopicId, TopicPartition};
 
+use crate::size::sized;
 use crate::support::{
     self, Loaded, StoppedClock, TestDir, batch, load, partition, read_all, simple, topic_id,
 };
@@ -87,7 +88,10 @@ fn truncates_a_torn_tail_to_whole_batches() {
             Some(*end)
         })
         .collect();
-    for cut in ends[1]..=ends[4] {
+    // The short run cuts at every fifth byte, and next to the ends of batches.
+    let step = sized(5, 1);
+    let is_tested = |cut: &usize| cut.is_multiple_of(step) || ends.iter().any(|end| end.abs_diff(*cut) <= 1);
+    for cut in (ends[1]..=ends[4]).filter(is_tested) {
         let (_temporary, dir, mut log, report) = open_copy(&files, |segment| {
             fs::File::options().write(true).open(segment).expect("opens").set_len(cut as u64).expect("cuts");
         });

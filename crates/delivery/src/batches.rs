@@ -1,0 +1,94 @@
+//! Reads the batches of a log for one fetch, in pieces that grow while more are wanted.
+
+use std::{
+    hash::{DefaultHasher, Hasher},
+    ops::Range,
+    vec,
+};
+
+use ottla_net::blocking::{Computations, block_in_place_if};
+use ottla_replica::{LogBatch, ReadAs, Replica};
+use ottla_share::{DeliverySettings, delivery::BatchKeys};
+use ottla_types::{ErrorCode, Offset};
+
+/// Sizes in bytes of the first and of the largest piece.
+const PIECES: Range<usize> = 4 << 10..1 << 20;
+/// A guess for the size of a record in bytes, from which the first piece follows.
+const RECORD_BYTES: usize = 160;
+/// Bytes that a worker reads itself for one partition. Their checksums may have to be verified.
+const LONG_READ: usize = 4 << 20;
+/// Size in bytes of the largest uncompressed batch whose keys a worker reads itself.
+const LONG_BATCH: usize = 64 << 10;
+
+/// Batches that are being decompressed, for their keys or for dead letters.
+pub(crate) static DECOMPRESSIONS: Computations = Computations::new();
+
+/// Returns the kind of reader for a group.
+pub(crate) fn reader(settings: &DeliverySettings) -> ReadAs {
+    if settings.reads_committed { ReadAs::Committed } else { ReadAs::Uncommitted }
+}
+
+pub(crate) struct Batches<'a> {
+    replica: &'a Replica,
+    reader: ReadAs,
+    piece: vec::IntoIter<LogBatch>,
+    next_piece_bytes: usize,
+    read_bytes: usize,
+}
+
+impl<'a> Batches<'a> {
+    pub(crate) fn new(replica: &'a Replica, reader: ReadAs, records: i64) -> Self {
+        let guess = usize::try_from(records).unwrap_or(0).saturating_mul(RECORD_BYTES);
+        let next_piece_bytes = guess.clamp(PIECES.start, PIECES.end / 8);
+        Self { replica, reader, piece: Vec::new().into_iter(), next_piece_bytes, read_bytes: 0 }
+    }
+
+    /// Returns the first batch that ends after `from`. Each call must ask for a later batch.
+    pub(crate) fn next_from(&mut self, from: Offset) -> Result<Option<LogBatch>, ErrorCode> {
+        if let Some(batch) = self.piece.find(|batch| batch.header.next_offset() > from) {
+            return Ok(Some(batch));
+        }
+        let bytes = self.next_piece_bytes;
+        let read = || self.replica.read_batches(from.max(self.replica.view().log_start), bytes, self.reader);
+        self.piece = match block_in_place_if(self.read_bytes > LONG_READ, read) {
+            // An administrator may set a start offset beyond the log's end.
+            Err(ErrorCode::OFFSET_OUT_OF_RANGE) => Vec::new(),
+            read => read?,
+        }
+        .into_iter();
+        self.read_bytes += bytes;
+        self.next_piece_bytes = (bytes * 2).min(PIECES.end);
+        Ok(self.piece.next())
+    }
+
+    /// Reads the keys of some records. Markers have none. Malformed records have none either: consumers
+    /// cannot read them, so they must be free to reach the delivery limit.
+    pub(crate) fn keys(&self, batch: &LogBatch, offsets: Range<Offset>) -> Result<BatchKeys, ErrorCode> {
+        let mut keys = BatchKeys { offsets, hashes: Vec::new() };
+        if batch.header.is_control() {
+            return Ok(keys);
+        }
+        let is_plain = batch.header.compression().is_ok_and(|codec| codec == ottla_records::Codec::None);
+        let is_long = !is_plain || batch.header.size_in_bytes() > LONG_BATCH;
+        let batch =
+            block_in_place_if(batch.header.size_in_bytes() > LONG_BATCH, || self.replica.load_batch(batch))?;
+        let mut read = || {
+            let Ok(mut records) = batch.records() else { return };
+            while let Ok(Some(record)) = records.try_next()
+                && record.offset < keys.offsets.end
+            {
+                if let Some(key) = record.key.filter(|_| record.offset >= keys.offsets.start) {
+                    let mut hasher = DefaultHasher::new();
+                    hasher.write(key);
+                    keys.hashes.push((record.offset, hasher.finish()));
+                }
+            }
+        };
+        if is_long {
+            DECOMPRESSIONS.run(read)
+        } else {
+            read()
+        }
+        Ok(keys)
+    }
+}

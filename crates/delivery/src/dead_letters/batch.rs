@@ -1,0 +1,213 @@
+//! Builds one batch of dead letters from the batches of their source, without I/O.
+
+use bytes::Bytes;
+use ottla_records::{Batch, BatchBuilder, BatchError, Header, Headers, RecordView};
+use ottla_share::delivery::{Cause, DeadLetter};
+use ottla_types::{Millis, Offset, TopicPartition};
+
+/// The header of a dead letter that was too large for its topic. Its value is [`VALUE`] or [`RECORD`].
+const OMITTED: &str = "__dlq.ottla.omitted";
+
+/// The dead letter lacks the record's value.
+const VALUE: &str = "value";
+
+/// The dead letter lacks the record's key, value and headers.
+const RECORD: &str = "record";
+
+/// The facts that all dead letters of a batch share.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sender<'a> {
+    /// The partition of the records.
+    pub(super) source: &'a TopicPartition,
+    pub(super) group: &'a str,
+    /// True if dead letters have the key and the value of their records.
+    pub(super) copies_record: bool,
+    /// The timestamp. As in Kafka, it is not the record's, so retention begins anew.
+    pub(super) now: Millis,
+}
+
+/// Sizes of a batch in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Limits {
+    /// Maximum size with several dead letters. Further ones wait for the next batch.
+    pub(super) several: usize,
+    /// Maximum size with one dead letter. A larger one loses parts of its record.
+    pub(super) single: usize,
+}
+
+impl Limits {
+    /// Returns the limits for the next attempt, after the leader has refused `batch` as too large. `None` if
+    /// the batch cannot become smaller.
+    pub(super) fn below(self, batch: &Built) -> Option<Self> {
+        let size = batch.bytes.len();
+        if batch.letters > 1 {
+            return Some(Self { several: size / 2, ..self });
+        }
+        (size <= self.single).then_some(Self { several: 0, single: size - 1 })
+    }
+}
+
+/// A complete batch.
+#[derive(Debug)]
+pub(super) struct Built {
+    pub(super) bytes: Bytes,
+    /// Number of dead letters. It is 0 if all offsets were transaction markers.
+    pub(super) letters: i32,
+    /// The batch has all dead letters for the offsets below this one.
+    pub(super) end: Offset,
+}
+
+/// The parts of a record that its dead letter has.
+#[derive(Clone, Copy, Debug, Default)]
+struct Content<'a> {
+    key: Option<&'a [u8]>,
+    value: Option<&'a [u8]>,
+    headers: Headers<'a>,
+    /// Value of the header [`OMITTED`].
+    omitted: Option<&'static str>,
+}
+
+/// A batch of dead letters while it is built.
+#[derive(Debug)]
+pub(super) struct LetterBatch<'a> {
+    sender: Sender<'a>,
+    limits: Limits,
+    /// The ranges with offsets from `end` on.
+    pending: &'a [DeadLetter],
+    end: Offset,
+    builder: BatchBuilder,
+    is_full: bool,
+}
+
+impl<'a> LetterBatch<'a> {
+    /// Begins a batch. `letters` are sorted, and none has an empty range.
+    pub(super) fn new(sender: Sender<'a>, letters: &'a [DeadLetter], limits: Limits) -> Self {
+        Self { sender, limits, pending: letters, end: 0, builder: BatchBuilder::new(0), is_full: false }
+    }
+
+    /// Returns the offset of the next dead letter. `None` if the batch takes no more.
+    pub(super) fn wanted(&self) -> Option<Offset> {
+        self.pending.first().filter(|_| !self.is_full).map(|letter| letter.offsets.start.max(self.end))
+    }
+
+    /// Adds the dead letters for the offsets below `end`, whose records the log no longer has.
+    pub(super) fn add_missing(&mut self, end: Offset) {
+        self.add_all(end, Content::default());
+    }
+
+    /// Adds the dead letters up to the end of the source's next batch.
+    pub(super) fn add_batch(&mut self, batch: &Batch) {
+        // The reader cannot pass a decompression bomb or a malformed record. The queue must go on.
+        if self.add_records(batch).is_err() {
+            self.add_all(batch.header.next_offset(), Content { omitted: Some(RECORD), ..Content::default() });
+        }
+    }
+
+    fn add_records(&mut self, batch: &Batch) -> Result<(), BatchError> {
+        let end = batch.header.next_offset();
+        self.add_missing(batch.header.base_offset);
+        while batch.header.is_control()
+            && let Some(marker) = self.wanted_below(end)
+        {
+            self.pass(marker);
+        }
+        if self.wanted_below(end).is_none() {
+            return Ok(());
+        }
+        let mut records = batch.records()?;
+        while self.wanted_below(end).is_some() {
+            match records.try_next()? {
+                Some(record) => self.add_record(&record),
+                None => self.add_missing(end),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the batch. As in Kafka, it is not compressed and has no producer id.
+    pub(super) fn build(self) -> Built {
+        Built { letters: self.builder.records_count(), end: self.end, bytes: self.builder.build() }
+    }
+
+    fn wanted_below(&self, end: Offset) -> Option<Offset> {
+        self.wanted().filter(|offset| *offset < end)
+    }
+
+    fn add_all(&mut self, end: Offset, content: Content<'_>) {
+        while let Some(offset) = self.wanted_below(end) {
+            self.add(offset, content);
+        }
+    }
+
+    fn add_record(&mut self, record: &RecordView<'_>) {
+        self.add_missing(record.offset);
+        if self.wanted() == Some(record.offset) {
+            let copies = self.sender.copies_record;
+            let (key, value) = if copies { (record.key, record.value) } else { (None, None) };
+            self.add(record.offset, Content { key, value, headers: record.headers, omitted: None });
+        }
+    }
+
+    /// Adds the dead letter for the wanted offset, or marks the batch as full. Only the first dead letter of
+    /// a batch loses parts, because any other one may fit into the next batch.
+    fn add(&mut self, offset: Offset, whole: Content<'_>) {
+        let facts = self.facts(offset, &self.pending[0]);
+        let now = self.sender.now.0;
+        let size = |content: &Content<'_>| {
+            self.builder.size_with(now, content.key, content.value, headers(*content, &facts))
+        };
+        let content = if self.builder.is_empty() {
+            let shorter = Content { value: None, omitted: Some(VALUE), ..whole };
+            let fitting = [whole, shorter].into_iter().find(|content| size(content) <= self.limits.single);
+            fitting.unwrap_or(Content { omitted: Some(RECORD), ..Content::default() })
+        } else if size(&whole) <= self.limits.several {
+            whole
+        } else {
+            self.is_full = true;
+            return;
+        };
+        let headers: Vec<Header<'_>> = headers(content, &facts).collect();
+        self.builder.append(now, content.key, content.value, &headers);
+        self.pass(offset);
+    }
+
+    /// Notes that the wanted offset needs nothing more.
+    fn pass(&mut self, offset: Offset) {
+        self.end = offset + 1;
+        if self.pending[0].offsets.end <= self.end {
+            self.pending = &self.pending[1..];
+        }
+    }
+
+    /// Returns Kafka's headers, in Kafka's order.
+    fn facts(&self, offset: Offset, letter: &DeadLetter) -> [(&'static str, String); 6] {
+        let message = match letter.cause {
+            Cause::Rejected => "Offset rejected by client.",
+            Cause::LimitReached => "Offset delivery count exceeded the threshold.",
+        };
+        [
+            ("__dlq.errors.topic", self.sender.source.topic.to_string()),
+            ("__dlq.errors.partition", self.sender.source.partition.to_string()),
+            ("__dlq.errors.offset", offset.to_string()),
+            ("__dlq.errors.group", self.sender.group.to_owned()),
+            ("__dlq.errors.delivery.count", letter.delivery_count.to_string()),
+            ("__dlq.errors.message", message.to_owned()),
+        ]
+    }
+}
+
+/// Returns all headers of a dead letter. Kafka's come last, because clients take the last header of a key.
+fn headers<'a>(
+    content: Content<'a>,
+    facts: &'a [(&'static str, String)],
+) -> impl Iterator<Item = Header<'a>> + Clone {
+    let omitted = content.omitted.map(|parts| header(OMITTED, parts));
+    content.headers.chain(omitted).chain(facts.iter().map(|(key, value)| header(key, value)))
+}
+
+fn header<'a>(key: &'a str, value: &'a str) -> Header<'a> {
+    Header { key: key.as_bytes(), value: Some(value.as_bytes()) }
+}
+
+#[cfg(test)]
+mod tests;

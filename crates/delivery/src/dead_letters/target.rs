@@ -1,0 +1,114 @@
+//! Finds the partition that takes the dead letters of a source, and checks its topic.
+
+use std::sync::Arc;
+
+use ottla_config::{BrokerConfig, TopicConfig};
+use ottla_metadata::Image;
+use ottla_protocol::{
+    StrBytes,
+    messages::{
+        CreateTopicsRequest, TopicName,
+        create_topics_request::{CreatableTopic, CreatableTopicConfig},
+    },
+};
+use ottla_types::{ErrorCode, NO_LEADER, NodeId, TopicPartitionId};
+
+/// The topic config that allows dead letters.
+const ENABLE: &str = "errors.deadletterqueue.group.enable";
+
+/// A partition of a dead-letter topic.
+#[derive(Debug)]
+pub(super) struct Target {
+    pub(super) id: TopicPartitionId,
+    pub(super) leader: NodeId,
+    pub(super) config: Arc<TopicConfig>,
+}
+
+impl Target {
+    /// Returns the target for the source's partition with the index `source`. `None` if the topic is missing.
+    ///
+    /// # Errors
+    /// The reason why the topic cannot take dead letters, with the remedy.
+    pub(super) fn find(
+        image: &Image,
+        broker: &BrokerConfig,
+        name: &str,
+        source: i32,
+    ) -> Result<Option<Self>, String> {
+        check_name(name, &broker.share.dead_letter_prefix)?;
+        let Some(topic) = image.topic(name) else { return Ok(None) };
+        let config = broker.topic(image.configs.topic(name));
+        if !config.takes_dead_letters {
+            return Err(format!("the topic does not allow them. Set {ENABLE}=true on the topic"));
+        }
+        let partition = source.checked_rem(topic.partition_count()).unwrap_or(0);
+        let leader = topic.partition(partition).map_or(NO_LEADER, |state| state.leader);
+        if leader == NO_LEADER {
+            return Err(format!("partition {partition} has no leader. Start the brokers of its replicas"));
+        }
+        Ok(Some(Self { id: TopicPartitionId { topic: topic.id, partition }, leader, config }))
+    }
+
+    /// Returns the reason for an error of the leader, with the remedy.
+    pub(super) fn explain(&self, error: ErrorCode) -> String {
+        let remedy = match error {
+            ErrorCode::INVALID_RECORD if self.config.cleanup_compact => {
+                "A compacted topic refuses dead letters without a key. Set cleanup.policy=delete on the topic"
+            }
+            ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => {
+                "Raise max.message.bytes of the topic"
+            }
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED => "Allow the brokers' principal to write to the topic",
+            _ => "Check the leader and the in-sync replicas of the partition",
+        };
+        format!("broker {} answered {error} for partition {}. {remedy}", self.leader, self.id.partition)
+    }
+}
+
+/// Checks the name of a dead-letter topic. The broker writes with its own permissions, so these rules keep a
+/// group's administrator away from other topics.
+fn check_name(name: &str, prefix: &str) -> Result<(), String> {
+    let remedy = "Change the group's errors.deadletterqueue.topic.name";
+    if name.starts_with("__") {
+        return Err(format!("the name begins with __. {remedy}"));
+    }
+    if !name.starts_with(prefix) {
+        return Err(format!(
+            "the name does not begin with {prefix:?} (errors.deadletterqueue.topic.name.prefix). {remedy}"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the remedy for a missing topic.
+pub(super) fn how_to_create() -> String {
+    format!("Create the topic with {ENABLE}=true")
+}
+
+/// Returns the request that creates a dead-letter topic with Kafka's settings.
+pub(super) fn creation(name: &str) -> CreateTopicsRequest {
+    let configs = [(ENABLE, "true"), ("message.timestamp.type", "CreateTime")].map(|(key, value)| {
+        CreatableTopicConfig::default()
+            .with_name(StrBytes::from_static_str(key))
+            .with_value(Some(StrBytes::from_static_str(value)))
+    });
+    let topic = CreatableTopic::default()
+        .with_name(TopicName(StrBytes::from_string(name.to_owned())))
+        .with_num_partitions(-1)
+        .with_replication_factor(-1)
+        .with_configs(configs.into());
+    CreateTopicsRequest::default().with_topics(vec![topic])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refuses_name_when_it_is_internal_or_lacks_prefix() {
+        assert_eq!(check_name("dlq.orders", "dlq."), Ok(()));
+        assert_eq!(check_name("orders", ""), Ok(()));
+        assert!(check_name("orders", "dlq.").is_err_and(|text| text.contains("\"dlq.\"")));
+        assert!(check_name("__consumer_offsets", "").is_err_and(|text| text.contains("begins with __")));
+    }
+}

@@ -1,0 +1,202 @@
+//! All share sessions and share partitions of this broker.
+
+use std::{collections::HashMap, sync::Arc};
+
+use ottla_coordinator::{Coordinators, StateStore};
+use ottla_machine::Ctx;
+use ottla_net::blocking::{TimeSlice, block_in_place_if, lock};
+use ottla_replica::{Replica, ReplicaManager};
+use ottla_share::{
+    DeliverySettings,
+    delivery::Acknowledgement,
+    sessions::{Member, Selection, SessionCounts, SessionFetch, Sessions},
+};
+use ottla_types::{ApiError, Clock, ErrorCode, Millis, TopicPartitionId};
+use parking_lot::{Mutex, RwLock};
+use tokio::{
+    runtime::Handle,
+    sync::{Notify, Semaphore},
+};
+
+use crate::{DeadLetters, DeliveryCounts, QueueStatus, Stored, load::Slot, queue::Queue, timer::Timer};
+
+/// Maximum number of share partitions that load at the same time. Others wait for their turn.
+const LOADS: usize = 1024;
+
+/// The parts of the broker that deliveries need.
+pub struct DeliveryParts {
+    /// The logs. They also have the newest image and configuration.
+    pub replicas: Arc<ReplicaManager>,
+    /// The way to the share coordinators.
+    pub state_store: Arc<StateStore>,
+    /// The group coordinators, which know the members.
+    pub groups: Arc<Coordinators>,
+    /// The writer of dead letters.
+    pub dead_letters: Arc<DeadLetters>,
+    /// The clock.
+    pub clock: Arc<dyn Clock>,
+    /// Random numbers, which vary the waits before retries.
+    pub rng: Mutex<Box<dyn FnMut() -> u64 + Send>>,
+    /// Runs the tasks.
+    pub runtime: Handle,
+}
+
+/// The share partitions of each group.
+pub(crate) type Slots = HashMap<Arc<str>, HashMap<TopicPartitionId, Slot>>;
+
+/// The deliveries of this broker.
+pub struct Deliveries {
+    pub(crate) parts: DeliveryParts,
+    pub(crate) sessions: Mutex<Sessions>,
+    /// Never locked while a queue is.
+    pub(crate) slots: RwLock<Slots>,
+    pub(crate) loads: Arc<Semaphore>,
+    /// Signals the end of each load.
+    pub(crate) loaded: Notify,
+    pub(crate) timer: Timer,
+    /// The time of the last warning about a share partition without state.
+    pub(crate) warned: Mutex<Option<Millis>>,
+    pub(crate) counts: DeliveryCounts,
+}
+
+impl Deliveries {
+    /// Starts without sessions. The first fetch of a group loads its share partition.
+    #[must_use]
+    pub fn new(parts: DeliveryParts) -> Arc<Self> {
+        Arc::new(Self {
+            parts,
+            sessions: Mutex::default(),
+            slots: RwLock::default(),
+            loads: Arc::new(Semaphore::new(LOADS)),
+            loaded: Notify::new(),
+            timer: Timer::default(),
+            warned: Mutex::default(),
+            counts: DeliveryCounts::default(),
+        })
+    }
+
+    /// Returns the current settings of a group.
+    #[must_use]
+    pub fn settings(&self, group: &Arc<str>) -> DeliverySettings {
+        DeliverySettings::of(&self.parts.replicas.config(), &self.parts.replicas.image(), group)
+    }
+
+    /// Opens or continues the session of a ShareFetch request.
+    ///
+    /// # Errors
+    /// Those of [`Sessions::fetch`].
+    pub fn begin_fetch(&self, member: &Member, fetch: SessionFetch<'_>) -> Result<Selection, ErrorCode> {
+        let max_sessions = self.parts.replicas.config().share.max_sessions;
+        let selection = lock(&self.sessions).fetch(member, fetch, max_sessions)?;
+        // An administrator may have changed the offsets while the group was empty.
+        if selection.is_first {
+            each(&self.queues(&member.group), Queue::check_state);
+        }
+        Ok(selection)
+    }
+
+    /// Continues the session of a ShareAcknowledge request.
+    ///
+    /// # Errors
+    /// Those of [`Sessions::acknowledge`].
+    pub fn begin_acknowledge(&self, member: &Member, epoch: i32) -> Result<(), ErrorCode> {
+        lock(&self.sessions).acknowledge(member, epoch)
+    }
+
+    /// Applies a member's acknowledgements. The result completes when they are stored.
+    ///
+    /// # Errors
+    /// `NOT_LEADER_OR_FOLLOWER`. `UNKNOWN_TOPIC_OR_PARTITION` if the group has not fetched from the
+    /// partition. The errors of
+    /// [`SharePartition::acknowledge`](ottla_share::delivery::SharePartition::acknowledge).
+    pub fn acknowledge(
+        &self,
+        member: &Member,
+        partition: TopicPartitionId,
+        acknowledgements: &[Acknowledgement],
+    ) -> Result<Option<Stored>, ApiError> {
+        match self.queue(&member.group, partition) {
+            Some(queue) => queue.acknowledge(&member.id, acknowledgements),
+            None => Err(self.leader(partition).err().unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION).into()),
+        }
+    }
+
+    /// Ends a member's session, and releases its records.
+    pub fn close_session(&self, member: &Member) {
+        lock(&self.sessions).close(member);
+        self.release_all(member);
+    }
+
+    /// Ends the sessions of a closed connection, and releases their records.
+    pub fn close_connection(&self, connection: u64) {
+        let members = lock(&self.sessions).close_connection(connection);
+        self.counts.session_evictions.add(members.len() as u64);
+        block_in_place_if(members.len() > 1, || members.iter().for_each(|member| self.release_all(member)));
+    }
+
+    /// Follows leaders and group configs. Call this after the replicas have applied a new image.
+    pub fn follow_metadata(&self) {
+        let groups: Vec<Arc<str>> = self.slots.read().keys().cloned().collect();
+        for group in groups {
+            let settings = Arc::new(self.settings(&group));
+            self.queues(&group).iter().for_each(|queue| queue.follow_metadata(|| settings.clone()));
+        }
+    }
+
+    /// Drops all share partitions, and fails the acknowledgements that wait.
+    pub fn close(&self) {
+        self.loads.close();
+        self.all_queues().iter().for_each(|queue| queue.close(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    }
+
+    /// Returns the counters.
+    #[must_use]
+    pub fn counts(&self) -> &DeliveryCounts {
+        &self.counts
+    }
+
+    /// Returns the numbers of sessions.
+    #[must_use]
+    pub fn session_counts(&self) -> SessionCounts {
+        lock(&self.sessions).counts()
+    }
+
+    /// Returns the state of each loaded share partition. May read from disks.
+    #[must_use]
+    pub fn statuses(&self) -> Vec<QueueStatus> {
+        self.all_queues().iter().filter_map(|queue| queue.status()).collect()
+    }
+
+    pub(crate) fn release_all(&self, member: &Member) {
+        each(&self.queues(&member.group), |queue| queue.release_all(&member.id));
+    }
+
+    /// Returns the replica of a partition that this broker leads.
+    pub(crate) fn leader(&self, partition: TopicPartitionId) -> Result<Arc<Replica>, ErrorCode> {
+        let replica = self.parts.replicas.by_id(partition).filter(|replica| replica.view().is_leader);
+        replica.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+    }
+
+    /// Calls `decide` with the time and random numbers.
+    pub(crate) fn with_ctx<T>(&self, decide: impl FnOnce(&mut Ctx<'_>) -> T) -> T {
+        let (clock, mut rng) = (&self.parts.clock, || (self.parts.rng.lock())());
+        decide(&mut Ctx { now: clock.ticks(), wall: clock.wall(), rng: &mut rng })
+    }
+
+    pub(crate) fn queue(&self, group: &str, partition: TopicPartitionId) -> Option<Arc<Queue>> {
+        self.slots.read().get(group)?.get(&partition)?.queue()
+    }
+
+    fn queues(&self, group: &str) -> Vec<Arc<Queue>> {
+        self.slots.read().get(group).into_iter().flat_map(HashMap::values).filter_map(Slot::queue).collect()
+    }
+
+    fn all_queues(&self) -> Vec<Arc<Queue>> {
+        self.slots.read().values().flat_map(HashMap::values).filter_map(Slot::queue).collect()
+    }
+}
+
+/// Calls `step` for each queue. Leaves the worker if that takes long.
+fn each(queues: &[Arc<Queue>], step: impl FnMut(&Arc<Queue>)) {
+    TimeSlice::begin().for_each(queues, step);
+}

@@ -1,0 +1,252 @@
+//! Acquires records for a ShareFetch request, and waits for them.
+
+use std::{pin::pin, sync::Arc};
+
+use ottla_net::{
+    Part,
+    blocking::{block_in_place_if, lock},
+};
+use ottla_replica::{LongPoll, ReadAs};
+use ottla_share::{
+    delivery::{AcquireMode, Acquired, Acquisition, OfferedBatch, SharePartition},
+    sessions::Member,
+};
+use ottla_types::{ErrorCode, TopicPartitionId};
+use tokio::{sync::Notify, time::Instant};
+
+use crate::{
+    Deliveries,
+    batches::{Batches, reader},
+    load::Slot,
+    queue::Queue,
+};
+
+/// Maximum number of batches that one attempt looks at.
+const BATCHES: usize = 4096;
+/// Bytes of batches that count like one more batch if they are read but not sent.
+const UNSENT_BYTES: usize = 2 << 10;
+/// Maximum number of partitions that a worker looks at itself.
+const FEW_PARTITIONS: usize = 512;
+
+/// A ShareFetch request, after its session was updated.
+#[derive(Clone, Debug)]
+pub struct Fetch {
+    /// The session's owner.
+    pub member: Member,
+    /// The number that the session has given to the request.
+    pub request: u64,
+    /// The partitions that exist and that the client may read. Earlier ones are served first.
+    pub partitions: Vec<TopicPartitionId>,
+    /// Number of wanted records.
+    pub max_records: i64,
+    /// The meaning of `max_records`.
+    pub mode: AcquireMode,
+    /// The fetch waits until this many bytes follow the first deliverable records.
+    pub min_bytes: usize,
+    /// Maximum size of all batches. The first batch is sent even if it is larger.
+    pub max_bytes: usize,
+    /// The end of the wait.
+    pub deadline: Instant,
+}
+
+/// The records or the error of one partition.
+#[derive(Clone, Debug, Default)]
+pub struct Delivered {
+    /// [`ErrorCode::NONE`] if there are records.
+    pub error: ErrorCode,
+    /// The whole batches that contain the acquired records.
+    pub records: Vec<Part>,
+    /// The records that the member now holds.
+    pub acquired: Vec<Acquired>,
+}
+
+/// The state of one attempt to acquire records.
+struct Attempt {
+    records: i64,
+    bytes: usize,
+    batches: usize,
+    has_records: bool,
+    found: Vec<(TopicPartitionId, Delivered)>,
+}
+
+impl Deliveries {
+    /// Acquires records as soon as there are any. Returns the partitions with records or errors.
+    ///
+    /// As in Kafka, a lasting error of one partition does not end the wait for the others.
+    ///
+    /// # Errors
+    /// If the session has ended, or has served a later request. The fetch holds no records then.
+    pub async fn fetch(
+        self: &Arc<Self>,
+        fetch: &Fetch,
+    ) -> Result<Vec<(TopicPartitionId, Delivered)>, ErrorCode> {
+        let is_long = fetch.partitions.len() > FEW_PARTITIONS;
+        // The first attempt does not watch. So a fetch with a backlog pays nothing for waiting.
+        let mut first_errors = None;
+        loop {
+            let (poll, changed) = (LongPoll::new(1), Arc::new(Notify::new()));
+            let mut loaded = pin!(self.loaded.notified());
+            let is_last = Instant::now() >= fetch.deadline;
+            let (is_loading, attempt) = block_in_place_if(is_long, || {
+                let is_loading = first_errors.is_some() && {
+                    loaded.as_mut().enable();
+                    self.watch(fetch, &poll, &changed)
+                };
+                self.attempt(fetch, is_last).map(|attempt| (is_loading, attempt))
+            })?;
+            let errors = attempt.found.len();
+            let has_news =
+                errors == fetch.partitions.len() || first_errors.is_some_and(|first| errors > first);
+            if attempt.has_records || has_news || is_last {
+                return Ok(attempt.found);
+            }
+            if first_errors.is_none() {
+                first_errors = Some(errors);
+            } else if attempt.batches == 0 {
+                tokio::task::yield_now().await;
+            } else {
+                tokio::select! {
+                    _ = poll.until(fetch.deadline) => {}
+                    () = changed.notified() => {}
+                    () = loaded, if is_loading => {}
+                }
+            }
+        }
+    }
+
+    /// Subscribes to the changes of all partitions. Returns true if one is still loading.
+    fn watch(self: &Arc<Self>, fetch: &Fetch, poll: &LongPoll, changed: &Arc<Notify>) -> bool {
+        let mut is_loading = false;
+        for partition in &fetch.partitions {
+            match self.slot(&fetch.member.group, *partition) {
+                Slot::Loading => is_loading = true,
+                Slot::Failed(_) => {}
+                Slot::Loaded(queue) if queue.watch(changed) => {
+                    // The attempt that follows sees a change that has come meanwhile.
+                    let _ = poll.watch(&queue.replica, &queue.replica.view(), false);
+                }
+                Slot::Loaded(_) => {}
+            }
+        }
+        is_loading
+    }
+
+    fn attempt(self: &Arc<Self>, fetch: &Fetch, is_last: bool) -> Result<Attempt, ErrorCode> {
+        lock(&self.sessions).check(&fetch.member, fetch.request)?;
+        let slots: Vec<Slot> =
+            fetch.partitions.iter().map(|id| self.slot(&fetch.member.group, *id)).collect();
+        let records = if is_last || has_bytes(&slots, fetch.min_bytes) { fetch.max_records } else { 0 };
+        let mut attempt = Attempt {
+            records,
+            bytes: fetch.max_bytes,
+            batches: BATCHES,
+            has_records: false,
+            found: Vec::new(),
+        };
+        for (partition, slot) in fetch.partitions.iter().zip(slots) {
+            let delivered = match slot {
+                Slot::Loaded(queue) if attempt.records > 0 && attempt.batches > 0 => {
+                    self.acquire(&queue, fetch, &mut attempt)
+                }
+                Slot::Failed(error) => Delivered { error, ..Delivered::default() },
+                Slot::Loading | Slot::Loaded(_) => continue,
+            };
+            if !delivered.error.is_ok() || !delivered.acquired.is_empty() {
+                attempt.found.push((*partition, delivered));
+            }
+        }
+        // The session may have ended meanwhile, and has not released these records.
+        let session = if attempt.has_records {
+            lock(&self.sessions).check(&fetch.member, fetch.request)
+        } else {
+            Ok(())
+        };
+        if session == Err(ErrorCode::SHARE_SESSION_NOT_FOUND) {
+            self.release_all(&fetch.member);
+            return Err(ErrorCode::SHARE_SESSION_NOT_FOUND);
+        }
+        Ok(attempt)
+    }
+
+    fn acquire(&self, queue: &Arc<Queue>, fetch: &Fetch, attempt: &mut Attempt) -> Delivered {
+        let now = self.parts.clock.ticks();
+        let mut acquisition = Acquisition::new(fetch.member.id.clone(), attempt.records, fetch.mode, now);
+        let mut records = Vec::new();
+        let result = offer_batches(queue, &mut acquisition, attempt, &mut records);
+        let acquired = acquisition.finish();
+        let count: i64 = acquired.iter().map(|acquired| acquired.offsets.end - acquired.offsets.start).sum();
+        attempt.records -= count;
+        self.counts.acquired.add(count.unsigned_abs());
+        queue.replica.count_sent(ReadAs::Uncommitted, records.iter().map(Part::len).sum());
+        // Acquired records must reach the member. The next fetch meets the error again.
+        let error = result.err().filter(|_| acquired.is_empty()).unwrap_or(ErrorCode::NONE);
+        Delivered { error, records, acquired }
+    }
+}
+
+/// Offers batches to the core as long as it wants them, and collects those with acquired records.
+fn offer_batches(
+    queue: &Arc<Queue>,
+    acquisition: &mut Acquisition,
+    attempt: &mut Attempt,
+    records: &mut Vec<Part>,
+) -> Result<(), ErrorCode> {
+    let begin = |core: &mut SharePartition| {
+        core.follow_log_start(queue.replica.view().log_start);
+        (reader(core.settings()), core.wanted(acquisition))
+    };
+    let Some((reader, mut next)) = queue.deliver(begin) else { return Ok(()) };
+    let mut batches = Batches::new(&queue.replica, reader, attempt.records);
+    while let Some(wanted) = next.filter(|_| attempt.batches > 0)
+        && let Some(batch) = batches.next_from(wanted.from)?
+    {
+        let (offsets, bytes) =
+            (batch.header.base_offset..batch.header.next_offset(), batch.header.size_in_bytes());
+        if attempt.has_records && bytes > attempt.bytes {
+            attempt.batches = 0;
+            break;
+        }
+        // librdkafka never acknowledges a marker that comes without records. It would stay open until its
+        // limit.
+        let is_hidden = batch.is_aborted || (batch.header.is_control() && records.is_empty());
+        let keys = wanted.keys_of(&offsets).filter(|_| !is_hidden);
+        let keys = keys.map(|offsets| batches.keys(&batch, offsets)).transpose()?;
+        let offered = OfferedBatch { offsets, is_hidden, keys };
+        let step =
+            queue.deliver(|core| (core.offer(acquisition, wanted, &offered), core.wanted(acquisition)));
+        let is_needed;
+        (is_needed, next) = step.unwrap_or_default();
+        attempt.batches =
+            attempt.batches.saturating_sub(1 + if is_needed { 0 } else { bytes / UNSENT_BYTES });
+        if is_needed {
+            (attempt.has_records, attempt.bytes) = (true, attempt.bytes.saturating_sub(bytes));
+            batch.parts.into_iter().for_each(|part| push(records, part));
+        }
+    }
+    Ok(())
+}
+
+/// Adds a part. Adjacent ranges of a file become one, so that one `sendfile` call sends them.
+fn push(parts: &mut Vec<Part>, part: Part) {
+    if let (Some(Part::File { file, offset, len }), Part::File { file: next, offset: at, len: more }) =
+        (parts.last_mut(), &part)
+        && Arc::ptr_eq(file, next)
+        && *offset + *len as u64 == *at
+    {
+        *len += more;
+    } else {
+        parts.push(part);
+    }
+}
+
+/// True if the logs have `min_bytes` from their first deliverable records on.
+fn has_bytes(slots: &[Slot], min_bytes: usize) -> bool {
+    let mut missing = min_bytes;
+    min_bytes <= 1
+        || slots.iter().filter_map(Slot::queue).any(|queue| {
+            let next = queue.deliver(|core| Some((core.next_offset()?, reader(core.settings())))).flatten();
+            let bytes = next.map_or(0, |(from, reader)| queue.replica.bytes_from(from, missing, reader));
+            missing = missing.saturating_sub(bytes);
+            missing == 0
+        })
+}

@@ -1,0 +1,169 @@
+//! Loads a share partition from its share coordinator.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_replica::{Isolation, OffsetQuery, Replica, View};
+use ottla_share::{DeliverySettings, OffsetReset, ShareKey, UNKNOWN_START, delivery::SharePartition};
+use ottla_types::{ErrorCode, LeaderEpoch, Offset, TopicPartitionId};
+use tokio::time::{Instant, sleep};
+
+use crate::{Deliveries, queue::Queue};
+
+/// Time after a failed load in which no other one begins.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The state of a share partition on this broker.
+#[derive(Clone)]
+pub(crate) enum Slot {
+    /// Fetches wait.
+    Loading,
+    /// Fetches get this error.
+    Failed(ErrorCode),
+    Loaded(Arc<Queue>),
+}
+
+impl Slot {
+    pub(crate) fn queue(&self) -> Option<Arc<Queue>> {
+        if let Self::Loaded(queue) = self { Some(queue.clone()) } else { None }
+    }
+}
+
+impl Deliveries {
+    /// Returns the state of a share partition, and begins to load it if there is none.
+    pub(crate) fn slot(self: &Arc<Self>, group: &Arc<str>, partition: TopicPartitionId) -> Slot {
+        if let Some(slot) = self.slots.read().get(group).and_then(|slots| slots.get(&partition)) {
+            return slot.clone();
+        }
+        let replica = match self.leader(partition) {
+            Ok(replica) => replica,
+            Err(code) => return Slot::Failed(code),
+        };
+        let Ok(permit) = self.loads.clone().try_acquire_owned() else { return Slot::Loading };
+        let mut slots = self.slots.write();
+        let slot = slots.entry(group.clone()).or_default().entry(partition).or_insert_with(|| {
+            let (deliveries, key) = (self.clone(), ShareKey { group: group.clone(), partition });
+            self.parts.runtime.spawn(async move {
+                deliveries.fill_slot(key, replica).await;
+                drop(permit);
+                deliveries.loaded.notify_waiters();
+            });
+            Slot::Loading
+        });
+        slot.clone()
+    }
+
+    /// Forgets a share partition. The next fetch loads it again.
+    pub(crate) fn clear_slot(&self, key: &ShareKey) {
+        let mut slots = self.slots.write();
+        let Some(of_group) = slots.get_mut(&key.group) else { return };
+        of_group.remove(&key.partition);
+        if of_group.is_empty() {
+            slots.remove(&key.group);
+        }
+    }
+
+    fn set_slot(&self, key: &ShareKey, slot: Slot) {
+        self.slots.write().entry(key.group.clone()).or_default().insert(key.partition, slot);
+    }
+
+    async fn fill_slot(self: &Arc<Self>, key: ShareKey, replica: Arc<Replica>) {
+        let (began, View { is_leader, leader_epoch: epoch, .. }) = (Instant::now(), replica.view());
+        match if is_leader {
+            self.load(&key, &replica, epoch).await
+        } else {
+            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        } {
+            Ok(core) => {
+                self.counts.load_times.add(began.elapsed());
+                let queue = Queue::new(self.clone(), key.clone(), replica, epoch, core);
+                self.set_slot(&key, Slot::Loaded(queue.clone()));
+                // An image may have come during the load.
+                queue.follow_metadata(|| Arc::new(self.settings(&key.group)));
+            }
+            Err(code) => {
+                self.report(&key, &replica, code);
+                // Java's consumer stops at the errors of coordinators in a fetch. So the fetch only waits.
+                if !is_retriable(code) {
+                    self.set_slot(&key, Slot::Failed(error_for_client(code)));
+                    self.loaded.notify_waiters();
+                }
+                sleep(PAUSE).await;
+                self.clear_slot(&key);
+            }
+        }
+    }
+
+    /// Logs a failed load. Each client can name a group without state, so there is one warning per minute.
+    fn report(&self, key: &ShareKey, replica: &Replica, code: ErrorCode) {
+        tracing::debug!("Cannot load the share partition {key}: {code}");
+        let (now, mut warned) = (self.parts.clock.ticks(), self.warned.lock());
+        if code == ErrorCode::INVALID_REQUEST && warned.is_none_or(|at| now.since(at) >= 60_000) {
+            *warned = Some(now);
+            let (group, partition) = (&key.group, replica.name());
+            tracing::warn!(
+                "Share group {group:?} fetches from {partition}, but has no state for it. If that lasts, stop the \
+                 group and set its offset with kafka-share-groups --reset-offsets"
+            );
+        }
+    }
+
+    async fn load(
+        &self,
+        key: &ShareKey,
+        replica: &Replica,
+        epoch: LeaderEpoch,
+    ) -> Result<SharePartition, ErrorCode> {
+        let stored = self.parts.state_store.read(key, epoch).await.map_err(|error| error.code)?;
+        let settings = self.settings(&key.group);
+        let reset =
+            if stored.start > UNKNOWN_START { stored.start } else { self.first_offset(replica, &settings)? };
+        let core = SharePartition::load(&stored, reset, epoch, Arc::new(settings));
+        let (end, log_end) = (core.numbers().end, replica.view().log_end);
+        if end > log_end {
+            let (group, partition) = (&key.group, replica.name());
+            tracing::warn!(
+                "Share group {group:?} has state up to offset {end} of {partition}, but the log ends at {log_end}. The \
+                 group may skip new records. If the log has lost records, reset the offset with kafka-share-groups"
+            );
+        }
+        Ok(core)
+    }
+
+    /// Applies `share.auto.offset.reset`.
+    fn first_offset(&self, replica: &Replica, settings: &DeliverySettings) -> Result<Offset, ErrorCode> {
+        let find = |query| replica.list_offset(query, Isolation::Uncommitted, -1).map(|found| found.offset);
+        // Looked up first, so that a record between the two queries is not skipped.
+        let latest = find(OffsetQuery::Latest);
+        match settings.offset_reset {
+            OffsetReset::Latest => latest,
+            OffsetReset::Earliest => find(OffsetQuery::Earliest),
+            OffsetReset::ByDuration(ms) => {
+                let found = find(OffsetQuery::At(self.parts.clock.wall().0.saturating_sub(ms).max(0)))?;
+                if found < 0 { latest } else { Ok(found) }
+            }
+        }
+    }
+}
+
+/// True for errors that end by themselves, while the stored state stays valid.
+pub(crate) fn is_retriable(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::COORDINATOR_NOT_AVAILABLE
+            | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+            | ErrorCode::NOT_COORDINATOR
+            | ErrorCode::OFFSET_NOT_AVAILABLE
+    )
+}
+
+/// Translates an error of the share coordinator for a consumer, as Kafka does.
+pub(crate) fn error_for_client(code: ErrorCode) -> ErrorCode {
+    match code {
+        _ if is_retriable(code) => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        ErrorCode::FENCED_LEADER_EPOCH | ErrorCode::FENCED_STATE_EPOCH => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+        | ErrorCode::NOT_LEADER_OR_FOLLOWER
+        | ErrorCode::KAFKA_STORAGE_ERROR => code,
+        _ => ErrorCode::UNKNOWN_SERVER_ERROR,
+    }
+}

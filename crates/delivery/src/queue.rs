@@ -1,0 +1,271 @@
+//! One loaded share partition: the core, its lock, and the requests that wait for it.
+
+mod tasks;
+
+use std::sync::{Arc, Weak};
+
+use ottla_net::blocking::lock;
+use ottla_replica::{ReadAs, Replica};
+use ottla_share::{
+    DeliverySettings, ShareKey,
+    delivery::{Acknowledgement, Outcome, SharePartition},
+};
+use ottla_types::{ApiError, ErrorCode, LeaderEpoch, Millis, Offset};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+
+use crate::{Deliveries, QueueStatus, batches::reader};
+
+/// Time in milliseconds between two checks whether the stored state was replaced or deleted.
+const CHECK_INTERVAL_MS: i64 = 60_000;
+
+/// Reports whether acknowledgements were stored.
+#[derive(Debug)]
+pub struct Stored(oneshot::Receiver<Result<(), ErrorCode>>);
+
+impl Stored {
+    /// Waits until the share coordinator has the acknowledgements.
+    ///
+    /// # Errors
+    /// `NOT_LEADER_OR_FOLLOWER` if another leader or state has taken over. `COORDINATOR_NOT_AVAILABLE` if the
+    /// write has failed; it is repeated then. In both cases, the records may be delivered again.
+    pub async fn wait(self) -> Result<(), ErrorCode> {
+        self.0.await.unwrap_or(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER))
+    }
+}
+
+type Confirmation = oneshot::Sender<Result<(), ErrorCode>>;
+
+pub(crate) struct Queue {
+    deliveries: Arc<Deliveries>,
+    key: ShareKey,
+    pub(crate) replica: Arc<Replica>,
+    /// `None` after the queue was closed.
+    state: Mutex<Option<State>>,
+}
+
+struct State {
+    core: SharePartition,
+    /// The partition's leader epoch. It grows while this broker stays the leader.
+    epoch: LeaderEpoch,
+    /// Acknowledgements that wait for the next write.
+    unwritten: Vec<Confirmation>,
+    /// Fetches that wait until [`State::next_offset`] differs from `awaited`.
+    fetches: Vec<Weak<Notify>>,
+    awaited: Option<Offset>,
+    /// The time for which the timer is set.
+    timer: Option<Millis>,
+    /// The time of the next check of the stored state. Fetches wait during checks.
+    next_check: Millis,
+    wants_check: bool,
+    /// The highest start offset that the share coordinator can have from this queue.
+    sent_start: Offset,
+    is_checking: bool,
+    is_writing_state: bool,
+    is_writing_letters: bool,
+    /// The start offset and the timestamp of its record.
+    oldest: Option<(Offset, i64)>,
+}
+
+impl State {
+    fn next_offset(&self) -> Option<Offset> {
+        if self.is_checking { None } else { self.core.next_offset() }
+    }
+}
+
+impl Queue {
+    pub(crate) fn new(
+        deliveries: Arc<Deliveries>,
+        key: ShareKey,
+        replica: Arc<Replica>,
+        epoch: LeaderEpoch,
+        core: SharePartition,
+    ) -> Arc<Self> {
+        let state = State {
+            sent_start: core.stored_start(),
+            core,
+            epoch,
+            unwritten: Vec::new(),
+            fetches: Vec::new(),
+            awaited: None,
+            timer: None,
+            next_check: deliveries.parts.clock.ticks().plus(CHECK_INTERVAL_MS),
+            wants_check: false,
+            is_checking: false,
+            is_writing_state: false,
+            is_writing_letters: false,
+            oldest: None,
+        };
+        Arc::new(Self { deliveries, key, replica, state: Mutex::new(Some(state)) })
+    }
+
+    /// Changes the state, and starts what follows from that. Returns `None` if the queue is closed.
+    fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut State) -> T) -> Option<T> {
+        let mut guard = lock(&self.state);
+        let state = guard.as_mut()?;
+        let result = change(state);
+        self.start_tasks(state);
+        let deadline = state.core.deadline().map_or(state.next_check, |at| at.min(state.next_check));
+        if state.timer.is_none_or(|timer| deadline < timer) {
+            state.timer = Some(deadline);
+            self.deliveries.wake_at(&self.key, deadline);
+        }
+        if !state.fetches.is_empty() && state.next_offset() != state.awaited {
+            let fetches = std::mem::take(&mut state.fetches);
+            drop(guard);
+            wake(fetches);
+        }
+        Some(result)
+    }
+
+    /// Lets a fetch use the core. Returns `None` if the queue delivers nothing now.
+    pub(crate) fn deliver<T>(self: &Arc<Self>, step: impl FnOnce(&mut SharePartition) -> T) -> Option<T> {
+        self.change(|state| (!state.is_checking).then(|| step(&mut state.core)))?
+    }
+
+    /// Wakes `fetch` when other records become deliverable. Returns true if new records in the log matter.
+    pub(crate) fn watch(&self, fetch: &Arc<Notify>) -> bool {
+        let mut state = lock(&self.state);
+        let Some(state) = state.as_mut() else {
+            fetch.notify_one();
+            return false;
+        };
+        // Finished fetches stay in the list until it would grow.
+        if state.fetches.len() == state.fetches.capacity() {
+            state.fetches.retain(|fetch| fetch.strong_count() > 0);
+        }
+        state.fetches.push(Arc::downgrade(fetch));
+        state.awaited = state.next_offset();
+        state.awaited.is_some()
+    }
+
+    pub(crate) fn acknowledge(
+        self: &Arc<Self>,
+        member: &str,
+        acknowledgements: &[Acknowledgement],
+    ) -> Result<Option<Stored>, ApiError> {
+        let result = self.change(|state| {
+            let start = state.core.numbers().start;
+            let is_changed =
+                self.deliveries.with_ctx(|ctx| state.core.acknowledge(ctx, member, acknowledgements))?;
+            acknowledgements.iter().for_each(|acknowledgement| self.count(acknowledgement, start));
+            Ok(is_changed.then(|| {
+                let (confirmation, stored) = oneshot::channel();
+                state.unwritten.push(confirmation);
+                Stored(stored)
+            }))
+        });
+        result.unwrap_or_else(|| Err(ErrorCode::NOT_LEADER_OR_FOLLOWER.into()))
+    }
+
+    fn count(&self, Acknowledgement { offsets, outcome }: &Acknowledgement, start: Offset) {
+        let counts = &self.deliveries.counts;
+        let counter = match outcome {
+            Outcome::Gap => return,
+            Outcome::Accept => &counts.accepted,
+            Outcome::Release => &counts.released,
+            Outcome::Reject => &counts.rejected,
+            Outcome::Renew => &counts.renewed,
+        };
+        counter.add(offsets.end.saturating_sub(offsets.start.max(start)).max(0).unsigned_abs());
+    }
+
+    pub(crate) fn release_all(self: &Arc<Self>, member: &str) {
+        self.change(|state| self.deliveries.with_ctx(|ctx| state.core.release_all(ctx, member)));
+    }
+
+    /// Makes sure that no record is delivered from a state that was replaced. An idle queue is loaded again.
+    /// Another one waits until the share coordinator has confirmed its state.
+    pub(crate) fn check_state(self: &Arc<Self>) {
+        let mut guard = lock(&self.state);
+        let idle = guard.take_if(|state| state.core.is_idle());
+        drop(guard);
+        self.forget(idle, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        self.change(|state| state.wants_check = true);
+    }
+
+    pub(crate) fn on_deadline(self: &Arc<Self>) {
+        let expired = self.change(|state| {
+            self.deliveries.with_ctx(|ctx| {
+                state.timer = None;
+                if state.next_check <= ctx.now {
+                    (state.next_check, state.wants_check) = (ctx.now.plus(CHECK_INTERVAL_MS), true);
+                }
+                state.core.expire(ctx)
+            })
+        });
+        let Some(expired) = expired else { return };
+        self.deliveries.counts.expired_locks.add(expired.records.unsigned_abs());
+        for member in expired.extended {
+            self.deliveries.parts.runtime.spawn(self.clone().check_member(member));
+        }
+    }
+
+    /// Takes new settings, or closes the queue if this broker has lost the partition.
+    pub(crate) fn follow_metadata(self: &Arc<Self>, settings: impl FnOnce() -> Arc<DeliverySettings>) {
+        let leader = self.deliveries.leader(self.key.partition).ok();
+        let epoch = leader
+            .filter(|leader| Arc::ptr_eq(leader, &self.replica))
+            .map(|leader| leader.view().leader_epoch);
+        let stays = self.change(|state| {
+            state.core.configure(settings());
+            // If the epoch has grown by only one, no other broker has led in between.
+            epoch.is_some_and(|epoch| epoch - std::mem::replace(&mut state.epoch, epoch) <= 1)
+        });
+        if stays == Some(false) {
+            self.close(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+    }
+
+    /// Drops the state. Acknowledgements that are not on their way get `error`.
+    pub(crate) fn close(&self, error: ErrorCode) {
+        let state = lock(&self.state).take();
+        self.forget(state, error);
+    }
+
+    fn forget(&self, state: Option<State>, error: ErrorCode) {
+        let Some(state) = state else { return };
+        self.deliveries.clear_slot(&self.key);
+        confirm(state.unwritten, Err(error));
+        wake(state.fetches);
+    }
+
+    pub(crate) fn status(&self) -> Option<QueueStatus> {
+        let (numbers, known, reader) = {
+            let state = lock(&self.state);
+            let state = state.as_ref()?;
+            (state.core.numbers(), state.oldest, reader(state.core.settings()))
+        };
+        let view = self.replica.view();
+        let start = numbers.start.max(view.log_start);
+        let oldest = known.filter(|(offset, _)| *offset == start).or_else(|| self.timestamp(start, reader));
+        lock(&self.state).as_mut()?.oldest = oldest;
+        let now = self.deliveries.parts.clock.wall().0;
+        Some(QueueStatus {
+            key: self.key.clone(),
+            topic: self.replica.name().topic.clone(),
+            in_flight: numbers.end - numbers.start,
+            in_flight_batches: numbers.ranges,
+            open: numbers.open,
+            waiting_for_dead_letter: numbers.archiving,
+            lag: numbers.open + (view.high_watermark - numbers.end.max(start)).max(0),
+            oldest_open_ms: oldest.map_or(0, |(_, timestamp)| now.saturating_sub(timestamp).max(0)),
+        })
+    }
+
+    /// Returns the offset with the newest timestamp of its batch.
+    fn timestamp(&self, offset: Offset, reader: ReadAs) -> Option<(Offset, i64)> {
+        let batches = self.replica.read_batches(offset, 1, reader).ok()?;
+        let header = batches.first()?.header;
+        (header.max_timestamp >= 0).then_some((offset, header.max_timestamp))
+    }
+}
+
+fn confirm(confirmations: Vec<Confirmation>, result: Result<(), ErrorCode>) {
+    // The connection of a client may have closed.
+    confirmations.into_iter().for_each(|confirmation| confirmation.send(result).unwrap_or(()));
+}
+
+fn wake(fetches: Vec<Weak<Notify>>) {
+    fetches.iter().filter_map(Weak::upgrade).for_each(|fetch| fetch.notify_one());
+}

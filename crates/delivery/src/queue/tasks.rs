@@ -1,0 +1,148 @@
+//! The tasks of a queue. Each runs only while it has work, and at most once at a time.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_share::{StateWrite, delivery::DeadLetter};
+use ottla_types::{ApiError, ErrorCode, Offset};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::{Queue, State, confirm};
+use crate::load::{error_for_client, is_retriable};
+
+/// The first pause after a failure. It doubles up to [`LONGEST_PAUSE`].
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+
+impl Queue {
+    pub(super) fn start_tasks(self: &Arc<Self>, state: &mut State) {
+        let runtime = &self.deliveries.parts.runtime;
+        if !state.is_writing_state && !state.is_checking && !state.wants_check && state.core.needs_write() {
+            state.is_writing_state = true;
+            runtime.spawn(self.clone().write_state());
+        }
+        if !state.is_writing_letters && !state.core.dead_letters().is_empty() {
+            state.is_writing_letters = true;
+            runtime.spawn(self.clone().write_letters());
+        }
+        if !state.is_checking && std::mem::take(&mut state.wants_check) {
+            state.is_checking = true;
+            runtime.spawn(self.clone().compare_state(state.core.state_epoch(), state.core.stored_start()));
+        }
+    }
+
+    /// Stores changes until there are none. Acknowledgements that come during a write share the next one.
+    async fn write_state(self: Arc<Self>) {
+        let next = |state: &mut State| {
+            let write = state.core.take_write();
+            state.is_writing_state = write.is_some();
+            state.sent_start = write.as_ref()?.start;
+            Some((write?, std::mem::take(&mut state.unwritten)))
+        };
+        let mut pause = None;
+        while let Some((write, confirmations)) = self.change(next).flatten() {
+            let result = self.store(write).await;
+            if self.change(|state| state.core.written(result.is_ok())).is_none() {
+                // A new queue may have read the state before this write.
+                return confirm(confirmations, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+            }
+            let Err(error) = result else {
+                confirm(confirmations, Ok(()));
+                pause = None;
+                continue;
+            };
+            self.deliveries.counts.failed_writes.add(1);
+            if !is_retriable(error.code) {
+                info!("Share partition {} is loaded again after a refused write: {error}", self.key);
+                self.close(error_for_client(error.code));
+            } else if pause.is_none() {
+                warn!(
+                    "Cannot store acknowledgements of {}: {error}. Check __share_group_state. Retrying",
+                    self.key
+                );
+            }
+            confirm(confirmations, Err(error_for_client(error.code)));
+            sleep(longer(&mut pause)).await;
+        }
+    }
+
+    /// Stores outcomes after their records. Otherwise a power cut could take the records but leave the
+    /// outcomes, and new records at the same offsets would count as finished.
+    async fn store(&self, write: StateWrite) -> Result<(), ApiError> {
+        let end = write.batches.last().map_or(write.start, |batch| batch.offsets.end);
+        match self.replica.secure(end).done().await {
+            ErrorCode::NONE => self.deliveries.parts.state_store.write(&self.key, write).await,
+            code => Err(code.into()),
+        }
+    }
+
+    /// Writes dead letters until there are none. Their records stay open as long as that fails.
+    async fn write_letters(self: Arc<Self>) {
+        let next = |state: &mut State| {
+            let letters = state.core.dead_letters();
+            state.is_writing_letters = !letters.is_empty();
+            state.is_writing_letters.then(|| (letters, state.core.settings().dead_letters.clone()))
+        };
+        let (mut pause, mut last_problem, counts) = (None, String::new(), &self.deliveries.counts);
+        while let Some((letters, settings)) = self.change(next).flatten() {
+            let Some(settings) = settings else {
+                let all = DeadLetter { offsets: 0..Offset::MAX, ..letters[0].clone() };
+                self.change(|state| state.core.archive(&[all], Offset::MAX));
+                continue;
+            };
+            match self
+                .deliveries
+                .parts
+                .dead_letters
+                .write(&self.replica, &self.key, &settings, &letters)
+                .await
+            {
+                Ok(end) => {
+                    let written = self.change(|state| state.core.archive(&letters, end));
+                    counts.dead_letters.add(written.unwrap_or(0).unsigned_abs());
+                    tokio::task::yield_now().await;
+                    pause = None;
+                }
+                Err(problem) => {
+                    counts.failed_dead_letters.add(1);
+                    if pause.is_none() || problem != last_problem {
+                        warn!("{problem}. The records stay open until then");
+                    }
+                    last_problem = problem;
+                    sleep(longer(&mut pause)).await;
+                }
+            }
+        }
+    }
+
+    /// Closes the queue if the stored state was replaced or deleted. A group that was deleted and created
+    /// again may have the same epoch, but hardly the same start offset.
+    async fn compare_state(self: Arc<Self>, state_epoch: i32, start: Offset) {
+        let is_stale = match self.deliveries.parts.state_store.summary(&self.key).await {
+            Ok(stored) => {
+                let sent_start = self.change(|state| state.sent_start).unwrap_or(start);
+                stored.state_epoch != state_epoch || !(start..=sent_start).contains(&stored.start)
+            }
+            Err(error) => !is_retriable(error.code),
+        };
+        if is_stale {
+            self.close(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        self.change(|state| {
+            state.is_checking = false;
+            state.core.follow_log_start(self.replica.view().log_start);
+        });
+    }
+
+    /// Takes the records of long work back if their holder has left the group.
+    pub(super) async fn check_member(self: Arc<Self>, member: Arc<str>) {
+        if self.deliveries.parts.groups.has_share_member(&self.key.group, &member).await == Some(false) {
+            self.release_all(&member);
+        }
+    }
+}
+
+/// Returns the pause after one more failure.
+fn longer(pause: &mut Option<Duration>) -> Duration {
+    *pause.insert(pause.map_or(FIRST_PAUSE, |pause| (pause * 2).min(LONGEST_PAUSE)))
+}

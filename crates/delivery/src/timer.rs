@@ -1,0 +1,64 @@
+//! The deadlines of all queues. A task runs while there are any.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_machine::TimerQueue;
+use ottla_share::ShareKey;
+use ottla_types::Millis;
+use parking_lot::Mutex;
+use tokio::{sync::Notify, time::timeout};
+
+use crate::Deliveries;
+
+#[derive(Default)]
+pub(crate) struct Timer {
+    state: Mutex<State>,
+    sooner: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    deadlines: TimerQueue<ShareKey>,
+    is_running: bool,
+}
+
+impl Deliveries {
+    /// Calls `on_deadline` of a queue at the monotonic time `at`, unless an earlier call is planned.
+    pub(crate) fn wake_at(self: &Arc<Self>, key: &ShareKey, at: Millis) {
+        let mut state = self.timer.state.lock();
+        if state.deadlines.get(key).is_some_and(|planned| planned <= at) {
+            return;
+        }
+        let is_first = state.deadlines.deadline().is_none_or(|first| at < first);
+        state.deadlines.set(key.clone(), at);
+        if !std::mem::replace(&mut state.is_running, true) {
+            self.parts.runtime.spawn(self.clone().run_timers());
+        } else if is_first {
+            self.timer.sooner.notify_one();
+        }
+    }
+
+    async fn run_timers(self: Arc<Self>) {
+        loop {
+            let now = self.parts.clock.ticks();
+            let next = {
+                let mut state = self.timer.state.lock();
+                let Some(at) = state.deadlines.deadline() else {
+                    state.is_running = false;
+                    return;
+                };
+                state.deadlines.pop_due(now).ok_or(at)
+            };
+            match next {
+                Ok(key) => {
+                    self.queue(&key.group, key.partition).inspect(|queue| queue.on_deadline());
+                    tokio::task::consume_budget().await;
+                }
+                Err(at) => {
+                    let wait = Duration::from_millis(at.since(now).unsigned_abs());
+                    timeout(wait, self.timer.sooner.notified()).await.ok();
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Reads for share groups, which choose single batches. Only the headers are read into memory.
+
+use bytes::BytesMut;
+use ottla_net::Part;
+use ottla_partition::FetchPosition;
+use ottla_records::{Batch, BatchHeader};
+use ottla_types::{ErrorCode, Offset};
+use smallvec::{SmallVec, smallvec};
+
+use crate::{Fetched, ReadAs, ReadRequest, Replica};
+
+/// A verified batch that can be sent without a copy.
+#[derive(Clone, Debug)]
+pub struct LogBatch {
+    /// The header.
+    pub header: BatchHeader,
+    /// All bytes, in memory or in a file.
+    pub parts: SmallVec<[Part; 2]>,
+    /// True if the reader has `read_committed`, and the records belong to an aborted transaction.
+    pub is_aborted: bool,
+}
+
+impl Replica {
+    /// Returns the batches from the one that contains `from`: at least one, and more up to `max_bytes`.
+    ///
+    /// # Errors
+    /// The errors of [`read`](Self::read) on a leader.
+    pub fn read_batches(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        reader: ReadAs,
+    ) -> Result<Vec<LogBatch>, ErrorCode> {
+        let Fetched { error, records, aborted, .. } = self.read_as_leader(from, max_bytes, reader);
+        if !error.is_ok() {
+            return Err(error);
+        }
+        let mut batches = Vec::new();
+        let mut parts = records.into_iter();
+        while let Some(part) = parts.next() {
+            match &part {
+                Part::Bytes(head) => {
+                    let header = BatchHeader::parse(head).map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
+                    let rest = if head.len() < header.size_in_bytes() { parts.next() } else { None };
+                    batches.push(LogBatch {
+                        header,
+                        parts: [part].into_iter().chain(rest).collect(),
+                        is_aborted: false,
+                    });
+                }
+                Part::File { file, offset, len } => {
+                    let mut at = *offset;
+                    for header in
+                        self.read_log(|log| Ok(log.headers(file, *offset..*offset + *len as u64)?))?
+                    {
+                        let part = Part::File { file: file.clone(), offset: at, len: header.size_in_bytes() };
+                        at += part.len() as u64;
+                        batches.push(LogBatch { header, parts: smallvec![part], is_aborted: false });
+                    }
+                }
+            }
+        }
+        let mut aborted = aborted.unwrap_or_default();
+        aborted.sort_unstable_by_key(|one| (one.producer_id, one.last_offset));
+        for LogBatch { header, is_aborted, .. } in
+            batches.iter_mut().filter(|batch| batch.header.is_transactional())
+        {
+            // The producer's first abort after the batch. The marker itself is no aborted record.
+            let at = aborted.partition_point(|one| {
+                (one.producer_id, one.last_offset) <= (header.producer_id, header.base_offset)
+            });
+            let next = aborted.get(at).filter(|one| one.producer_id == header.producer_id);
+            *is_aborted =
+                !header.is_control() && next.is_some_and(|one| one.first_offset < header.next_offset());
+        }
+        Ok(batches)
+    }
+
+    /// Reads a whole batch into memory.
+    ///
+    /// # Errors
+    /// `KAFKA_STORAGE_ERROR`. `NOT_LEADER_OR_FOLLOWER` if the log was removed or truncated meanwhile.
+    pub fn load_batch(&self, batch: &LogBatch) -> Result<Batch, ErrorCode> {
+        let bytes = match &batch.parts[..] {
+            [Part::File { file, offset, len }] => self.read_log(|log| Ok(log.bytes(file, *offset, *len)?))?,
+            [Part::Bytes(head), Part::Bytes(rest)] => {
+                head.iter().chain(rest.iter()).collect::<BytesMut>().freeze()
+            }
+            [Part::Bytes(whole)] => whole.clone(),
+            _ => bytes::Bytes::new(),
+        };
+        Batch::parse(&bytes, 0).map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)
+    }
+
+    /// Returns the number of readable bytes from the batch that contains `from`, but at most `most`. An error
+    /// counts as `most`, so that the caller does not wait.
+    #[must_use]
+    pub fn bytes_from(&self, from: Offset, most: usize, reader: ReadAs) -> usize {
+        let fetched = self.read_as_leader(from, most, reader);
+        let has_more = fetched.bytes > 0 && fetched.end < reader.bound(&fetched.view);
+        if has_more || fetched.is_final() { most } else { fetched.bytes.min(most) }
+    }
+
+    fn read_as_leader(&self, from: Offset, max_bytes: usize, reader: ReadAs) -> Fetched {
+        let position =
+            FetchPosition { from, current_leader_epoch: -1, last_fetched_epoch: -1, leader_only: true };
+        self.read(&ReadRequest { position, max_bytes, at_least_one_batch: true, reader })
+    }
+}
