@@ -162,7 +162,10 @@ impl BrokerRole {
             Telemetry::new(max_bytes, random())
         });
         let request_max_bytes = usize::try_from(config.sockets.request_max_bytes).unwrap_or(usize::MAX);
+        self.parts.coordinators.dead_letters.create_topics_with(controller.clone());
         let controllers = Controllers::new(controller, request_max_bytes, settings::internal_topics(&config));
+        let controllers = Arc::new(controllers);
+        controllers.create_topic_for(&self.parts.coordinators.state_store);
         let services = Services {
             node_id: config.node_id,
             cluster_id,
@@ -173,8 +176,12 @@ impl BrokerRole {
             replicas: self.parts.replicas.clone(),
             coordinators: self.parts.coordinators.groups.clone(),
             transactions: self.parts.coordinators.transactions.clone(),
+            share_states: self.parts.coordinators.share_states.clone(),
+            state_store: self.parts.coordinators.state_store.clone(),
+            deliveries: self.parts.coordinators.deliveries.clone(),
             producer_ids: self.parts.coordinators.producer_ids.clone(),
-            controllers: Arc::new(controllers),
+            controllers,
+            peers: settings::peers(&config, &security.brokers),
             losses,
             deleted_topics: self.deleted_topics.clone(),
             metrics: exporter.metrics().clone(),
@@ -200,6 +207,8 @@ impl BrokerRole {
             replicas: self.parts.replicas.clone(),
             groups: self.parts.coordinators.groups.clone(),
             transactions: self.parts.coordinators.transactions.clone(),
+            share_states: self.parts.coordinators.share_states.clone(),
+            deliveries: self.parts.coordinators.deliveries.clone(),
             leaders: Leaders::new(settings::peers(&config, &security.brokers), between),
             connections: admission.clone(),
             quotas: self.quotas.clone(),

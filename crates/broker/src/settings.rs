@@ -2,10 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_config::{BrokerConfig, ConsumerGroupLimits, GroupSetting, ModernGroupLimits, StreamsGroupLimits};
+use ottla_config::{
+    BrokerConfig, ConsumerGroupLimits, ModernGroupLimits, ShareGroupLimits, StreamsGroupLimits,
+};
 use ottla_coordinator::InternalTopic;
 use ottla_groups::{
-    Bounded, ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, StreamsConfig, consumer::Assignor,
+    ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, ShareConfig, StreamsConfig,
+    consumer::Assignor,
 };
 use ottla_net::peer::{PeerOptions, PeerSecurity};
 use ottla_security::quotas::{Quotas, Window};
@@ -34,6 +37,7 @@ pub(crate) fn groups(config: &BrokerConfig) -> GroupsConfig {
         offsets_retention_check_interval_ms: offsets.retention_check_interval_ms,
         consumer: consumer_groups(&groups.consumer),
         streams: streams_groups(&groups.streams),
+        share: share_groups(&config.share),
         ..GroupsConfig::default()
     }
 }
@@ -55,27 +59,31 @@ fn streams_groups(limits: &StreamsGroupLimits) -> StreamsConfig {
     StreamsConfig {
         modern: modern_groups(&limits.modern),
         initial_rebalance_delay_ms: limits.initial_rebalance_delay_ms,
-        standby_replicas: bounded(limits.standby_replicas),
+        standby_replicas: limits.standby_replicas,
         rack_aware_tags: limits.rack_aware_tags.iter().map(|tag| tag.as_str().into()).collect(),
-        task_offset_interval_ms: bounded(limits.task_offset_interval_ms),
+        task_offset_interval_ms: limits.task_offset_interval_ms,
         acceptable_recovery_lag: limits.acceptable_recovery_lag,
         keeps_descriptions: limits.description_plugin.is_some(),
     }
 }
 
-fn modern_groups(limits: &ModernGroupLimits) -> ModernConfig {
-    ModernConfig {
-        session_timeout_ms: bounded(limits.session_timeout_ms),
-        heartbeat_interval_ms: bounded(limits.heartbeat_interval_ms),
-        shortens_heartbeats: !limits.is_heartbeat_interval_set,
-        assignment_interval_ms: bounded(limits.assignment_interval_ms),
-        offloads_assignor: limits.offloads_assignor,
-        max_size: limits.max_size.unsigned_abs() as usize,
+fn share_groups(limits: &ShareGroupLimits) -> ShareConfig {
+    ShareConfig {
+        modern: modern_groups(&limits.modern),
+        assigns_at_once: !limits.is_assignment_interval_set,
+        initialize_retry_interval_ms: limits.initialize_retry_interval_ms,
     }
 }
 
-fn bounded(setting: GroupSetting) -> Bounded {
-    Bounded { value: setting.value, min: setting.min, max: setting.max }
+fn modern_groups(limits: &ModernGroupLimits) -> ModernConfig {
+    ModernConfig {
+        session_timeout_ms: limits.session_timeout_ms,
+        heartbeat_interval_ms: limits.heartbeat_interval_ms,
+        shortens_heartbeats: !limits.is_heartbeat_interval_set,
+        assignment_interval_ms: limits.assignment_interval_ms,
+        offloads_assignor: limits.offloads_assignor,
+        max_size: limits.max_size.unsigned_abs() as usize,
+    }
 }
 
 /// Returns the settings of the topics that are created at their first use.
@@ -93,6 +101,12 @@ pub(crate) fn internal_topics(config: &BrokerConfig) -> Vec<InternalTopic> {
             replicas(state.state_log_replication_factor),
             state.state_log_segment_bytes,
             state.state_log_min_isr,
+        ),
+        InternalTopic::share_states(
+            config.share_coordinator.topic_num_partitions,
+            replicas(config.share_coordinator.topic_replication_factor),
+            config.share_coordinator.topic_segment_bytes,
+            config.share_coordinator.topic_min_isr,
         ),
     ]
 }
@@ -131,7 +145,7 @@ fn millis(ms: i64) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use ottla_config::{Inputs, Overrides, load};
+    use ottla_config::{Bounded, Inputs, Overrides, load};
     use ottla_net::peer::Peer;
     use ottla_protocol::{
         messages::HeartbeatRequest,
@@ -224,6 +238,19 @@ mod tests {
         };
         let found = groups(&config);
         assert_eq!((found.consumer, found.streams), (consumer, streams));
+    }
+
+    #[test]
+    fn passes_keys_to_share_groups() {
+        let config = config(&[
+            "group.share.assignors=org.apache.kafka.coordinator.group.assignor.SimpleAssignor",
+            "group.share.assignment.interval.ms=1000",
+            "group.share.initialize.retry.interval.ms=8",
+            "group.share.max.size=7",
+        ]);
+        let modern = ModernConfig { max_size: 7, ..ModernConfig::default() };
+        let expected = ShareConfig { modern, assigns_at_once: false, initialize_retry_interval_ms: 8 };
+        assert_eq!(groups(&config).share, expected);
     }
 
     #[test]

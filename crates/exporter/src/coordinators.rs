@@ -1,17 +1,12 @@
-//! Partitions of the group and transaction coordinators: Kafka's `group-coordinator-metrics` and
-//! `transaction-coordinator-metrics`.
+//! Partitions of the coordinators: Kafka's `group-coordinator-metrics`, `transaction-coordinator-metrics` and
+//! `share-coordinator-metrics`.
 
-use ottla_coordinator::{Coordinators, ShardState, transactions::Transactions};
+use ottla_coordinator::{Coordinators, Kind, ShardState, transactions::Transactions};
 use ottla_metrics::{Labels, RecentTimes, Text};
+use ottla_share::state::ShareStates;
 
 pub(crate) fn write(text: &mut Text, groups: &Coordinators, transactions: &Coordinators<Transactions>) {
-    let name = "kafka_server_group_coordinator_metrics_num_partitions";
-    let mut partitions = text.gauge(name, "Partitions of __consumer_offsets that this broker leads");
-    for (label, state) in
-        [("active", ShardState::Active), ("loading", ShardState::Loading), ("failed", ShardState::Failed)]
-    {
-        partitions.sample(&Labels::new(&[("state", &label)]), groups.partitions_in(state));
-    }
+    write_partitions(text, "group", groups);
     let counts = groups.counts();
     for (name, help, counter) in [
         ("offset_commit", "Committed offsets", &counts.commits),
@@ -19,12 +14,36 @@ pub(crate) fn write(text: &mut Text, groups: &Coordinators, transactions: &Coord
         ("group_completed_rebalance", "Rebalances of classic groups", &counts.rebalances),
         ("consumer_group_rebalance", "Rebalances of consumer groups", &counts.consumer_rebalances),
         ("streams_group_rebalance", "Rebalances of Streams groups", &counts.streams_rebalances),
+        ("share_group_rebalance", "Rebalances of share groups", &counts.share_rebalances),
     ] {
         text.counter(&format!("kafka_server_group_coordinator_metrics_{name}_count"), help)
             .value(counter.get());
     }
     write_times(text, "group", groups.load_times());
     write_times(text, "transaction", transactions.load_times());
+}
+
+pub(crate) fn write_share(text: &mut Text, states: &Coordinators<ShareStates>) {
+    write_partitions(text, "share", states);
+    write_times(text, "share", states.load_times());
+    let counts = states.counts();
+    text.counter("kafka_server_share_coordinator_metrics_write_total", "Writes of share state")
+        .value(counts.writes.get());
+    for (kind, value) in ["avg", "max"].into_iter().zip(counts.write_times.average_and_maximum()) {
+        let name = format!("kafka_server_share_coordinator_metrics_write_latency_{kind}");
+        text.gauge(&name, "Milliseconds to write share state").value(value);
+    }
+}
+
+fn write_partitions<C: Kind>(text: &mut Text, coordinator: &str, shards: &Coordinators<C>) {
+    let name = format!("kafka_server_{coordinator}_coordinator_metrics_num_partitions");
+    let help = format!("Partitions of {} that this broker leads", C::TOPIC);
+    let mut partitions = text.gauge(&name, &help);
+    for (label, state) in
+        [("active", ShardState::Active), ("loading", ShardState::Loading), ("failed", ShardState::Failed)]
+    {
+        partitions.sample(&Labels::new(&[("state", &label)]), shards.partitions_in(state));
+    }
 }
 
 fn write_times(text: &mut Text, coordinator: &str, times: &RecentTimes) {

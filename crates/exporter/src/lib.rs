@@ -11,6 +11,7 @@
 //! | `topics` | traffic by topic |
 //! | `partitions` | logs, replicas, in-sync sets |
 //! | `groups` | groups of all types, and their lag |
+//! | `shares` | deliveries to share groups |
 //! | `coordinators` | partitions of group and transaction coordinators |
 //! | `logs` | syncs and compaction of logs |
 //! | `quotas` | what clients with quotas use |
@@ -29,6 +30,7 @@ mod partitions;
 mod process;
 mod quotas;
 mod requests;
+mod shares;
 mod tls;
 mod topics;
 
@@ -43,12 +45,14 @@ use std::{
 pub use ends::Leaders;
 use ottla_cluster::controller::ControllerAddress;
 use ottla_coordinator::{Coordinators, transactions::Transactions};
+use ottla_delivery::{Deliveries, QueueStatus};
 use ottla_metadata::ImageCell;
 use ottla_metrics::{Metrics, Rates, Text};
 use ottla_net::Admission;
 use ottla_raft::{QuorumView, Status};
 use ottla_replica::ReplicaManager;
 use ottla_security::quotas::Quotas;
+use ottla_share::state::ShareStates;
 use ottla_telemetry::Telemetry;
 use ottla_types::{Clock, NodeId};
 use parking_lot::Mutex;
@@ -105,6 +109,10 @@ pub struct Broker {
     pub groups: Arc<Coordinators>,
     /// This broker's transaction coordinators.
     pub transactions: Arc<Coordinators<Transactions>>,
+    /// This broker's share coordinators.
+    pub share_states: Arc<Coordinators<ShareStates>>,
+    /// This broker's deliveries to share groups.
+    pub deliveries: Arc<Deliveries>,
     /// Connections to the leaders of other partitions, for the lag of groups.
     pub leaders: Leaders,
     /// Connections of the broker's listeners.
@@ -232,8 +240,11 @@ impl Exporter {
         self.node.metrics.commits.rotate();
         self.node.metrics.elections.rotate();
         if let Some(broker) = self.broker.get() {
+            broker.deliveries.counts().load_times.rotate();
             broker.groups.load_times().rotate();
             broker.transactions.load_times().rotate();
+            broker.share_states.load_times().rotate();
+            broker.share_states.counts().write_times.rotate();
         }
     }
 
@@ -244,13 +255,17 @@ impl Exporter {
             Some(broker) => groups::describe(broker).await,
             None => None,
         };
+        let queues = match self.broker.get() {
+            Some(broker) if detail >= Detail::Topic => shares::describe(&broker.deliveries).await,
+            _ => Vec::new(),
+        };
         let (sender, parts) = mpsc::channel(1);
         let exporter = self.clone();
         // Writing thousands of partitions takes milliseconds, which would block a worker thread.
         tokio::task::spawn_blocking(move || {
             // This fails if the client has closed its connection.
             let text = Text::new(move |part| sender.blocking_send(part).is_ok());
-            exporter.write(text, detail, groups.as_ref());
+            exporter.write(text, detail, groups.as_ref(), &queues);
             drop(place);
         });
         parts
@@ -271,7 +286,7 @@ impl Exporter {
     }
 
     /// Writes the page. A slow client can block this function, so it holds no lock while it writes.
-    fn write(&self, mut text: Text, detail: Detail, groups: Option<&groups::Groups>) {
+    fn write(&self, mut text: Text, detail: Detail, groups: Option<&groups::Groups>, queues: &[QueueStatus]) {
         let Node { id, metrics, image, clock } = &self.node;
         let image = image.get();
         process::write(&mut text, &**clock);
@@ -322,11 +337,14 @@ impl Exporter {
             logs::write_dirs(&mut text, &broker.replicas);
             logs::write_cleaner(&mut text, &broker.replicas.cleaner_status());
             coordinators::write(&mut text, &broker.groups, &broker.transactions);
+            coordinators::write_share(&mut text, &broker.share_states);
             let rates = self.topic_rates.lock().clone();
             rates.write(&mut text, &broker.replicas, detail);
             if let Some(groups) = groups {
                 groups.write(&mut text, detail);
             }
+            shares::write_counts(&mut text, &broker.deliveries);
+            shares::write_queues(&mut text, queues, detail);
             if let Some(telemetry) = &broker.telemetry {
                 clients::write_counts(&mut text, telemetry.counts(clock.ticks()));
             }

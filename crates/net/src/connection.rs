@@ -55,6 +55,7 @@ pub(crate) async fn serve<S: FrameService>(
             biased;
             idle = timeout(login.unwrap_or(shared.limits.idle), transport.readable(1)) => match idle {
                 Err(_) if login.is_some() => return End::Unauthenticated,
+                Err(_) if shared.service.stays_open(&session) => continue,
                 Err(_) => return End::Idle,
                 Ok(Err(e)) => return e.into(),
                 Ok(Ok(())) => {}
@@ -355,8 +356,10 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
             true => 1,
             false => self.reader.missing(self.shared.limits.receive_buffer),
         };
+        let ends_at_once = !may_read && self.shared.service.ends_with_peer(session);
         let readable = tokio::select! {
             biased;
+            () = self.transport.left(), if ends_at_once => return Err(End::Peer),
             Some(answer) = self.answers.next(), if !self.answers.is_empty() => {
                 if unfinished {
                     self.reader.waited(since.elapsed());

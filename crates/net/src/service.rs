@@ -117,6 +117,19 @@ pub trait FrameService: Send + Sync + 'static {
         None
     }
 
+    /// True if the connection of a session must not be closed now, although it is idle.
+    fn stays_open(&self, session: &Self::Session) -> bool {
+        let _ = session;
+        false
+    }
+
+    /// True if a waiting request must end as soon as the client closes the connection. Otherwise that can
+    /// take two seconds while no further request is read.
+    fn ends_with_peer(&self, session: &Self::Session) -> bool {
+        let _ = session;
+        false
+    }
+
     /// Returns the work that the session's next frame may cause.
     fn work(&self, session: &Self::Session, frame: &Bytes) -> Work;
 

@@ -104,6 +104,12 @@ impl Transport {
         ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_read_closed()))
     }
 
+    /// Waits until [`has_left`](Self::has_left) is true. Unread bytes do not end the wait.
+    pub(crate) async fn left(&self) {
+        // The socket is not registered for urgent data. So only its end satisfies this interest.
+        self.stream.ready(Interest::PRIORITY).await.ok();
+    }
+
     /// Waits until the kernel accepts more bytes.
     ///
     /// # Errors

@@ -74,6 +74,15 @@ impl RequestContext {
         self.decide(operation, resource, false)
     }
 
+    /// True if the client was granted ClusterAction. `allow.everyone.if.no.acl.found` does not count.
+    pub(crate) fn is_broker(&self) -> bool {
+        self.authorizer.as_ref().is_none_or(|authorizer| {
+            authorizer
+                .decide(&self.principal, self.peer.ip(), Operation::ClusterAction, Resource::CLUSTER)
+                .is_granted()
+        })
+    }
+
     fn decide(&self, operation: Operation, resource: Resource<'_>, is_asked_for: bool) -> bool {
         let Some(authorizer) = &self.authorizer else { return true };
         let verdict = authorizer.decide(&self.principal, self.peer.ip(), operation, resource);

@@ -13,15 +13,24 @@ use parking_lot::Mutex;
 
 type AtClose = Box<dyn FnOnce() + Send>;
 
+/// The owner of a function that runs when a connection closes.
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    Telemetry,
+    ShareSessions,
+}
+
 /// The client of one connection. All requests of the connection share this value.
 #[derive(Default)]
 pub struct ClientFacts {
     counts: Arc<SoftwareCounts>,
     listener: Arc<str>,
     software: OnceLock<CountedSoftware>,
-    at_close: Mutex<Option<AtClose>>,
+    at_close: Mutex<[Option<AtClose>; 2]>,
     /// Monotonic time in milliseconds until which the client's next request must wait.
     paused_until: AtomicI64,
+    /// Monotonic time in milliseconds until which the connection stays open, even if it is idle.
+    open_until: AtomicI64,
 }
 
 impl ClientFacts {
@@ -35,6 +44,7 @@ impl ClientFacts {
             software: OnceLock::new(),
             at_close: Mutex::default(),
             paused_until: AtomicI64::new(0),
+            open_until: AtomicI64::new(0),
         })
     }
 
@@ -60,17 +70,30 @@ impl ClientFacts {
         (end != 0).then_some(Millis(end))
     }
 
-    /// Calls `run` when the connection has closed. Replaces the function of an earlier call.
-    pub(crate) fn at_close(&self, run: impl FnOnce() + Send + 'static) {
-        *self.at_close.lock() = Some(Box::new(run));
+    /// Suspends `connections.max.idle.ms` until this time.
+    pub(crate) fn keep_open_until(&self, end: Millis) {
+        self.open_until.fetch_max(end.0, Ordering::Relaxed);
+    }
+
+    /// True if the connection stays open, even if it is idle.
+    pub(crate) fn stays_open(&self, now: Millis) -> bool {
+        now.0 < self.open_until.load(Ordering::Relaxed)
+    }
+
+    /// True if a function with this purpose waits for the end of the connection.
+    pub(crate) fn has_at_close(&self, purpose: Purpose) -> bool {
+        self.at_close.lock()[purpose as usize].is_some()
+    }
+
+    /// Calls `run` when the connection has closed. Replaces an earlier function with the same purpose.
+    pub(crate) fn at_close(&self, purpose: Purpose, run: impl FnOnce() + Send + 'static) {
+        self.at_close.lock()[purpose as usize] = Some(Box::new(run));
     }
 }
 
 impl Drop for ClientFacts {
     fn drop(&mut self) {
-        if let Some(run) = self.at_close.get_mut().take() {
-            run();
-        }
+        self.at_close.get_mut().iter_mut().filter_map(Option::take).for_each(|run| run());
     }
 }
 
@@ -92,7 +115,7 @@ mod tests {
         let client = ClientFacts::new(Arc::default(), "PLAINTEXT".into());
         for number in [1, 2] {
             let ran = ran.clone();
-            client.at_close(move || {
+            client.at_close(Purpose::Telemetry, move || {
                 ran.fetch_add(number, Ordering::Relaxed);
             });
         }

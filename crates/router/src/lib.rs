@@ -36,6 +36,7 @@ mod controllers;
 mod coordinators;
 mod deleted_topics;
 mod fetch_session;
+mod gather;
 mod handler;
 mod log_once;
 mod loopback;
@@ -44,6 +45,7 @@ mod quorum;
 mod quotas;
 mod request_log;
 mod service;
+mod share;
 mod signing_keys;
 mod table;
 #[cfg(test)]

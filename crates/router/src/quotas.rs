@@ -214,6 +214,14 @@ impl Charge {
         self.client.throttle(charge.kind, now, charge.throttle_ms);
         (charge.throttle_ms, charge.is_refused)
     }
+
+    /// Counts records that a consumer gets in any case. Returns the throttle time in milliseconds.
+    pub(crate) fn add_sent(&self, bytes: usize) -> i32 {
+        let now = self.client.now();
+        let throttle_ms = self.client.quotas.charge_sent(now, bytes);
+        self.client.throttle(Kind::Fetch, now, throttle_ms);
+        throttle_ms
+    }
 }
 
 impl RequestContext {

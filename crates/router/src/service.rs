@@ -23,6 +23,7 @@ use tracing::{debug, error, warn};
 use crate::{
     Authenticator, AuthorizerCell, RequestContext, Session, Table,
     api::api_versions,
+    client::Purpose,
     handler::{Encoded, Reply},
     loopback::LoopbackListeners,
     quotas::Meter,
@@ -198,6 +199,15 @@ impl FrameService for Router {
     fn pause(&self, session: &Session) -> Option<Duration> {
         let left = session.client.paused_until()?.since(self.clock.ticks());
         u64::try_from(left).ok().filter(|ms| *ms > 0).map(Duration::from_millis)
+    }
+
+    fn stays_open(&self, session: &Session) -> bool {
+        session.client.stays_open(self.clock.ticks())
+    }
+
+    // The fetch of a dead consumer would acquire records, and use up their deliveries.
+    fn ends_with_peer(&self, session: &Session) -> bool {
+        session.client.has_at_close(Purpose::ShareSessions)
     }
 
     fn work(&self, session: &Session, frame: &Bytes) -> Work {

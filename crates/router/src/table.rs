@@ -6,17 +6,19 @@ use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 use bytes::Bytes;
 use ottla_config::{BrokerConfig, Settings};
 use ottla_coordinator::{
-    Coordinators,
+    Coordinators, StateStore,
     transactions::{ProducerIds, Transactions},
 };
+use ottla_delivery::Deliveries;
 use ottla_metadata::ImageCell;
 use ottla_metrics::{ApiMetrics, Metrics, RequestMetrics};
-use ottla_net::{Frame, Work};
+use ottla_net::{Frame, Work, peer::PeerOptions};
 use ottla_protocol::{
     DecodeError, EncodeError, Message, Request, api,
     messages::{CreateDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest},
 };
 use ottla_replica::ReplicaManager;
+use ottla_share::state::ShareStates;
 use ottla_telemetry::Telemetry;
 use ottla_types::NodeId;
 
@@ -26,10 +28,16 @@ use crate::{
     configs::own_config::{CheckFiles, OwnConfig},
     controller_request::OnController,
     controllers::Forwarded,
-    coordinators::{modern::ModernGroups, producer_ids::ProducerIdBlocks},
+    coordinators::{
+        modern::ModernGroups,
+        producer_ids::ProducerIdBlocks,
+        share_states::{OnShareCoordinator, StateApi},
+    },
     handler::{Erase, Erased, Inner},
     quorum::voters::Voters,
+    share::ShareParts,
     tokens::{TokenRequest, TokensOnBroker, TokensOnController},
+    topics::log_ends::LogEnds,
 };
 
 /// The parts of a broker that handlers use.
@@ -52,10 +60,18 @@ pub struct Services {
     pub coordinators: Arc<Coordinators>,
     /// This broker's transaction coordinators.
     pub transactions: Arc<Coordinators<Transactions>>,
+    /// This broker's share sessions and share partitions.
+    pub deliveries: Arc<Deliveries>,
+    /// This broker's share coordinators.
+    pub share_states: Arc<Coordinators<ShareStates>>,
+    /// The client of the share coordinators of all brokers.
+    pub state_store: Arc<StateStore>,
     /// Producer ids that the controller allocated to this broker.
     pub producer_ids: Arc<ProducerIds>,
     /// Sends requests to the active controller.
     pub controllers: Arc<Controllers>,
+    /// Settings for connections to other brokers.
+    pub peers: PeerOptions,
     /// Brokers that were lost recently.
     pub losses: Arc<Losses>,
     /// Names of recently deleted topics.
@@ -243,6 +259,10 @@ fn tokens<R: TokenRequest>(s: &Services) -> TokensOnBroker<R> {
     TokensOnBroker(forwarded(s, TokensOnController::new))
 }
 
+fn share_state<A: StateApi>(s: &Services) -> OnShareCoordinator<A> {
+    OnShareCoordinator::new(s.share_states.clone())
+}
+
 fn own_config(s: &Services) -> OwnConfig {
     OwnConfig::new(s.image.clone(), s.settings.clone(), s.node_id, s.check_files.clone())
 }
@@ -294,6 +314,25 @@ fn lines() -> Vec<Line<Services>> {
                 s.config.groups.streams.description_plugin.is_some(),
             )
         }),
+        line(|s| apis::share_group_heartbeat::ShareGroupHeartbeat(ModernGroups::share(s))),
+        line(|s| apis::share_group_describe::ShareGroupDescribe(ModernGroups::share(s))),
+        line(|s| apis::share_fetch::ShareFetch {
+            parts: ShareParts::of(s),
+            max_bytes: usize::try_from(s.config.fetch_max_bytes).unwrap_or(0),
+        }),
+        line(|s| apis::share_acknowledge::ShareAcknowledge(ShareParts::of(s))),
+        line(|s| apis::describe_share_group_offsets::DescribeShareGroupOffsets {
+            groups: ModernGroups::share(s),
+            store: s.state_store.clone(),
+            log_ends: Arc::new(LogEnds::new(s)),
+        }),
+        line(|s| apis::alter_share_group_offsets::AlterShareGroupOffsets(ModernGroups::share(s))),
+        line(|s| apis::delete_share_group_offsets::DeleteShareGroupOffsets(ModernGroups::share(s))),
+        line(share_state::<apis::initialize_share_group_state::InitializeShareGroupState>),
+        line(share_state::<apis::read_share_group_state::ReadShareGroupState>),
+        line(share_state::<apis::write_share_group_state::WriteShareGroupState>),
+        line(share_state::<apis::delete_share_group_state::DeleteShareGroupState>),
+        line(share_state::<apis::read_share_group_state_summary::ReadShareGroupStateSummary>),
         line(|_| apis::sasl_handshake::SaslHandshake),
         line(|_| apis::sasl_authenticate::SaslAuthenticate),
         line(|s| {

@@ -7,11 +7,14 @@ use std::{collections::VecDeque, io, sync::Arc};
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use ottla_controller::{Answer, Command};
-use ottla_metadata::{ControllerRegistration, Endpoint, Image, ImageCell};
+use ottla_metadata::{ControllerRegistration, Endpoint, Fact, Image, ImageCell};
 use ottla_net::{Frame, Part};
 use ottla_protocol::{
     StrBytes,
-    persisted::metadata::{AccessControlEntryRecord, ClientQuotaRecord, client_quota_record::EntityData},
+    persisted::metadata::{
+        AccessControlEntryRecord, ClientQuotaRecord, PartitionRecord, TopicRecord,
+        client_quota_record::EntityData,
+    },
 };
 use ottla_raft::{
     Message, PeerInfo, QuorumView, RejectedSender, SnapshotId, Status, SubmitError, VoterChange,
@@ -21,7 +24,7 @@ use ottla_security::{
     acl::{Authorizer, AuthorizerOptions, Operation},
     quotas::{Kind, Quotas},
 };
-use ottla_types::{ApiError, Clock, LeaderEpoch, Millis, NodeId, Offset};
+use ottla_types::{ApiError, Clock, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::sync::watch;
@@ -192,6 +195,26 @@ pub(crate) fn image() -> Arc<ImageCell> {
     };
     let controllers = Arc::new((1..=3).map(|id| (id, controller(id))).collect());
     Arc::new(ImageCell::new(Arc::new(Image { controllers, ..Image::new() })))
+}
+
+/// Returns an image with topics, whose ids count from 1. Broker 1 leads all partitions.
+pub(crate) fn image_with_topics(names: &[&str], partitions: i32) -> Image {
+    let mut image = Image::new();
+    for (id, name) in (1..).map(Uuid::from_u128).zip(names) {
+        let name = StrBytes::from_string((*name).to_owned());
+        image.apply(&Fact::at_level(TopicRecord::default().with_name(name).with_topic_id(id), 33));
+        for index in 0..partitions {
+            let record = PartitionRecord::default().with_topic_id(id).with_partition_id(index);
+            let record = record.with_replicas(vec![1]).with_isr(vec![1]).with_leader(1);
+            image.apply(&Fact::at_level(record, 33));
+        }
+    }
+    image
+}
+
+/// Returns a partition of [`image_with_topics`].
+pub(crate) fn topic_partition(topic: u128, partition: i32) -> TopicPartitionId {
+    TopicPartitionId { topic: TopicId(Uuid::from_u128(topic)), partition }
 }
 
 /// Returns the context of a request on a controller's listener.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::StrBytes;
-use ottla_types::ApiError;
+use ottla_types::{ApiError, ErrorCode};
 
 /// Kafka's text for INVALID_REQUEST.
 pub(crate) const MALFORMED: &str = "This most likely occurs because of a request being malformed by the client library \
@@ -33,6 +33,28 @@ pub(crate) fn wire_option(text: Option<&Arc<str>>) -> Option<StrBytes> {
 /// Returns an error's message for a response.
 pub(crate) fn message(error: &ApiError) -> Option<StrBytes> {
     error.message.as_deref().map(wire_cut)
+}
+
+/// Returns an error's message, or else Kafka's text for its code. The APIs of share offsets always have one.
+pub(crate) fn explanation(error: &ApiError) -> Option<StrBytes> {
+    let text = match error.code {
+        _ if error.message.is_some() => return message(error),
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::GROUP_AUTHORIZATION_FAILED => {
+            return message(&crate::access::denied::denied(error.code));
+        }
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => "This server does not host this topic-partition.",
+        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => {
+            "The coordinator is loading and hence can't process requests."
+        }
+        ErrorCode::COORDINATOR_NOT_AVAILABLE => "The coordinator is not available.",
+        ErrorCode::NOT_COORDINATOR => "This is not the correct coordinator.",
+        ErrorCode::INVALID_GROUP_ID => "The group id is invalid.",
+        ErrorCode::UNSUPPORTED_VERSION => "The version of API is not supported.",
+        ErrorCode::NON_EMPTY_GROUP => "The group is not empty.",
+        ErrorCode::GROUP_ID_NOT_FOUND => "The group id does not exist.",
+        code => code.name(),
+    };
+    Some(StrBytes::from_static_str(text))
 }
 
 /// Returns as much of a text as a string of a response can hold. Texts that quote a request may be longer.

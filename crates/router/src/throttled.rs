@@ -48,9 +48,13 @@ throttled! {
     UpdateFeaturesResponse UpdateRaftVoterResponse
     ConsumerGroupDescribeResponse ConsumerGroupHeartbeatResponse StreamsGroupDescribeResponse
     StreamsGroupHeartbeatResponse StreamsGroupTopologyDescriptionUpdateResponse
+    AlterShareGroupOffsetsResponse DeleteShareGroupOffsetsResponse DescribeShareGroupOffsetsResponse
+    ShareGroupDescribeResponse ShareGroupHeartbeatResponse
 }
 
 never_throttled! {
     DescribeQuorumResponse EnvelopeResponse OttlaRaftResponse SaslAuthenticateResponse SaslHandshakeResponse
     WriteTxnMarkersResponse
+    DeleteShareGroupStateResponse InitializeShareGroupStateResponse ReadShareGroupStateResponse
+    ReadShareGroupStateSummaryResponse WriteShareGroupStateResponse
 }

@@ -10,6 +10,7 @@ use ottla_protocol::{
     persisted::metadata::{FeatureLevelRecord, UserScramCredentialRecord},
 };
 use ottla_raft::{Membership, Voter, VoterEndpoint, write_bootstrap};
+use ottla_tools::{parse_feature, parse_release};
 use ottla_types::{Clock, METADATA_TOPIC, SystemClock, TopicPartition};
 use rand::RngCore;
 use uuid::Uuid;
@@ -138,17 +139,14 @@ fn format(args: &FormatArgs, config: &BrokerConfig, plan: &Plan, rng: &mut dyn R
 /// Returns the release whose features the new cluster has. The default is the latest one.
 fn release(args: &FormatArgs) -> Result<Release, String> {
     let level = args.features.iter().find_map(|asked| {
-        let (name, level) = asked.split_once('=')?;
-        (name == feature::METADATA_VERSION).then(|| level.trim().parse::<i16>().ok())?
+        let (name, level) = parse_feature(asked).ok()?;
+        (name == feature::METADATA_VERSION).then_some(level)
     });
     match (&args.release_version, level) {
         (Some(_), Some(_)) => {
             Err("Use --release-version instead of --feature metadata.version=X to avoid ambiguity.".into())
         }
-        (Some(name), None) => Release::named(name).ok_or_else(|| {
-            let names: Vec<&str> = RELEASES.iter().map(|release| release.name).collect();
-            format!("Unknown metadata.version '{name}'. Supported metadata.version are: {}", names.join(", "))
-        }),
+        (Some(name), None) => parse_release(name),
         (None, Some(level)) => Release::of_level(level).ok_or_else(|| {
             let (first, last) = (RELEASES[0].level, LATEST.level);
             format!("No MetadataVersion with feature level {level}. Valid feature levels are from {first} to {last}.")
@@ -162,12 +160,7 @@ fn features(args: &FormatArgs, release: Release) -> Result<Vec<(String, i16)>, S
     let mut bootstrap = release.features();
     let supported = supported_features();
     for asked in &args.features {
-        let (name, level) = asked
-            .split_once('=')
-            .ok_or_else(|| format!("Can't parse feature=level string {asked}: equals sign not found."))?;
-        let level: i16 = level.trim().parse().map_err(|_| {
-            format!("Can't parse feature=level string {asked}: unable to parse {level} as a short.")
-        })?;
+        let (name, level) = parse_feature(asked)?;
         let Some(range) = supported.iter().find(|range| *range.name == *name) else {
             let names: Vec<&str> = supported.iter().map(|range| &*range.name).collect();
             return Err(format!("Unsupported feature: {name}. Supported features are: {}", names.join(", ")));
@@ -196,9 +189,8 @@ fn features(args: &FormatArgs, release: Release) -> Result<Vec<(String, i16)>, S
 /// only a node id. The level follows from the options for the first controllers.
 fn kraft_version(args: &FormatArgs) -> Result<(), String> {
     const FLAGS: &str = "--standalone, --initial-controllers, or --no-initial-controllers";
-    let levels = args.features.iter().filter_map(|asked| asked.split_once('='));
-    let mut levels = levels.filter(|(name, _)| *name == feature::KRAFT_VERSION);
-    let level: Option<i16> = levels.next().and_then(|(_, level)| level.trim().parse().ok());
+    let mut levels = args.features.iter().filter_map(|asked| parse_feature(asked).ok());
+    let level = levels.find(|(name, _)| *name == feature::KRAFT_VERSION).map(|(_, level)| level);
     match (level, args.quorum != Quorum::Unspecified) {
         (Some(0), true) => Err(format!(
             "Cannot set kraft.version to 0 if controller.quorum.voters is empty and one of the flags {FLAGS} is used. \

@@ -228,6 +228,7 @@ fn checks_features_and_credentials() {
         ("metadata.version", 33),
         ("eligible.leader.replicas.version", 1),
         ("group.version", 1),
+        ("share.version", 2),
         ("streams.version", 1),
         ("transaction.version", 1),
     ];
@@ -248,6 +249,7 @@ fn formats_with_the_features_of_the_given_release() {
                 ("metadata.version", 30),
                 ("eligible.leader.replicas.version", 1),
                 ("group.version", 1),
+                ("share.version", 1),
                 ("streams.version", 1),
                 ("transaction.version", 2),
             ],
@@ -259,6 +261,7 @@ fn formats_with_the_features_of_the_given_release() {
             &[
                 ("metadata.version", 30),
                 ("eligible.leader.replicas.version", 1),
+                ("share.version", 1),
                 ("streams.version", 1),
                 ("transaction.version", 2),
             ],

@@ -14,11 +14,11 @@ use ottla_protocol::messages::{
     consumer_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions},
 };
 use ottla_security::acl::Resource;
-use ottla_types::{ApiError, ErrorCode, TopicPartitionId};
+use ottla_types::{ApiError, TopicPartitionId};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    coordinators::modern::{Found, LARGE_ANSWERS, ModernGroups, grouped, may_describe},
+    coordinators::modern::{Found, LARGE_ANSWERS, ModernGroups, check_described, grouped},
     text::{message, wire, wire_option},
 };
 
@@ -71,10 +71,7 @@ impl Viewer<'_> {
         // As in Kafka, only assigned topics need the permission. Subscriptions do not.
         let assignments = members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
         let topics = assignments.flat_map(|assignment| &assignment.topic_partitions);
-        if !may_describe(self.ctx, topics.map(|topic| topic.topic_name.as_str())) {
-            let text = "The group has described topic(s) that the client is not authorized to describe.";
-            return Err(ApiError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
-        }
+        check_described(self.ctx, topics.map(|topic| topic.topic_name.as_str()))?;
         let mut group = DescribedGroup::default()
             .with_group_state(wire(found.group.state.name()))
             .with_group_epoch(found.group.epoch)
@@ -134,7 +131,7 @@ mod tests {
     use ottla_metadata::Fact;
     use ottla_protocol::{encode_response, messages::GroupId, persisted::metadata::TopicRecord};
     use ottla_security::acl::Operation;
-    use ottla_types::TopicId;
+    use ottla_types::{ErrorCode, TopicId};
     use uuid::Uuid;
 
     use super::*;

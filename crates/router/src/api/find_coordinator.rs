@@ -7,11 +7,12 @@
 //! A response that names another broker waits until that broker has answered a probe. If the broker is lost,
 //! the response waits until the controller has elected new leaders (see `losses`).
 //!
-//! Versions: 1 adds the type of the key; 4 several keys (KIP-699); 6 keys of share groups (KIP-932).
+//! Only brokers ask for share coordinators. Their topic is `__share_group_state`, and their keys are
+//! `group:topicId:partition`.
 //!
-//! Not done: coordinators of share groups. Requests for them get an error.
+//! Versions: 1 adds the type of the key; 4 several keys (KIP-699); 6 keys of share partitions (KIP-932).
 
-use std::{ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_metadata::{Image, ImageCell, Partition};
 use ottla_protocol::{
@@ -21,7 +22,10 @@ use ottla_protocol::{
     },
 };
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, NodeId, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, partition_for_key};
+use ottla_share::ShareKey;
+use ottla_types::{
+    ErrorCode, NodeId, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, partition_for_key,
+};
 
 use super::metadata;
 use crate::{
@@ -30,13 +34,11 @@ use crate::{
     text::{MALFORMED, message, wire},
 };
 
-/// Longest wait for the topic. Longer than a normal creation, shorter than the request timeout of clients.
-const CREATION_WAIT: Duration = Duration::from_secs(5);
 /// The type of a group's key.
 const GROUP: i8 = 0;
 /// The type of a transactional id.
 const TRANSACTION: i8 = 1;
-/// The type of a share group's key.
+/// The type of a share partition's key.
 const SHARE: i8 = 2;
 
 pub(crate) struct FindCoordinator {
@@ -67,6 +69,7 @@ impl Handler for FindCoordinator {
             TRANSACTION => {
                 (|id| Resource::transactional_id(id), ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
             }
+            SHARE if has_share_groups(ctx.api_version) => return authorize_broker(ctx, request),
             _ => return Authorization::Pass,
         };
         if !has_several_keys(ctx.api_version) {
@@ -102,7 +105,8 @@ impl Handler for FindCoordinator {
             return Reply::Now(FindCoordinatorResponse::default());
         }
         let image = self.image.get();
-        let missing = topic_of(request.key_type).filter(|topic| image.topic(topic).is_none());
+        let missing = topic_of(request.key_type)
+            .filter(|topic| image.topic(topic).is_none() && has_valid_key(ctx.api_version, &request));
         if missing.is_none() && !self.losses.is_in_doubt(|broker| names(&image, &request, broker)) {
             return Reply::Now(answer(&image, ctx, &request));
         }
@@ -110,7 +114,7 @@ impl Handler for FindCoordinator {
         let ctx = ctx.clone();
         Reply::later(async move {
             if let Some(topic) = missing {
-                controllers.auto_create(vec![topic.into()], None, CREATION_WAIT).await;
+                controllers.create_internal(topic).await;
             }
             losses.verified(|image, broker| names(image, &request, broker)).await;
             answer(&cell.get(), &ctx, &request)
@@ -118,11 +122,35 @@ impl Handler for FindCoordinator {
     }
 }
 
+/// Refuses all keys unless the client is a broker.
+fn authorize_broker(
+    ctx: &RequestContext,
+    request: &FindCoordinatorRequest,
+) -> Authorization<FindCoordinatorResponse> {
+    if request.coordinator_keys.is_empty() || ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
+        return Authorization::Pass;
+    }
+    let error = denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    let text = error.message.as_deref().unwrap_or_default();
+    let refused = request.coordinator_keys.iter().map(|key| failed(key, error.code, text));
+    Authorization::refuse(FindCoordinatorResponse::default().with_coordinators(refused.collect()))
+}
+
+/// True if at least one key has the form that its type demands.
+fn has_valid_key(version: i16, request: &FindCoordinatorRequest) -> bool {
+    request.key_type != SHARE || request.coordinator_keys.iter().any(|key| is_share_key(version, key))
+}
+
+fn is_share_key(version: i16, key: &StrBytes) -> bool {
+    has_share_groups(version) && ShareKey::parse(key.as_str()).is_some()
+}
+
 /// Returns the topic that coordinators of this type of key run on. `None` if this broker refuses such keys.
 fn topic_of(key_type: i8) -> Option<&'static str> {
     match key_type {
         GROUP => Some(OFFSETS_TOPIC),
         TRANSACTION => Some(TRANSACTIONS_TOPIC),
+        SHARE => Some(SHARE_STATE_TOPIC),
         _ => None,
     }
 }
@@ -137,7 +165,11 @@ fn names(image: &Image, request: &FindCoordinatorRequest, broker: NodeId) -> boo
 /// Returns the partition with the coordinator of a key.
 fn partition_of<'a>(image: &'a Image, key_type: i8, key: &StrBytes) -> Option<&'a Partition> {
     let topic = image.topic(topic_of(key_type)?)?;
-    topic.partition(partition_for_key(key.as_str(), topic.partition_count())).map(|partition| &**partition)
+    let index = match key_type {
+        SHARE => partition_for_key(&ShareKey::parse(key.as_str())?.to_string(), topic.partition_count()),
+        _ => partition_for_key(key.as_str(), topic.partition_count()),
+    };
+    topic.partition(index).map(|partition| &**partition)
 }
 
 fn has_several_keys(version: i16) -> bool {
@@ -171,21 +203,21 @@ fn answer(image: &Image, ctx: &RequestContext, request: &FindCoordinatorRequest)
         .with_port(found.port)
 }
 
+fn failed(key: &StrBytes, error: ErrorCode, message: &str) -> Coordinator {
+    Coordinator::default()
+        .with_key(key.clone())
+        .with_node_id(BrokerId(-1))
+        .with_port(-1)
+        .with_error_code(error.0)
+        .with_error_message(Some(wire(message)))
+}
+
 fn find(image: &Image, ctx: &RequestContext, key_type: i8, key: &StrBytes) -> Coordinator {
-    let failed = |error: ErrorCode, message: &str| {
-        Coordinator::default()
-            .with_key(key.clone())
-            .with_node_id(BrokerId(-1))
-            .with_port(-1)
-            .with_error_code(error.0)
-            .with_error_message(Some(wire(message)))
-    };
     match key_type {
         GROUP | TRANSACTION => {}
-        SHARE if has_share_groups(ctx.api_version) => {
-            return failed(ErrorCode::INVALID_REQUEST, "This broker has no share groups yet.");
-        }
-        _ => return failed(ErrorCode::INVALID_REQUEST, MALFORMED),
+        SHARE if is_share_key(ctx.api_version, key) => {}
+        SHARE if has_several_keys(ctx.api_version) => return failed(key, ErrorCode::INVALID_REQUEST, ""),
+        _ => return failed(key, ErrorCode::INVALID_REQUEST, MALFORMED),
     }
     let leader =
         partition_of(image, key_type, key).map(|partition| metadata::leader(image, ctx, partition).0);
@@ -197,6 +229,6 @@ fn find(image: &Image, ctx: &RequestContext, key_type: i8, key: &StrBytes) -> Co
             .with_host(wire(&endpoint.host))
             .with_port(endpoint.port.into())
             .with_error_message(Some(StrBytes::default())),
-        None => failed(ErrorCode::COORDINATOR_NOT_AVAILABLE, "The coordinator is not available."),
+        None => failed(key, ErrorCode::COORDINATOR_NOT_AVAILABLE, "The coordinator is not available."),
     }
 }

@@ -77,6 +77,10 @@ impl Handler for ListOffsets {
         ctx: &RequestContext,
         request: &mut ListOffsetsRequest,
     ) -> Authorization<ListOffsetsResponse> {
+        // Brokers ask for the lag of share groups. Unlike Kafka's, they need no permission for the topics.
+        if ctx.is_broker() {
+            return Authorization::Pass;
+        }
         let topics = &mut request.topics;
         let denied = ctx.take_denied(Operation::Describe, topics, |topic| Resource::topic(&topic.name));
         Authorization::without(denied, |response: &mut ListOffsetsResponse, denied| {

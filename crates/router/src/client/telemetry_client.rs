@@ -6,6 +6,7 @@ use ottla_protocol::StrBytes;
 use ottla_telemetry::{Client, Telemetry};
 use uuid::Uuid;
 
+use super::Purpose;
 use crate::RequestContext;
 
 /// Kafka's name for software that the client does not name.
@@ -26,7 +27,7 @@ pub(crate) fn with_client<T>(ctx: &RequestContext, run: impl FnOnce(&Client<'_>)
 /// Lets the client begin anew when it connects again.
 pub(crate) fn forget_at_close(ctx: &RequestContext, telemetry: &Arc<Telemetry>, instance: Uuid) {
     let telemetry = Arc::downgrade(telemetry);
-    ctx.client.at_close(move || {
+    ctx.client.at_close(Purpose::Telemetry, move || {
         if let Some(telemetry) = telemetry.upgrade() {
             telemetry.disconnected(instance);
         }

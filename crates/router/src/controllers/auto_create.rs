@@ -6,7 +6,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::future::Either;
-use ottla_coordinator::InternalTopic;
+use ottla_coordinator::{InternalTopic, StateStore};
 use ottla_protocol::{
     StrBytes,
     messages::{
@@ -14,13 +14,36 @@ use ottla_protocol::{
         create_topics_request::{CreatableTopic, CreatableTopicConfig},
     },
 };
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, SHARE_STATE_TOPIC};
 use tokio::time::timeout;
 
 use super::Controllers;
 use crate::{RequestContext, text::wire};
 
+/// Longest wait for the topic of a coordinator. Longer than a normal creation, shorter than the request
+/// timeout of clients.
+const CREATION_WAIT: Duration = Duration::from_secs(5);
+
 impl Controllers {
+    /// Creates `__share_group_state` when the store needs it.
+    pub fn create_topic_for(self: &Arc<Self>, store: &StateStore) {
+        // A strong reference would be a cycle: this node's controller passes its images to the store.
+        let controllers = Arc::downgrade(self);
+        store.create_topic_with(move || {
+            let controllers = controllers.upgrade();
+            async move {
+                if let Some(controllers) = controllers {
+                    controllers.create_internal(SHARE_STATE_TOPIC).await;
+                }
+            }
+        });
+    }
+
+    /// Creates the topic of a kind of coordinator. A failure is logged.
+    pub(crate) async fn create_internal(&self, name: &str) {
+        self.auto_create(vec![name.into()], None, CREATION_WAIT).await;
+    }
+
     /// Creates topics with the cluster's defaults. Internal topics get settings of their own. `client` is the
     /// request that uses the topics, `None` for the topic of a coordinator.
     ///

@@ -1,4 +1,4 @@
-//! Steps that the APIs of consumer groups (KIP-848) and Streams groups (KIP-1071) have in common.
+//! Steps that the APIs of consumer (KIP-848), Streams (KIP-1071) and share groups (KIP-932) have in common.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -12,7 +12,7 @@ use ottla_coordinator::{
         streams::{Role, Task},
     },
 };
-use ottla_metadata::{ImageCell, feature};
+use ottla_metadata::{Image, ImageCell, feature};
 use ottla_net::blocking::Computations;
 use ottla_protocol::messages::GroupId;
 use ottla_security::acl::{Operation, Resource};
@@ -53,6 +53,11 @@ impl ModernGroups {
         Self::new(services, feature::STREAMS_VERSION, services.config.groups.serves_streams_groups)
     }
 
+    /// Returns the share groups. As in Kafka, `group.coordinator.rebalance.protocols` has no effect on them.
+    pub(crate) fn share(services: &Services) -> Self {
+        Self::new(services, feature::SHARE_VERSION, true)
+    }
+
     fn new(services: &Services, feature: &'static str, is_configured: bool) -> Self {
         let (coordinators, image) = (services.coordinators.clone(), services.image.clone());
         Self { coordinators, image, feature, is_configured, warnings: LogOnce::default() }
@@ -69,7 +74,7 @@ impl ModernGroups {
             // Tools also describe groups just to find out their type. Only members need advice.
             if operation == Operation::Read {
                 let remedy = match self.is_configured {
-                    true => format!("Run: kafka-features.sh upgrade --feature {}=1", self.feature),
+                    true => format!("Run: kafka-features.sh upgrade --feature {}", highest(self.feature)),
                     false => "Add it to group.coordinator.rebalance.protocols".to_owned(),
                 };
                 self.warnings
@@ -102,6 +107,22 @@ impl ModernGroups {
             found
         })
     }
+}
+
+/// True if the cluster has share groups switched on.
+pub(crate) fn serves_share_groups(image: &Image) -> bool {
+    image.feature_level(feature::SHARE_VERSION) >= 1
+}
+
+/// True if a member of a share group may have this id. Kafka allows 1 to 36 UTF-16 code units.
+pub(crate) fn is_share_member_id(id: &str) -> bool {
+    !id.is_empty() && id.encode_utf16().nth(36).is_none()
+}
+
+/// Returns a feature with its highest level, such as `share.version=2`.
+fn highest(feature: &str) -> String {
+    let range = ottla_controller::supported_features().into_iter().find(|range| *range.name == *feature);
+    format!("{feature}={}", range.map_or(1, |range| range.max))
 }
 
 /// Returns the refused groups, and the others. Drops repeated ids, which could cause a huge response.
@@ -153,6 +174,18 @@ pub(crate) fn may_describe<'a>(ctx: &RequestContext, mut topics: impl Iterator<I
     }
     let mut seen = HashSet::new();
     topics.all(|topic| !seen.insert(topic) || ctx.allows(Operation::Describe, Resource::topic(topic)))
+}
+
+/// Checks that the client may describe the topics in the description of a group.
+pub(crate) fn check_described<'a>(
+    ctx: &RequestContext,
+    topics: impl Iterator<Item = &'a str>,
+) -> Result<(), ApiError> {
+    let text = "The group has described topic(s) that the client is not authorized to describe.";
+    match may_describe(ctx, topics) {
+        true => Ok(()),
+        false => Err(ApiError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, text)),
+    }
 }
 
 /// Returns the sorted partitions of each topic or subtopology.

@@ -54,6 +54,15 @@ enum Rule<'a> {
     Acl(&'a AccessControlEntryRecord),
 }
 
+impl Verdict<'_> {
+    /// True if a super user or an ACL allows the operation, and not only the default for resources without
+    /// ACLs.
+    #[must_use]
+    pub fn is_granted(&self) -> bool {
+        self.allowed && !matches!(self.rule, Rule::Default)
+    }
+}
+
 /// Prints the reason as Kafka's log lines do.
 impl fmt::Display for Verdict<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -24,6 +24,12 @@ impl ClientQuotas {
         self.of(Kind::Fetch).map_or(usize::MAX, |usage| usage.left(now).max(1.0) as usize)
     }
 
+    /// Counts records that a consumer gets in any case. Returns the throttle time in milliseconds.
+    #[must_use]
+    pub fn charge_sent(&self, now: Millis, bytes: usize) -> i32 {
+        self.of(Kind::Fetch).map_or(0, |usage| usage.charge(now, bytes as f64))
+    }
+
     /// Counts the bytes of a consumer's Fetch response. `for_time` is the throttle time in milliseconds that
     /// the client's request quota causes.
     ///

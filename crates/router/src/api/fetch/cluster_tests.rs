@@ -9,8 +9,8 @@ use std::{
 };
 
 use ottla_coordinator::{
-    ClusterBrokers, Coordinators, GroupParts, MarkerSender, ReplicasLog, TransactionParts,
-    groups::GroupsConfig, transactions::TransactionsConfig,
+    ClusterBrokers, Coordinators, GroupParts, MarkerSender, ReplicasLog, StateParts, StateStore,
+    TransactionParts, groups::GroupsConfig, transactions::TransactionsConfig,
 };
 use ottla_metadata::{BrokerRegistration, Endpoint, Fact, Image, ImageCell, ResourceType};
 use ottla_net::{Part, peer::PeerOptions};
@@ -218,7 +218,13 @@ async fn names_the_leader_to_producers() {
 /// follower copies the markers.
 async fn write_markers(leader: &Node, topics: &[&[i32]]) -> WriteTxnMarkersResponse {
     let log = Arc::new(ReplicasLog::new(leader.replicas.clone(), OFFSETS_TOPIC, Duration::from_secs(5)));
-    let (parts, runtime) = (GroupParts::new(GroupsConfig::default()), tokio::runtime::Handle::current());
+    let (runtime, peers) = (tokio::runtime::Handle::current(), PeerOptions::default());
+    let parts = StateParts::new(Default::default());
+    let states =
+        Coordinators::start(2, 50, parts, log.clone(), Arc::new(Stopped), Box::new(|| 0), runtime.clone());
+    let store = StateStore::new(states, "PLAINTEXT", &peers);
+    let parts =
+        GroupParts::new(GroupsConfig::default(), store, Arc::new(ClusterBrokers::new("PLAINTEXT", peers)));
     let groups = Coordinators::start(2, 50, parts, log, Arc::new(Stopped), Box::new(|| 0), runtime);
     let topic = |partitions: &&[i32]| {
         let topic = WritableTxnMarkerTopic::default().with_name(TopicName("foo".into()));

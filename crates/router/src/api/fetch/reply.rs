@@ -8,7 +8,11 @@ use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, NodeId, Offset, TopicId};
 use smallvec::SmallVec;
 
 use crate::{
-    Throttled, fetch_session::PartitionKey, handler::IntoFrame, topics::leader_hint::LeaderEndpoint,
+    Throttled,
+    fetch_session::PartitionKey,
+    gather::{Gather, put_endpoints, put_varint},
+    handler::IntoFrame,
+    topics::leader_hint::LeaderEndpoint,
     topics::topic_key::TopicKey,
 };
 
@@ -185,13 +189,10 @@ impl Shape {
     }
 }
 
-/// Encodes everything except records, and notes the positions of the records.
-struct Gather {
+/// Encodes a response in one version.
+struct Encoder {
     shape: Shape,
-    out: BytesMut,
-    /// Records, each with its position in `out`.
-    records: Vec<(usize, SmallVec<[Part; 2]>)>,
-    record_bytes: usize,
+    gather: Gather,
 }
 
 impl ErrorCodes for FetchReply {
@@ -210,180 +211,94 @@ impl Throttled for FetchReply {
 impl IntoFrame for FetchReply {
     fn into_frame(self, _: i16, version: i16, correlation_id: i32) -> Result<Frame, EncodeError> {
         let partitions: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
-        let mut gather = Gather {
-            shape: Shape::of(version),
-            out: BytesMut::with_capacity(64 + 64 * self.topics.len() + 80 * partitions),
-            records: Vec::with_capacity(partitions),
-            record_bytes: 0,
-        };
-        gather.response(self, correlation_id);
-        gather.into_frame()
+        let (shape, capacity) = (Shape::of(version), 64 + 64 * self.topics.len() + 80 * partitions);
+        let mut encoder = Encoder { shape, gather: Gather::new(correlation_id, shape.flexible, capacity) };
+        encoder.response(self);
+        encoder.gather.into_frame()
     }
 }
 
-impl Gather {
-    fn response(&mut self, reply: FetchReply, correlation_id: i32) {
-        self.out.put_i32(0); // length, set at the end
-        self.out.put_i32(correlation_id);
-        self.no_tags();
-        self.out.put_i32(reply.throttle_time_ms);
+impl Encoder {
+    fn response(&mut self, reply: FetchReply) {
+        self.gather.out.put_i32(reply.throttle_time_ms);
         if self.shape.sessions {
-            self.out.put_i16(reply.error.0);
-            self.out.put_i32(reply.session_id);
+            self.gather.out.put_i16(reply.error.0);
+            self.gather.out.put_i32(reply.session_id);
         }
-        self.count(reply.topics.len());
+        self.gather.count(reply.topics.len());
         for topic in reply.topics {
             if self.shape.topic_ids {
-                self.out.put_slice(topic.topic_id.0.as_bytes());
+                self.gather.out.put_slice(topic.topic_id.0.as_bytes());
             } else {
-                self.string(&topic.topic);
+                self.gather.string(&topic.topic);
             }
-            self.count(topic.partitions.len());
+            self.gather.count(topic.partitions.len());
             for partition in topic.partitions {
                 self.partition(partition);
             }
-            self.no_tags();
+            self.gather.no_tags();
         }
         if self.shape.endpoints && !reply.endpoints.is_empty() {
             self.endpoints(&reply.endpoints);
         } else {
-            self.no_tags();
+            self.gather.no_tags();
         }
     }
 
     fn partition(&mut self, partition: PartitionReply) {
-        self.out.put_i32(partition.index);
-        self.out.put_i16(partition.error.0);
-        self.out.put_i64(partition.high_watermark);
-        self.out.put_i64(partition.last_stable_offset);
+        self.gather.out.put_i32(partition.index);
+        self.gather.out.put_i16(partition.error.0);
+        self.gather.out.put_i64(partition.high_watermark);
+        self.gather.out.put_i64(partition.last_stable_offset);
         if self.shape.log_start {
-            self.out.put_i64(partition.log_start);
+            self.gather.out.put_i64(partition.log_start);
         }
         match &partition.aborted {
-            None => self.null(),
+            None => self.gather.null(),
             Some(aborted) => {
-                self.count(aborted.len());
+                self.gather.count(aborted.len());
                 for ended in aborted {
-                    self.out.put_i64(ended.producer_id);
-                    self.out.put_i64(ended.first_offset);
-                    self.no_tags();
+                    self.gather.out.put_i64(ended.producer_id);
+                    self.gather.out.put_i64(ended.first_offset);
+                    self.gather.no_tags();
                 }
             }
         }
         if self.shape.preferred_replica {
-            self.out.put_i32(partition.preferred_replica);
+            self.gather.out.put_i32(partition.preferred_replica);
         }
-        let bytes = partition.records.iter().map(Part::len).sum();
-        self.count(bytes);
-        if bytes > 0 {
-            self.record_bytes += bytes;
-            self.records.push((self.out.len(), partition.records));
-        }
+        self.gather.records(partition.records);
         if self.shape.flexible {
             let tags = u32::from(partition.diverging.is_some())
                 + u32::from(partition.current_leader.is_some())
                 + u32::from(partition.snapshot.is_some());
-            put_varint(&mut self.out, tags);
+            put_varint(&mut self.gather.out, tags);
             if let Some(end) = partition.diverging {
-                self.out.put_slice(&[0, 13]); // tag, size
-                self.out.put_i32(end.epoch);
-                self.out.put_i64(end.end_offset);
-                self.out.put_u8(0);
+                self.gather.out.put_slice(&[0, 13]); // tag, size
+                self.gather.out.put_i32(end.epoch);
+                self.gather.out.put_i64(end.end_offset);
+                self.gather.out.put_u8(0);
             }
             if let Some((leader, epoch)) = partition.current_leader {
-                self.out.put_slice(&[1, 9]);
-                self.out.put_i32(leader);
-                self.out.put_i32(epoch);
-                self.out.put_u8(0);
+                self.gather.out.put_slice(&[1, 9]);
+                self.gather.out.put_i32(leader);
+                self.gather.out.put_i32(epoch);
+                self.gather.out.put_u8(0);
             }
             if let Some((end_offset, epoch)) = partition.snapshot {
-                self.out.put_slice(&[2, 13]);
-                self.out.put_i64(end_offset);
-                self.out.put_i32(epoch);
-                self.out.put_u8(0);
+                self.gather.out.put_slice(&[2, 13]);
+                self.gather.out.put_i64(end_offset);
+                self.gather.out.put_i32(epoch);
+                self.gather.out.put_u8(0);
             }
         }
     }
 
     fn endpoints(&mut self, endpoints: &[LeaderEndpoint]) {
         let mut inner = BytesMut::new();
-        put_varint(&mut inner, endpoints.len() as u32 + 1);
-        for endpoint in endpoints {
-            inner.put_i32(endpoint.node);
-            put_compact(&mut inner, Some(&endpoint.host));
-            inner.put_i32(endpoint.port);
-            put_compact(&mut inner, endpoint.rack.as_deref());
-            inner.put_u8(0);
-        }
-        self.out.put_slice(&[1, 0]); // one tag, tag 0
-        put_varint(&mut self.out, inner.len() as u32);
-        self.out.put_slice(&inner);
+        put_endpoints(&mut inner, endpoints);
+        self.gather.out.put_slice(&[1, 0]); // one tag, tag 0
+        put_varint(&mut self.gather.out, inner.len() as u32);
+        self.gather.out.put_slice(&inner);
     }
-
-    fn no_tags(&mut self) {
-        if self.shape.flexible {
-            self.out.put_u8(0);
-        }
-    }
-
-    fn null(&mut self) {
-        if self.shape.flexible {
-            self.out.put_u8(0);
-        } else {
-            self.out.put_i32(-1);
-        }
-    }
-
-    /// Writes the length of an array or of records. If it exceeds `i32`, `into_frame` fails later.
-    fn count(&mut self, count: usize) {
-        if self.shape.flexible {
-            put_varint(&mut self.out, u32::try_from(count).unwrap_or(u32::MAX - 1) + 1);
-        } else {
-            self.out.put_i32(i32::try_from(count).unwrap_or(i32::MAX));
-        }
-    }
-
-    fn string(&mut self, text: &str) {
-        if self.shape.flexible {
-            put_compact(&mut self.out, Some(text));
-        } else {
-            // Names come from the image (at most 249 bytes) or from a request with the same length field.
-            self.out.put_i16(i16::try_from(text.len()).unwrap_or(0));
-            self.out.put_slice(text.as_bytes());
-        }
-    }
-
-    fn into_frame(mut self) -> Result<Frame, EncodeError> {
-        let total = self.out.len() + self.record_bytes;
-        let length = i32::try_from(total - 4).map_err(|_| EncodeError::TooLong(total - 4))?;
-        self.out[..4].copy_from_slice(&length.to_be_bytes());
-        let mut rest = self.out.freeze();
-        let mut frame = Frame::default();
-        let mut split = 0;
-        for (at, records) in self.records {
-            frame.0.push(Part::Bytes(rest.split_to(at - split)));
-            split = at;
-            frame.0.extend(records);
-        }
-        if frame.0.is_empty() {
-            // With two parts, the response counts as records. Other responses then cannot displace it.
-            frame.0.push(Part::Bytes(rest.split_to(4)));
-        }
-        frame.0.push(Part::Bytes(rest));
-        Ok(frame)
-    }
-}
-
-fn put_varint(out: &mut BytesMut, mut value: u32) {
-    while value >= 0x80 {
-        out.put_u8((value as u8) | 0x80);
-        value >>= 7;
-    }
-    out.put_u8(value as u8);
-}
-
-fn put_compact(out: &mut BytesMut, text: Option<&str>) {
-    let Some(text) = text else { return out.put_u8(0) };
-    put_varint(out, text.len() as u32 + 1);
-    out.put_slice(text.as_bytes());
 }

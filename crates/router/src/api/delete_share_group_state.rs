@@ -1,0 +1,32 @@
+//! DeleteShareGroupState (86), version 0: deletes the state of share partitions (KIP-932).
+//!
+//! The group coordinator sends this request when an operator deletes a group or its offsets.
+
+use std::ops::RangeInclusive;
+
+use ottla_protocol::messages::{
+    DeleteShareGroupStateRequest, DeleteShareGroupStateResponse,
+    delete_share_group_state_request::PartitionData,
+    delete_share_group_state_response::{DeleteStateResult, PartitionResult},
+};
+use ottla_share::{ShareKey, state::Delete};
+use ottla_types::ApiError;
+
+use crate::coordinators::share_states::{StateApi, state_messages};
+
+pub(crate) struct DeleteShareGroupState;
+
+state_messages! {
+    DeleteShareGroupState: DeleteShareGroupStateRequest, PartitionData
+        => DeleteShareGroupStateResponse, DeleteStateResult, PartitionResult
+}
+
+impl StateApi for DeleteShareGroupState {
+    type Question = Delete;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const FAILURE: &'static str = "Unable to delete share group state";
+
+    fn question(key: ShareKey, _: PartitionData) -> Result<Delete, ApiError> {
+        Ok(Delete { key })
+    }
+}

@@ -1,0 +1,280 @@
+//! DescribeShareGroupOffsets (90), versions 0–1 (KIP-932).
+//!
+//! Start offsets come from the share coordinators. A partition without stored state has the start offset -1.
+//! As in Kafka, an error of its share coordinator looks the same.
+//!
+//! Versions: 1 adds the lag (KIP-1226): the records from the start offset on that are not finished.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashSet},
+    ops::RangeInclusive,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::future::join_all;
+use ottla_coordinator::{
+    Pending, StateStore,
+    groups::share::{InitializedPartitions, StateTopic},
+};
+use ottla_metadata::Image;
+use ottla_protocol::messages::{
+    DescribeShareGroupOffsetsRequest as Request, DescribeShareGroupOffsetsResponse as Response, GroupId,
+    TopicName,
+    describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic as NamedTopic,
+    describe_share_group_offsets_response::{
+        DescribeShareGroupOffsetsResponseGroup as Group,
+        DescribeShareGroupOffsetsResponsePartition as Partition,
+        DescribeShareGroupOffsetsResponseTopic as Topic,
+    },
+};
+use ottla_security::acl::{Operation, Resource};
+use ottla_share::{MAX_GROUP_ID_BYTES, ShareKey, StateSummary, UNKNOWN_START};
+use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
+use tokio::time::Instant;
+
+use crate::{
+    Authorization, Handler, Reply, RequestContext,
+    coordinators::modern::{LARGE_ANSWERS, ModernGroups},
+    text::{explanation, shared, wire},
+    topics::log_ends::{Ends, LogEnds},
+};
+
+/// Maximum number of summaries that one request waits for at a time. The others follow.
+const SUMMARIES_AT_ONCE: usize = 256;
+/// Time after which a request asks for no more summaries. Their partitions get the start offset -1.
+const SUMMARIES_TIMEOUT: Duration = Duration::from_secs(30);
+
+type Summaries = BTreeMap<ShareKey, StateSummary>;
+
+pub(crate) struct DescribeShareGroupOffsets {
+    pub(crate) groups: ModernGroups,
+    pub(crate) store: Arc<StateStore>,
+    pub(crate) log_ends: Arc<LogEnds>,
+}
+
+/// A group of the request. The coordinator's answer is there if the client wants all partitions.
+struct Wanted {
+    group: Group,
+    all: Option<Pending<BTreeMap<TopicId, StateTopic>>>,
+}
+
+impl Handler for DescribeShareGroupOffsets {
+    type Request = Request;
+    type Response = Response;
+    const VERSIONS: RangeInclusive<i16> = 0..=1;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Request) -> Authorization<Response> {
+        Authorization::InHandler
+    }
+
+    fn handle(&self, ctx: &RequestContext, request: Request) -> Reply<Response> {
+        let image = self.groups.image.get();
+        // Repeated requests for all partitions of a group could cause a huge response.
+        let mut seen = HashSet::new();
+        let named = request.groups.into_iter();
+        let named = named.filter(|group| group.topics.is_some() || seen.insert(group.group_id.clone()));
+        let wanted: Vec<Wanted> = named.map(|group| self.wanted(ctx, group.group_id, group.topics)).collect();
+        let (ctx, store, log_ends) = (ctx.clone(), self.store.clone(), self.log_ends.clone());
+        Reply::later(async move {
+            let mut groups = Vec::with_capacity(wanted.len());
+            for Wanted { mut group, all } in wanted {
+                if let Some(all) = all {
+                    match all.outcome().await {
+                        Ok(all) => group.topics = LARGE_ANSWERS.run(|| visible_topics(&ctx, &image, &all)),
+                        Err(code) => {
+                            (group.error_code, group.error_message) = (code.0, explanation(&code.into()));
+                        }
+                    }
+                }
+                groups.push(group);
+            }
+            let summaries = summaries(&store, LARGE_ANSWERS.run(|| keys(&groups, &image))).await;
+            let with_lag: BTreeSet<TopicPartitionId> =
+                summaries.iter().filter(|(_, found)| has_lag(found)).map(|(key, _)| key.partition).collect();
+            let ends = log_ends.of(&image, with_lag).await;
+            LARGE_ANSWERS.run(|| groups.iter_mut().for_each(|group| fill(group, &summaries, &ends)));
+            Response::default().with_groups(groups)
+        })
+    }
+}
+
+impl DescribeShareGroupOffsets {
+    fn wanted(&self, ctx: &RequestContext, id: GroupId, topics: Option<Vec<NamedTopic>>) -> Wanted {
+        let (mut group, mut all) = (Group::default(), None);
+        match (self.groups.check(ctx, Operation::Describe, &id), topics) {
+            (Err(code), _) => group.error_code = code.0,
+            (Ok(()), Some(topics)) => group.topics = named_topics(ctx, &self.groups.image.load(), topics),
+            (Ok(()), None) => {
+                all = Some(self.groups.coordinators.submit(&id, InitializedPartitions(shared(&id))));
+            }
+        }
+        Wanted { group: group.with_group_id(id), all }
+    }
+}
+
+/// Returns the topics of a request in Kafka's order: existing ones, unknown ones, denied ones.
+fn named_topics(ctx: &RequestContext, image: &Image, mut named: Vec<NamedTopic>) -> Vec<Topic> {
+    let denied = ctx.take_denied(Operation::Describe, &mut named, |topic| Resource::topic(&topic.topic_name));
+    let allowed = named.into_iter().map(|named| {
+        let id = image.topic(&named.topic_name).map(|topic| topic.id.0).unwrap_or_default();
+        without_state(named.topic_name, &named.partitions).with_topic_id(id)
+    });
+    let mut topics: Vec<Topic> = allowed.collect();
+    topics.sort_by_key(|topic| topic.topic_id.is_nil());
+    for named in denied {
+        let mut topic = without_state(named.topic_name, &named.partitions);
+        for partition in &mut topic.partitions {
+            fail(partition, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        }
+        topics.push(topic);
+    }
+    topics
+}
+
+/// Returns the topics of a group that exist, and that the client may describe.
+fn visible_topics(ctx: &RequestContext, image: &Image, all: &BTreeMap<TopicId, StateTopic>) -> Vec<Topic> {
+    let topics = all.iter().filter_map(|(id, topic)| {
+        let name = &image.topic_by_id(*id)?.name;
+        let partitions: Vec<i32> = topic.partitions.iter().copied().collect();
+        let is_visible = ctx.would_allow(Operation::Describe, Resource::topic(name));
+        is_visible.then(|| without_state(TopicName(wire(name)), &partitions).with_topic_id(id.0))
+    });
+    topics.collect()
+}
+
+fn without_state(name: TopicName, indexes: &[i32]) -> Topic {
+    let partition =
+        |index: &i32| Partition::default().with_partition_index(*index).with_start_offset(UNKNOWN_START);
+    Topic::default().with_topic_name(name).with_partitions(indexes.iter().map(partition).collect())
+}
+
+fn fail(partition: &mut Partition, code: ErrorCode) {
+    partition.error_code = code.0;
+    partition.error_message = explanation(&code.into());
+}
+
+/// Returns the distinct share partitions whose partitions exist. Denied topics have no id.
+fn keys(groups: &[Group], image: &Image) -> Vec<ShareKey> {
+    let mut keys = BTreeSet::new();
+    for group in groups.iter().filter(|group| (1..=MAX_GROUP_ID_BYTES).contains(&group.group_id.len())) {
+        let id = shared(&group.group_id);
+        for topic in &group.topics {
+            let Some(known) = image.topic_by_id(TopicId(topic.topic_id)) else { continue };
+            let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
+            keys.extend(indexes.filter(|index| known.partition(*index).is_some()).map(|partition| {
+                ShareKey { group: id.clone(), partition: TopicPartitionId { topic: known.id, partition } }
+            }));
+        }
+    }
+    keys.into_iter().collect()
+}
+
+/// Asks the share coordinators. The result lacks the share partitions with errors.
+async fn summaries(store: &Arc<StateStore>, keys: Vec<ShareKey>) -> Summaries {
+    let (mut summaries, deadline) = (Summaries::new(), Instant::now() + SUMMARIES_TIMEOUT);
+    for keys in keys.chunks(SUMMARIES_AT_ONCE) {
+        let asked: Vec<_> = keys.iter().map(|key| store.summary(key)).collect();
+        let answers = join_all(asked).await;
+        summaries
+            .extend(keys.iter().zip(answers).filter_map(|(key, found)| Some((key.clone(), found.ok()?))));
+        if Instant::now() >= deadline {
+            break;
+        }
+        // Coordinators on this broker may answer at once. Other connections must get their turn.
+        tokio::task::yield_now().await;
+    }
+    summaries
+}
+
+/// True if the start offset and the number of finished records are known.
+fn has_lag(summary: &StateSummary) -> bool {
+    summary.start != UNKNOWN_START && summary.finished != -1
+}
+
+/// Writes start offsets and lags into the partitions of a group.
+fn fill(group: &mut Group, summaries: &Summaries, ends: &Ends) {
+    let id = shared(&group.group_id);
+    for topic in &mut group.topics {
+        for partition in &mut topic.partitions {
+            let unit =
+                TopicPartitionId { topic: TopicId(topic.topic_id), partition: partition.partition_index };
+            if let Some(summary) = summaries.get(&ShareKey { group: id.clone(), partition: unit }) {
+                fill_partition(partition, summary, ends.get(&unit).copied().filter(|_| has_lag(summary)));
+            }
+        }
+    }
+}
+
+fn fill_partition(partition: &mut Partition, summary: &StateSummary, end: Option<Result<Offset, ErrorCode>>) {
+    match end.transpose() {
+        Ok(end) => {
+            let done = summary.start.saturating_add(summary.finished.into());
+            partition.lag = end.map_or(-1, |end| end.saturating_sub(done).max(0));
+            (partition.start_offset, partition.leader_epoch) = (summary.start, summary.leader_epoch);
+        }
+        Err(code) => fail(partition, code),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::encode_response;
+
+    use super::*;
+    use crate::testing::{allowing, context, image_with_topics, topic_partition};
+
+    fn named(name: &str, partitions: &[i32]) -> NamedTopic {
+        NamedTopic::default().with_topic_name(TopicName(wire(name))).with_partitions(partitions.to_vec())
+    }
+
+    fn group(topics: Vec<Topic>) -> Group {
+        Group::default().with_group_id(GroupId(wire("g"))).with_topics(topics)
+    }
+
+    #[test]
+    fn asks_once_for_each_partition_that_exists() {
+        let image = image_with_topics(&["a"], 2);
+        let asked = vec![named("none", &[0]), named("a", &[1, 1, 2, -1]), named("a", &[1])];
+        let topics = named_topics(&context(90, 1), &image, asked);
+        assert_eq!(
+            topics.iter().map(|topic| topic.topic_name.as_str()).collect::<Vec<_>>(),
+            ["a", "a", "none"]
+        );
+        let key = ShareKey { group: "g".into(), partition: topic_partition(1, 1) };
+        assert_eq!(keys(&[group(topics)], &image), [key]);
+    }
+
+    #[test]
+    fn hides_topics_when_client_may_not_describe_them() {
+        let image = image_with_topics(&["mine", "secret"], 1);
+        let ctx = RequestContext { authorizer: allowing(Operation::Describe, "mine"), ..context(90, 1) };
+        let topics = named_topics(&ctx, &image, vec![named("secret", &[0])]);
+        assert_eq!(topics[0].partitions[0].error_code, ErrorCode::TOPIC_AUTHORIZATION_FAILED.0);
+        assert!(topics[0].topic_id.is_nil() && keys(&[group(topics)], &image).is_empty());
+        let all = [1, 2, 3].map(|topic| (topic_partition(topic, 0).topic, StateTopic::default()));
+        let all = visible_topics(&ctx, &image, &all.into());
+        assert_eq!(all.iter().map(|topic| topic.topic_name.as_str()).collect::<Vec<_>>(), ["mine"]);
+    }
+
+    #[test]
+    fn subtracts_finished_records_from_the_lag() {
+        let image = image_with_topics(&["a"], 4);
+        let mut group = group(named_topics(&context(90, 1), &image, vec![named("a", &[0, 1, 2, 3])]));
+        let summary = |partition, finished| {
+            let key = ShareKey { group: "g".into(), partition: topic_partition(1, partition) };
+            (key, StateSummary { state_epoch: 1, leader_epoch: 7, start: 10, finished })
+        };
+        let ends = [(0, Ok(100)), (1, Ok(100)), (2, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER))];
+        let ends = Ends::from(ends.map(|(partition, end)| (topic_partition(1, partition), end)));
+        fill(&mut group, &Summaries::from([summary(0, 5), summary(1, -1), summary(2, 0)]), &ends);
+        let found = group.topics[0].partitions.iter();
+        let found: Vec<_> =
+            found.map(|it| (it.start_offset, it.leader_epoch, it.lag, it.error_code)).collect();
+        assert_eq!(found, [(10, 7, 85, 0), (10, 7, -1, 0), (-1, 0, -1, 6), (-1, 0, -1, 0)]);
+        let response = Response::default().with_groups(vec![group]);
+        for version in DescribeShareGroupOffsets::VERSIONS {
+            encode_response(90, version, 1, &response).expect("version 0 leaves the lag out");
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! InitializeShareGroupState (83), version 0: creates or replaces the state of share partitions (KIP-932).
+//!
+//! The group coordinator sends this request before it assigns a partition, and when an operator changes
+//! offsets.
+
+use std::ops::RangeInclusive;
+
+use ottla_protocol::messages::{
+    InitializeShareGroupStateRequest, InitializeShareGroupStateResponse,
+    initialize_share_group_state_request::PartitionData,
+    initialize_share_group_state_response::{InitializeStateResult, PartitionResult},
+};
+use ottla_share::{ShareKey, state::Initialize};
+use ottla_types::ApiError;
+
+use crate::coordinators::share_states::{StateApi, state_messages};
+
+pub(crate) struct InitializeShareGroupState;
+
+state_messages! {
+    InitializeShareGroupState: InitializeShareGroupStateRequest, PartitionData
+        => InitializeShareGroupStateResponse, InitializeStateResult, PartitionResult
+}
+
+impl StateApi for InitializeShareGroupState {
+    type Question = Initialize;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const FAILURE: &'static str = "Unable to initialize share group state";
+    const REFUSES_EMPTY_TOPICS: bool = false;
+
+    fn question(key: ShareKey, entry: PartitionData) -> Result<Initialize, ApiError> {
+        Ok(Initialize { key, state_epoch: entry.state_epoch, start: entry.start_offset })
+    }
+}

@@ -1,0 +1,40 @@
+//! ReadShareGroupState (84), version 0: returns the state of share partitions (KIP-932).
+//!
+//! The leader of a partition sends this request before its first delivery. Its epoch fences earlier leaders.
+
+use std::ops::RangeInclusive;
+
+use ottla_protocol::messages::{
+    ReadShareGroupStateRequest, ReadShareGroupStateResponse,
+    read_share_group_state_request::PartitionData,
+    read_share_group_state_response::{PartitionResult, ReadStateResult},
+};
+use ottla_share::{ShareKey, StoredState, state::Read};
+use ottla_types::ApiError;
+
+use crate::coordinators::share_states::{StateApi, state_messages};
+
+pub(crate) struct ReadShareGroupState;
+
+state_messages! {
+    ReadShareGroupState: ReadShareGroupStateRequest, PartitionData
+        => ReadShareGroupStateResponse, ReadStateResult, PartitionResult
+}
+
+impl StateApi for ReadShareGroupState {
+    type Question = Read;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const FAILURE: &'static str = "Unable to read share group state";
+    const RETURNS_BATCHES: bool = true;
+
+    fn question(key: ShareKey, entry: PartitionData) -> Result<Read, ApiError> {
+        Ok(Read { key, leader_epoch: entry.leader_epoch })
+    }
+
+    fn success(state: StoredState) -> PartitionResult {
+        PartitionResult::default()
+            .with_state_epoch(state.state_epoch)
+            .with_start_offset(state.start)
+            .with_state_batches(state.batches.iter().map(Into::into).collect())
+    }
+}

@@ -1,0 +1,58 @@
+//! ShareAcknowledge (79), versions 1–2.
+//!
+//! Accepts, releases or rejects records that the member holds (KIP-932). The response waits until the
+//! outcomes are stored. One bad range refuses all ranges of its partition. Epoch -1 then closes the session,
+//! and releases the remaining records.
+//!
+//! Versions: 2 renews locks (KIP-1222).
+
+use ottla_protocol::messages::ShareAcknowledgeRequest;
+use ottla_share::sessions::CLOSE;
+use ottla_types::ErrorCode;
+
+use crate::{
+    Authorization, Handler, Reply, RequestContext,
+    share::{Readable, ShareParts, ShareReply, acknowledgements},
+};
+
+/// Serves ShareAcknowledge.
+pub(crate) struct ShareAcknowledge(pub(crate) ShareParts);
+
+impl Handler for ShareAcknowledge {
+    type Request = ShareAcknowledgeRequest;
+    type Response = ShareReply<false>;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
+    const IS_LINEAR: bool = true;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
+    }
+
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
+        self.serve(ctx, &request).unwrap_or_else(|code| Reply::Now(ShareReply::refused(code)))
+    }
+}
+
+impl ShareAcknowledge {
+    fn serve(
+        &self,
+        ctx: &RequestContext,
+        request: &ShareAcknowledgeRequest,
+    ) -> Result<Reply<ShareReply<false>>, ErrorCode> {
+        let parts = &self.0;
+        let member = parts.member(ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
+        parts.deliveries.begin_acknowledge(&member, request.share_session_epoch)?;
+        let applied =
+            parts.apply(&member, acknowledgements!(request), &mut Readable::new(ctx, parts.image.get()));
+        if request.share_session_epoch == CLOSE {
+            parts.deliveries.close_session(&member);
+        }
+        let mut reply = ShareReply::new(parts.lock_ms(&member));
+        let (image, listener) = (parts.image.clone(), ctx.listener.clone());
+        let answer = async move {
+            applied.add_to(&mut reply).await;
+            reply.with_leaders(&image.get(), &listener)
+        };
+        Ok(Reply::later(answer).before_next_request())
+    }
+}

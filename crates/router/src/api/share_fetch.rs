@@ -1,0 +1,205 @@
+//! ShareFetch (78), versions 1–2.
+//!
+//! Acquires records for a member of a share group, from all partitions of its session (KIP-932). The request
+//! may also acknowledge records. These are stored first, so released records can return in the same response.
+//! The leader does not check that the member belongs to the group.
+//!
+//! The response lists the request's partitions, and others with records or errors. It has only batches with
+//! acquired records. Epoch -1 closes the session and acquires nothing.
+//!
+//! Versions: 2 adds the acquire mode (KIP-1206), and renews locks (KIP-1222).
+
+use std::{collections::BTreeSet, time::Duration};
+
+use ottla_delivery::Fetch;
+use ottla_net::{Part, Work, blocking::block_in_place_if};
+use ottla_protocol::messages::ShareFetchRequest;
+use ottla_share::{
+    delivery::AcquireMode,
+    sessions::{CLOSE, Member, OPEN, Selection, SessionFetch},
+};
+use ottla_types::{ErrorCode, TopicId, TopicPartitionId};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    Authorization, Charge, Handler, RawRequest, Reply, RequestContext,
+    client::Purpose,
+    share::{Readable, ShareParts, ShareReply, acknowledgements},
+};
+
+/// Maximum number of entries that a worker serves itself. Clients may send one for each acknowledged record.
+const FEW_ENTRIES: u32 = 2048;
+
+/// Serves ShareFetch.
+pub(crate) struct ShareFetch {
+    pub(crate) parts: ShareParts,
+    /// `fetch.max.bytes`.
+    pub(crate) max_bytes: usize,
+}
+
+impl Handler for ShareFetch {
+    type Request = ShareFetchRequest;
+    type Response = ShareReply<true>;
+    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
+
+    fn work(&self, request: RawRequest<'_>) -> Work {
+        request.work_by_entries(FEW_ENTRIES)
+    }
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
+    }
+
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
+        match self.serve(ctx, &request) {
+            Ok(reply) => reply,
+            // Clients repeat the request at once. As in Kafka, the wait slows them down.
+            Err(code @ ErrorCode::SHARE_SESSION_LIMIT_REACHED) => {
+                let wait = max_wait(&request);
+                let answer = async move {
+                    sleep(wait).await;
+                    ShareReply::refused(code)
+                };
+                Reply::later(answer).holding(0).before_next_request()
+            }
+            Err(code) => Reply::Now(ShareReply::refused(code)),
+        }
+    }
+}
+
+impl ShareFetch {
+    fn serve(
+        &self,
+        ctx: &RequestContext,
+        request: &ShareFetchRequest,
+    ) -> Result<Reply<ShareReply<true>>, ErrorCode> {
+        let parts = self.parts.clone();
+        let member = parts.member(ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
+        let mode = check(request)?;
+        let acknowledgements = acknowledgements!(request);
+        let selection = self.begin(ctx, &member, request, &acknowledgements.keys().copied().collect())?;
+        let holds =
+            (selection.partitions.len() + acknowledgements.len()) * size_of::<[TopicPartitionId; 8]>();
+        let mut reply = ShareReply::new(parts.lock_ms(&member));
+        let mut readable = Readable::new(ctx, parts.image.get());
+        let has_acknowledgements = has_acknowledgements(request);
+        let listed = acknowledgements.into_iter().filter(|(id, _)| {
+            reply.partition(*id);
+            has_acknowledgements
+        });
+        let applied = parts.apply(&member, listed.collect(), &mut readable);
+        if request.share_session_epoch == CLOSE {
+            parts.deliveries.close_session(&member);
+        }
+        let mut partitions = if request.is_renew_ack { Vec::new() } else { selection.partitions };
+        block_in_place_if(partitions.len() > FEW_ENTRIES as usize, || {
+            partitions.retain(|id| {
+                readable.check(*id).map_err(|code| reply.partition(*id).delivered.error = code).is_ok()
+            })
+        });
+        let mut fetch = Fetch {
+            member,
+            request: selection.request,
+            partitions,
+            max_records: request.max_records.into(),
+            mode,
+            min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
+            max_bytes: usize::try_from(request.max_bytes).unwrap_or(0),
+            deadline: Instant::now() + max_wait(request),
+        };
+        reply.throttle_time_ms = self.limit(ctx, &mut fetch);
+        let (listener, charge) = (ctx.listener.clone(), ctx.charge.clone());
+        let answer = async move {
+            applied.add_to(&mut reply).await;
+            let found = if fetch.partitions.is_empty() {
+                Ok(Vec::new())
+            } else {
+                parts.deliveries.fetch(&fetch).await
+            };
+            let found = match found {
+                Ok(found) => found,
+                Err(code) => return ShareReply::refused(code),
+            };
+            if let Some(charge) = charge {
+                let bytes = found.iter().flat_map(|(_, delivered)| &delivered.records).map(Part::len).sum();
+                reply.throttle_time_ms = reply.throttle_time_ms.max(charge.add_sent(bytes));
+            }
+            found.into_iter().for_each(|(id, delivered)| reply.partition(id).delivered = delivered);
+            reply.with_leaders(&parts.image.get(), &listener)
+        };
+        Ok(Reply::later(answer).holding(holds).before_next_request())
+    }
+
+    /// Updates the session, and ties it to the connection.
+    fn begin(
+        &self,
+        ctx: &RequestContext,
+        member: &Member,
+        request: &ShareFetchRequest,
+        listed: &BTreeSet<TopicPartitionId>,
+    ) -> Result<Selection, ErrorCode> {
+        let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|&partition| TopicPartitionId { topic: TopicId(topic.topic_id), partition })
+        });
+        let (connection, epoch) = (ctx.connection, request.share_session_epoch);
+        let deliveries = self.parts.deliveries.clone();
+        let selection = deliveries.begin_fetch(
+            member,
+            SessionFetch { connection, epoch, listed, forgotten: &forgotten.collect() },
+        )?;
+        // A consumer may send nothing during long work. Closing its connection would take the records back.
+        let max_lock_ms = deliveries.settings(&member.group).max_lock_ms;
+        if max_lock_ms > 0 {
+            ctx.client.keep_open_until(
+                ctx.now.plus(i64::from(max_lock_ms) + i64::from(request.max_wait_ms.max(0))),
+            );
+        }
+        if epoch == OPEN {
+            ctx.client.at_close(Purpose::ShareSessions, move || deliveries.close_connection(connection));
+        }
+        Ok(selection)
+    }
+
+    /// Applies the limits of the broker and of the client's quota. Acquired records must be sent, so a client
+    /// above its quota acquires none. Returns the throttle time in milliseconds.
+    fn limit(&self, ctx: &RequestContext, fetch: &mut Fetch) -> i32 {
+        let by_quota = ctx.charge.as_ref().map_or(usize::MAX, Charge::fetch_max_bytes);
+        fetch.max_bytes = fetch.max_bytes.min(self.max_bytes).min(by_quota);
+        fetch.min_bytes = fetch.min_bytes.min(fetch.max_bytes);
+        let (throttle_time_ms, is_refused) =
+            ctx.charge.as_ref().map_or((0, false), |charge| charge.add_fetch(0));
+        if is_refused {
+            fetch.partitions.clear();
+        }
+        throttle_time_ms
+    }
+}
+
+/// Checks the fields that must fit together, and returns the acquire mode.
+fn check(request: &ShareFetchRequest) -> Result<AcquireMode, ErrorCode> {
+    let limits = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
+    let opens_with_acknowledgements = request.share_session_epoch == OPEN && has_acknowledgements(request);
+    match request.share_acquire_mode {
+        _ if opens_with_acknowledgements || (request.is_renew_ack && limits != [0; 4]) => {
+            Err(ErrorCode::INVALID_REQUEST)
+        }
+        0 => Ok(AcquireMode::Batches { range_size: request.batch_size.into() }),
+        1 => Ok(AcquireMode::Records),
+        _ => Err(ErrorCode::INVALID_REQUEST),
+    }
+}
+
+fn max_wait(request: &ShareFetchRequest) -> Duration {
+    Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0))
+}
+
+fn has_acknowledgements(request: &ShareFetchRequest) -> bool {
+    request
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .any(|one| !one.acknowledgement_batches.is_empty())
+}

@@ -1,0 +1,166 @@
+//! ShareGroupDescribe (77), version 1 (KIP-932).
+//!
+//! Leaders of partitions also ask whether a member is still in its group. So unlike in Kafka, a principal
+//! with ClusterAction on the cluster may describe each share group.
+
+use std::ops::RangeInclusive;
+
+use ottla_coordinator::groups::{
+    modern::MemberView,
+    share::{ASSIGNOR, DescribeShareGroup, DescribedShareGroup, Share},
+};
+use ottla_metadata::Image;
+use ottla_protocol::messages::{
+    ShareGroupDescribeRequest as Request, ShareGroupDescribeResponse as Response, TopicName,
+    share_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions},
+};
+use ottla_security::acl::Resource;
+use ottla_types::ApiError;
+
+use crate::{
+    Authorization, Handler, Reply, RequestContext,
+    coordinators::modern::{Found, LARGE_ANSWERS, ModernGroups, check_described, grouped},
+    text::{message, wire, wire_option},
+};
+
+pub(crate) struct ShareGroupDescribe(pub(crate) ModernGroups);
+
+impl Handler for ShareGroupDescribe {
+    type Request = Request;
+    type Response = Response;
+    const VERSIONS: RangeInclusive<i16> = 1..=1;
+
+    fn authorize(&self, _: &RequestContext, _: &mut Request) -> Authorization<Response> {
+        Authorization::InHandler
+    }
+
+    fn handle(&self, ctx: &RequestContext, request: Request) -> Reply<Response> {
+        let (rights, image) = (rights(ctx), self.0.image.clone());
+        let found = self.0.describe(&rights, &request.group_ids, DescribeShareGroup);
+        let operations_of = request.include_authorized_operations.then(|| ctx.clone());
+        found.map(move |found| {
+            let viewer =
+                Viewer { rights: &rights, image: &image.get(), operations_of: operations_of.as_ref() };
+            let groups = LARGE_ANSWERS.run(|| found.into_iter().map(|one| viewer.describe(one)).collect());
+            Response::default().with_groups(groups)
+        })
+    }
+}
+
+/// Returns the context for the checks of groups and topics. Brokers pass all of these checks.
+fn rights(ctx: &RequestContext) -> RequestContext {
+    let is_broker = ctx.is_broker();
+    RequestContext { authorizer: ctx.authorizer.clone().filter(|_| !is_broker), ..ctx.clone() }
+}
+
+/// Describes groups for one client.
+struct Viewer<'a> {
+    rights: &'a RequestContext,
+    image: &'a Image,
+    /// The client, if it asks for its authorized operations.
+    operations_of: Option<&'a RequestContext>,
+}
+
+impl Viewer<'_> {
+    fn describe(&self, found: Found<DescribedShareGroup>) -> DescribedGroup {
+        let (id, group) = found;
+        let described = group.and_then(|group| self.group(&id, &group)).unwrap_or_else(|error| {
+            DescribedGroup::default().with_error_code(error.code.0).with_error_message(message(&error))
+        });
+        described.with_group_id(id)
+    }
+
+    fn group(&self, id: &str, found: &DescribedShareGroup) -> Result<DescribedGroup, ApiError> {
+        let members: Vec<Member> = found.members.iter().map(|member| self.member(member)).collect();
+        let topics = members.iter().flat_map(|member| &member.assignment.topic_partitions);
+        check_described(self.rights, topics.map(|topic| topic.topic_name.as_str()))?;
+        let mut group = DescribedGroup::default()
+            .with_group_state(wire(found.state.name()))
+            .with_group_epoch(found.epoch)
+            .with_assignment_epoch(found.target_epoch)
+            .with_assignor_name(wire(ASSIGNOR))
+            .with_members(members);
+        if let Some(ctx) = self.operations_of {
+            group.authorized_operations = ctx.authorized_operations(Resource::group(id));
+        }
+        Ok(group)
+    }
+
+    /// Describes a member, without the partitions of deleted topics.
+    fn member(&self, member: &MemberView<Share>) -> Member {
+        let MemberView { id, profile, current, .. } = member;
+        let topics = grouped(current.assigned.keys().map(|unit| (unit.topic, unit.partition))).into_iter();
+        let topics = topics.filter_map(|(id, partitions)| {
+            let name = TopicName(wire(&self.image.topic_by_id(id)?.name));
+            let topic = TopicPartitions::default().with_topic_id(id.0).with_topic_name(name);
+            Some(topic.with_partitions(partitions))
+        });
+        Member::default()
+            .with_member_id(wire(id))
+            .with_rack_id(wire_option(profile.rack_id.as_ref()))
+            .with_member_epoch(current.epoch)
+            .with_client_id(wire(&profile.client_id))
+            .with_client_host(wire(&profile.client_host))
+            .with_subscribed_topic_names(profile.details.iter().map(|name| TopicName(wire(name))).collect())
+            .with_assignment(Assignment::default().with_topic_partitions(topics.collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use ottla_coordinator::groups::modern::{Current, Described, GroupState};
+    use ottla_protocol::{messages::GroupId, persisted::metadata::AccessControlEntryRecord};
+    use ottla_security::acl::Operation;
+    use ottla_security::acl::{Authorizer, AuthorizerOptions};
+    use ottla_types::ErrorCode;
+
+    use super::*;
+    use crate::testing::{allowing, context, image_with_topics, topic_partition};
+
+    /// Describes a group whose member has partitions of topic `t` and of a deleted topic.
+    fn describe(authorizer: Option<Arc<Authorizer>>) -> DescribedGroup {
+        let assigned = [(topic_partition(1, 1), 2), (topic_partition(2, 0), 2)].into();
+        let member = MemberView {
+            id: "m".into(),
+            profile: Arc::default(),
+            current: Arc::new(Current::<Share> { assigned, ..Current::default() }),
+            target: Arc::default(),
+        };
+        let group = Described { state: GroupState::Stable, epoch: 3, target_epoch: 3, members: vec![member] };
+        let (ctx, image) = (RequestContext { authorizer, ..context(77, 1) }, image_with_topics(&["t"], 2));
+        let rights = rights(&ctx);
+        let viewer = Viewer { rights: &rights, image: &image, operations_of: Some(&ctx) };
+        viewer.describe((GroupId(wire("g")), Ok(group)))
+    }
+
+    #[test]
+    fn hides_group_when_client_may_not_describe_a_topic() {
+        let seen = describe(allowing(Operation::Describe, "t"));
+        let topics = seen.members[0].assignment.topic_partitions.iter();
+        let topics: Vec<_> =
+            topics.map(|topic| (topic.topic_name.as_str(), topic.partitions.clone())).collect();
+        assert_eq!(topics, [("t", vec![1])]);
+        let hidden = describe(allowing(Operation::Describe, "other"));
+        assert_eq!(
+            (ErrorCode(hidden.error_code), hidden.members.len()),
+            (ErrorCode::TOPIC_AUTHORIZATION_FAILED, 0)
+        );
+    }
+
+    #[test]
+    fn shows_group_when_a_broker_asks() {
+        let acl = AccessControlEntryRecord::default()
+            .with_resource_type(4)
+            .with_resource_name("kafka-cluster".into())
+            .with_pattern_type(3)
+            .with_principal("User:*".into())
+            .with_host("*".into())
+            .with_operation(Operation::ClusterAction as i8)
+            .with_permission_type(3);
+        let seen =
+            describe(Some(Arc::new(Authorizer::new(AuthorizerOptions::default(), std::iter::once(acl)))));
+        assert_eq!((seen.error_code, seen.members.len(), seen.authorized_operations), (0, 1, 0));
+    }
+}

@@ -1,0 +1,42 @@
+//! WriteShareGroupState (85), versions 0–1: stores the outcomes of deliveries (KIP-932).
+//!
+//! The leader of a partition sends this request. A batch with impossible values gets INVALID_REQUEST. Kafka
+//! stores such a batch.
+//!
+//! Versions: 1 has the number of finished records (KIP-1226).
+
+use std::ops::RangeInclusive;
+
+use ottla_protocol::messages::{
+    WriteShareGroupStateRequest, WriteShareGroupStateResponse,
+    write_share_group_state_request::PartitionData,
+    write_share_group_state_response::{PartitionResult, WriteStateResult},
+};
+use ottla_share::{ShareKey, StateBatch, StateWrite, state::Write};
+use ottla_types::ApiError;
+
+use crate::coordinators::share_states::{StateApi, state_messages};
+
+pub(crate) struct WriteShareGroupState;
+
+state_messages! {
+    WriteShareGroupState: WriteShareGroupStateRequest, PartitionData
+        => WriteShareGroupStateResponse, WriteStateResult, PartitionResult
+}
+
+impl StateApi for WriteShareGroupState {
+    type Question = Write;
+    const VERSIONS: RangeInclusive<i16> = 0..=1;
+    const FAILURE: &'static str = "Unable to write share group state";
+
+    fn question(key: ShareKey, entry: PartitionData) -> Result<Write, ApiError> {
+        let write = StateWrite {
+            state_epoch: entry.state_epoch,
+            leader_epoch: entry.leader_epoch,
+            start: entry.start_offset,
+            finished: entry.delivery_complete_count,
+            batches: entry.state_batches.iter().map(StateBatch::try_from).collect::<Result<_, _>>()?,
+        };
+        Ok(Write { key, write })
+    }
+}

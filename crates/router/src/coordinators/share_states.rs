@@ -1,0 +1,198 @@
+//! Serves the five APIs of the share coordinator. Only brokers send these requests.
+//!
+//! Each partition of a request is a question to its own shard. All questions are submitted before the first
+//! answer is awaited.
+
+use std::{collections::BTreeMap, marker::PhantomData, ops::RangeInclusive, sync::Arc};
+
+use ottla_coordinator::{Coordinators, Outcome, Pending};
+use ottla_net::Work;
+use ottla_protocol::{Request, StrBytes};
+use ottla_security::acl::{Operation, Resource};
+use ottla_share::{
+    ShareKey,
+    state::{Question, ShareStates},
+};
+use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
+
+use super::pending;
+use crate::{
+    Authorization, Handler, IntoFrame, RawRequest, Reply, RequestContext, Throttled,
+    access::denied::denied,
+    text::{explanation, shared},
+    work::FEW_ENTRIES,
+};
+
+/// The answer to the questions of the API `A`.
+pub(crate) type Answer<A> = Result<<<A as StateApi>::Question as Question>::Value, ApiError>;
+
+/// The partitions of a request, as they came.
+pub(crate) struct Entries<E> {
+    pub(crate) group: StrBytes,
+    pub(crate) partitions: Vec<(TopicPartitionId, E)>,
+    /// True if the request has a topic without partitions.
+    pub(crate) has_empty_topic: bool,
+}
+
+/// The messages of an API. [`state_messages!`] implements this.
+pub(crate) trait StateMessages: 'static {
+    type Request: Request + Default;
+    type Response: IntoFrame + Throttled + Default + Send + 'static;
+    /// A partition of the request.
+    type Entry;
+    /// A partition of the response.
+    type Result: Default;
+
+    fn entries(request: Self::Request) -> Entries<Self::Entry>;
+
+    /// Returns a result with only this error.
+    fn failure(error: &ApiError) -> Self::Result;
+
+    /// Numbers the results, and returns them as a response.
+    fn response(topics: BTreeMap<TopicId, BTreeMap<i32, Self::Result>>) -> Self::Response;
+}
+
+/// Implements [`StateMessages`]. The messages of the five APIs have the same outline.
+macro_rules! state_messages {
+    ($api:ident: $request:ty, $entry:ty => $response:ty, $topic:ty, $result:ty) => {
+        impl $crate::coordinators::share_states::StateMessages for $api {
+            type Request = $request;
+            type Response = $response;
+            type Entry = $entry;
+            type Result = $result;
+
+            fn entries(request: $request) -> $crate::coordinators::share_states::Entries<$entry> {
+                let has_empty_topic = request.topics.iter().any(|topic| topic.partitions.is_empty());
+                let partitions = request.topics.into_iter().flat_map(|asked| {
+                    let topic = ottla_types::TopicId(asked.topic_id);
+                    let id = move |partition| ottla_types::TopicPartitionId { topic, partition };
+                    asked.partitions.into_iter().map(move |entry| (id(entry.partition), entry))
+                });
+                let (group, partitions) = (request.group_id, partitions.collect());
+                $crate::coordinators::share_states::Entries { group, partitions, has_empty_topic }
+            }
+
+            fn failure(error: &ottla_types::ApiError) -> $result {
+                let message = $crate::text::message(error);
+                <$result>::default().with_error_code(error.code.0).with_error_message(message)
+            }
+
+            fn response(
+                topics: std::collections::BTreeMap<
+                    ottla_types::TopicId,
+                    std::collections::BTreeMap<i32, $result>,
+                >,
+            ) -> $response {
+                let topics = topics.into_iter().map(|(topic, results)| {
+                    let results = results.into_iter().map(|(index, result)| result.with_partition(index));
+                    <$topic>::default().with_topic_id(topic.0).with_partitions(results.collect())
+                });
+                <$response>::default().with_results(topics.collect())
+            }
+        }
+    };
+}
+pub(crate) use state_messages;
+
+/// The rules of an API.
+pub(crate) trait StateApi: StateMessages {
+    type Question: Question;
+    const VERSIONS: RangeInclusive<i16>;
+    /// Begins the message of an error of the log or the shard.
+    const FAILURE: &'static str;
+    /// True if a topic without partitions makes Kafka ignore the whole request.
+    const REFUSES_EMPTY_TOPICS: bool = true;
+    /// True if the answer grows with the stored state.
+    const RETURNS_BATCHES: bool = false;
+
+    fn question(key: ShareKey, entry: Self::Entry) -> Result<Self::Question, ApiError>;
+
+    /// Returns the result of a successful answer.
+    fn success(_value: <Self::Question as Question>::Value) -> Self::Result {
+        Self::Result::default()
+    }
+}
+
+/// The handler of the API `A`.
+pub(crate) struct OnShareCoordinator<A> {
+    shards: Arc<Coordinators<ShareStates>>,
+    api: PhantomData<fn() -> A>,
+}
+
+impl<A: StateApi> OnShareCoordinator<A> {
+    pub(crate) fn new(shards: Arc<Coordinators<ShareStates>>) -> Self {
+        Self { shards, api: PhantomData }
+    }
+}
+
+impl<A: StateApi> Handler for OnShareCoordinator<A> {
+    type Request = A::Request;
+    type Response = A::Response;
+    const VERSIONS: RangeInclusive<i16> = A::VERSIONS;
+    const HAS_QUOTAS: bool = false;
+
+    fn work(&self, request: RawRequest<'_>) -> Work {
+        if A::RETURNS_BATCHES { Work::Long } else { request.work_by_entries(FEW_ENTRIES) }
+    }
+
+    fn authorize(&self, ctx: &RequestContext, request: &mut A::Request) -> Authorization<A::Response> {
+        if ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
+            return Authorization::Pass;
+        }
+        let error = denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+        let partitions = A::entries(std::mem::take(request)).partitions.into_iter();
+        Authorization::refuse(response::<A>(partitions.map(|(id, _)| (id, Err(error.clone())))))
+    }
+
+    fn handle(&self, _: &RequestContext, request: A::Request) -> Reply<A::Response> {
+        let Entries { group, mut partitions, has_empty_topic } = A::entries(request);
+        if group.is_empty() || (has_empty_topic && A::REFUSES_EMPTY_TOPICS) {
+            return Reply::Now(Default::default());
+        }
+        // Kafka's leaders may send several writes for a partition. Of other questions, the last one counts.
+        if !<A::Question as Question>::IS_WRITE {
+            let mut distinct: BTreeMap<TopicPartitionId, A::Entry> = BTreeMap::new();
+            distinct.extend(partitions);
+            partitions = distinct.into_iter().collect();
+        }
+        let group = shared(&group);
+        let submit = |(partition, entry): (TopicPartitionId, A::Entry)| {
+            let answer = match A::question(ShareKey { group: group.clone(), partition }, entry) {
+                Ok(question) => self.shards.ask(question),
+                Err(error) => Pending::Now(Ok(Err(error))),
+            };
+            (partition, answer)
+        };
+        let (ids, answers): (Vec<_>, Vec<_>) = partitions.into_iter().map(submit).unzip();
+        pending::all(answers)
+            .map(move |outcomes| response::<A>(ids.into_iter().zip(outcomes.into_iter().map(explained::<A>))))
+    }
+}
+
+/// Adds Kafka's message to an error of the log or the shard.
+fn explained<A: StateApi>(outcome: Outcome<Answer<A>>) -> Answer<A> {
+    outcome.unwrap_or_else(|code| Err(code.into())).map_err(|error| {
+        if error.message.is_some() {
+            return error;
+        }
+        let text = explanation(&error).unwrap_or_default();
+        ApiError::new(error.code, format!("{}: {}", A::FAILURE, text.as_str()))
+    })
+}
+
+/// Returns a response with one result per partition. Of several answers, an error counts.
+fn response<A: StateApi>(answers: impl Iterator<Item = (TopicPartitionId, Answer<A>)>) -> A::Response {
+    let mut topics: BTreeMap<TopicId, BTreeMap<i32, A::Result>> = BTreeMap::new();
+    for (TopicPartitionId { topic, partition }, answer) in answers {
+        let results = topics.entry(topic).or_default();
+        match answer {
+            Ok(value) => {
+                results.entry(partition).or_insert_with(|| A::success(value));
+            }
+            Err(error) => {
+                results.insert(partition, A::failure(&error));
+            }
+        }
+    }
+    A::response(topics)
+}

@@ -1,0 +1,163 @@
+//! The common part of ShareFetch and ShareAcknowledge: the member, acknowledgements, and the response.
+
+mod reply;
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+use ottla_delivery::{Deliveries, Stored};
+use ottla_metadata::{Image, ImageCell};
+use ottla_protocol::{StrBytes, messages::GroupId};
+use ottla_security::acl::{Operation, Resource};
+use ottla_share::{MAX_GROUP_ID_BYTES, delivery::Acknowledgement, sessions::Member};
+use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
+
+pub(crate) use reply::ShareReply;
+
+use crate::{
+    RequestContext, Services,
+    coordinators::modern::{is_share_member_id, serves_share_groups},
+};
+
+/// The acknowledgements of a request, or the reason why those of a partition are malformed.
+pub(crate) type Acknowledgements = BTreeMap<TopicPartitionId, Result<Vec<Acknowledgement>, ErrorCode>>;
+
+/// The results of acknowledgements, some of which are not stored yet.
+pub(crate) struct Applied(Vec<(TopicPartitionId, Result<Option<Stored>, ApiError>)>);
+
+/// The parts of the broker that both APIs use.
+#[derive(Clone)]
+pub(crate) struct ShareParts {
+    pub(crate) deliveries: Arc<Deliveries>,
+    pub(crate) image: Arc<ImageCell>,
+}
+
+impl ShareParts {
+    pub(crate) fn of(services: &Services) -> Self {
+        Self { deliveries: services.deliveries.clone(), image: services.image.clone() }
+    }
+
+    /// Returns the member of a request, if the client may read as its group.
+    pub(crate) fn member(
+        &self,
+        ctx: &RequestContext,
+        group: Option<&GroupId>,
+        member: Option<&StrBytes>,
+    ) -> Result<Member, ErrorCode> {
+        if !serves_share_groups(&self.image.get()) {
+            return Err(ErrorCode::UNSUPPORTED_VERSION);
+        }
+        let group = group.ok_or(ErrorCode::INVALID_REQUEST)?.as_str();
+        if !ctx.allows(Operation::Read, Resource::group(group)) {
+            return Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
+        }
+        if group.len() > MAX_GROUP_ID_BYTES {
+            return Err(ErrorCode::INVALID_GROUP_ID);
+        }
+        let id = member
+            .map(StrBytes::as_str)
+            .filter(|id| is_share_member_id(id))
+            .ok_or(ErrorCode::INVALID_REQUEST)?;
+        Ok(Member { group: group.into(), id: id.into() })
+    }
+
+    /// Applies the acknowledgements of each partition, or refuses all of that partition.
+    pub(crate) fn apply(
+        &self,
+        member: &Member,
+        all: Acknowledgements,
+        readable: &mut Readable<'_>,
+    ) -> Applied {
+        let applied = all.into_iter().map(|(partition, parsed)| {
+            let checked = match (readable.check(partition), parsed) {
+                (Err(code @ ErrorCode::UNKNOWN_TOPIC_ID), _) | (_, Err(code)) | (Err(code), _) => {
+                    Err(code.into())
+                }
+                (Ok(()), Ok(parsed)) if parsed.is_empty() => Ok(None),
+                (Ok(()), Ok(parsed)) => self.deliveries.acknowledge(member, partition, &parsed),
+            };
+            (partition, checked)
+        });
+        Applied(applied.collect())
+    }
+
+    /// Returns the time for which a live member of a group holds its records, in milliseconds.
+    pub(crate) fn lock_ms(&self, member: &Member) -> i32 {
+        let settings = self.deliveries.settings(&member.group);
+        settings.lock_ms.max(settings.max_lock_ms)
+    }
+}
+
+impl Applied {
+    /// Waits until all acknowledgements are stored, and puts their results into the response.
+    pub(crate) async fn add_to<const FETCH: bool>(self, reply: &mut ShareReply<FETCH>) {
+        for (partition, applied) in self.0 {
+            let result = match applied {
+                Ok(Some(stored)) => stored.wait().await.map_err(ApiError::from),
+                other => other.map(drop),
+            };
+            reply.partition(partition).refusal = result.err();
+        }
+    }
+}
+
+/// Returns the [`Acknowledgements`] of a request of either API. Their types differ only in their names.
+macro_rules! acknowledgements {
+    ($request:expr) => {{
+        let mut all = $crate::share::Acknowledgements::new();
+        for topic in &$request.topics {
+            for entry in &topic.partitions {
+                let batches = entry.acknowledgement_batches.iter().map(|batch| {
+                    let (first, last) = (batch.first_offset, batch.last_offset);
+                    ottla_share::delivery::WireBatch { first, last, types: &batch.acknowledge_types }
+                });
+                let parsed = ottla_share::delivery::Acknowledgement::parse(batches, $request.is_renew_ack);
+                let (topic, partition) = (ottla_types::TopicId(topic.topic_id), entry.partition_index);
+                $crate::share::add_entry(
+                    &mut all,
+                    ottla_types::TopicPartitionId { topic, partition },
+                    parsed,
+                );
+            }
+        }
+        all
+    }};
+}
+pub(crate) use acknowledgements;
+
+/// Adds the acknowledgements of one entry of a request. A partition must not have two entries with some.
+pub(crate) fn add_entry(
+    all: &mut Acknowledgements,
+    partition: TopicPartitionId,
+    parsed: Result<Vec<Acknowledgement>, ErrorCode>,
+) {
+    let is_empty = |parsed: &Result<Vec<_>, _>| parsed.as_ref().is_ok_and(Vec::is_empty);
+    let known = all.entry(partition).or_insert(Ok(Vec::new()));
+    if !is_empty(&parsed) {
+        *known = if is_empty(known) { parsed } else { Err(ErrorCode::INVALID_REQUEST) };
+    }
+}
+
+/// Tells which partitions a client may read. Asks the authorizer once for each topic.
+pub(crate) struct Readable<'a> {
+    ctx: &'a RequestContext,
+    image: Arc<Image>,
+    allowed: HashMap<TopicId, bool>,
+}
+
+impl<'a> Readable<'a> {
+    pub(crate) fn new(ctx: &'a RequestContext, image: Arc<Image>) -> Self {
+        Self { ctx, image, allowed: HashMap::new() }
+    }
+
+    pub(crate) fn check(&mut self, id: TopicPartitionId) -> Result<(), ErrorCode> {
+        let topic = self.image.topic_by_id(id.topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+        let allows = || self.ctx.allows(Operation::Read, Resource::topic(&topic.name));
+        if self.ctx.authorizer.is_some() && !*self.allowed.entry(id.topic).or_insert_with(allows) {
+            return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        }
+        topic.partition(id.partition).map(drop).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    }
+}

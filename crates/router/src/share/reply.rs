@@ -1,0 +1,143 @@
+//! The responses of ShareFetch and ShareAcknowledge. The first one is the second one with records.
+
+use std::collections::BTreeMap;
+
+use bytes::BufMut;
+use ottla_delivery::Delivered;
+use ottla_metadata::Image;
+use ottla_net::Frame;
+use ottla_protocol::{EncodeError, ErrorCodes};
+use ottla_types::{ApiError, ErrorCode, LeaderEpoch, NodeId, TopicPartitionId};
+
+use crate::{
+    Throttled,
+    gather::{Gather, put_compact, put_endpoints},
+    handler::IntoFrame,
+    topics::leader_hint::{LeaderEndpoint, leader_hint},
+};
+
+/// The response of ShareFetch if `FETCH`, else of ShareAcknowledge.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ShareReply<const FETCH: bool> {
+    pub(crate) throttle_time_ms: i32,
+    /// Error of the whole request.
+    error: ErrorCode,
+    lock_ms: i32,
+    partitions: BTreeMap<TopicPartitionId, PartitionReply>,
+    endpoints: Vec<LeaderEndpoint>,
+}
+
+/// One partition of a response.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PartitionReply {
+    pub(crate) delivered: Delivered,
+    /// The error of the acknowledgements.
+    pub(crate) refusal: Option<ApiError>,
+    /// Set with an error that says that another broker leads. Otherwise zeros, as Kafka sends them.
+    leader: (NodeId, LeaderEpoch),
+}
+
+impl PartitionReply {
+    fn errors(&self) -> [ErrorCode; 2] {
+        [self.delivered.error, self.refusal.as_ref().map_or(ErrorCode::NONE, |refusal| refusal.code)]
+    }
+}
+
+impl<const FETCH: bool> ShareReply<FETCH> {
+    pub(crate) fn new(lock_ms: i32) -> Self {
+        Self { lock_ms, ..Self::default() }
+    }
+
+    pub(crate) fn refused(error: ErrorCode) -> Self {
+        Self { error, ..Self::default() }
+    }
+
+    /// Returns a partition, after adding it if necessary.
+    pub(crate) fn partition(&mut self, id: TopicPartitionId) -> &mut PartitionReply {
+        self.partitions.entry(id).or_default()
+    }
+
+    /// Adds the leaders of the partitions that this broker does not lead (KIP-951).
+    pub(crate) fn with_leaders(mut self, image: &Image, listener: &str) -> Self {
+        for (id, partition) in &mut self.partitions {
+            let topic = partition
+                .errors()
+                .contains(&ErrorCode::NOT_LEADER_OR_FOLLOWER)
+                .then(|| image.topic_by_id(id.topic));
+            let Some(topic) = topic else { continue };
+            let hint = topic.and_then(|topic| leader_hint(image, topic, id.partition, listener));
+            let (leader, endpoint) = hint.unwrap_or(((-1, -1), None));
+            partition.leader = leader;
+            let endpoint = endpoint.filter(|new| self.endpoints.iter().all(|known| known.node != new.node));
+            self.endpoints.extend(endpoint);
+        }
+        self
+    }
+
+    fn put_partition(gather: &mut Gather, index: i32, partition: PartitionReply) {
+        let [error, refusal] = partition.errors();
+        gather.out.put_i32(index);
+        if FETCH {
+            gather.out.put_i16(error.0);
+            gather.null();
+        }
+        gather.out.put_i16(refusal.0);
+        put_compact(
+            &mut gather.out,
+            partition.refusal.as_ref().and_then(|refusal| refusal.message.as_deref()),
+        );
+        gather.out.put_i32(partition.leader.0);
+        gather.out.put_i32(partition.leader.1);
+        gather.no_tags();
+        if FETCH {
+            gather.records(partition.delivered.records);
+            gather.count(partition.delivered.acquired.len());
+            for acquired in partition.delivered.acquired {
+                gather.out.put_i64(acquired.offsets.start);
+                gather.out.put_i64(acquired.offsets.end - 1);
+                gather.out.put_i16(acquired.delivery_count);
+                gather.no_tags();
+            }
+        }
+        gather.no_tags();
+    }
+}
+
+impl<const FETCH: bool> IntoFrame for ShareReply<FETCH> {
+    fn into_frame(self, _: i16, version: i16, correlation_id: i32) -> Result<Frame, EncodeError> {
+        let mut gather = Gather::new(correlation_id, true, 64 + 64 * self.partitions.len());
+        gather.out.put_i32(self.throttle_time_ms);
+        gather.out.put_i16(self.error.0);
+        gather.null();
+        if FETCH || version >= 2 {
+            gather.out.put_i32(self.lock_ms);
+        }
+        let mut partitions: Vec<_> = self.partitions.into_iter().collect();
+        let same_topic = |a: &(TopicPartitionId, _), b: &(TopicPartitionId, _)| a.0.topic == b.0.topic;
+        gather.count(partitions.chunk_by(same_topic).count());
+        for topic in partitions.chunk_by_mut(same_topic) {
+            gather.out.put_slice(topic[0].0.topic.0.as_bytes());
+            gather.count(topic.len());
+            for (id, partition) in topic {
+                Self::put_partition(&mut gather, id.partition, std::mem::take(partition));
+            }
+            gather.no_tags();
+        }
+        put_endpoints(&mut gather.out, &self.endpoints);
+        gather.no_tags();
+        gather.into_frame()
+    }
+}
+
+impl<const FETCH: bool> ErrorCodes for ShareReply<FETCH> {
+    fn error_codes(&self, _: i16, each: &mut dyn FnMut(i16)) {
+        each(self.error.0);
+        self.partitions.values().for_each(|partition| each(partition.errors()[usize::from(!FETCH)].0));
+    }
+}
+
+impl<const FETCH: bool> Throttled for ShareReply<FETCH> {
+    fn throttle_time_ms(&mut self) -> Option<&mut i32> {
+        Some(&mut self.throttle_time_ms)
+    }
+}
