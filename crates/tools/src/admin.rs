@@ -3,6 +3,7 @@
 mod configs;
 mod groups;
 mod offsets;
+mod share;
 mod streams;
 mod topics;
 mod transactions;
@@ -10,6 +11,7 @@ mod transactions;
 pub(crate) use configs::{Config, Kind, Resource, show_synonym};
 pub(crate) use groups::{Committed, Group, GroupListing, Member, assigned};
 pub(crate) use offsets::Spec;
+pub(crate) use share::{Progress, ShareGroup};
 pub(crate) use streams::StreamsGroup;
 pub(crate) use topics::{Partition, Topic, topic_pattern};
 pub(crate) use transactions::{Abort, TransactionFilter};

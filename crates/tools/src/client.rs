@@ -287,7 +287,7 @@ impl Client {
 }
 
 /// Returns the versions of an API that tools use. Some of the newest versions have topic ids in place of
-/// names. Some of the oldest have other fields. Kafka 3.0 has all first versions of this list.
+/// names. Some of the oldest have other fields. Kafka 3.3 has all first versions of this list.
 fn versions(key: i16) -> RangeInclusive<i16> {
     let (oldest, newest) = match key {
         api::PRODUCE | api::FETCH => (0, 12),
@@ -295,6 +295,7 @@ fn versions(key: i16) -> RangeInclusive<i16> {
         api::OFFSET_FETCH => (8, 9),
         api::FIND_COORDINATOR => (4, i16::MAX),
         api::DELETE_TOPICS => (6, i16::MAX),
+        api::UPDATE_FEATURES => (1, i16::MAX),
         _ => (0, i16::MAX),
     };
     api::by_key(key).map_or(0..=0, |api| api.min.max(oldest)..=api.max_stable().min(newest))

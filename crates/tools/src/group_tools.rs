@@ -1,6 +1,7 @@
-//! Parts that `kafka-consumer-groups` and `kafka-streams-groups` share.
+//! Parts that `kafka-consumer-groups`, `kafka-share-groups` and `kafka-streams-groups` share.
 
 mod delete;
+mod list;
 pub(crate) mod options;
 mod plan;
 pub(crate) mod reset;
@@ -8,11 +9,12 @@ mod time;
 
 use std::fmt::Display;
 
-pub(crate) use delete::delete_offsets;
+pub(crate) use delete::{delete_offsets, show_deleted};
+pub(crate) use list::GroupType;
 
 use crate::{
     client::{Client, Settings},
-    console::Console,
+    console::{self, Console},
     exception::{Exception, Exit},
     java,
     options::Given,
@@ -36,6 +38,26 @@ pub(crate) fn connect(given: &Given) -> Result<Client, Exception> {
     let timeout: i64 = given.number("timeout")?.unwrap_or(30_000);
     settings.set("default.api.timeout.ms", &timeout.to_string());
     Client::new(&settings)
+}
+
+/// Ends `kafka-consumer-groups` or `kafka-share-groups`. Their exit code is 0 even after most errors, as in
+/// Kafka. `kind` is `consumer` or `share`.
+pub(crate) fn end(
+    ended: Result<(), Exit>,
+    kind: &str,
+    given: &Given,
+    console: &mut Console,
+) -> Result<(), Exit> {
+    match ended {
+        Err(Exit::Uncaught(error)) if error.class == Exception::ILLEGAL_ARGUMENT => Err(given.usage(error)),
+        Err(Exit::Uncaught(error)) => {
+            print_error(console, format_args!("Executing {kind} group command failed due to {error}"));
+            console.flush();
+            console::error(&error.trace());
+            Ok(())
+        }
+        ended => ended,
+    }
 }
 
 /// Refuses options whose action was not given.

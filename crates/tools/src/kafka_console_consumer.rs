@@ -2,29 +2,28 @@
 
 mod classic;
 mod fetcher;
-mod format;
 mod group;
 mod modern;
 mod transactions;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
-use ottla_types::{ErrorCode, TopicPartition, is_internal_topic};
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    time::{Instant, MissedTickBehavior, interval, sleep_until, timeout},
-};
+use ottla_types::{TopicPartition, is_internal_topic};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use crate::{
     admin::{Spec, topic_pattern},
     client::{Client, Settings},
     console::{self, Console},
+    console_consumers::{
+        self, Formatter, Limits, end, formatter, give_up, later, options, output_closed, timed_out,
+        until_signal,
+    },
     exception::{Exception, Exit},
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
     wait,
 };
 use fetcher::{Fetcher, Seen};
-use format::Formatter;
 use group::Membership;
 
 static SYNTAX: Syntax = Syntax {
@@ -32,21 +31,13 @@ static SYNTAX: Syntax = Syntax {
     options: &[
         SERVERS,
         CONFIG,
-        value("command-property", "KEY=VALUE", "A setting of the consumer. May be repeated."),
-        value("consumer-property", "KEY=VALUE", "Deprecated. Use --command-property."),
+        options::COMMAND_PROPERTY,
+        options::CONSUMER_PROPERTY,
         value("consumer.config", "FILE", "Deprecated. Use --command-config."),
-        flag("enable-systest-events", "Prints shutdown_complete at the end."),
-        value(
-            "formatter",
-            "CLASS",
-            "Only the default, org.apache.kafka.tools.consumer.DefaultMessageFormatter.",
-        ),
-        value("formatter-config", "FILE", "File with settings like those of --formatter-property."),
-        value(
-            "formatter-property",
-            "KEY=VALUE",
-            "Parts of a record to print: print.key, print.offset, key.separator and others.",
-        ),
+        options::ENABLE_SYSTEST_EVENTS,
+        options::FORMATTER,
+        options::FORMATTER_CONFIG,
+        options::FORMATTER_PROPERTY,
         flag("from-beginning", "Begins with the first record, unless the group has committed an offset."),
         value("group", "ID", "Joins this consumer group, and commits offsets."),
         value("include", "REGEX", "Reads all topics whose names match."),
@@ -55,58 +46,43 @@ static SYNTAX: Syntax = Syntax {
             "LEVEL",
             "read_committed leaves out records of open and aborted transactions.",
         ),
-        value("key-deserializer", "CLASS", "Java class for keys, such as the LongDeserializer of Kafka."),
-        value("max-messages", "N", "Ends after this number of records."),
+        options::KEY_DESERIALIZER,
+        options::MAX_MESSAGES,
         value("offset", "OFFSET", "With --partition: a number, earliest or latest."),
         value("partition", "N", "Reads only this partition."),
-        value("property", "KEY=VALUE", "Deprecated. Use --formatter-property."),
+        options::PROPERTY,
         flag("skip-message-on-error", "Goes on after a record that cannot be printed."),
-        value("timeout-ms", "MS", "Ends when no record has come for this time."),
-        value("topic", "NAME", "The topic to read."),
-        value("value-deserializer", "CLASS", "Java class for values, such as the LongDeserializer of Kafka."),
+        options::TIMEOUT_MS,
+        options::TOPIC,
+        options::VALUE_DESERIALIZER,
     ],
 };
 
 /// Time in which members must follow a rebalance, in milliseconds.
 const REBALANCE_TIMEOUT: i32 = 300_000;
-/// Longest time for a request that can be repeated later. Until then, the consumer reads and sends nothing
-/// else.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Exit codes after Ctrl-C and SIGTERM, as a shell reports them.
-const INTERRUPTED: u8 = 130;
-const TERMINATED: u8 = 143;
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let given = SYNTAX.parse(args).map_err(|exit| match exit {
         Exit::Uncaught(error) => SYNTAX.usage(error),
         printed => printed,
     })?;
-    check(&given, console)?;
-    let settings = settings(&given)?;
+    check(&given)?;
+    let settings = settings(&given, console)?;
     let start = start(&given)?;
     let formatter = formatter(&given, console)?;
     console.flush();
     let run = async {
         let client = Client::new(&settings)?;
         let mut run = Run::new(&client, &given, &settings, start, formatter)?;
-        let ended = run.read(console).await;
+        let ended = until_signal(Box::pin(run.read(console))).await;
         run.close().await;
         console::error(&format!("Processed a total of {} messages\n", run.printed));
         ended
     };
-    let code = wait(run).map_err(|exit| match exit {
-        Exit::Uncaught(error) => {
-            Exit::refused(format!("Unknown error when running consumer: \n{}", error.trace()))
-        }
-        printed => printed,
-    })?;
-    if given.has("enable-systest-events") {
-        console.line("shutdown_complete");
-    }
-    if code == 0 { Ok(()) } else { Err(Exit::code(code)) }
+    end(wait(run), &given, console)
 }
 
-fn check(given: &Given, console: &mut Console) -> Result<(), Exit> {
+fn check(given: &Given) -> Result<(), Exit> {
     if given.has("topic") == given.has("include") {
         return Err(given.usage("Exactly one of the following arguments is required: [topic], [include]"));
     }
@@ -118,48 +94,13 @@ fn check(given: &Given, console: &mut Console) -> Result<(), Exit> {
     } else if given.has("offset") {
         return Err(given.usage("The partition is required when offset is specified."));
     }
-    given.require(&["bootstrap-server"])?;
-    given.either("--consumer-property", "--command-property")?;
-    given.either("--consumer.config", "--command-config")?;
-    warn_old(given, console, "consumer-property", "command-property");
-    warn_old(given, console, "consumer.config", "command-config");
-    Ok(())
+    given.require(&["bootstrap-server"])
 }
 
-fn warn_old(given: &Given, console: &mut Console, old: &str, new: &str) {
-    if given.has(old) {
-        console.line(format_args!(
-            "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead."
-        ));
-    }
-}
-
-/// Returns the settings of the consumer. Later sources override earlier ones.
-fn settings(given: &Given) -> Result<Settings, Exit> {
-    let from_file = Settings::load(given.value("command-config")?.or(given.value("consumer.config")?))?;
-    let mut extra = Settings::default();
-    extra.set_all(&given.values("command-property"));
-    extra.set_all(&given.values("consumer-property"));
-    let groups: BTreeSet<&str> = [given.value("group")?, from_file.get("group.id"), extra.get("group.id")]
-        .into_iter()
-        .flatten()
-        .collect();
-    if groups.len() > 1 {
-        let groups: Vec<String> = groups.iter().map(|group| format!("'{group}'")).collect();
-        return Err(given.usage(format_args!(
-            "The group ids provided in different places (directly using '--group', via '--consumer-property', or via \
-             '--consumer.config') do not match. Detected group ids: {}",
-            groups.join(", ")
-        )));
-    }
-    if !groups.is_empty() && given.has("partition") {
+fn settings(given: &Given, console: &mut Console) -> Result<Settings, Exit> {
+    let mut settings = console_consumers::settings(given, "consumer.config", console)?;
+    if settings.get("group.id").is_some() && given.has("partition") {
         return Err(given.usage("Options group and partition cannot be specified together."));
-    }
-    let group = groups.first().map(|group| (*group).to_owned());
-    let mut settings = from_file.clone();
-    settings.extend(extra);
-    if let Some(group) = group {
-        settings.set("group.id", &group);
     }
     let reset = if given.has("from-beginning") { "earliest" } else { "latest" };
     match settings.get("auto.offset.reset") {
@@ -175,7 +116,7 @@ fn settings(given: &Given) -> Result<Settings, Exit> {
     if let Some(level) = given.value("isolation-level")? {
         settings.set("isolation.level", level);
     }
-    Ok(settings.with_servers(given.value("bootstrap-server")?.unwrap_or_default()))
+    Ok(settings)
 }
 
 /// Where to begin to read.
@@ -206,29 +147,6 @@ fn start(given: &Given) -> Result<Start, Exit> {
     })
 }
 
-fn formatter(given: &Given, console: &mut Console) -> Result<Formatter, Exit> {
-    const DEFAULT: &str = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";
-    if let Some(class) = given
-        .value("formatter")?
-        .filter(|class| ![DEFAULT, "kafka.tools.DefaultMessageFormatter"].contains(class))
-    {
-        return Err(given.usage(format_args!("{class} is only in Kafka's own kafka-console-consumer.sh")));
-    }
-    given.either("--property", "--formatter-property")?;
-    warn_old(given, console, "property", "formatter-property");
-    let mut settings = Settings::load(given.value("formatter-config")?)?;
-    for (option, key) in
-        [("key-deserializer", "key.deserializer"), ("value-deserializer", "value.deserializer")]
-    {
-        if let Some(class) = given.value(option)?.filter(|class| !class.is_empty()) {
-            settings.set(key, class);
-        }
-    }
-    settings.set_all(&given.values("formatter-property"));
-    settings.set_all(&given.values("property"));
-    Ok(Formatter::new(&settings))
-}
-
 /// A running consumer.
 struct Run<'a> {
     client: &'a Client,
@@ -237,9 +155,7 @@ struct Run<'a> {
     member: Option<Membership<'a>>,
     formatter: Formatter,
     start: Start,
-    /// Number of records to print. `None` is no limit.
-    limit: Option<u64>,
-    timeout: Option<Duration>,
+    limits: Limits,
     /// Interval between commits. `None` if offsets are not committed.
     commit: Option<Duration>,
     printed: u64,
@@ -265,8 +181,6 @@ impl<'a> Run<'a> {
         let member = Membership::of(client, settings)?;
         let must_join = matches!(member, Some(Membership::Classic(_)));
         let commits = member.is_some() && settings.get("enable.auto.commit") != Some("false");
-        let limit: Option<i64> = given.number("max-messages")?;
-        let timeout: Option<i64> = given.number("timeout-ms")?;
         Ok(Self {
             client,
             given,
@@ -274,9 +188,7 @@ impl<'a> Run<'a> {
             member,
             formatter,
             start,
-            // -1 is no limit, too.
-            limit: limit.and_then(|limit| u64::try_from(limit).ok()),
-            timeout: timeout.and_then(|timeout| u64::try_from(timeout).ok()).map(Duration::from_millis),
+            limits: Limits::of(given)?,
             commit: if commits { Some(settings.millis("auto.commit.interval.ms", 5000)?) } else { None },
             printed: 0,
             must_join,
@@ -284,19 +196,8 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Prints records until the limit, the timeout or a signal. Returns the exit code.
+    /// Prints records until the limit or the timeout. Returns the exit code. This can be cancelled.
     async fn read(&mut self, console: &mut Console) -> Result<u8, Exit> {
-        let mut interrupt = signal(SignalKind::interrupt()).map_err(io)?;
-        let mut terminate = signal(SignalKind::terminate()).map_err(io)?;
-        tokio::select! {
-            ended = self.read_on(console) => ended,
-            _ = interrupt.recv() => Ok(INTERRUPTED),
-            _ = terminate.recv() => Ok(TERMINATED),
-        }
-    }
-
-    /// Same as [`read`](Self::read), without signals. This can be cancelled.
-    async fn read_on(&mut self, console: &mut Console) -> Result<u8, Exit> {
         let mut commit =
             interval(self.commit.unwrap_or(Duration::from_secs(5)).max(Duration::from_millis(1)));
         // Kafka's clients look for new partitions after this time.
@@ -309,12 +210,11 @@ impl<'a> Run<'a> {
         // A classic member learns of new topics and partitions only when it joins.
         let refreshes = !matches!(self.member, Some(Membership::Classic(_)));
         let mut last = Instant::now();
-        while self.limit.is_none_or(|limit| self.printed < limit) {
+        while self.limits.records.is_none_or(|limit| self.printed < limit) {
             if !console.is_open() {
-                console::error("Unable to write to standard out, closing consumer.\n");
-                return Ok(0);
+                return Ok(output_closed());
             }
-            let until = self.timeout.map(|timeout| last + timeout);
+            let until = self.limits.silence.map(|timeout| last + timeout);
             tokio::select! {
                 fetched = self.fetcher.fetched() => {
                     if self.print(fetched?, console).await? {
@@ -331,7 +231,7 @@ impl<'a> Run<'a> {
                     later(self.assign().await)?;
                 }
                 () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {
-                    return Ok(give_up(&Exception::from_code(ErrorCode::REQUEST_TIMED_OUT, Some("null"))));
+                    return Ok(timed_out());
                 }
             }
         }
@@ -342,7 +242,7 @@ impl<'a> Run<'a> {
     /// stay the next ones of their partitions, so that they are not committed.
     async fn print(&mut self, fetched: fetcher::Fetched, console: &mut Console) -> Result<bool, Exception> {
         let before = self.printed;
-        let (limit, skips) = (self.limit, self.given.has("skip-message-on-error"));
+        let (limit, skips) = (self.limits.records, self.given.has("skip-message-on-error"));
         let Self { fetcher, formatter, printed, .. } = self;
         // The first record of each partition that is still in the console's buffer.
         let mut buffered: Vec<(TopicPartition, i64)> = Vec::new();
@@ -417,30 +317,4 @@ impl<'a> Run<'a> {
         };
         Ok(found.iter().flat_map(partitions).collect())
     }
-}
-
-/// Prints the reason why no more records come. Returns the exit code, which is 0 in Kafka's tool, too.
-fn give_up(error: &Exception) -> u8 {
-    console::error(&format!(
-        "ERROR Error processing message, terminating consumer process: \n{}",
-        error.trace()
-    ));
-    0
-}
-
-/// Returns `None` for a retriable error, so that the caller tries again later.
-fn later<T>(result: Result<T, Exception>) -> Result<Option<T>, Exception> {
-    match result {
-        Err(error) if error.retriable => Ok(None),
-        result => result.map(Some),
-    }
-}
-
-/// Same as [`later`], also if there is no result within [`REQUEST_TIMEOUT`].
-async fn soon<T>(task: impl Future<Output = Result<T, Exception>>) -> Result<Option<T>, Exception> {
-    timeout(REQUEST_TIMEOUT, task).await.map_or(Ok(None), later)
-}
-
-fn io(fault: std::io::Error) -> Exception {
-    Exception::new("java.io.IOException", fault.to_string())
 }

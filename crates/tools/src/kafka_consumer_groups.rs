@@ -74,19 +74,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
         }
         return Ok(());
     }
-    match run(&given, console) {
-        Err(Exit::Uncaught(exception)) if exception.class == Exception::ILLEGAL_ARGUMENT => {
-            Err(given.usage(exception))
-        }
-        // Kafka's tool ends with 0 after such an error.
-        Err(Exit::Uncaught(exception)) => {
-            console.line(format_args!("\nError: Executing consumer group command failed due to {exception}"));
-            console.flush();
-            console::error(&exception.trace());
-            Ok(())
-        }
-        done => done,
-    }
+    group_tools::end(run(&given, console), "consumer", &given, console)
 }
 
 fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {

@@ -5,17 +5,12 @@ mod describe;
 mod offsets;
 
 use crate::{
-    admin::GroupListing,
-    client::Client,
     console::Console,
     exception::{Exception, Exit},
     group_tools::{
-        self, check_available, check_describe, check_mode, check_scenario, check_scope, known, options,
-        selected,
+        self, GroupType, check_available, check_describe, check_mode, check_scenario, check_scope, options,
     },
-    java,
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
-    table::{Table, Width},
     wait,
 };
 
@@ -59,8 +54,10 @@ static SYNTAX: Syntax = Syntax {
 
 const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
 
-/// States of Streams groups.
-const STATES: [&str; 6] = ["Stable", "Dead", "Empty", "Assigning", "Reconciling", "NotReady"];
+const STREAMS: GroupType = GroupType {
+    name: "Streams",
+    states: &["Stable", "Dead", "Empty", "Assigning", "Reconciling", "NotReady"],
+};
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     run(args, console).map_err(|exit| match exit {
@@ -84,7 +81,7 @@ fn run(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let client = &group_tools::connect(given)?;
     wait(async {
         if given.has("list") {
-            Ok(list(client, given, console).await?)
+            Ok(STREAMS.list(client, given, console).await?)
         } else if given.has("describe") {
             Ok(describe::describe(client, given, console).await?)
         } else if given.has("delete") {
@@ -158,38 +155,4 @@ fn internal_topics_fault(given: &Given) -> Option<&'static str> {
             "Option [delete-all-internal-topics] takes one of these options: [delete], [reset-offsets]";
         (!given.has("delete")).then_some(text)
     }
-}
-
-async fn list(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
-    if !given.has("state") {
-        all_groups(client).await?.iter().for_each(|group| console.line(&group.id));
-        return Ok(());
-    }
-    let states = selected(given.value("state")?, "state", &STATES)?;
-    let mut table = Table::new([("GROUP", Width::AtLeast(15)), ("STATE", Width::Open)]);
-    for group in groups_in(client, &states).await? {
-        table.row(vec![group.id, known(&STATES, &group.state).to_owned()]);
-    }
-    table.print(console);
-    Ok(())
-}
-
-/// Returns the Streams groups with these states. Without states, these are all.
-async fn groups_in(client: &Client, states: &[String]) -> Result<Vec<GroupListing>, Exception> {
-    let mut groups = client.groups(&["Streams".to_owned()], states).await.map_err(Exception::in_execution)?;
-    // Brokers before Kafka 3.8 cannot filter by type.
-    groups.retain(|group| group.kind.eq_ignore_ascii_case("streams"));
-    Ok(java::map_order(groups, |group| &group.id))
-}
-
-async fn all_groups(client: &Client) -> Result<Vec<GroupListing>, Exception> {
-    groups_in(client, &[]).await.map_err(Exception::in_runtime)
-}
-
-/// Returns the ids of the groups that `--group` and `--all-groups` select.
-async fn group_ids(client: &Client, given: &Given) -> Result<Vec<String>, Exception> {
-    if !given.has("all-groups") {
-        return Ok(given.values("group").into_iter().map(str::to_owned).collect());
-    }
-    Ok(all_groups(client).await?.into_iter().map(|group| group.id).collect())
 }

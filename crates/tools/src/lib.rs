@@ -22,6 +22,7 @@
 mod admin;
 mod client;
 mod console;
+mod console_consumers;
 mod exception;
 mod group_tools;
 mod java;
@@ -30,14 +31,17 @@ mod kafka_cluster;
 mod kafka_configs;
 mod kafka_console_consumer;
 mod kafka_console_producer;
+mod kafka_console_share_consumer;
 mod kafka_consumer_groups;
 mod kafka_delete_records;
 mod kafka_dump_log;
+mod kafka_features;
 mod kafka_get_offsets;
 mod kafka_groups;
 mod kafka_leader_election;
 mod kafka_log_dirs;
 mod kafka_metadata_quorum;
+mod kafka_share_groups;
 mod kafka_streams_groups;
 mod kafka_topics;
 mod kafka_transactions;
@@ -58,6 +62,7 @@ use ottla_config::Jvm;
 
 pub use console::{Console, print};
 use exception::Exit;
+pub use kafka_features::{parse_feature, parse_release};
 
 /// Version of Kafka whose tools these are. `--version` prints it.
 const KAFKA_VERSION: &str = "4.4.0";
@@ -80,14 +85,17 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-configs", main: kafka_configs::main },
     Tool { name: "kafka-console-consumer", main: kafka_console_consumer::main },
     Tool { name: "kafka-console-producer", main: kafka_console_producer::main },
+    Tool { name: "kafka-console-share-consumer", main: kafka_console_share_consumer::main },
     Tool { name: "kafka-consumer-groups", main: kafka_consumer_groups::main },
     Tool { name: "kafka-delete-records", main: kafka_delete_records::main },
     Tool { name: "kafka-dump-log", main: kafka_dump_log::main },
+    Tool { name: "kafka-features", main: kafka_features::main },
     Tool { name: "kafka-get-offsets", main: kafka_get_offsets::main },
     Tool { name: "kafka-groups", main: kafka_groups::main },
     Tool { name: "kafka-leader-election", main: kafka_leader_election::main },
     Tool { name: "kafka-log-dirs", main: kafka_log_dirs::main },
     Tool { name: "kafka-metadata-quorum", main: kafka_metadata_quorum::main },
+    Tool { name: "kafka-share-groups", main: kafka_share_groups::main },
     Tool { name: "kafka-streams-groups", main: kafka_streams_groups::main },
     Tool { name: "kafka-topics", main: kafka_topics::main },
     Tool { name: "kafka-transactions", main: kafka_transactions::main },

@@ -105,6 +105,12 @@ impl Call {
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
         self.found.iter().rev().find(|(found, _)| *found == name)?.1.as_deref()
     }
+
+    /// Returns all values of an option, in their order.
+    pub(crate) fn values(&self, name: &str) -> Vec<&str> {
+        let found = self.found.iter().filter(|(found, _)| *found == name);
+        found.filter_map(|(_, value)| value.as_deref()).collect()
+    }
 }
 
 /// The reason why a tool does not run.

@@ -1,5 +1,7 @@
 //! Topics and their partitions.
 
+use std::time::Duration;
+
 use ottla_protocol::messages::{
     BrokerId, DeleteTopicsRequest, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     MetadataRequest, MetadataResponse,
@@ -88,22 +90,35 @@ impl Client {
     /// # Errors
     /// The cluster's error, if retries do not succeed in time.
     pub(crate) async fn leaders_for_writing(&self, name: &str) -> Result<Vec<NodeId>, Exception> {
-        let request = |_| {
-            let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(name)));
-            MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(true)
-        };
-        self.call("metadata", To::Any, request, |_, answer| {
-            let check = |code| Exception::check(code, None).map_err(Exception::retriable_as_in_java);
-            let Some((code, topic)) = from_metadata(answer).pop() else {
-                return check(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0).map(|()| Vec::new());
-            };
-            check(code)?;
+        self.retry(async |left| {
+            let topic = self.topic_or_new(name, left).await?;
             if topic.partitions.is_empty() || topic.partitions.iter().any(|partition| partition.leader < 0) {
-                check(ErrorCode::LEADER_NOT_AVAILABLE.0)?;
+                return Err(
+                    Exception::from_code(ErrorCode::LEADER_NOT_AVAILABLE, None).retriable_as_in_java()
+                );
             }
             Ok(topic.partitions.iter().map(|partition| partition.leader).collect())
         })
         .await
+    }
+
+    /// Asks once for a topic, and waits for `left` at most. If there is no such topic, the brokers may create
+    /// it.
+    ///
+    /// # Errors
+    /// The cluster's error. It is retriable if the topic does not exist.
+    pub(crate) async fn topic_or_new(&self, name: &str, left: Duration) -> Result<Topic, Exception> {
+        let request = |_| {
+            let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(name)));
+            MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(true)
+        };
+        let (_, answer) = self.once("metadata", To::Any, left, request).await?;
+        let code = match from_metadata(answer).pop() {
+            Some((0, topic)) => return Ok(topic),
+            Some((code, _)) => ErrorCode(code),
+            None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        };
+        Err(Exception::from_code(code, None).retriable_as_in_java())
     }
 
     /// Deletes topics. Returns those that could not be deleted, each with its error.

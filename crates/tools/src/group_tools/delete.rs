@@ -1,4 +1,4 @@
-//! `--delete-offsets`.
+//! `--delete-offsets`, and the outcome of `--delete`.
 
 use ottla_types::{ErrorCode, TopicPartition};
 
@@ -9,6 +9,24 @@ use crate::{
     exception::Exception,
     table::{Table, Width},
 };
+
+/// Prints the outcome for each group that was to be deleted. `kind` is `consumer` or `share`.
+pub(crate) fn show_deleted(kind: &str, outcomes: &[(String, Result<(), Exception>)], console: &mut Console) {
+    let deleted = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
+    let deleted = deleted.map(|(id, _)| format!("'{id}'")).collect::<Vec<_>>().join(", ");
+    if outcomes.iter().all(|(_, outcome)| outcome.is_ok()) {
+        console.line(format_args!("Deletion of requested {kind} groups ({deleted}) was successful."));
+        return;
+    }
+    print_error(console, format_args!("Deletion of some {kind} groups failed:"));
+    for (id, outcome) in outcomes {
+        let Err(error) = outcome else { continue };
+        console.line(format_args!("* Group '{id}' could not be deleted due to: {}", error.full()));
+    }
+    if !deleted.is_empty() {
+        console.line(format_args!("\nThese {kind} groups were deleted successfully: {deleted}"));
+    }
+}
 
 /// Deletes offsets of a group and prints the outcome. Each of `topics` is `name` or `name:0,1`.
 pub(crate) async fn delete_offsets(

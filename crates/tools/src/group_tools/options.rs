@@ -1,4 +1,4 @@
-//! Options that mean the same in both tools.
+//! Options that mean the same in several tools.
 
 use crate::options::{Opt, flag, optional, value};
 

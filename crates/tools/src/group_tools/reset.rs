@@ -12,7 +12,7 @@ use crate::{
     exception::{Exception, Exit},
     java,
     options::Given,
-    table::Table,
+    table::{Table, Width},
 };
 
 /// New offsets of one group.
@@ -20,6 +20,16 @@ pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// Most partitions in one response.
 const LIMIT: i32 = 2000;
+
+/// Returns the table for new offsets of consumer groups and share groups.
+pub(crate) fn table() -> Table {
+    Table::new([
+        ("GROUP", Width::AtLeast(15)),
+        ("TOPIC", Width::AtLeast(15)),
+        ("PARTITION", Width::Fixed(10)),
+        ("NEW-OFFSET", Width::Open),
+    ])
+}
 
 /// Prints the new offsets of groups: as a file for `--export`, else in `table`. The table's columns are the
 /// group, topic, partition and offset.
@@ -142,7 +152,8 @@ impl Reset<'_> {
         Ok(offsets)
     }
 
-    async fn choose(&mut self) -> Result<Offsets, Exit> {
+    /// Returns the new offsets that the options ask for.
+    pub(crate) async fn choose(&mut self) -> Result<Offsets, Exit> {
         let given = self.given;
         let Some(scenario) = SCENARIOS.into_iter().find(|scenario| given.has(scenario)) else {
             let all = SCENARIOS.map(|scenario| format!("[{scenario}]")).join(", ");

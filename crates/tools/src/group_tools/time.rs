@@ -56,39 +56,9 @@ fn offset(text: &str) -> Option<UtcOffset> {
 /// # Errors
 /// Java's exception for a malformed duration.
 pub(super) fn duration(text: &str) -> Result<i64, Exception> {
-    parse_duration(&text.to_ascii_uppercase()).ok_or_else(|| {
+    ottla_config::java_duration_ms(text).ok_or_else(|| {
         Exception::new("java.time.format.DateTimeParseException", "Text cannot be parsed to a Duration")
     })
-}
-
-fn parse_duration(text: &str) -> Option<i64> {
-    let (sign, rest) = match text.strip_prefix('-') {
-        Some(rest) => (-1, rest),
-        None => (1, text.strip_prefix('+').unwrap_or(text)),
-    };
-    let rest = rest.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
-    let (days, times) = rest.split_once('T').unwrap_or((rest, ""));
-    let mut total = parts(days, &[('D', 86_400_000)])?;
-    total = total.checked_add(parts(times, &[('H', 3_600_000), ('M', 60_000), ('S', 1000)])?)?;
-    total.checked_mul(sign)
-}
-
-/// Adds numbers with units, in the order of `units`. Each unit may be missing.
-fn parts(mut text: &str, units: &[(char, i64)]) -> Option<i64> {
-    let mut total = 0_i64;
-    for (unit, millis) in units {
-        let Some((number, rest)) = text.split_once(*unit) else { continue };
-        let (whole, fraction) = match number.split_once(['.', ',']).filter(|_| *unit == 'S') {
-            Some((whole, fraction)) => (whole, fraction),
-            None => (number, ""),
-        };
-        let thousandths: i64 = format!("{fraction:0<3}").get(..3)?.parse().ok()?;
-        let thousandths = if whole.starts_with('-') { -thousandths } else { thousandths };
-        total =
-            total.checked_add(whole.parse::<i64>().ok()?.checked_mul(*millis)?)?.checked_add(thousandths)?;
-        text = rest;
-    }
-    text.is_empty().then_some(total)
 }
 
 #[cfg(test)]
@@ -111,24 +81,5 @@ mod tests {
         assert_eq!(refused("2022-04-15T05:20:00"), unparseable("2022-04-15T05:20:00Z"));
         assert_eq!(refused("2022-13-15T05:20:00.000"), unparseable("2022-13-15T05:20:00.000Z"));
         assert!(refused("2022-04-15").is_err_and(|text| text.contains("does not contain a 'T'")));
-    }
-
-    #[test]
-    fn parses_durations_of_java() {
-        for (text, millis) in [
-            ("P1D", Some(86_400_000)),
-            ("PT1H30M", Some(5_400_000)),
-            ("pt0.5s", Some(500)),
-            ("P1DT1S", Some(86_401_000)),
-            ("-PT1S", Some(-1000)),
-            ("PT-1.5S", Some(-1500)),
-            ("P", None),
-            ("PT", None),
-            ("P1H", None),
-            ("PT1S1M", None),
-            ("1D", None),
-        ] {
-            assert_eq!(duration(text).ok(), millis, "{text}");
-        }
     }
 }

@@ -8,37 +8,25 @@ use ottla_protocol::messages::{
     fetch_request::{FetchPartition, FetchTopic},
     fetch_response::PartitionData,
 };
-use ottla_records::{RecordView, TimestampType, batches_lenient};
+use ottla_records::{BatchError, batches_lenient};
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
-use super::{soon, transactions::Aborted};
+use super::transactions::Aborted;
 use crate::{
     admin::{Spec, by_topic, topic_name},
     client::{Client, To},
+    console_consumers::{Consumed, MAX_BYTES, MAX_WAIT, PAUSE, corrupt, soon},
     exception::Exception,
 };
 
-/// Longest time in milliseconds that a leader waits for records.
-const MAX_WAIT: i32 = 500;
-/// Most bytes of one response. The first batch can be larger.
-const MAX_BYTES: i32 = 50 << 20;
 /// Most bytes of one partition in a response.
 const PARTITION_BYTES: i32 = 1 << 20;
-/// Wait before leaders are looked up again after an error.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// A response of a leader, or the reason why there is none.
 type Answer = (NodeId, Result<FetchResponse, Exception>);
 
 /// The result of one request.
 pub(super) struct Fetched(Answer);
-
-/// A record with its partition.
-pub(super) struct Consumed<'a> {
-    pub(super) at: &'a TopicPartition,
-    pub(super) record: RecordView<'a>,
-    pub(super) timestamp_type: TimestampType,
-}
 
 /// Tells whether a record was used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -237,10 +225,7 @@ impl<'a> Fetcher<'a> {
         let (Some(position), Some(records)) = (self.positions.get_mut(at), &partition.records) else {
             return Ok(());
         };
-        let corrupt = |fault: ottla_records::BatchError| {
-            let text = format!("Record batch for partition {at} is invalid: {fault}");
-            Exception::from_code(ErrorCode::CORRUPT_MESSAGE, Some(&text))
-        };
+        let corrupt = |fault: BatchError| corrupt(at, &fault);
         let mut aborted = Aborted::new(partition.aborted_transactions.as_deref().unwrap_or_default());
         for batch in batches_lenient(records.clone()) {
             let batch = batch.map_err(corrupt)?;
@@ -255,7 +240,7 @@ impl<'a> Fetcher<'a> {
                     }
                     let offset = record.offset;
                     let timestamp_type = batch.header.timestamp_type();
-                    if each(&Consumed { at, record, timestamp_type })? == Seen::No {
+                    if each(&Consumed { at, record, timestamp_type, delivery_count: None })? == Seen::No {
                         return Ok(());
                     }
                     *position = offset + 1;

@@ -6,20 +6,18 @@ use ottla_types::TopicPartition;
 use tokio::time::{Instant, timeout};
 
 use super::{
-    Run, classic, later,
+    Run, classic,
     modern::{self, Beat},
-    soon,
 };
 use crate::{
     client::{Client, Settings, To, config},
     console,
+    console_consumers::{CLOSE_TIMEOUT, later, soon},
     exception::Exception,
 };
 
 /// Interval between heartbeats of the classic protocol, and after a heartbeat without a response.
 const HEARTBEAT: Duration = Duration::from_secs(3);
-/// Longest time for the last commit and for leaving the group.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The consumer as a member of its group.
 pub(super) enum Membership<'a> {

@@ -9,24 +9,18 @@ use ottla_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
     consumer_group_heartbeat_request::TopicPartitions,
 };
-use ottla_types::{ErrorCode, TopicId, TopicPartition};
+use ottla_types::{TopicId, TopicPartition};
 
 use super::REBALANCE_TIMEOUT;
 use crate::{
     admin::{by_topic, text, topic_name},
     client::{Client, Settings, To},
+    console_consumers::{JOIN, LEAVE, heartbeat_interval, is_fenced, member_id},
     exception::Exception,
-    random::random,
 };
 
-/// Epoch of a heartbeat that joins the group.
-const JOIN: i32 = 0;
-/// Epoch of a heartbeat that leaves the group.
-const LEAVE: i32 = -1;
 /// Epoch with which a static member leaves. Its partitions wait for it until the session timeout.
 const LEAVE_STATIC: i32 = -2;
-/// Shortest time between two regular heartbeats. A shorter interval in a response is raised to this.
-const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A member of a group.
 pub(super) struct Member<'a> {
@@ -55,12 +49,11 @@ pub(super) enum Beat {
 impl<'a> Member<'a> {
     pub(super) fn new(client: &'a Client, group: String, settings: &Settings) -> Self {
         let optional = |key: &str| settings.get(key).filter(|value| !value.is_empty()).map(str::to_owned);
-        let mut random = random();
         Self {
             client,
             group,
             topics: Vec::new(),
-            id: format!("{:016x}{:016x}", random(), random()),
+            id: member_id(),
             instance: optional("group.instance.id"),
             assignor: optional("group.remote.assignor"),
             epoch: JOIN,
@@ -85,9 +78,7 @@ impl<'a> Member<'a> {
             .with_server_assignor(self.assignor.as_deref().map(text))
             .with_topic_partitions(Some(self.with_ids(owned)));
         let answer = match self.send(&request).await {
-            Err(error)
-                if [ErrorCode::FENCED_MEMBER_EPOCH, ErrorCode::UNKNOWN_MEMBER_ID].contains(&error.code) =>
-            {
+            Err(error) if is_fenced(&error) => {
                 self.epoch = JOIN;
                 self.assignment.clear();
                 return Ok(Beat::Fenced);
@@ -99,8 +90,8 @@ impl<'a> Member<'a> {
             let topics = assignment.topic_partitions.into_iter();
             self.assignment = topics.map(|topic| (TopicId(topic.topic_id), topic.partitions)).collect();
         }
-        let interval = Duration::from_millis(u64::try_from(answer.heartbeat_interval_ms).unwrap_or(0));
-        Ok(Beat::Assigned { partitions: self.assigned().await?, interval: interval.max(MIN_INTERVAL) })
+        let interval = heartbeat_interval(answer.heartbeat_interval_ms);
+        Ok(Beat::Assigned { partitions: self.assigned().await?, interval })
     }
 
     fn with_ids(&self, owned: &BTreeMap<TopicPartition, i64>) -> Vec<TopicPartitions> {

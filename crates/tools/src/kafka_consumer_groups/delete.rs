@@ -2,28 +2,15 @@
 
 use super::group_ids;
 use crate::{
-    client::Client, console::Console, exception::Exception, group_tools::print_error, java, options::Given,
+    client::Client, console::Console, exception::Exception, group_tools::show_deleted, java, options::Given,
 };
 
 pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
-    let (mut deleted, mut failed) = (Vec::new(), Vec::new());
+    let mut outcomes = Vec::new();
     for id in java::map_order(group_ids(client, given).await?, |id| id) {
-        match client.delete_group(&id).await {
-            Ok(()) => deleted.push(format!("'{id}'")),
-            Err(error) => failed.push((id, error)),
-        }
+        let outcome = client.delete_group(&id).await;
+        outcomes.push((id, outcome));
     }
-    let deleted = deleted.join(", ");
-    if failed.is_empty() {
-        console.line(format_args!("Deletion of requested consumer groups ({deleted}) was successful."));
-        return Ok(());
-    }
-    print_error(console, "Deletion of some consumer groups failed:");
-    for (id, error) in failed {
-        console.line(format_args!("* Group '{id}' could not be deleted due to: {}", error.full()));
-    }
-    if !deleted.is_empty() {
-        console.line(format_args!("\nThese consumer groups were deleted successfully: {deleted}"));
-    }
+    show_deleted("consumer", &outcomes, console);
     Ok(())
 }

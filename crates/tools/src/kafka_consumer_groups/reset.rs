@@ -7,10 +7,9 @@ use crate::{
     client::Client,
     console::Console,
     exception::Exit,
-    group_tools::reset::{Offsets, Reset, check_partitions, is_inactive, named, show},
+    group_tools::reset::{Offsets, Reset, check_partitions, is_inactive, named, show, table},
     java,
     options::Given,
-    table::{Table, Width},
 };
 
 pub(super) async fn reset(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exit> {
@@ -26,13 +25,7 @@ pub(super) async fn reset(client: &Client, given: &Given, console: &mut Console)
         };
         resets.push((id, offsets));
     }
-    let table = Table::new([
-        ("GROUP", Width::AtLeast(15)),
-        ("TOPIC", Width::AtLeast(15)),
-        ("PARTITION", Width::Fixed(10)),
-        ("NEW-OFFSET", Width::Open),
-    ]);
-    show(&resets, given, table, console);
+    show(&resets, given, table(), console);
     Ok(())
 }
 

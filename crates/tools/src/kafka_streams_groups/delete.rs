@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ottla_types::ErrorCode;
 
-use super::{all_groups, group_ids};
+use super::STREAMS;
 use crate::{
     admin::GroupListing,
     client::Client,
@@ -16,8 +16,8 @@ use crate::{
 };
 
 pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
-    let ids: BTreeSet<String> = group_ids(client, given).await?.into_iter().collect();
-    let listed = all_groups(client).await?;
+    let ids: BTreeSet<String> = STREAMS.ids(client, given).await?.into_iter().collect();
+    let listed = STREAMS.all(client).await?;
     let (mut deleted, mut failed) = (Vec::new(), Vec::new());
     // Groups that had internal topics, each with the outcome for them.
     let mut outcomes = Vec::new();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ottla_protocol::messages::streams_group_describe_response::Assignment;
 use ottla_types::TopicPartition;
 
-use super::group_ids;
+use super::STREAMS;
 use crate::{
     admin::{Spec, StreamsGroup},
     client::{Client, Node},
@@ -19,7 +19,7 @@ use crate::{
 
 pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
     let verbose = given.has("verbose");
-    for id in group_ids(client, given).await? {
+    for id in STREAMS.ids(client, given).await? {
         let group = client.streams_group(&id).await.map_err(Exception::in_execution)?;
         if given.has("state") {
             match group.state.as_str() {

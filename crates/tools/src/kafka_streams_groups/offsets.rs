@@ -2,7 +2,7 @@
 
 use ottla_types::{ErrorCode, TopicPartition};
 
-use super::{delete::internal_topics, group_ids};
+use super::{STREAMS, delete::internal_topics};
 use crate::{
     client::Client,
     console::{self, Console},
@@ -29,7 +29,7 @@ pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console
 
 pub(super) async fn reset(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exit> {
     let mut resets = Vec::new();
-    for id in java::map_order(group_ids(client, given).await?, |id| id) {
+    for id in java::map_order(STREAMS.ids(client, given).await?, |id| id) {
         let state = client.streams_group(&id).await.map(|group| group.state);
         let exists = state.is_ok();
         let mut offsets = Offsets::new();

@@ -3,13 +3,22 @@
 use std::io::Write as _;
 
 use ottla_protocol::text;
-use ottla_records::TimestampType;
+use ottla_records::{RecordView, TimestampType};
+use ottla_types::TopicPartition;
 
-use super::fetcher::Consumed;
 use crate::{client::Settings, console, exception::Exception, java};
 
+/// A record with its partition.
+pub(crate) struct Consumed<'a> {
+    pub at: &'a TopicPartition,
+    pub record: RecordView<'a>,
+    pub timestamp_type: TimestampType,
+    /// Number of this delivery in a share group, from 1. `None` for other consumers.
+    pub delivery_count: Option<i16>,
+}
+
 /// Settings of the output.
-pub(super) struct Formatter {
+pub(crate) struct Formatter {
     timestamp: bool,
     partition: bool,
     offset: bool,
@@ -121,7 +130,7 @@ impl Formatter {
     ///
     /// # Errors
     /// A key or value does not fit its deserializer.
-    pub(super) fn write(&mut self, consumed: &Consumed<'_>) -> Result<&[u8], Exception> {
+    pub(crate) fn write(&mut self, consumed: &Consumed<'_>) -> Result<&[u8], Exception> {
         let mut out = std::mem::take(&mut self.out);
         out.clear();
         let written = self.write_to(&mut out, consumed);
@@ -145,7 +154,10 @@ impl Formatter {
             self.field(out, format_args!("Offset:{}", record.offset));
         }
         if self.delivery {
-            self.field(out, format_args!("Delivery:NOT_PRESENT"));
+            match consumed.delivery_count {
+                Some(count) => self.field(out, format_args!("Delivery:{count}")),
+                None => self.field(out, format_args!("Delivery:NOT_PRESENT")),
+            }
         }
         if self.epoch {
             self.field(out, format_args!("Epoch:NOT_PRESENT"));
@@ -198,7 +210,6 @@ impl Formatter {
 #[cfg(test)]
 mod tests {
     use ottla_records::{Batch, BatchBuilder, Header};
-    use ottla_types::TopicPartition;
 
     use super::*;
 
@@ -211,8 +222,9 @@ mod tests {
         let record = records.try_next().expect("valid").expect("a record");
         let mut all = Settings::default();
         all.set_all(settings);
+        let at = &TopicPartition::new("t", 2);
         let consumed =
-            Consumed { at: &TopicPartition::new("t", 2), record, timestamp_type: TimestampType::CreateTime };
+            Consumed { at, record, timestamp_type: TimestampType::CreateTime, delivery_count: None };
         let mut formatter = Formatter::new(&all);
         let text = formatter.write(&consumed).map(|bytes| String::from_utf8_lossy(bytes).into_owned());
         text.map_err(|error| error.to_string())

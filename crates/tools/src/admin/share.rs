@@ -1,0 +1,156 @@
+//! Share groups (KIP-932) and their start offsets.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::messages::{
+    AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
+    ShareGroupDescribeRequest,
+    alter_share_group_offsets_request::{
+        AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+    },
+    delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic,
+    describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup,
+    share_group_describe_response::DescribedGroup,
+};
+use ottla_types::{ErrorCode, TopicPartition};
+
+use super::{by_topic, groups::missing, text, topic_name};
+use crate::{
+    client::{Client, To},
+    exception::Exception,
+    java,
+};
+
+/// A share group with its members.
+pub(crate) type ShareGroup = DescribedGroup;
+
+/// The progress of a share group in a partition. All fields are `None` before the first fetch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// All records before this offset are finished.
+    pub start_offset: Option<i64>,
+    /// Leader epoch of the partition when its state was written.
+    pub leader_epoch: Option<i32>,
+    /// Number of records that are not finished (KIP-1226).
+    pub lag: Option<i64>,
+}
+
+impl Client {
+    /// Returns a share group.
+    ///
+    /// # Errors
+    /// The group does not exist or has another type, or the cluster's error.
+    pub(crate) async fn share_group(&self, id: &str) -> Result<ShareGroup, Exception> {
+        let request = |_| ShareGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
+        self.call("describeShareGroups", To::Group(id), request, |_, answer| {
+            let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
+            Exception::check(group.error_code, group.error_message.as_deref())?;
+            Ok(group)
+        })
+        .await
+    }
+
+    /// Returns the progress of a share group in all its partitions. Partitions with an error are left out.
+    ///
+    /// # Errors
+    /// The coordinator's error for the whole group.
+    pub(crate) async fn share_progress(
+        &self,
+        id: &str,
+    ) -> Result<BTreeMap<TopicPartition, Progress>, Exception> {
+        let request = |_| {
+            let wanted = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(text(id).into());
+            DescribeShareGroupOffsetsRequest::default().with_groups(vec![wanted.with_topics(None)])
+        };
+        self.call("describeShareGroupOffsets", To::Group(id), request, |_, answer| {
+            let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
+            Exception::check(group.error_code, group.error_message.as_deref())?;
+            let mut found = BTreeMap::new();
+            for topic in &group.topics {
+                for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0) {
+                    let progress = (partition.start_offset >= 0).then(|| Progress {
+                        start_offset: Some(partition.start_offset),
+                        leader_epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
+                        lag: Some(partition.lag).filter(|lag| *lag >= 0),
+                    });
+                    let at = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
+                    found.insert(at, progress.unwrap_or_default());
+                }
+            }
+            Ok(found)
+        })
+        .await
+    }
+
+    /// Sets start offsets of a share group without members. Creates the group if there is none.
+    ///
+    /// # Errors
+    /// The first error of a partition, with a list of all partitions that failed.
+    pub(crate) async fn set_start_offsets(
+        &self,
+        id: &str,
+        offsets: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<(), Exception> {
+        let request = |_| {
+            let topics = by_topic(offsets.keys()).into_iter().map(|(topic, partitions)| {
+                let partitions = partitions.into_iter().map(|index| {
+                    let wanted =
+                        AlterShareGroupOffsetsRequestPartition::default().with_partition_index(index);
+                    wanted.with_start_offset(offsets[&TopicPartition::new(topic, index)])
+                });
+                let wanted = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(topic));
+                wanted.with_partitions(partitions.collect())
+            });
+            AlterShareGroupOffsetsRequest::default()
+                .with_group_id(text(id).into())
+                .with_topics(topics.collect())
+        };
+        self.call("alterShareGroupOffsets", To::Group(id), request, |_, answer| {
+            let mut codes: BTreeMap<TopicPartition, i16> =
+                offsets.keys().map(|at| (at.clone(), answer.error_code)).collect();
+            for topic in answer.responses.iter().filter(|_| answer.error_code == 0) {
+                for partition in &topic.partitions {
+                    let at = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
+                    codes.insert(at, partition.error_code);
+                }
+            }
+            let failed: Vec<_> =
+                codes.iter().filter(|(_, code)| **code != 0).map(|(at, _)| at.clone()).collect();
+            let failed = java::hash_order(failed, java::DEFAULT_CAPACITY, java::partition_hash);
+            let Some(first) = failed.first() else { return Ok(()) };
+            let all = java::join(&failed, ", ");
+            let text = format!("Failed altering group offsets for the following partitions: [{all}]");
+            Err(Exception::from_code(ErrorCode(codes[first]), Some(&text)))
+        })
+        .await
+    }
+
+    /// Deletes the state of topics in a share group without members. Returns the error of each topic that
+    /// failed.
+    ///
+    /// # Errors
+    /// The coordinator's error for the whole group.
+    pub(crate) async fn delete_share_offsets(
+        &self,
+        id: &str,
+        topics: &[&str],
+    ) -> Result<BTreeMap<String, Exception>, Exception> {
+        let request = |_| {
+            let topics = topics
+                .iter()
+                .map(|name| DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(name)));
+            DeleteShareGroupOffsetsRequest::default()
+                .with_group_id(text(id).into())
+                .with_topics(topics.collect())
+        };
+        self.call("deleteShareGroupOffsets", To::Group(id), request, |_, answer| {
+            Exception::check(answer.error_code, answer.error_message.as_deref())?;
+            let failed = answer.responses.iter().filter_map(|topic| {
+                let error = Exception::check(topic.error_code, topic.error_message.as_deref()).err()?;
+                Some((topic.topic_name.to_string(), error))
+            });
+            Ok(failed.collect())
+        })
+        .await
+    }
+}

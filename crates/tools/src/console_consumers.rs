@@ -1,0 +1,128 @@
+//! Parts that `kafka-console-consumer` and `kafka-console-share-consumer` share.
+
+mod format;
+pub(crate) mod options;
+mod setup;
+
+use std::time::Duration;
+
+use ottla_records::BatchError;
+use ottla_types::{ErrorCode, TopicPartition};
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    time::timeout,
+};
+
+pub(crate) use format::{Consumed, Formatter};
+pub(crate) use setup::{Limits, formatter, settings};
+
+use crate::{
+    console::{self, Console},
+    exception::{Exception, Exit},
+    options::Given,
+    random::random,
+};
+
+/// Longest time in milliseconds that a leader waits for records.
+pub(crate) const MAX_WAIT: i32 = 500;
+/// Most bytes of one response. The first batch can be larger.
+pub(crate) const MAX_BYTES: i32 = 50 << 20;
+/// Wait before leaders are looked up again after an error.
+pub(crate) const PAUSE: Duration = Duration::from_millis(100);
+/// Longest time for a request that can be repeated later. Until then, the consumer reads and sends nothing
+/// else.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest time for the last commit or acknowledgement, and for leaving the group.
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Epoch of a heartbeat that joins the group.
+pub(crate) const JOIN: i32 = 0;
+/// Epoch of a heartbeat that leaves the group.
+pub(crate) const LEAVE: i32 = -1;
+/// Shortest time between two regular heartbeats. A shorter interval in a response is raised to this.
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
+/// Exit codes after Ctrl-C and SIGTERM, as a shell reports them.
+const INTERRUPTED: u8 = 130;
+const TERMINATED: u8 = 143;
+
+/// Runs a consumer until it ends, or until a signal cancels it. Returns the exit code.
+pub(crate) async fn until_signal(read: impl Future<Output = Result<u8, Exit>>) -> Result<u8, Exit> {
+    let io = |fault: std::io::Error| Exception::new("java.io.IOException", fault.to_string());
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(io)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(io)?;
+    tokio::select! {
+        ended = read => ended,
+        _ = interrupt.recv() => Ok(INTERRUPTED),
+        _ = terminate.recv() => Ok(TERMINATED),
+    }
+}
+
+/// Ends the tool with the exit code or the error of its consumer.
+pub(crate) fn end(ended: Result<u8, Exit>, given: &Given, console: &mut Console) -> Result<(), Exit> {
+    let code = ended.map_err(|exit| match exit {
+        Exit::Uncaught(error) => {
+            Exit::refused(format!("Unknown error when running consumer: \n{}", error.trace()))
+        }
+        printed => printed,
+    })?;
+    if given.has("enable-systest-events") {
+        console.line("shutdown_complete");
+    }
+    if code == 0 { Ok(()) } else { Err(Exit::code(code)) }
+}
+
+/// Prints the reason why no more records come. Returns the exit code, which is 0 in Kafka's tool, too.
+pub(crate) fn give_up(error: &Exception) -> u8 {
+    console::error(&format!(
+        "ERROR Error processing message, terminating consumer process: \n{}",
+        error.trace()
+    ));
+    0
+}
+
+/// Reports that no record has come within `--timeout-ms`. Returns the exit code.
+pub(crate) fn timed_out() -> u8 {
+    give_up(&Exception::from_code(ErrorCode::REQUEST_TIMED_OUT, Some("null")))
+}
+
+/// Reports that the standard output takes no more records. Returns the exit code.
+pub(crate) fn output_closed() -> u8 {
+    console::error("Unable to write to standard out, closing consumer.\n");
+    0
+}
+
+/// Returns the error for a batch that cannot be read.
+pub(crate) fn corrupt(at: &TopicPartition, fault: &BatchError) -> Exception {
+    let text = format!("Record batch for partition {at} is invalid: {fault}");
+    Exception::from_code(ErrorCode::CORRUPT_MESSAGE, Some(&text))
+}
+
+/// Returns `None` for a retriable error, so that the caller tries again later.
+pub(crate) fn later<T>(result: Result<T, Exception>) -> Result<Option<T>, Exception> {
+    match result {
+        Err(error) if error.retriable => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Same as [`later`], also if there is no result within [`REQUEST_TIMEOUT`].
+pub(crate) async fn soon<T>(
+    task: impl Future<Output = Result<T, Exception>>,
+) -> Result<Option<T>, Exception> {
+    timeout(REQUEST_TIMEOUT, task).await.map_or(Ok(None), later)
+}
+
+/// Returns a new member id (KIP-1082). It is valid Base64 of 16 bytes, like those of Java's clients.
+pub(crate) fn member_id() -> String {
+    let mut random = random();
+    format!("{:016x}{:05x}A", random(), random() >> 44)
+}
+
+/// Returns the time until the next heartbeat, from the milliseconds in a response.
+pub(crate) fn heartbeat_interval(millis: i32) -> Duration {
+    Duration::from_millis(u64::try_from(millis).unwrap_or(0)).max(MIN_INTERVAL)
+}
+
+/// True if this error of a heartbeat means that the member must join again.
+pub(crate) fn is_fenced(error: &Exception) -> bool {
+    [ErrorCode::FENCED_MEMBER_EPOCH, ErrorCode::UNKNOWN_MEMBER_ID].contains(&error.code)
+}

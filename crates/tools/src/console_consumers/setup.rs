@@ -1,0 +1,89 @@
+//! Reads the options that both tools have.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::Formatter;
+use crate::{
+    client::Settings,
+    console::Console,
+    exception::{Exception, Exit},
+    options::Given,
+};
+
+/// The conditions that end a consumer. `None` is no limit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    /// Number of records to print.
+    pub records: Option<u64>,
+    /// Longest time without a record.
+    pub silence: Option<Duration>,
+}
+
+impl Limits {
+    /// Reads `--max-messages` and `--timeout-ms`. A negative number is no limit.
+    pub(crate) fn of(given: &Given) -> Result<Self, Exception> {
+        let limit = |option| given.number::<i64>(option).map(|found| u64::try_from(found?).ok());
+        Ok(Self { records: limit("max-messages")?, silence: limit("timeout-ms")?.map(Duration::from_millis) })
+    }
+}
+
+/// Returns the settings of the consumer. Later sources override earlier ones. `old_config` is the tool's
+/// deprecated name of `--command-config`.
+pub(crate) fn settings(given: &Given, old_config: &str, console: &mut Console) -> Result<Settings, Exit> {
+    given.either("--consumer-property", "--command-property")?;
+    given.either(&format!("--{old_config}"), "--command-config")?;
+    warn_old(given, console, "consumer-property", "command-property");
+    warn_old(given, console, old_config, "command-config");
+    let mut settings = Settings::load(given.value("command-config")?.or(given.value(old_config)?))?;
+    let mut extra = Settings::default();
+    extra.set_all(&given.values("command-property"));
+    extra.set_all(&given.values("consumer-property"));
+    let group = given.value("group")?;
+    let groups: BTreeSet<&str> =
+        [group, settings.get("group.id"), extra.get("group.id")].into_iter().flatten().collect();
+    if groups.len() > 1 {
+        let groups: Vec<String> = groups.iter().map(|group| format!("'{group}'")).collect();
+        return Err(given.usage(format_args!(
+            "The group ids provided in different places (directly using '--group', via '--consumer-property', or via \
+             '--{old_config}') do not match. Detected group ids: {}",
+            groups.join(", ")
+        )));
+    }
+    settings.extend(extra);
+    if let Some(group) = group {
+        settings.set("group.id", group);
+    }
+    Ok(settings.with_servers(given.value("bootstrap-server")?.unwrap_or_default()))
+}
+
+/// Returns the formatter that the options describe.
+pub(crate) fn formatter(given: &Given, console: &mut Console) -> Result<Formatter, Exit> {
+    const DEFAULT: &str = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";
+    if let Some(class) = given
+        .value("formatter")?
+        .filter(|class| ![DEFAULT, "kafka.tools.DefaultMessageFormatter"].contains(class))
+    {
+        return Err(given.usage(format_args!("{class} is only in Kafka's own kafka-console-consumer.sh")));
+    }
+    given.either("--property", "--formatter-property")?;
+    warn_old(given, console, "property", "formatter-property");
+    let mut settings = Settings::load(given.value("formatter-config")?)?;
+    for (option, key) in
+        [("key-deserializer", "key.deserializer"), ("value-deserializer", "value.deserializer")]
+    {
+        if let Some(class) = given.value(option)?.filter(|class| !class.is_empty()) {
+            settings.set(key, class);
+        }
+    }
+    settings.set_all(&given.values("formatter-property"));
+    settings.set_all(&given.values("property"));
+    Ok(Formatter::new(&settings))
+}
+
+fn warn_old(given: &Given, console: &mut Console, old: &str, new: &str) {
+    if given.has(old) {
+        console.line(format_args!(
+            "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead."
+        ));
+    }
+}

@@ -1,0 +1,65 @@
+//! Lists of share groups and of Streams groups.
+
+use super::{known, selected};
+use crate::{
+    admin::GroupListing,
+    client::Client,
+    console::Console,
+    exception::Exception,
+    java,
+    options::Given,
+    table::{Table, Width},
+};
+
+/// A type of group that has its own tool.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct GroupType {
+    /// Name of the type in ListGroups.
+    pub name: &'static str,
+    /// All states of such groups.
+    pub states: &'static [&'static str],
+}
+
+impl GroupType {
+    /// Prints the groups for `--list`.
+    pub(crate) async fn list(
+        self,
+        client: &Client,
+        given: &Given,
+        console: &mut Console,
+    ) -> Result<(), Exception> {
+        if !given.has("state") {
+            self.all(client).await?.iter().for_each(|group| console.line(&group.id));
+            return Ok(());
+        }
+        let states = selected(given.value("state")?, "state", self.states)?;
+        let mut table = Table::new([("GROUP", Width::AtLeast(15)), ("STATE", Width::Open)]);
+        for group in self.in_states(client, &states).await? {
+            table.row(vec![group.id, known(self.states, &group.state).to_owned()]);
+        }
+        table.print(console);
+        Ok(())
+    }
+
+    /// Returns all groups of this type.
+    pub(crate) async fn all(self, client: &Client) -> Result<Vec<GroupListing>, Exception> {
+        self.in_states(client, &[]).await.map_err(Exception::in_runtime)
+    }
+
+    /// Returns the ids of the groups that `--group` and `--all-groups` select.
+    pub(crate) async fn ids(self, client: &Client, given: &Given) -> Result<Vec<String>, Exception> {
+        if !given.has("all-groups") {
+            return Ok(given.values("group").into_iter().map(str::to_owned).collect());
+        }
+        Ok(self.all(client).await?.into_iter().map(|group| group.id).collect())
+    }
+
+    /// Returns the groups with these states. Without states, these are all.
+    async fn in_states(self, client: &Client, states: &[String]) -> Result<Vec<GroupListing>, Exception> {
+        let mut groups =
+            client.groups(&[self.name.to_owned()], states).await.map_err(Exception::in_execution)?;
+        // Brokers before Kafka 3.8 cannot filter by type.
+        groups.retain(|group| group.kind.eq_ignore_ascii_case(self.name));
+        Ok(java::map_order(groups, |group| &group.id))
+    }
+}

@@ -1,0 +1,215 @@
+//! `kafka-console-share-consumer`: prints the records of a topic as a member of a share group (KIP-932).
+//!
+//! A record is acknowledged only after its text was written. The end of a session releases all other records.
+
+mod acquired;
+mod fetcher;
+mod member;
+mod session;
+
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until, timeout},
+};
+
+use crate::{
+    client::{Client, Settings, config},
+    console::{self, Console},
+    console_consumers::{
+        self, CLOSE_TIMEOUT, Formatter, Limits, end, formatter, give_up, options, output_closed, timed_out,
+        until_signal,
+    },
+    exception::{Exception, Exit},
+    options::{CONFIG, Given, SERVERS, Syntax, flag, value},
+    wait,
+};
+use acquired::Outcome;
+use fetcher::Fetcher;
+use member::{Assignment, Member};
+use session::{Amount, Fetched};
+
+static SYNTAX: Syntax = Syntax {
+    about: "This tool helps to read data from Kafka topics using share groups and outputs it to standard output.",
+    options: &[
+        SERVERS,
+        CONFIG,
+        options::COMMAND_PROPERTY,
+        value("consumer-config", "FILE", "Deprecated. Use --command-config."),
+        options::CONSUMER_PROPERTY,
+        options::ENABLE_SYSTEST_EVENTS,
+        options::FORMATTER,
+        options::FORMATTER_CONFIG,
+        options::FORMATTER_PROPERTY,
+        value("group", "ID", "The share group. The default is console-share-consumer."),
+        options::KEY_DESERIALIZER,
+        options::MAX_MESSAGES,
+        options::PROPERTY,
+        flag("reject", "Rejects the printed records. The default is to accept them."),
+        flag("reject-message-on-error", "Rejects a record that cannot be printed, and goes on."),
+        flag("release", "Releases the printed records, so that the group gets them again."),
+        options::TIMEOUT_MS,
+        options::TOPIC,
+        options::VALUE_DESERIALIZER,
+    ],
+};
+
+/// Default of the group id and of the client id.
+const NAME: &str = "console-share-consumer";
+
+/// Settings of other consumers. Share groups have group configs for some of them.
+const UNSUPPORTED: [&str; 10] = [
+    "auto.offset.reset",
+    "enable.auto.commit",
+    "group.instance.id",
+    "isolation.level",
+    "partition.assignment.strategy",
+    "interceptor.classes",
+    "session.timeout.ms",
+    "heartbeat.interval.ms",
+    "group.protocol",
+    "group.remote.assignor",
+];
+
+pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
+    let given = SYNTAX.parse(args).map_err(|exit| match exit {
+        Exit::Uncaught(error) => SYNTAX.usage(error),
+        printed => printed,
+    })?;
+    if !given.has("topic") {
+        return Err(given.usage("--topic is a required argument"));
+    }
+    given.require(&["bootstrap-server"])?;
+    if given.has("reject") && given.has("release") {
+        return Err(given.usage("At most one of --reject and --release may be specified."));
+    }
+    let mut settings = console_consumers::settings(&given, "consumer-config", console)?;
+    settings.set_default("client.id", NAME);
+    let formatter = formatter(&given, console)?;
+    console.flush();
+    end(wait(consume(&given, &settings, formatter, console)), &given, console)
+}
+
+/// Joins the group, prints records, and leaves the group. Returns the exit code.
+async fn consume(
+    given: &Given,
+    settings: &Settings,
+    formatter: Formatter,
+    console: &mut Console,
+) -> Result<u8, Exit> {
+    let wrong: Vec<&str> = UNSUPPORTED.into_iter().filter(|key| settings.get(key).is_some()).collect();
+    if !wrong.is_empty() {
+        return Err(config(format!("{} cannot be set when using a share group.", wrong.join(", "))).into());
+    }
+    let client = Client::new(settings)?;
+    let topic = given.value("topic")?.unwrap_or_default();
+    let member = Member::new(&client, settings.get("group.id").unwrap_or(NAME), topic);
+    let (assign, assignment) = watch::channel(Assignment::new());
+    let mut run = Run {
+        given,
+        fetcher: Fetcher::new(&member, assignment),
+        formatter,
+        limits: Limits::of(given)?,
+        amount: Amount {
+            records: settings.number("max.poll.records", 500_i32)?.max(1),
+            is_exact: settings
+                .get("share.acquire.mode")
+                .is_some_and(|mode| mode.eq_ignore_ascii_case("record_limit")),
+        },
+        printed: 0,
+    };
+    let read = async {
+        tokio::select! {
+            ended = run.read(console) => ended,
+            error = member.stay(&assign) => Ok(give_up(&error)),
+        }
+    };
+    let ended = until_signal(Box::pin(read)).await;
+    if timeout(CLOSE_TIMEOUT, run.fetcher.close()).await.is_err() {
+        console::error("WARN A leader did not answer. The group may get the last records again.\n");
+    }
+    member.leave().await;
+    console::error(&format!("Processed a total of {} messages\n", run.printed));
+    ended
+}
+
+/// A running consumer.
+struct Run<'a> {
+    given: &'a Given,
+    fetcher: Fetcher<'a>,
+    formatter: Formatter,
+    limits: Limits,
+    /// The size of a fetch, by the settings.
+    amount: Amount,
+    printed: u64,
+}
+
+impl Run<'_> {
+    /// Prints records until the limit or the timeout. Returns the exit code. This can be cancelled.
+    async fn read(&mut self, console: &mut Console) -> Result<u8, Exit> {
+        let mut last = Instant::now();
+        while let Some(amount) = self.next_amount() {
+            let until = self.limits.silence.map(|silence| last + silence);
+            let fetched = tokio::select! {
+                fetched = self.fetcher.fetched(amount) => fetched,
+                () = sleep_until(until.unwrap_or(last)), if until.is_some() => return Ok(timed_out()),
+            };
+            let before = self.printed;
+            match fetched {
+                Ok(fetched) => self.print(&fetched, console)?,
+                Err(error) => return Ok(give_up(&error)),
+            }
+            if !console.is_open() {
+                return Ok(output_closed());
+            }
+            if self.printed > before {
+                last = Instant::now();
+            }
+        }
+        Ok(0)
+    }
+
+    /// Returns the size of the next fetch. `None` if enough records were printed.
+    fn next_amount(&self) -> Option<Amount> {
+        let Some(limit) = self.limits.records else { return Some(self.amount) };
+        // Each further record would use up one of its deliveries.
+        let left = i32::try_from(limit - self.printed).unwrap_or(i32::MAX);
+        (left > 0).then_some(Amount { records: left.min(self.amount.records), is_exact: true })
+    }
+
+    /// Prints the records of a response. If a write fails, none of them is acknowledged.
+    fn print(&mut self, fetched: &Fetched, console: &mut Console) -> Result<(), Exception> {
+        let usual = match (self.given.has("reject"), self.given.has("release")) {
+            (true, _) => Outcome::Reject,
+            (_, true) => Outcome::Release,
+            _ => Outcome::Accept,
+        };
+        let rejects_errors = self.given.has("reject-message-on-error");
+        let Self { formatter, limits, printed, .. } = self;
+        let mut outcomes = acquired::Outcomes::default();
+        let consumed = outcomes.decide(&fetched.partitions, |record| {
+            if !console.is_open() || limits.records.is_some_and(|limit| *printed >= limit) {
+                return Ok(Outcome::Release);
+            }
+            *printed += 1;
+            match formatter.write(record) {
+                Ok(bytes) => {
+                    console.bytes(bytes);
+                    Ok(usual)
+                }
+                Err(error) if rejects_errors => {
+                    let trace = error.trace();
+                    console::error(&format!(
+                        "ERROR Error processing message, rejecting this message: \n{trace}"
+                    ));
+                    Ok(Outcome::Reject)
+                }
+                Err(error) => Err(error),
+            }
+        });
+        console.flush();
+        if console.is_open() {
+            self.fetcher.acknowledge(fetched.leader, outcomes);
+        }
+        consumed
+    }
+}

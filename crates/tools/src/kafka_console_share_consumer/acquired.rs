@@ -1,0 +1,165 @@
+//! Finds the acquired records in a response, and collects their outcomes.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::messages::{
+    share_acknowledge_request::{AcknowledgePartition, AcknowledgementBatch},
+    share_fetch_response::{AcquiredRecords, PartitionData},
+};
+use ottla_records::{BatchError, batches_lenient};
+use ottla_types::TopicPartition;
+
+use crate::{
+    console_consumers::{Consumed, corrupt},
+    exception::Exception,
+};
+
+/// The outcome of an offset, with its number in ShareAcknowledge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// The offset has no record: compaction has removed it, or it is a transaction marker.
+    Gap = 0,
+    Accept = 1,
+    Release = 2,
+    Reject = 3,
+}
+
+/// Outcomes of offsets by partition index.
+#[derive(Debug, Default)]
+pub(super) struct Outcomes(BTreeMap<i32, Vec<AcknowledgementBatch>>);
+
+impl Outcomes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the outcomes in the form of a request.
+    pub(super) fn into_partitions(self) -> Vec<AcknowledgePartition> {
+        let partitions = self.0.into_iter().map(|(index, batches)| {
+            AcknowledgePartition::default().with_partition_index(index).with_acknowledgement_batches(batches)
+        });
+        partitions.collect()
+    }
+
+    /// Asks `each` for the outcome of every acquired record. A batch can also have records of other members.
+    ///
+    /// # Errors
+    /// An error of `each`, or a damaged batch. The earlier outcomes stay, and later offsets get none.
+    pub(super) fn decide(
+        &mut self,
+        partitions: &[(TopicPartition, PartitionData)],
+        mut each: impl FnMut(&Consumed<'_>) -> Result<Outcome, Exception>,
+    ) -> Result<(), Exception> {
+        for (at, partition) in partitions {
+            let corrupt = |fault: BatchError| corrupt(at, &fault);
+            let mut open = partition.acquired_records.clone();
+            open.sort_by_key(|range| std::cmp::Reverse(range.first_offset));
+            for batch in batches_lenient(partition.records.clone()) {
+                let batch = batch.map_err(corrupt)?;
+                batch.verify_crc().map_err(corrupt)?;
+                if batch.header.is_control() {
+                    continue;
+                }
+                let timestamp_type = batch.header.timestamp_type();
+                let mut records = batch.records().map_err(corrupt)?;
+                while let Some(record) = records.try_next().map_err(corrupt)? {
+                    let offset = record.offset;
+                    self.add_gaps(at.partition, &mut open, offset);
+                    let Some(range) = open.last_mut().filter(|range| range.first_offset == offset) else {
+                        continue;
+                    };
+                    range.first_offset += 1;
+                    let delivery_count = Some(range.delivery_count);
+                    let outcome = each(&Consumed { at, record, timestamp_type, delivery_count })?;
+                    self.add(at.partition, offset, offset, outcome);
+                }
+            }
+            self.add_gaps(at.partition, &mut open, i64::MAX);
+        }
+        Ok(())
+    }
+
+    /// Takes all offsets before `end` out of `open`, as gaps. The lowest range is the last one of `open`.
+    fn add_gaps(&mut self, partition: i32, open: &mut Vec<AcquiredRecords>, end: i64) {
+        while let Some(range) = open.last_mut() {
+            let last = range.last_offset.min(end.saturating_sub(1));
+            if range.first_offset <= last {
+                self.add(partition, range.first_offset, last, Outcome::Gap);
+                range.first_offset = last + 1;
+            }
+            if range.first_offset <= range.last_offset {
+                return;
+            }
+            open.pop();
+        }
+    }
+
+    /// Adds an outcome for offsets after all earlier ones.
+    fn add(&mut self, partition: i32, first: i64, last: i64, outcome: Outcome) {
+        let batches = self.0.entry(partition).or_default();
+        match batches.last_mut() {
+            Some(batch) if batch.last_offset + 1 == first && batch.acknowledge_types == [outcome as i8] => {
+                batch.last_offset = last;
+            }
+            _ => {
+                let batch = AcknowledgementBatch::default().with_first_offset(first).with_last_offset(last);
+                batches.push(batch.with_acknowledge_types(vec![outcome as i8]));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_records::BatchBuilder;
+
+    use super::*;
+
+    /// Has records at 0 to 3, a marker at 4, and records at 7 and 8. The member has 1, 2, and 4 to 9.
+    fn response() -> [(TopicPartition, PartitionData); 1] {
+        let mut bytes = Vec::new();
+        for (first, count, is_control) in [(0, 4, false), (4, 1, true), (7, 2, false)] {
+            let mut builder = BatchBuilder::new(first).control(is_control);
+            for _ in 0..count {
+                builder.append(0, None, None, &[]);
+            }
+            bytes.extend_from_slice(&builder.build());
+        }
+        let acquired = [(1, 2, 3), (4, 7, 1), (8, 9, 2)].map(|(first, last, count)| {
+            AcquiredRecords::default()
+                .with_first_offset(first)
+                .with_last_offset(last)
+                .with_delivery_count(count)
+        });
+        let partition = PartitionData::default().with_records(bytes.into());
+        [(TopicPartition::new("t", 5), partition.with_acquired_records(acquired.to_vec()))]
+    }
+
+    fn ranges(outcomes: &Outcomes) -> Vec<(i64, i64, i8)> {
+        let batches = outcomes.0[&5].iter();
+        batches.map(|batch| (batch.first_offset, batch.last_offset, batch.acknowledge_types[0])).collect()
+    }
+
+    #[test]
+    fn reports_gaps_when_acquired_offsets_lack_records() {
+        let (mut outcomes, mut seen) = (Outcomes::default(), Vec::new());
+        let decided = outcomes.decide(&response(), |consumed| {
+            seen.push((consumed.record.offset, consumed.delivery_count));
+            Ok(if consumed.record.offset == 8 { Outcome::Release } else { Outcome::Accept })
+        });
+        assert_eq!(decided, Ok(()));
+        assert_eq!(seen, [(1, Some(3)), (2, Some(3)), (7, Some(1)), (8, Some(2))]);
+        assert_eq!(ranges(&outcomes), [(1, 2, 1), (4, 6, 0), (7, 7, 1), (8, 8, 2), (9, 9, 0)]);
+    }
+
+    #[test]
+    fn leaves_later_offsets_open_when_a_record_fails() {
+        let mut outcomes = Outcomes::default();
+        let decided = outcomes.decide(&response(), |consumed| match consumed.record.offset {
+            2 => Err(Exception::terse("failed")),
+            _ => Ok(Outcome::Reject),
+        });
+        assert_eq!(decided, Err(Exception::terse("failed")));
+        assert_eq!(ranges(&outcomes), [(1, 1, 3)]);
+    }
+}

@@ -1,0 +1,137 @@
+//! Fetches the assigned partitions from their leaders.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{
+    StreamExt as _,
+    future::LocalBoxFuture,
+    stream::{self, FuturesUnordered},
+};
+use ottla_types::NodeId;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
+
+use super::{
+    acquired::Outcomes,
+    member::{Assignment, Member},
+    session::{Amount, Fetched, Partitions, Session},
+};
+use crate::{
+    console_consumers::{PAUSE, REQUEST_TIMEOUT, later},
+    exception::Exception,
+};
+
+/// A session that has returned from its leader.
+type Returned<'a> = (Session<'a>, Result<Fetched, Exception>);
+
+/// The sessions with all leaders. Each session has one request at a time.
+pub(super) struct Fetcher<'a> {
+    member: &'a Member<'a>,
+    assignment: watch::Receiver<Assignment>,
+    leaders: BTreeMap<NodeId, Partitions>,
+    /// Time at which the leaders are looked up. `None` while all are known.
+    lookup: Option<Instant>,
+    idle: BTreeMap<NodeId, Session<'a>>,
+    in_flight: FuturesUnordered<LocalBoxFuture<'a, Returned<'a>>>,
+    /// Leaders whose sessions are in `in_flight`.
+    busy: BTreeSet<NodeId>,
+}
+
+impl<'a> Fetcher<'a> {
+    pub(super) fn new(member: &'a Member<'a>, assignment: watch::Receiver<Assignment>) -> Self {
+        Self {
+            member,
+            assignment,
+            leaders: BTreeMap::new(),
+            // The first lookup may create the topic.
+            lookup: Some(Instant::now()),
+            idle: BTreeMap::new(),
+            in_flight: FuturesUnordered::new(),
+            busy: BTreeSet::new(),
+        }
+    }
+
+    /// Returns the next response. Follows changes of the assignment and of leaders. This can be cancelled.
+    ///
+    /// # Errors
+    /// An error that is not retriable.
+    pub(super) async fn fetched(&mut self, amount: Amount) -> Result<Fetched, Exception> {
+        loop {
+            self.send(amount);
+            let lookup = self.lookup;
+            tokio::select! {
+                // Sessions come first, so that their acknowledgements leave before a lookup waits.
+                biased;
+                Some((session, fetched)) = self.in_flight.next() => {
+                    if session.has_failed {
+                        self.lookup.get_or_insert_with(Instant::now);
+                    }
+                    self.busy.remove(&session.leader);
+                    self.idle.insert(session.leader, session);
+                    return fetched;
+                }
+                _ = self.assignment.changed() => self.lookup = Some(Instant::now()),
+                () = sleep_until(lookup.unwrap_or_else(Instant::now)), if lookup.is_some() => {
+                    self.find_leaders().await?;
+                }
+            }
+        }
+    }
+
+    /// Keeps the outcomes for the last response of a leader. Its next request sends them.
+    pub(super) fn acknowledge(&mut self, leader: NodeId, outcomes: Outcomes) {
+        if let Some(session) = self.idle.get_mut(&leader) {
+            session.outcomes = outcomes;
+        }
+    }
+
+    /// Sends the last outcomes and closes all sessions. This releases the records of unread responses.
+    pub(super) async fn close(self) {
+        let sessions =
+            stream::iter(self.idle.into_values()).chain(self.in_flight.map(|(session, _)| session));
+        sessions.for_each_concurrent(None, |mut session| async move { session.close().await }).await;
+    }
+
+    /// Starts the next request of each session that has none.
+    fn send(&mut self, amount: Amount) {
+        let mut ready = std::mem::take(&mut self.idle);
+        for leader in self.leaders.keys().filter(|leader| !self.busy.contains(*leader)) {
+            ready.entry(*leader).or_insert_with(|| Session::new(self.member, *leader));
+        }
+        for (leader, mut session) in ready {
+            let wanted = self.leaders.get(&leader).cloned();
+            if wanted.is_some() || session.is_open() {
+                self.busy.insert(leader);
+                self.in_flight.push(Box::pin(async move {
+                    let fetched = session.next(wanted.unwrap_or_default(), amount).await;
+                    (session, fetched)
+                }));
+            }
+        }
+    }
+
+    /// Asks for the leaders of the assigned partitions. Plans another lookup if some are still unknown.
+    async fn find_leaders(&mut self) -> Result<(), Exception> {
+        let topic = later(self.member.client.topic_or_new(self.member.topic, REQUEST_TIMEOUT).await)?;
+        self.lookup = Some(Instant::now() + PAUSE);
+        let Some(topic) = topic else { return Ok(()) };
+        let assignment = self.assignment.borrow();
+        let assigned = assignment.get(&topic.id).map_or(&[][..], Vec::as_slice);
+        let mut unknown: usize = assignment.values().map(Vec::len).sum();
+        self.leaders.clear();
+        for partition in
+            topic.partitions.iter().filter(|one| one.leader >= 0 && assigned.contains(&one.index))
+        {
+            let of_leader = self.leaders.entry(partition.leader).or_default();
+            of_leader.topic = topic.id;
+            of_leader.indexes.push(partition.index);
+            unknown = unknown.saturating_sub(1);
+        }
+        if unknown == 0 {
+            self.lookup = None;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,93 @@
+//! The consumer's membership in its share group.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use ottla_types::TopicId;
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    admin::{text, topic_name},
+    client::{Client, To},
+    console_consumers::{CLOSE_TIMEOUT, JOIN, LEAVE, PAUSE, heartbeat_interval, is_fenced, member_id},
+    exception::Exception,
+};
+
+/// The partitions of a member.
+pub(super) type Assignment = BTreeMap<TopicId, Vec<i32>>;
+
+/// A member that subscribes to one topic.
+pub(super) struct Member<'a> {
+    pub(super) client: &'a Client,
+    pub(super) group: &'a str,
+    pub(super) topic: &'a str,
+    pub(super) id: String,
+}
+
+impl<'a> Member<'a> {
+    pub(super) fn new(client: &'a Client, group: &'a str, topic: &'a str) -> Self {
+        Self { client, group, topic, id: member_id() }
+    }
+
+    /// Joins the group and sends heartbeats. Publishes each new assignment. Returns only after an error that
+    /// is not retriable.
+    pub(super) async fn stay(&self, assign: &watch::Sender<Assignment>) -> Exception {
+        let publish = |new: Assignment| {
+            if *assign.borrow() != new {
+                assign.send_replace(new);
+            }
+        };
+        let mut epoch = JOIN;
+        loop {
+            // Every request has the subscription. Then every response has the assignment, so a lost one does
+            // no harm.
+            let request = self.request(epoch).with_subscribed_topic_names(Some(vec![topic_name(self.topic)]));
+            let pause = match self.send(&request).await {
+                Ok(answer) => {
+                    epoch = answer.member_epoch;
+                    if let Some(assignment) = answer.assignment {
+                        let topics = assignment.topic_partitions.into_iter();
+                        publish(topics.map(|topic| (TopicId(topic.topic_id), topic.partitions)).collect());
+                    }
+                    heartbeat_interval(answer.heartbeat_interval_ms)
+                }
+                Err(error) if is_fenced(&error) => {
+                    epoch = JOIN;
+                    publish(Assignment::new());
+                    PAUSE
+                }
+                Err(error) if error.retriable => PAUSE,
+                Err(error) => return error,
+            };
+            sleep(pause).await;
+        }
+    }
+
+    /// Leaves the group. A failure has no effect: the coordinator removes the member later.
+    pub(super) async fn leave(&self) {
+        let _ = timeout(CLOSE_TIMEOUT, self.send(&self.request(LEAVE))).await;
+    }
+
+    fn request(&self, epoch: i32) -> ShareGroupHeartbeatRequest {
+        ShareGroupHeartbeatRequest::default()
+            .with_group_id(text(self.group).into())
+            .with_member_id(text(&self.id))
+            .with_member_epoch(epoch)
+    }
+
+    async fn send(
+        &self,
+        request: &ShareGroupHeartbeatRequest,
+    ) -> Result<ShareGroupHeartbeatResponse, Exception> {
+        let request = |_| request.clone();
+        self.client
+            .call("shareGroupHeartbeat", To::Group(self.group), request, |_, answer| {
+                Exception::check(answer.error_code, answer.error_message.as_deref())?;
+                Ok(answer)
+            })
+            .await
+    }
+}

@@ -1,0 +1,188 @@
+//! The share session with one leader.
+
+use std::time::Duration;
+
+use ottla_protocol::messages::{
+    ShareAcknowledgeRequest, ShareFetchRequest,
+    share_acknowledge_request::AcknowledgeTopic,
+    share_fetch_request::{FetchPartition, FetchTopic},
+    share_fetch_response::PartitionData,
+};
+use ottla_types::{ErrorCode, NodeId, TopicId, TopicPartition};
+use tokio::time::sleep;
+
+use super::{acquired::Outcomes, member::Member};
+use crate::{
+    admin::text,
+    client::To,
+    console,
+    console_consumers::{MAX_BYTES, MAX_WAIT, PAUSE},
+    exception::Exception,
+};
+
+/// Epoch of a request that opens a session.
+const OPEN: i32 = 0;
+/// Epoch of a request that closes a session. The leader then releases the member's records.
+const CLOSE: i32 = -1;
+/// Longest wait for a response. After it, the connection and its session are closed.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Partitions of the topic that have the same leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Partitions {
+    pub(super) topic: TopicId,
+    pub(super) indexes: Vec<i32>,
+}
+
+/// The number of records that a fetch acquires.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Amount {
+    pub(super) records: i32,
+    /// False if the leader may round up to whole batches (KIP-1206).
+    pub(super) is_exact: bool,
+}
+
+/// The records of one response.
+pub(super) struct Fetched {
+    pub(super) leader: NodeId,
+    pub(super) partitions: Vec<(TopicPartition, PartitionData)>,
+}
+
+/// A session that is open, or that the next fetch opens.
+pub(super) struct Session<'a> {
+    member: &'a Member<'a>,
+    pub(super) leader: NodeId,
+    /// Epoch of the next request.
+    epoch: i32,
+    partitions: Partitions,
+    /// Outcomes that the next request sends.
+    pub(super) outcomes: Outcomes,
+    /// True if the last fetch had an error, perhaps because a partition has another leader.
+    pub(super) has_failed: bool,
+}
+
+impl<'a> Session<'a> {
+    pub(super) fn new(member: &'a Member<'a>, leader: NodeId) -> Self {
+        let (partitions, outcomes) = (Partitions::default(), Outcomes::default());
+        Self { member, leader, epoch: OPEN, partitions, outcomes, has_failed: false }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.epoch != OPEN
+    }
+
+    /// Sends the outcomes of the last records, and acquires records of the `wanted` partitions. Without
+    /// partitions, the session ends.
+    ///
+    /// # Errors
+    /// An error that is not retriable.
+    pub(super) async fn next(&mut self, wanted: Partitions, amount: Amount) -> Result<Fetched, Exception> {
+        if wanted != self.partitions {
+            // The member holds no other records, so a new session loses nothing.
+            self.close().await;
+            self.partitions = wanted;
+        } else if !self.outcomes.is_empty() {
+            self.acknowledge(self.epoch).await;
+        }
+        if std::mem::take(&mut self.has_failed) {
+            sleep(PAUSE).await;
+        }
+        let mut fetched = Fetched { leader: self.leader, partitions: Vec::new() };
+        if self.partitions.indexes.is_empty() {
+            return Ok(fetched);
+        }
+        let found = self.fetch(amount).await;
+        self.epoch = if found.is_ok() { following(self.epoch) } else { OPEN };
+        for partition in self.unless_retriable(found)? {
+            let checked = check(partition.error_code, partition.error_message.as_deref());
+            self.unless_retriable(checked)?;
+            fetched
+                .partitions
+                .push((TopicPartition::new(self.member.topic, partition.partition_index), partition));
+        }
+        Ok(fetched)
+    }
+
+    /// Sends the last outcomes, and releases all other records.
+    pub(super) async fn close(&mut self) {
+        if self.is_open() {
+            self.acknowledge(CLOSE).await;
+        }
+    }
+
+    /// Notes a retriable error, and replaces it by an empty result.
+    fn unless_retriable<T: Default>(&mut self, result: Result<T, Exception>) -> Result<T, Exception> {
+        match result {
+            // Java's consumer tries again after an unknown error, too.
+            Err(error) if error.retriable || error.code == ErrorCode::UNKNOWN_SERVER_ERROR => {
+                self.has_failed = true;
+                Ok(T::default())
+            }
+            result => result,
+        }
+    }
+
+    async fn fetch(&self, amount: Amount) -> Result<Vec<PartitionData>, Exception> {
+        let mut request = ShareFetchRequest::default()
+            .with_group_id(Some(text(self.member.group).into()))
+            .with_member_id(Some(text(&self.member.id)))
+            .with_share_session_epoch(self.epoch)
+            .with_max_wait_ms(MAX_WAIT)
+            .with_min_bytes(1)
+            .with_max_bytes(MAX_BYTES)
+            .with_max_records(amount.records)
+            .with_batch_size(amount.records)
+            .with_share_acquire_mode(i8::from(amount.is_exact));
+        if !self.is_open() {
+            let indexes = self.partitions.indexes.iter();
+            let partitions = indexes.map(|index| FetchPartition::default().with_partition_index(*index));
+            let topic = FetchTopic::default().with_topic_id(self.partitions.topic.0);
+            request.topics = vec![topic.with_partitions(partitions.collect())];
+        }
+        let sent = self.member.client.once("shareFetch", To::Node(self.leader), TIMEOUT, |_| request.clone());
+        let (_, answer) = sent.await?;
+        check(answer.error_code, answer.error_message.as_deref())?;
+        Ok(answer.responses.into_iter().flat_map(|topic| topic.partitions).collect())
+    }
+
+    /// Sends the outcomes once. After a failure, the group gets their records again.
+    async fn acknowledge(&mut self, epoch: i32) {
+        let partitions = std::mem::take(&mut self.outcomes).into_partitions();
+        let mut request = ShareAcknowledgeRequest::default()
+            .with_group_id(Some(text(self.member.group).into()))
+            .with_member_id(Some(text(&self.member.id)))
+            .with_share_session_epoch(epoch);
+        if !partitions.is_empty() {
+            let topic = AcknowledgeTopic::default().with_topic_id(self.partitions.topic.0);
+            request.topics = vec![topic.with_partitions(partitions)];
+        }
+        let sent =
+            self.member.client.once("shareAcknowledge", To::Node(self.leader), TIMEOUT, |_| request.clone());
+        let answer = sent.await.and_then(|(_, answer)| {
+            check(answer.error_code, answer.error_message.as_deref()).map(|()| answer)
+        });
+        self.epoch = if answer.is_ok() && epoch != CLOSE { following(epoch) } else { OPEN };
+        let stored = answer.and_then(|answer| {
+            let mut partitions = answer.responses.into_iter().flat_map(|topic| topic.partitions);
+            partitions
+                .try_for_each(|partition| check(partition.error_code, partition.error_message.as_deref()))
+        });
+        if let Err(error) = stored
+            && !request.topics.is_empty()
+        {
+            let leader = self.leader;
+            console::error(&format!(
+                "WARN Broker {leader} did not store acknowledgements. The group may get the records again: {error}\n"
+            ));
+        }
+    }
+}
+
+/// Returns the epoch after this one.
+fn following(epoch: i32) -> i32 {
+    epoch.checked_add(1).unwrap_or(1)
+}
+
+fn check(code: i16, message: Option<&str>) -> Result<(), Exception> {
+    Exception::check(code, message).map_err(Exception::retriable_as_in_java)
+}

@@ -1,0 +1,238 @@
+//! `kafka-features`: shows and changes the feature levels of a cluster (KIP-584, KIP-1022).
+
+use std::collections::BTreeMap;
+
+use ottla_controller::{RELEASES, Release, supported_features};
+use ottla_protocol::messages::{
+    ApiVersionsRequest, UpdateFeaturesRequest, update_features_request::FeatureUpdateKey,
+};
+
+use crate::{
+    admin::text,
+    client::{Client, Settings, To},
+    console::Console,
+    exception::{Exception, Exit},
+    group_tools::or_dash,
+    java,
+    subcommands::{Arg, Call, Command, Program, Stop, setting, switch},
+    wait,
+};
+
+const FEATURE: Arg = setting("feature", "NAME=LEVEL", "A feature with its new level. May be repeated.");
+const METADATA: Arg = setting("metadata", "RELEASE", "Deprecated: the release for metadata.version alone.");
+const RELEASE: Arg = setting("release-version", "RELEASE", "All features get the levels of this release.");
+const UNSAFE: Arg = switch("unsafe", "Asks for the change even if it can destroy metadata.");
+const DRY_RUN: Arg = switch("dry-run", "Only checks whether the change is possible.");
+
+static PROGRAM: Program = Program {
+    name: "kafka-features",
+    about: "This tool manages feature flags in Kafka.",
+    options: &[
+        setting("command-config", "FILE", "File with settings of the client, such as its credentials."),
+        setting("bootstrap-server", "HOST:PORT", "Brokers to connect to first, separated by commas.")
+            .one_of(),
+        setting("bootstrap-controller", "HOST:PORT", "Controllers to connect to first, separated by commas.")
+            .one_of(),
+    ],
+    commands: &[
+        Command {
+            name: "describe",
+            help: "Shows the supported and the finalized levels.",
+            options: &[setting("node-id", "ID", "Asks this node.")],
+        },
+        Command { name: "upgrade", help: "Raises levels.", options: &[FEATURE, METADATA, RELEASE, DRY_RUN] },
+        Command {
+            name: "downgrade",
+            help: "Lowers levels.",
+            options: &[FEATURE, METADATA, RELEASE, UNSAFE, DRY_RUN],
+        },
+        Command {
+            name: "disable",
+            help: "Lowers levels to 0.",
+            options: &[setting("feature", "NAME", "A feature. May be repeated."), UNSAFE, DRY_RUN],
+        },
+    ],
+};
+
+const METADATA_VERSION: &str = "metadata.version";
+const KRAFT_VERSION: &str = "kraft.version";
+/// First level of `metadata.version` whose release has dynamic voters: 3.9-IV0.
+const DYNAMIC_VOTERS: i16 = 21;
+
+/// New levels by feature name.
+type Levels = BTreeMap<String, i16>;
+
+pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
+    let call = PROGRAM.parse(args).map_err(|stop| match stop {
+        Stop::Wrong { message, .. } => {
+            Exit::refused(format!("Command line error: {message}. Type --help for help.\n"))
+        }
+        help => help.exit(0),
+    })?;
+    wait(execute(&call, console)).map_err(|error| Exit::refused(format!("{error}\n")))
+}
+
+async fn execute(call: &Call, console: &mut Console) -> Result<(), Exception> {
+    let settings = Settings::load(call.value("command-config"))?;
+    let settings = match call.value("bootstrap-controller") {
+        Some(controllers) => settings.with_controllers(controllers),
+        None => settings.with_servers(call.value("bootstrap-server").unwrap_or_default()),
+    };
+    let client = Client::new(&settings)?;
+    if call.command == "describe" {
+        return describe(&client, call, console).await;
+    }
+    let levels = levels(call, console).map_err(Exception::terse)?;
+    check(call, &levels).map_err(Exception::terse)?;
+    let errors = update(&client, call, &levels).await;
+    for (feature, level) in &levels {
+        console.line(outcome(call, feature, *level, errors.get(feature)));
+    }
+    console.flush();
+    match errors.len() {
+        0 => Ok(()),
+        failed => Err(Exception::terse(format!("{failed} out of {} operation(s) failed.", levels.len()))),
+    }
+}
+
+async fn describe(client: &Client, call: &Call, console: &mut Console) -> Result<(), Exception> {
+    let to = match call.value("node-id").map(java::parse_int).transpose()? {
+        Some(id) if id < 0 => {
+            return Err(Exception::terse(format!("Invalid node id {id}: must be non-negative.")));
+        }
+        Some(id) => To::Node(id),
+        None => To::Controller,
+    };
+    let request = |_| {
+        let software = ApiVersionsRequest::default().with_client_software_name("ottla".into());
+        software.with_client_software_version(env!("CARGO_PKG_VERSION").into())
+    };
+    let answer = client.call("describeFeatures", to, request, |_, answer| {
+        Exception::check(answer.error_code, None).map(|()| answer)
+    });
+    let mut answer = answer.await.map_err(Exception::in_execution)?;
+    answer.supported_features.sort_by_key(|feature| feature.name.to_string());
+    let epoch = or_dash(Some(answer.finalized_features_epoch).filter(|epoch| *epoch >= 0));
+    for feature in &answer.supported_features {
+        let name = feature.name.as_str();
+        let finalized = answer.finalized_features.iter().find(|finalized| finalized.name == feature.name);
+        let levels =
+            [feature.min_version, feature.max_version, finalized.map_or(0, |it| it.max_version_level)];
+        let [min, max, finalized] = levels.map(|level| match Release::of_level(level) {
+            _ if name != METADATA_VERSION => level.to_string(),
+            Some(release) => release.name.to_owned(),
+            None => format!("UNKNOWN {level}"),
+        });
+        console.line(format_args!(
+            "Feature: {name:<40}  SupportedMinVersion: {min:<15}  SupportedMaxVersion: {max:<15}  \
+             FinalizedVersionLevel: {finalized:<15}  Epoch: {epoch}"
+        ));
+    }
+    Ok(())
+}
+
+/// Parses `name=level`.
+///
+/// # Errors
+/// The text that Kafka's tools print.
+pub fn parse_feature(text: &str) -> Result<(&str, i16), String> {
+    let wrong = |reason: &str| format!("Can't parse feature=level string {text}: {reason}.");
+    let (name, level) = text.split_once('=').ok_or_else(|| wrong("equals sign not found"))?;
+    let level = level.trim();
+    Ok((name.trim(), level.parse().map_err(|_| wrong(&format!("unable to parse {level} as a short")))?))
+}
+
+/// Parses the name of a release, such as `4.3` or `4.3-IV0`.
+///
+/// # Errors
+/// The text that Kafka's tools print.
+pub fn parse_release(name: &str) -> Result<Release, String> {
+    Release::named(name).ok_or_else(|| {
+        let names: Vec<&str> = RELEASES.iter().map(|release| release.name).collect();
+        format!("Unknown metadata.version '{name}'. Supported metadata.version are: {}", names.join(", "))
+    })
+}
+
+/// Returns the levels that the options ask for.
+fn levels(call: &Call, console: &mut Console) -> Result<Levels, String> {
+    if let Some(name) = call.value("release-version") {
+        if call.has("metadata") || call.has("feature") {
+            return Err("Can not specify `release-version` with other feature flags.".into());
+        }
+        let release = parse_release(name)?;
+        let mut levels: Levels =
+            supported_features().iter().map(|range| (range.name.to_string(), 0)).collect();
+        levels.extend(release.features());
+        levels.insert(KRAFT_VERSION.into(), i16::from(release.level >= DYNAMIC_VOTERS));
+        levels.retain(|_, level| *level > 0 || call.command != "upgrade");
+        return Ok(levels);
+    }
+    let mut levels = Levels::new();
+    if let Some(name) = call.value("metadata") {
+        console.line(" `metadata` flag is deprecated and may be removed in a future release.");
+        levels.insert(METADATA_VERSION.into(), parse_release(name)?.level);
+    }
+    for given in call.values("feature") {
+        let (name, level) = if call.command == "disable" { (given, 0) } else { parse_feature(given)? };
+        if levels.insert(name.into(), level).is_some() {
+            return Err(format!("Feature {name} was specified more than once."));
+        }
+    }
+    Ok(levels)
+}
+
+/// Refuses levels that Kafka's admin client does not send.
+fn check(call: &Call, levels: &Levels) -> Result<(), String> {
+    Err(match levels.values().min() {
+        None => format!("You must specify at least one feature to {}", call.command),
+        Some(level) if *level < 0 => "Cannot specify a negative version level.".into(),
+        Some(0) if call.command == "upgrade" => {
+            "The upgradeType flag should be set to SAFE_DOWNGRADE or UNSAFE_DOWNGRADE when the provided \
+             maxVersionLevel:0 is < 1."
+                .into()
+        }
+        _ if levels.keys().any(|name| name.trim().is_empty()) => "Provided feature can not be empty.".into(),
+        _ => return Ok(()),
+    })
+}
+
+/// Sends UpdateFeatures. Returns the error of each feature that failed.
+async fn update(client: &Client, call: &Call, levels: &Levels) -> BTreeMap<String, Exception> {
+    let upgrade_type: i8 = match call.command {
+        "upgrade" => 1,
+        _ if call.has("unsafe") => 3,
+        _ => 2,
+    };
+    // The controller names only the first feature with an error.
+    let ordered = java::map_order(levels.iter().collect::<Vec<_>>(), |(name, _)| name.as_str());
+    let request = |_| {
+        let updates = ordered.iter().map(|(name, level)| {
+            let update = FeatureUpdateKey::default().with_feature(text(name));
+            update.with_max_version_level(**level).with_upgrade_type(upgrade_type)
+        });
+        let request = UpdateFeaturesRequest::default().with_feature_updates(updates.collect());
+        request.with_validate_only(call.has("dry-run"))
+    };
+    let answer = client.call("updateFeatures", To::Controller, request, |_, answer| {
+        Exception::check(answer.error_code, answer.error_message.as_deref())?;
+        // Only versions before 2 have results for single features.
+        let failed = answer.results.iter().filter_map(|result| {
+            let error = Exception::check(result.error_code, result.error_message.as_deref()).err()?;
+            Some((result.feature.to_string(), error))
+        });
+        Ok(failed.collect::<BTreeMap<_, _>>())
+    });
+    answer.await.unwrap_or_else(|error| levels.keys().map(|name| (name.clone(), error.clone())).collect())
+}
+
+/// Returns the line that tells the outcome for a feature.
+fn outcome(call: &Call, feature: &str, level: i16, error: Option<&Exception>) -> String {
+    let verb = call.command;
+    let target = if verb == "disable" { String::new() } else { format!(" to {level}") };
+    match (error, call.has("dry-run")) {
+        (None, false) => format!("{feature} was {verb}d{target}."),
+        (None, true) => format!("{feature} can be {verb}d{target}."),
+        (Some(error), false) => format!("Could not {verb} {feature}{target}. {error}"),
+        (Some(error), true) => format!("Can not {verb} {feature}{target}. {error}"),
+    }
+}

@@ -1,0 +1,127 @@
+//! `kafka-share-groups`: lists, describes and deletes share groups (KIP-932), and changes their offsets.
+
+mod change;
+mod describe;
+
+use crate::{
+    console::Console,
+    exception::Exit,
+    group_tools::{
+        self, GroupType, check_available, check_describe, check_mode, check_scenario, check_scope, options,
+    },
+    options::{CONFIG, Given, SERVERS, Syntax, flag, value},
+    wait,
+};
+
+static SYNTAX: Syntax = Syntax {
+    about: "This tool helps to list, describe, reset and delete share groups.",
+    options: &[
+        flag("all-groups", "All share groups, in place of --group."),
+        flag("all-topics", "With --reset-offsets: all topics for which the group has offsets."),
+        SERVERS,
+        CONFIG,
+        flag("delete", "Deletes groups with their offsets. They must not have members."),
+        flag("delete-offsets", "Deletes the offsets of topics in a group without members."),
+        flag("describe", "Shows the offsets of groups, or their members or state."),
+        options::DRY_RUN,
+        options::EXECUTE,
+        value("group", "ID", "The group. May be repeated with --describe and --delete."),
+        flag("list", "Lists the ids of all share groups."),
+        flag("members", "With --describe: the members."),
+        flag("offsets", "With --describe: start offsets and lag. This is the default."),
+        flag("reset-offsets", "Sets the offsets of a group without members. Needs --dry-run or --execute."),
+        options::STATE,
+        options::TIMEOUT,
+        options::TO_DATETIME,
+        options::TO_EARLIEST,
+        options::TO_LATEST,
+        value(
+            "topic",
+            "NAME[:N,...]",
+            "The topic, or with --reset-offsets some partitions. May be repeated.",
+        ),
+        flag("verbose", "With --describe: more columns."),
+    ],
+};
+
+const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
+
+const SHARE: GroupType = GroupType { name: "Share", states: &["Stable", "Dead", "Empty"] };
+
+pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
+    let given = SYNTAX.parse(args)?;
+    check(&given)?;
+    group_tools::end(run(&given, console), "share", &given, console)
+}
+
+fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
+    let client = &group_tools::connect(given)?;
+    wait(async {
+        if given.has("list") {
+            Ok(SHARE.list(client, given, console).await?)
+        } else if given.has("describe") {
+            Ok(describe::describe(client, given, console).await?)
+        } else if given.has("delete") {
+            Ok(change::delete(client, given, console).await?)
+        } else if given.has("delete-offsets") {
+            Ok(change::delete_offsets(client, given, console).await?)
+        } else {
+            change::reset_offsets(client, given, console).await
+        }
+    })
+}
+
+/// Checks which options were given together.
+fn check(given: &Given) -> Result<(), Exit> {
+    check_available(given)?;
+    given.require(&["bootstrap-server"])?;
+    if given.has("describe") {
+        check_scope(given, "[all-groups], [group]")?;
+        check_describe(given)?;
+    }
+    if given.has("delete")
+        && let Some(fault) = delete_fault(given)
+    {
+        return Err(given.usage(format_args!("Option [delete] {fault}")));
+    }
+    if given.has("delete-offsets") && !(given.has("group") && given.has("topic")) {
+        return Err(given.usage("Option [delete-offsets] takes the following options: [group], [topic]"));
+    }
+    if given.has("reset-offsets") {
+        check_mode(given)?;
+        if let Some(fault) = reset_fault(given) {
+            return Err(given.usage(format_args!("Option [reset-offsets] {fault}")));
+        }
+        check_scenario(given)?;
+    }
+    given.exclude("group", &["all-groups", "list"])?;
+    given.exclude("topic", &["list", "describe"])?;
+    if ACTIONS.iter().filter(|action| given.has(action)).count() != 1 {
+        let actions = ACTIONS.map(|action| format!("--{action}")).join(", ");
+        return Err(given.usage(format_args!("Command must include exactly one action: {actions}.")));
+    }
+    Ok(())
+}
+
+/// Returns the end of the error text if the options do not fit `--delete`.
+fn delete_fault(given: &Given) -> Option<&'static str> {
+    match (given.has("group"), given.has("all-groups")) {
+        (false, false) => Some("takes the options [group] or [all-groups]"),
+        (true, true) => Some("takes either [group] or [all-groups], not both."),
+        _ => given.has("topic").then_some("does not take the option: [topic]"),
+    }
+}
+
+/// Returns the end of the error text if `--reset-offsets` lacks an option.
+fn reset_fault(given: &Given) -> Option<&'static str> {
+    let needs: [(&[&str], &'static str); 4] = [
+        (&["execute", "dry-run"], "takes the option: [execute] or [dry-run]"),
+        (&["group"], "takes the option: [group]"),
+        (&["all-topics", "topic"], "takes one of these options: [all-topics], [topic]"),
+        (
+            &["to-datetime", "to-earliest", "to-latest"],
+            "takes one of these options: [to-datetime], [to-earliest], [to-latest]",
+        ),
+    ];
+    needs.into_iter().find(|(one_of, _)| !one_of.iter().any(|option| given.has(option))).map(|(_, text)| text)
+}

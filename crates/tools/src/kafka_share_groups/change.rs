@@ -1,0 +1,92 @@
+//! `--delete`, `--delete-offsets` and `--reset-offsets`.
+
+use std::collections::BTreeSet;
+
+use ottla_types::ErrorCode;
+
+use super::SHARE;
+use crate::{
+    client::Client,
+    console::Console,
+    exception::{Exception, Exit},
+    group_tools::{
+        print_error,
+        reset::{Reset, check_partitions, named, show, table},
+        show_deleted,
+    },
+    java,
+    options::Given,
+    table::{Table, Width},
+};
+
+pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+    let ids: BTreeSet<String> = SHARE.ids(client, given).await?.into_iter().collect();
+    // DeleteGroups would delete groups of other types, too.
+    let listed = SHARE.all(client).await?;
+    let mut outcomes = Vec::new();
+    for id in java::map_order(ids.into_iter().collect::<Vec<_>>(), |id| id) {
+        let outcome = match listed.iter().find(|group| group.id == id) {
+            Some(group) if group.state == "Empty" => client.delete_group(&id).await,
+            Some(_) => {
+                let text = format!("Share group '{id}' is not EMPTY.");
+                Err(Exception::from_code(ErrorCode::NON_EMPTY_GROUP, Some(&text)))
+            }
+            None => Err(Exception::illegal_argument(format!("Group '{id}' is not a share group."))),
+        };
+        outcomes.push((id, outcome));
+    }
+    show_deleted("share", &outcomes, console);
+    Ok(())
+}
+
+pub(super) async fn delete_offsets(
+    client: &Client,
+    given: &Given,
+    console: &mut Console,
+) -> Result<(), Exception> {
+    let id = given.value("group")?.unwrap_or_default();
+    let mut topics = given.values("topic");
+    topics.sort_unstable();
+    topics.dedup();
+    let outcome = client.delete_share_offsets(id, &topics).await;
+    let error_of = |topic: &str| outcome.as_ref().map_or_else(Some, |failed| failed.get(topic));
+    if let Some(first) = topics.iter().copied().find_map(error_of) {
+        match first.code {
+            ErrorCode::INVALID_GROUP_ID
+            | ErrorCode::GROUP_ID_NOT_FOUND
+            | ErrorCode::GROUP_AUTHORIZATION_FAILED
+            | ErrorCode::NON_EMPTY_GROUP => print_error(console, first),
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {}
+            _ => print_error(console, format_args!("Encounter some unknown error: {}", first.full())),
+        }
+    }
+    let mut table = Table::new([("TOPIC", Width::AtLeast(15)), ("STATUS", Width::Open)]);
+    for topic in topics {
+        let status = error_of(topic).map_or_else(|| "Successful".into(), |error| format!("Error: {error}"));
+        table.row(vec![topic.to_owned(), status]);
+    }
+    console.line("");
+    table.print(console);
+    Ok(())
+}
+
+pub(super) async fn reset_offsets(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exit> {
+    let id = given.value("group")?.unwrap_or_default();
+    match client.share_group(id).await {
+        Ok(group) if ["Empty", "Dead"].contains(&group.group_state.as_str()) => {}
+        Ok(_) => return Err(Exit::refused(format!("Share group '{id}' is not empty.\n"))),
+        Err(error) if error.code == ErrorCode::GROUP_ID_NOT_FOUND => {}
+        Err(error) => return Err(Exit::refused(format!("{error}\n"))),
+    }
+    let partitions = match given.has("topic") {
+        true => named(client, given, "topic").await?,
+        false => client.share_progress(id).await?.into_keys().collect(),
+    };
+    check_partitions(client, &partitions).await?;
+    let offsets = Reset { client, given, id, partitions: &partitions, console }.choose().await?;
+    if given.has("execute") && !offsets.is_empty() {
+        client.set_start_offsets(id, &offsets).await?;
+    }
+    show(&[(id.to_owned(), offsets)], given, table(), console);
+    Ok(())
+}
