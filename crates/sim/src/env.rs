@@ -12,6 +12,7 @@ use crate::{
     log::{Batch, Entry},
     message::Message,
     rng::Rng,
+    sharing::ShareEvent,
     variant::Variant,
 };
 
@@ -65,6 +66,8 @@ pub(crate) enum Note {
     TransactionEnded { transaction: u64, commit: bool },
     /// A consumer with `read_committed` got these records from a range of offsets.
     ReadCommitted { tp: TopicPartitionId, range: Range<Offset>, records: Vec<Offset> },
+    /// The leader of `epoch` has done something for the share group.
+    Shares { tp: TopicPartitionId, epoch: LeaderEpoch, event: ShareEvent },
     /// The operator requests an unclean leader election for this topic.
     UncleanAsked { topic: Arc<str> },
     /// A broker with metadata up to `position` answered that the topic does not exist.

@@ -143,6 +143,18 @@ faults! {
     LoseWork = "lose-work", seed 1;
     /// A group coordinator keeps the metadata that it was loaded with.
     LoseMetadataChange = "lose-metadata-change", seed 0;
+    /// A leader confirms an acknowledgement before the share coordinator has stored it.
+    ConfirmBeforeStored = "confirm-before-stored", seed 1;
+    /// A leader takes the holes in the stored state for accepted records (KAFKA-18494).
+    SkipHoles = "skip-holes", seed 1;
+    /// A leader takes a write of state for stored, although it has failed.
+    IgnoreFailedWrite = "ignore-failed-write", seed 24;
+    /// A leader finishes a record before its dead letter is written.
+    FinishBeforeDeadLetter = "finish-before-dead-letter", seed 0;
+    /// A leader does not read the keys of records, although the group wants their order.
+    DropKeys = "drop-keys", seed 0;
+    /// A leader releases records before their locks end.
+    EndLocksEarly = "end-locks-early", seed 0;
 }
 
 impl Fault {

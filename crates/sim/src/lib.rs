@@ -11,6 +11,9 @@
 //! In other runs, consumer groups and a Streams group rebalance (`client/modern.rs`). One group changes
 //! between the classic and the new protocol.
 //!
+//! From [`FIRST_SHARE_SEED`] on, share consumers work on a queue with dead letters (`client/worker.rs`).
+//! `oracle/shares.rs` says what is promised to them. Share sessions are not simulated.
+//!
 //! The real rules run: coordinators, the fetcher with its sessions, the observer of the metadata quorum, the
 //! recovery of logs, and recovery elections. The drivers of this crate (`replica`, `broker`, `quorum`, `log`)
 //! replace the threads, sockets and files around them. The leader's side of fetch sessions is a stand-in.
@@ -39,6 +42,7 @@ mod oracle;
 mod quorum;
 mod replica;
 mod rng;
+mod sharing;
 mod skew;
 mod trace;
 mod variant;
@@ -46,21 +50,24 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use ottla_types::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ottla_types::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 
 pub use fault::Fault;
 pub use oracle::Violation;
+pub use sharing::ShareCounts;
+pub use variant::FIRST_SHARE_SEED;
 
 use client::{
     Auditor, Client, Copier, Deleter, INPUT, Member, ModernMember, OUTPUT, Operator, Producer, Wanted,
-    Watcher,
+    Watcher, Worker,
 };
+use sharing::{DEAD_LETTERS, JOBS};
 use world::World;
 
 /// Options for one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Number of events during which faults happen. Runs with consumer groups take twice as many.
+    /// Number of events during which faults happen. Runs with modern groups take twice as many.
     pub steps: u64,
     /// Number of last events to keep for the report of a failure.
     pub trace: usize,
@@ -99,6 +106,8 @@ pub struct Report {
     pub upgrades: usize,
     /// Number of consumer groups that became classic groups.
     pub downgrades: usize,
+    /// The checked events of the share group.
+    pub shares: ShareCounts,
     /// Checksum of all events. Equal runs have equal checksums.
     pub sum: u64,
 }
@@ -165,6 +174,7 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
                 handovers: world.oracle.ownership.handovers,
                 upgrades: world.oracle.groups.upgrades,
                 downgrades: world.oracle.groups.downgrades,
+                shares: world.oracle.shares.counts,
                 sum: world.trace.sum(),
             });
         }
@@ -199,7 +209,8 @@ fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
         }
     }
     // Several sessions must fit into a run with modern groups.
-    let end = world.steps + options.steps * if world.variant.modern_groups { 2 } else { 1 };
+    let is_long = world.variant.modern_groups || world.variant.share_groups;
+    let end = world.steps + options.steps * if is_long { 2 } else { 1 };
     world.nemesis_after(100_000);
     while world.steps < end {
         world.step()?;
@@ -247,11 +258,14 @@ fn populate(world: &mut World) {
     let min_isr = |world: &mut World| i32::try_from(world.rng.between(1, 2)).expect("few");
     (21..21 + world.variant.joiners).for_each(|id| world.add_node(id, true, false));
     let (unclean, transactions) = (world.variant.unclean, world.variant.transactions.is_some());
+    let share_groups = world.variant.share_groups;
     let mut topic = |name: &str, partitions| {
         let min_isr = min_isr(world);
         Wanted { name: name.to_owned(), partitions, min_isr, unclean: unclean.contains(&name) }
     };
-    let plan = if transactions {
+    let plan = if share_groups {
+        vec![topic(OFFSETS_TOPIC, 1), topic(SHARE_STATE_TOPIC, 2), topic(DEAD_LETTERS, 1), topic(JOBS, 2)]
+    } else if transactions {
         vec![topic(OFFSETS_TOPIC, 1), topic(TRANSACTIONS_TOPIC, 2), topic(INPUT, 2), topic(OUTPUT, 3)]
     } else {
         vec![topic(OFFSETS_TOPIC, 1), topic("orders", 3), topic("events", 2)]
@@ -277,6 +291,9 @@ fn populate(world: &mut World) {
 }
 
 fn add_members(world: &mut World) {
+    if world.variant.share_groups {
+        return (1200..1203).for_each(|addr| world.add_client(addr, Client::Worker(Worker::new())));
+    }
     if world.variant.modern_groups {
         for (addr, member) in (1200..).zip(ModernMember::all(&mut world.rng, world.variant.deletes)) {
             world.add_client(addr, Client::Modern(Box::new(member)));

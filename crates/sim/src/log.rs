@@ -34,6 +34,8 @@ pub(crate) enum Payload {
     /// Copies of records in a transaction: the number of the transaction, and partition and offset of each
     /// original.
     Copies { transaction: u64, from: Vec<(i32, Offset)> },
+    /// The dead letters of records in one partition of the share group's topic.
+    DeadLetters { partition: i32, offsets: Vec<Offset> },
     /// A coordinator's records: keys and values.
     Records(Vec<(Bytes, Option<Bytes>)>),
     /// The marker that ends a transaction.

@@ -11,6 +11,7 @@ use ottla_partition::{
 };
 use ottla_protocol::messages::{FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse};
 use ottla_raft::VoterChange;
+use ottla_share::state;
 use ottla_transactions::{self as transactions, Producer, Unwritten};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartitionId};
 use uuid::Uuid;
@@ -18,6 +19,7 @@ use uuid::Uuid;
 use crate::{
     broker::{MarkerResult, ShardId, Write},
     log::Batch,
+    sharing::ShareRequest,
 };
 
 /// One partition of a Fetch request.
@@ -199,6 +201,26 @@ pub(crate) enum Message {
         id: u64,
         answer: Result<Box<groups::Answer>, ErrorCode>,
     },
+    /// From a share consumer to the leader of a partition.
+    Share {
+        id: u64,
+        request: ShareRequest,
+    },
+    /// `Ok` has the acquired offsets.
+    Shared {
+        id: u64,
+        result: Result<Vec<Offset>, ErrorCode>,
+    },
+    /// To a share coordinator.
+    ShareState {
+        id: u64,
+        partition: i32,
+        command: Box<state::Command>,
+    },
+    ShareStateAnswer {
+        id: u64,
+        answer: Result<Box<state::Answer>, ErrorCode>,
+    },
     Metadata {
         id: u64,
     },
@@ -231,6 +253,8 @@ impl Message {
                 | Self::GroupAnswer { .. }
                 | Self::TransactionAnswer { .. }
                 | Self::MarkersWritten { .. }
+                | Self::Shared { .. }
+                | Self::ShareStateAnswer { .. }
                 | Self::MetadataIs { .. }
         )
     }
@@ -241,10 +265,15 @@ impl Message {
         matches!(self, Self::Raft(..) | Self::Announce(..) | Self::BrokerGone | Self::SnapshotArrived { .. })
     }
 
-    /// True for requests of transactions that may arrive a second time, long after the first one.
+    /// True for requests that may arrive a second time, long after the first one.
     pub(crate) fn may_be_repeated(&self) -> bool {
-        matches!(self, Self::Write { .. } | Self::Transaction { .. } | Self::WriteMarkers { .. })
-            && !self.is_ambiguous_when_late()
+        matches!(
+            self,
+            Self::Write { .. }
+                | Self::Transaction { .. }
+                | Self::WriteMarkers { .. }
+                | Self::ShareState { .. }
+        ) && !self.is_ambiguous_when_late()
     }
 
     /// True if the receiver would apply a late request to the next transaction.
@@ -350,6 +379,10 @@ impl Message {
             }
             Self::Transaction { .. }
             | Self::TransactionAnswer { .. }
+            | Self::Share { .. }
+            | Self::Shared { .. }
+            | Self::ShareState { .. }
+            | Self::ShareStateAnswer { .. }
             | Self::WriteMarkers { .. }
             | Self::MarkersWritten { .. } => format!("{self:?}").chars().take(300).collect(),
             Self::Announce(..) | Self::SnapshotArrived { .. } => "Announce".into(),

@@ -3,6 +3,9 @@
 
 use crate::{Fault, rng::Rng};
 
+/// Runs with this seed or a higher one have a share group.
+pub const FIRST_SHARE_SEED: u64 = 1_000_000;
+
 /// The optional behaviour of one run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Variant {
@@ -52,6 +55,12 @@ pub(crate) struct Variant {
     pub(crate) fills: bool,
     /// Consumer groups and a Streams group take the place of the classic group.
     pub(crate) modern_groups: bool,
+    /// A share group takes the place of the classic group.
+    pub(crate) share_groups: bool,
+    /// The share group has `ottla.share.key.order.enable`.
+    pub(crate) orders_keys: bool,
+    /// The share group waits before each retry, and counts open records instead of a span of offsets.
+    pub(crate) backs_off: bool,
 }
 
 impl Variant {
@@ -59,6 +68,7 @@ impl Variant {
     /// the fault needs. Other options would make the fault rarer.
     pub(crate) fn of(seed: u64, fault: Option<Fault>) -> Self {
         match fault {
+            None if seed >= FIRST_SHARE_SEED => Self::draw_with_share_group(seed),
             None => Self::draw(seed),
             Some(Fault::ClaimLogByName | Fault::ServeDeletedTopics) => {
                 Self { deletes: true, ..Self::default() }
@@ -94,6 +104,13 @@ impl Variant {
                 | Fault::LoseWork
                 | Fault::LoseMetadataChange,
             ) => Self { modern_groups: true, ..Self::default() },
+            Some(Fault::ConfirmBeforeStored | Fault::SkipHoles | Fault::IgnoreFailedWrite) => {
+                Self { share_groups: true, stormy: true, always_syncs: true, ..Self::default() }
+            }
+            Some(Fault::DropKeys) => Self { share_groups: true, orders_keys: true, ..Self::default() },
+            Some(Fault::FinishBeforeDeadLetter | Fault::EndLocksEarly) => {
+                Self { share_groups: true, ..Self::default() }
+            }
             Some(_) => Self::default(),
         }
     }
@@ -101,6 +118,26 @@ impl Variant {
     /// True if the voters of the quorum have directory ids (KIP-853).
     pub(crate) fn is_dynamic(&self) -> bool {
         self.dynamic || self.joiners > 0
+    }
+
+    fn draw_with_share_group(seed: u64) -> Self {
+        let drawn = Self::draw(seed);
+        Self {
+            share_groups: true,
+            orders_keys: seed % 2 == 1,
+            backs_off: seed % 4 >= 2,
+            transactions: None,
+            modern_groups: false,
+            // A loss of records ends the checks of the group, so the options that allow one are left out.
+            deletes: false,
+            unclean: &[],
+            loses_files: false,
+            replaces_disks: false,
+            rots: false,
+            ends_recovery_wait: false,
+            always_syncs: drawn.always_syncs || drawn.blackouts,
+            ..drawn
+        }
     }
 
     fn draw(seed: u64) -> Self {
@@ -136,6 +173,7 @@ impl Variant {
             hangs: rng.permille(250),
             fills: rng.permille(200),
             modern_groups: rng.permille(400) && transactions.is_none(),
+            ..Self::default()
         };
         // Lost files could take the last healthy copy of a damaged batch.
         let drawn = Self { rots: drawn.rots && !drawn.loses_files && !drawn.replaces_disks, ..drawn };

@@ -1,20 +1,25 @@
-//! Runs fifty seeds. Each one is a cluster with faults.
+//! Runs fifty seeds, and eight with a share group. Each one is a cluster with faults.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::{
+    ops::Range,
+    sync::atomic::{AtomicU64, Ordering},
+};
 
-use ottla_sim::{Options, Report, run};
+use ottla_sim::{FIRST_SHARE_SEED, Options, Report, ShareCounts, run};
 
 /// Number of seeds. `scripts/test seeds` runs later ones.
 const SEEDS: u64 = 50;
+/// Number of seeds with a share group.
+const SHARE_SEEDS: u64 = 8;
 
-#[test]
-fn keeps_all_promises_in_fifty_seeds() {
-    let next = AtomicU64::new(0);
+/// Runs the seeds on all processors. Panics if one fails.
+fn run_all(seeds: Range<u64>) -> Vec<Report> {
+    let next = AtomicU64::new(seeds.start);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let results: Vec<_> = std::thread::scope(|scope| {
         let live = || {
             let own = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-            own.take_while(|seed| *seed < SEEDS)
+            own.take_while(|seed| *seed < seeds.end)
                 .map(|seed| run(seed, &Options::default()))
                 .collect::<Vec<_>>()
         };
@@ -22,10 +27,21 @@ fn keeps_all_promises_in_fifty_seeds() {
         threads.into_iter().flat_map(|thread| thread.join().expect("panics are failures of seeds")).collect()
     });
     let failures: Vec<_> = results.iter().filter_map(|it| Some(it.as_ref().err()?.to_string())).collect();
-    assert!(failures.is_empty(), "{} of {SEEDS} seeds failed:\n{}", failures.len(), failures.join("\n"));
+    assert!(
+        failures.is_empty(),
+        "{} of the seeds {seeds:?} failed:\n{}",
+        failures.len(),
+        failures.join("\n")
+    );
+    results.into_iter().flatten().collect()
+}
+
+#[test]
+fn keeps_all_promises_in_fifty_seeds() {
+    let reports = run_all(0..SEEDS);
     // A cluster without commits loses nothing, and an allowed loss relaxes some checks. Both would hide
     // faults.
-    let sum = |count: fn(&Report) -> usize| results.iter().flatten().map(count).sum::<usize>();
+    let sum = |count: fn(&Report) -> usize| reports.iter().map(count).sum::<usize>();
     let (transactions, committed) = (sum(|it| it.transactions), sum(|it| it.committed));
     let (recoveries, tainted) = (sum(|it| it.recoveries), sum(|it| it.tainted));
     assert!(transactions > 50, "only {transactions} transactions were committed");
@@ -44,8 +60,20 @@ fn keeps_all_promises_in_fifty_seeds() {
 }
 
 #[test]
+fn keeps_the_promises_of_share_groups() {
+    let reports = run_all(FIRST_SHARE_SEED..FIRST_SHARE_SEED + SHARE_SEEDS);
+    let counts: Vec<ShareCounts> = reports.iter().map(|report| report.shares).collect();
+    let sum = |count: fn(&ShareCounts) -> usize| counts.iter().map(count).sum::<usize>();
+    assert!(sum(|it| it.confirmed) > 1_000, "few outcomes were confirmed: {counts:?}");
+    assert!(sum(|it| it.dead_letters) > 30, "few dead letters were written: {counts:?}");
+    assert!(sum(|it| it.expired) > 30, "few locks ended: {counts:?}");
+    assert!(sum(|it| it.taken_over) > 10, "few records were delivered by two leaders: {counts:?}");
+    assert!(sum(|it| it.ordered) > 400, "few deliveries had to keep an order: {counts:?}");
+}
+
+#[test]
 fn repeats_a_run_when_the_seed_is_equal() {
-    for seed in [3, 17, 42] {
+    for seed in [3, 17, 42, FIRST_SHARE_SEED + 3] {
         let options = Options { steps: 2_000, ..Options::default() };
         let (first, second) = (run(seed, &options), run(seed, &options));
         match (first, second) {

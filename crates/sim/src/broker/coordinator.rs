@@ -357,7 +357,7 @@ fn load<C: Coordinator>(core: &mut C, log: &Log, end: Offset) {
             Payload::End(end) => {
                 core.load_marker(facts.producer_id, end.marker == ottla_partition::Marker::Commit);
             }
-            Payload::Values(_) | Payload::Copies { .. } => {}
+            Payload::Values(_) | Payload::Copies { .. } | Payload::DeadLetters { .. } => {}
         }
     }
 }

@@ -6,8 +6,8 @@ use std::{
 };
 
 use ottla_groups::{
-    Answer, Bounded, Command, ConsumerConfig, Groups, GroupsConfig, MetadataChange, ModernConfig,
-    StreamsConfig, Work, consumer::ConsumerCommand,
+    Answer, Bounded, Command, Computation, ConsumerConfig, Groups, GroupsConfig, MetadataChange,
+    ModernConfig, ShareConfig, StreamsConfig, Work, consumer::ConsumerCommand,
 };
 use ottla_machine::DecisionOf;
 use ottla_metadata::Image;
@@ -23,7 +23,7 @@ use crate::{Fault, disk::Disk, env::Env, holding::TIMEOUT_MS, message::Message};
 pub(super) struct Running {
     pub(super) done_at: Millis,
     shard: ShardId,
-    work: Work,
+    work: Computation,
 }
 
 fn config() -> GroupsConfig {
@@ -38,6 +38,11 @@ fn config() -> GroupsConfig {
         min_session_timeout_ms: 100,
         initial_rebalance_delay_ms: 100,
         consumer: ConsumerConfig { modern: modern.clone(), ..ConsumerConfig::default() },
+        share: ShareConfig {
+            modern: modern.clone(),
+            initialize_retry_interval_ms: 200,
+            ..ShareConfig::default()
+        },
         streams: StreamsConfig {
             modern,
             initial_rebalance_delay_ms: 100,
@@ -64,6 +69,10 @@ impl Kind for Groups {
     }
 
     fn start_work(broker: &mut Broker, env: &mut Env<'_>, _: &mut Disk, shard: ShardId, work: Work) {
+        let work = match work {
+            Work::Compute(work) => work,
+            Work::State(work) => return broker.state_store.start_job(env, shard, work),
+        };
         let longest_ms = if env.rng.permille(200) { 800 } else { 20 };
         let done_at = env.now.plus(env.rng.between(0, longest_ms));
         if !env.has(Fault::LoseWork) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ottla_groups::Groups;
 use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned, Topic, TopicsDelta, feature};
 use ottla_partition::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules};
+use ottla_share::state::{self, ShareStates};
 use ottla_transactions::{self as transactions, Transactions};
 use ottla_types::TopicPartitionId;
 
@@ -76,6 +77,10 @@ impl Broker {
         }
         self.follow_leadership::<Groups>(env, disk, image);
         self.follow_leadership::<Transactions>(env, disk, image);
+        self.follow_leadership::<ShareStates>(env, disk, image);
+        if let Some(command) = state::Command::on_change(&before, image) {
+            self.notify_all::<ShareStates>(env, disk, &command);
+        }
         self.tell_groups(env, disk, &before);
         let version = |image: &Image| image.features.level(feature::TRANSACTION_VERSION);
         if version(&before) != version(image) {

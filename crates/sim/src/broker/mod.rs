@@ -10,9 +10,11 @@ mod groups;
 mod hosting;
 mod isr;
 mod life;
+mod queues;
 mod repair;
 mod serve;
 mod sessions;
+mod share_states;
 mod transactions;
 mod withdrawal;
 mod writes;
@@ -22,6 +24,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use ottla_groups::{self as groups_core, Groups};
 use ottla_metadata::Image;
 use ottla_partition::IsrProposal;
+use ottla_share::state::ShareStates;
 use ottla_transactions::Transactions;
 use ottla_types::{ErrorCode, Millis, NodeId, TopicPartitionId};
 use uuid::Uuid;
@@ -86,6 +89,10 @@ pub(crate) struct Broker {
     /// By partition of `__transaction_state`.
     transactions: BTreeMap<i32, coordinator::Led<Transactions>>,
     transaction_parts: transactions::TransactionParts,
+    /// By partition of `__share_group_state`.
+    share_states: BTreeMap<i32, coordinator::Led<ShareStates>>,
+    state_store: share_states::StateStore,
+    queues: BTreeMap<TopicPartitionId, queues::Queue>,
     hang: Option<withdrawal::Hang>,
     assignments: withdrawal::Assignments,
     repairs: BTreeMap<TopicPartitionId, repair::Case>,
@@ -128,6 +135,9 @@ impl Broker {
             group_work: Vec::new(),
             transactions: BTreeMap::new(),
             transaction_parts: transactions::TransactionParts::new(env),
+            share_states: BTreeMap::new(),
+            state_store: share_states::StateStore::default(),
+            queues: BTreeMap::new(),
             hang: None,
             assignments: withdrawal::Assignments::default(),
             repairs: BTreeMap::new(),
@@ -178,8 +188,16 @@ impl Broker {
             Message::TransactionAnswer { id, answer } => self.joined(env, disk, id, answer),
             Message::WriteMarkers { id, markers } => self.write_markers(env, disk, (from, id), markers),
             Message::MarkersWritten { id, results } => self.markers_written(env, disk, id, results),
-            // This broker writes markers as a client of itself.
+            Message::Share { id, request } => self.serve_share(env, disk, (from, id), request),
+            Message::ShareState { id, partition, command } => {
+                self.submit::<ShareStates>(env, disk, (from, id), partition, *command)
+            }
+            Message::ShareStateAnswer { id, answer } => self.state_answered(env, id, answer),
+            // This broker writes markers as a client of itself, and dead letters as a client of any broker.
             Message::Produced { id, result } => {
+                if result.is_ok() {
+                    self.queues.values_mut().for_each(|queue| queue.letters_written(id));
+                }
                 self.marker_written(env, id, result.err().unwrap_or(ErrorCode::NONE))
             }
             Message::GroupAnswer { id, answer } => {
@@ -235,6 +253,7 @@ impl Broker {
         self.finish_group_work(env, disk);
         self.shards_on_time::<Transactions>(env, disk);
         self.transactions_on_time(env, disk);
+        self.shards_on_time::<ShareStates>(env, disk);
         self.follow_up(env, disk);
     }
 
@@ -257,6 +276,8 @@ impl Broker {
 
     /// Sends acknowledgements, answers waiting fetches and sends new requests, after every event.
     fn follow_up(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        self.run_queues(env);
+        self.ask_share_coordinators(env, disk);
         loop {
             let done = std::mem::take(&mut self.done);
             if done.is_empty() {
@@ -299,6 +320,7 @@ impl Broker {
             Ticket::Records { shard, position } if code == ErrorCode::NONE => {
                 self.records_durable::<Groups>(env, disk, shard, position);
                 self.records_durable::<Transactions>(env, disk, shard, position);
+                self.records_durable::<ShareStates>(env, disk, shard, position);
             }
             // Leadership is lost, and the shard was dropped with it.
             Ticket::Records { .. } => {}
@@ -335,7 +357,11 @@ impl Broker {
         let shards = shards.chain(self.transactions.values().filter_map(coordinator::Led::deadline));
         let shards = shards.chain(self.transaction_parts.deadline());
         let shards = shards.chain(self.group_work.iter().map(|running| running.done_at));
-        let own = [heartbeat, feed, alter, Some(self.next_checkpoint)].into_iter().flatten();
+        let shards = shards.chain(self.share_states.values().filter_map(coordinator::Led::deadline));
+        let shards = shards.chain(self.queues.values().filter_map(queues::Queue::deadline));
+        let own = [heartbeat, feed, alter, self.state_store.deadline(), Some(self.next_checkpoint)]
+            .into_iter()
+            .flatten();
         let on_disk = fetchers.chain(replicas).filter(|_| self.hang.is_none());
         let all = asked.chain(own).chain(on_disk).chain(parked).chain(shards);
         all.min().expect("the next checkpoint is always planned")

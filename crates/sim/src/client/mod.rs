@@ -9,6 +9,7 @@ mod modern;
 mod operator;
 mod producer;
 mod watcher;
+mod worker;
 
 use std::sync::Arc;
 
@@ -25,6 +26,7 @@ pub(crate) use modern::ModernMember;
 pub(crate) use operator::{Operator, Wanted};
 pub(crate) use producer::Producer;
 pub(crate) use watcher::Watcher;
+pub(crate) use worker::Worker;
 
 use crate::{
     env::{Addr, Env},
@@ -55,6 +57,7 @@ pub(crate) enum Client {
     Watcher(Watcher),
     Copier(Copier),
     Auditor(Auditor),
+    Worker(Worker),
 }
 
 impl Client {
@@ -68,6 +71,7 @@ impl Client {
             Self::Watcher(it) => it.on_message(env, known, from, message),
             Self::Copier(it) => it.on_message(env, known, from, message),
             Self::Auditor(it) => it.on_message(env, known, message),
+            Self::Worker(it) => it.on_message(env, known, message),
         }
     }
 
@@ -81,6 +85,7 @@ impl Client {
             Self::Watcher(it) => it.on_time(env, known),
             Self::Copier(it) => it.on_time(env, known),
             Self::Auditor(it) => it.on_time(env, known),
+            Self::Worker(it) => it.on_time(env, known),
         }
     }
 
@@ -94,6 +99,7 @@ impl Client {
             Self::Watcher(it) => it.deadline(),
             Self::Copier(it) => it.deadline(),
             Self::Auditor(it) => it.deadline(),
+            Self::Worker(it) => it.deadline(),
         }
     }
 
@@ -104,7 +110,9 @@ impl Client {
             Self::Member(it) => it.unfinished(),
             Self::Operator(it) => it.unfinished(),
             Self::Copier(it) => it.unfinished(),
-            Self::Modern(_) | Self::Deleter(_) | Self::Watcher(_) | Self::Auditor(_) => None,
+            Self::Modern(_) | Self::Deleter(_) | Self::Watcher(_) | Self::Auditor(_) | Self::Worker(_) => {
+                None
+            }
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::{
     env::{Addr, Env, Note},
     log::{Batch, Payload, unplaced},
     message::Message,
+    sharing::DEAD_LETTERS,
 };
 
 #[derive(Debug)]
@@ -150,7 +151,7 @@ impl Producer {
         let mut tps: Vec<TopicPartitionId> = image
             .topics
             .iter()
-            .filter(|topic| !is_internal_topic(&topic.name) && &*topic.name != OUTPUT)
+            .filter(|topic| !is_internal_topic(&topic.name) && !matches!(&*topic.name, OUTPUT | DEAD_LETTERS))
             .flat_map(|topic| {
                 topic.iter().map(|(partition, _)| TopicPartitionId { topic: topic.id, partition })
             })

@@ -24,6 +24,7 @@ mod facts;
 mod groups;
 mod ownership;
 mod partition;
+mod shares;
 mod topics;
 mod transactions;
 mod unclean;
@@ -96,6 +97,7 @@ pub(crate) struct Oracle {
     pub(crate) groups: groups::Groups,
     pub(crate) ownership: ownership::Ownership,
     pub(crate) transactions: transactions::Transactions,
+    pub(crate) shares: shares::Shares,
 }
 
 impl Oracle {
@@ -174,6 +176,7 @@ impl Oracle {
                 self.transactions.decided(*transaction, *commit)
             }
             Note::ReadCommitted { tp, range, records } => self.transactions.read(*tp, range, records),
+            Note::Shares { tp, epoch, event } => self.shared(*tp, *epoch, event),
             Note::Active { term } => {
                 let first = *self.active_controllers.entry(*term).or_insert(node);
                 if first != node {

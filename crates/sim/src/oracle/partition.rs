@@ -271,6 +271,8 @@ impl Oracle {
                 self.groups.offsets_committed(offsets);
             } else if topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC) {
                 self.groups.committed(&batch);
+            } else if self.variant.share_groups {
+                self.shares.committed(&batch);
             }
         }
         self.in_sync_have_all(tp, epoch, (known, to), disks)
@@ -337,7 +339,8 @@ impl Oracle {
     /// Returns a difference between replicas, or a partition that has not recovered. Called after all faults
     /// are healed.
     pub(crate) fn difference(&self, disks: &Disks<'_>) -> Option<String> {
-        if let Some(left) = self.leftovers(disks).or_else(|| self.transactions.unfinished()) {
+        let unfinished = self.leftovers(disks).or_else(|| self.transactions.unfinished());
+        if let Some(left) = unfinished.or_else(|| self.unfinished_shares()) {
             return Some(left);
         }
         for topic in self.image.topics.iter() {

@@ -72,7 +72,7 @@ impl Transactions {
                     part.positions.push(((group, topic, partition), value.offset));
                 }
             }
-            Payload::Values(_) => {}
+            Payload::Values(_) | Payload::DeadLetters { .. } => {}
         }
         Ok(Vec::new())
     }

@@ -168,6 +168,7 @@ impl Oracle {
             }
             let topic = self.image.topic_by_id(tp.topic);
             self.transactions.tainted |= loses;
+            self.shares.tainted |= loses || has_gap;
             let has_groups = topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC);
             self.groups.tainted |= loses && has_groups;
             // Behind a gap, a member's record may lack the release of its units by another member.

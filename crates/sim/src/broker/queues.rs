@@ -1,0 +1,253 @@
+//! The share partitions that a broker leads. Simulates `ottla-delivery` without threads and sessions.
+
+mod writes;
+
+use std::sync::Arc;
+
+use ottla_share::{
+    Backoff, DeadLetterSettings, DeliverySettings, RecordState, ShareKey, StateBatch, StoredState,
+    delivery::{self, Acknowledgement, AcquireMode, Acquisition, BatchKeys, OfferedBatch, SharePartition},
+    state::{Command, Read},
+};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
+
+use super::{Broker, share_states::StateResult};
+use crate::{
+    Fault,
+    disk::Disk,
+    env::{Addr, Env, Note},
+    log::Log,
+    message::Message,
+    sharing::{Action, DEAD_LETTERS, GROUP, LOCK_MS, Outcome, ShareEvent, ShareRequest, keys},
+};
+
+/// Maximum number of batches in the response to a fetch.
+const BATCHES: usize = 6;
+
+/// A request whose acknowledgements are not stored yet.
+struct Unconfirmed {
+    client: (Addr, u64),
+    outcomes: Vec<(Offset, Outcome)>,
+}
+
+pub(super) struct Queue {
+    id: u64,
+    tp: TopicPartitionId,
+    /// The leader epoch in which the state was read.
+    loaded_in: LeaderEpoch,
+    /// The partition's leader epoch. It grows while this broker stays the leader.
+    epoch: LeaderEpoch,
+    /// `None` while the state is being read.
+    core: Option<SharePartition>,
+    /// Requests that wait for the next write.
+    unwritten: Vec<Unconfirmed>,
+    /// Requests that wait for the write that is on its way.
+    writing: Vec<Unconfirmed>,
+    letters: Option<writes::Letters>,
+}
+
+fn settings(env: &Env<'_>) -> DeliverySettings {
+    let backs_off = env.variant.backs_off;
+    DeliverySettings {
+        lock_ms: LOCK_MS,
+        delivery_limit: 4,
+        max_locks: 40,
+        dead_letters: Some(DeadLetterSettings { topic: DEAD_LETTERS.into(), copies_record: false }),
+        backoff: if backs_off { Backoff::Exponential { first_ms: 20, max_ms: 60 } } else { Backoff::Off },
+        orders_keys: env.variant.orders_keys,
+        counts_open_records: backs_off,
+        ..DeliverySettings::default()
+    }
+}
+
+impl Broker {
+    /// Serves ShareFetch and ShareAcknowledge. The first request begins to load the share partition.
+    pub(super) fn serve_share(
+        &mut self,
+        env: &mut Env<'_>,
+        disk: &Disk,
+        client: (Addr, u64),
+        request: ShareRequest,
+    ) {
+        let ShareRequest { member, tp, action } = request;
+        let leader = self.replicas.get(&tp).filter(|_| !env.hangs).and_then(|it| Some((it, it.leads()?)));
+        let (Some((replica, epoch)), Some(log)) = (leader, disk.logs.get(&tp)) else {
+            return answer(env, client, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        };
+        let queue = self.queues.entry(tp).or_insert_with(|| {
+            let queue = Queue::new(env.id(), tp, epoch);
+            let read = Command::Read(Read { key: queue.key(), leader_epoch: epoch });
+            self.state_store.ask(env, queue.id, queue.key(), read);
+            queue
+        });
+        let Some(core) = &mut queue.core else {
+            return answer(env, client, Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
+        };
+        match action {
+            Action::Fetch { max_records, is_exact } => {
+                let mode =
+                    if is_exact { AcquireMode::Records } else { AcquireMode::Batches { range_size: 10 } };
+                let fetch = Acquisition::new(member.clone(), max_records.into(), mode, env.now);
+                let offsets = acquire(env, core, fetch, log, replica.partition.high_watermark());
+                answer(env, client, Ok(offsets.clone()));
+                let event = ShareEvent::Delivers { member, at: env.now, offsets };
+                queue.note(env, event);
+            }
+            Action::Acknowledge(outcomes) => queue.acknowledge(env, member, Unconfirmed { client, outcomes }),
+            Action::Close => {
+                env.with_ctx(|ctx| core.release_all(ctx, &member));
+                queue.note(env, ShareEvent::Closes { member });
+            }
+        }
+    }
+
+    /// Drops the queues of lost partitions, and starts the work of the others.
+    pub(super) fn run_queues(&mut self, env: &mut Env<'_>) {
+        self.queues.retain(|tp, queue| {
+            let leader = self.replicas.get(tp).and_then(|it| Some((it.leads()?, it.partition.log_start())));
+            // If the epoch has grown by only one, no other broker has led in between.
+            let Some((epoch, log_start)) = leader.filter(|(epoch, _)| *epoch <= queue.epoch + 1) else {
+                queue.close(env);
+                return false;
+            };
+            queue.epoch = epoch;
+            queue.follow_time_and_log(env, log_start);
+            queue.write_letters(env, &self.image);
+            queue.write_state(env, &mut self.state_store);
+            true
+        });
+    }
+
+    /// Handles the end of a read or write of the queue with this id.
+    pub(super) fn queue_answered(
+        &mut self,
+        env: &mut Env<'_>,
+        tp: TopicPartitionId,
+        id: u64,
+        result: StateResult,
+    ) {
+        let Some(queue) = self.queues.get_mut(&tp).filter(|queue| queue.id == id) else { return };
+        let stays = match (result, self.replicas.get(&tp)) {
+            (result, _) if queue.core.is_some() => queue.written(env, result.map(|_| ())),
+            (Ok(Some(stored)), Some(replica)) => {
+                queue.load(env, stored, replica.partition.log_start());
+                true
+            }
+            _ => false,
+        };
+        if !stays {
+            queue.close(env);
+            self.queues.remove(&tp);
+        }
+    }
+}
+
+impl Queue {
+    fn new(id: u64, tp: TopicPartitionId, epoch: LeaderEpoch) -> Self {
+        let (unwritten, writing) = (Vec::new(), Vec::new());
+        Self { id, tp, loaded_in: epoch, epoch, core: None, unwritten, writing, letters: None }
+    }
+
+    fn key(&self) -> ShareKey {
+        ShareKey { group: GROUP.into(), partition: self.tp }
+    }
+
+    fn note(&self, env: &mut Env<'_>, event: ShareEvent) {
+        env.note(Note::Shares { tp: self.tp, epoch: self.loaded_in, event });
+    }
+
+    pub(super) fn deadline(&self) -> Option<Millis> {
+        let letters = self.letters.as_ref().map(|letters| letters.deadline);
+        self.core.as_ref()?.deadline().into_iter().chain(letters).min()
+    }
+
+    fn load(&mut self, env: &mut Env<'_>, mut stored: StoredState, log_start: Offset) {
+        if let Some(last) = stored.batches.last().filter(|_| env.has(Fault::SkipHoles)) {
+            let offsets = stored.start..last.offsets.end;
+            stored
+                .batches
+                .insert(0, StateBatch { offsets, state: RecordState::Acknowledged, delivery_count: 1 });
+        }
+        self.core = Some(SharePartition::load(&stored, log_start, self.loaded_in, Arc::new(settings(env))));
+        self.note(env, ShareEvent::Stored { start: stored.start });
+    }
+
+    fn follow_time_and_log(&mut self, env: &mut Env<'_>, log_start: Offset) {
+        let Some(core) = &mut self.core else { return };
+        let now = env.now.plus(if env.has(Fault::EndLocksEarly) { i64::from(LOCK_MS / 2) } else { 0 });
+        if core.deadline().is_some_and(|at| at <= now) {
+            env.with_ctx(|ctx| {
+                ctx.now = now;
+                core.expire(ctx)
+            });
+        }
+        core.follow_log_start(log_start);
+    }
+
+    fn acknowledge(&mut self, env: &mut Env<'_>, member: Arc<str>, request: Unconfirmed) {
+        let Some(core) = &mut self.core else { return };
+        let all: Vec<_> =
+            request.outcomes.iter().map(|(offset, outcome)| acknowledgement(*offset, *outcome)).collect();
+        let needs_write = match env.with_ctx(|ctx| core.acknowledge(ctx, &member, &all)) {
+            Ok(needs_write) => needs_write,
+            Err(error) => return answer(env, request.client, Err(error.code)),
+        };
+        let event = ShareEvent::Takes { member, at: env.now, outcomes: request.outcomes.clone() };
+        self.note(env, event);
+        if needs_write && !env.has(Fault::ConfirmBeforeStored) {
+            self.unwritten.push(request);
+        } else {
+            self.confirm(env, request);
+        }
+    }
+
+    fn confirm(&self, env: &mut Env<'_>, Unconfirmed { client, outcomes }: Unconfirmed) {
+        self.note(env, ShareEvent::Confirms { outcomes });
+        answer(env, client, Ok(Vec::new()));
+    }
+
+    fn close(&self, env: &mut Env<'_>) {
+        for request in self.writing.iter().chain(&self.unwritten) {
+            answer(env, request.client, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
+    }
+}
+
+fn answer(env: &mut Env<'_>, (to, id): (Addr, u64), result: Result<Vec<Offset>, ErrorCode>) {
+    env.send(to, Message::Shared { id, result });
+}
+
+fn acknowledgement(offset: Offset, outcome: Outcome) -> Acknowledgement {
+    let outcome = match outcome {
+        Outcome::Accept => delivery::Outcome::Accept,
+        Outcome::Release => delivery::Outcome::Release,
+        Outcome::Reject => delivery::Outcome::Reject,
+        Outcome::Renew => delivery::Outcome::Renew,
+    };
+    Acknowledgement { offsets: offset..offset + 1, outcome }
+}
+
+/// Offers the batches before `end` to a fetch. Returns the acquired offsets.
+fn acquire(
+    env: &Env<'_>,
+    core: &mut SharePartition,
+    mut fetch: Acquisition,
+    log: &Log,
+    end: Offset,
+) -> Vec<Offset> {
+    let mut sent = 0;
+    while sent < BATCHES
+        && let Some(wanted) = core.wanted(&fetch)
+        && let Some(batch) = log.read(wanted.from, end, 1).pop()
+    {
+        let offsets = batch.facts.base_offset..batch.facts.last_offset + 1;
+        let keys = wanted.keys_of(&offsets).map(|offsets| {
+            let found =
+                keys(&batch).into_iter().filter(|(at, _)| offsets.contains(at) && !env.has(Fault::DropKeys));
+            BatchKeys { hashes: found.filter_map(|(at, key)| Some((at, key?))).collect(), offsets }
+        });
+        sent +=
+            usize::from(core.offer(&mut fetch, wanted, &OfferedBatch { offsets, is_hidden: false, keys }));
+    }
+    fetch.finish().into_iter().flat_map(|acquired| acquired.offsets).collect()
+}

@@ -1,0 +1,87 @@
+//! Writes of a share partition's leader: its state, and dead letters.
+
+use std::sync::Arc;
+
+use ottla_metadata::Image;
+use ottla_share::{
+    delivery::{DeadLetter, SharePartition},
+    state::{Command, Write},
+};
+use ottla_types::{ErrorCode, Millis, NO_LEADER, Offset, TopicPartitionId};
+
+use super::{Queue, answer};
+use crate::{
+    Fault,
+    broker::share_states::{StateStore, is_lasting},
+    env::Env,
+    log::{Batch, Payload, unplaced},
+    message::Message,
+    sharing::{DEAD_LETTERS, ShareEvent},
+};
+
+/// Time in milliseconds after which dead letters are sent again, unless they were acknowledged.
+const LETTERS_MS: i64 = 200;
+
+/// Dead letters that are on their way.
+pub(super) struct Letters {
+    id: u64,
+    letters: Vec<DeadLetter>,
+    pub(super) deadline: Millis,
+}
+
+impl Queue {
+    pub(super) fn write_state(&mut self, env: &mut Env<'_>, store: &mut StateStore) {
+        let Some(write) = self.core.as_mut().and_then(SharePartition::take_write) else { return };
+        self.writing = std::mem::take(&mut self.unwritten);
+        self.note(env, ShareEvent::Writes { start: write.start });
+        store.ask(env, self.id, self.key(), Command::Write(Write { key: self.key(), write }));
+    }
+
+    /// Ends the write of state. Returns false if the queue must be loaded again.
+    pub(super) fn written(&mut self, env: &mut Env<'_>, result: Result<(), ErrorCode>) -> bool {
+        let result = if env.has(Fault::IgnoreFailedWrite) { Ok(()) } else { result };
+        let Some(core) = &mut self.core else { return false };
+        core.written(result.is_ok());
+        let start = core.stored_start();
+        self.note(env, ShareEvent::Stored { start });
+        for request in std::mem::take(&mut self.writing) {
+            match result {
+                Ok(()) => self.confirm(env, request),
+                Err(code) => answer(env, request.client, Err(code)),
+            }
+        }
+        !result.is_err_and(is_lasting)
+    }
+
+    /// Sends the pending dead letters as one record, with acks=all.
+    pub(super) fn write_letters(&mut self, env: &mut Env<'_>, image: &Image) {
+        self.letters.take_if(|sent| sent.deadline <= env.now);
+        let Some(core) = self.core.as_mut().filter(|_| self.letters.is_none()) else { return };
+        let letters = core.dead_letters();
+        if letters.is_empty() {
+            return;
+        }
+        if env.has(Fault::FinishBeforeDeadLetter) {
+            core.archive(&letters, Offset::MAX);
+        }
+        let id = env.id();
+        if let Some(topic) = image.topic(DEAD_LETTERS)
+            && let Some(leader) = topic.partition(0).map(|it| it.leader).filter(|it| *it != NO_LEADER)
+        {
+            let offsets = letters.iter().flat_map(|letter| letter.offsets.clone()).collect();
+            let payload = Arc::new(Payload::DeadLetters { partition: self.tp.partition, offsets });
+            let (tp, facts) =
+                (TopicPartitionId { topic: topic.id, partition: 0 }, unplaced((-1, -1, -1), 1, env.wall));
+            let batch = Batch { facts, tp, leader_epoch: -1, content: id, payload };
+            env.send(leader, Message::Produce { id, tp, batch });
+        }
+        self.letters = Some(Letters { id, letters, deadline: env.now.plus(LETTERS_MS) });
+    }
+
+    /// Finishes the records whose dead letters the request with this id has written.
+    pub(in crate::broker) fn letters_written(&mut self, id: u64) {
+        if let (Some(sent), Some(core)) = (self.letters.take_if(|sent| sent.id == id), &mut self.core) {
+            core.archive(&sent.letters, Offset::MAX);
+        }
+    }
+}

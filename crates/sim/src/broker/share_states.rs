@@ -1,0 +1,166 @@
+//! Share coordinators, and the requests that other parts of a broker send to them.
+//!
+//! Simulates `StateStore` of `ottla-coordinator` without threads. The log is not pruned.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_groups::{
+    Groups,
+    share::{StateChange, StateWork},
+};
+use ottla_share::{
+    ShareKey, StoredState,
+    state::{Answer, Command, Delete, Initialize, Prune, ShareStates, StateConfig},
+};
+use ottla_types::{ApiError, ErrorCode, Millis, SHARE_STATE_TOPIC, TopicPartitionId};
+
+use super::{
+    Broker,
+    coordinator::{Kind, Led, ShardId, coordinator_of},
+};
+use crate::{disk::Disk, env::Env, message::Message};
+
+/// Longest wait for a share coordinator's response, in milliseconds. The request may still arrive later.
+const PATIENCE_MS: i64 = 150;
+/// Pause before a refused request is repeated, in milliseconds.
+const RETRY_MS: i64 = 30;
+/// Maximum number of attempts. The request then fails with `COORDINATOR_NOT_AVAILABLE`.
+const ATTEMPTS: u8 = 3;
+
+/// The answer of a share coordinator. Only a read has a state.
+pub(super) type StateResult = Result<Option<StoredState>, ErrorCode>;
+
+/// A request to a share coordinator.
+struct Request {
+    /// The id of the queue or job that waits for the answer.
+    owner: u64,
+    key: ShareKey,
+    command: Command,
+    attempts: u8,
+    deadline: Millis,
+}
+
+/// Work of a group coordinator at the share coordinators.
+struct Job {
+    shard: ShardId,
+    work: StateWork,
+    missing: usize,
+    errors: BTreeMap<TopicPartitionId, ApiError>,
+}
+
+/// The outstanding requests of a broker, and the jobs that wait for them.
+#[derive(Default)]
+pub(super) struct StateStore {
+    requests: BTreeMap<u64, Request>,
+    jobs: BTreeMap<u64, Job>,
+}
+
+impl StateStore {
+    pub(super) fn deadline(&self) -> Option<Millis> {
+        self.requests.values().map(|request| request.deadline).min()
+    }
+
+    /// Plans a request. [`Broker::ask_share_coordinators`] sends it.
+    pub(super) fn ask(&mut self, env: &mut Env<'_>, owner: u64, key: ShareKey, command: Command) {
+        self.requests.insert(env.id(), Request { owner, key, command, attempts: 0, deadline: env.now });
+    }
+
+    pub(super) fn start_job(&mut self, env: &mut Env<'_>, shard: ShardId, work: StateWork) {
+        let id = env.id();
+        for (partition, change) in work.changes.iter() {
+            let key = ShareKey { group: work.group_id.clone(), partition: *partition };
+            let command = match *change {
+                StateChange::Initialize { state_epoch, start } => {
+                    Command::Initialize(Initialize { key: key.clone(), state_epoch, start })
+                }
+                StateChange::Delete => Command::Delete(Delete { key: key.clone() }),
+            };
+            self.ask(env, id, key, command);
+        }
+        self.jobs.insert(id, Job { shard, missing: work.changes.len(), work, errors: BTreeMap::new() });
+    }
+}
+
+impl Kind for ShareStates {
+    const TOPIC: &'static str = SHARE_STATE_TOPIC;
+
+    fn new(broker: &Broker) -> Self {
+        let config = StateConfig { updates_per_snapshot: 10, ..StateConfig::default() };
+        Self::new(config, Arc::clone(&broker.image))
+    }
+
+    fn shards(broker: &mut Broker) -> &mut BTreeMap<i32, Led<Self>> {
+        &mut broker.share_states
+    }
+
+    fn answer(id: u64, answer: Result<Box<Answer>, ErrorCode>) -> Message {
+        Message::ShareStateAnswer { id, answer }
+    }
+
+    fn start_work(_: &mut Broker, _: &mut Env<'_>, _: &mut Disk, _: ShardId, _: Prune) {}
+}
+
+impl Broker {
+    /// Sends new requests, repeats those without an answer, and reports finished jobs to their groups.
+    pub(super) fn ask_share_coordinators(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        let now = env.now;
+        let due: Vec<_> = self.state_store.requests.extract_if(.., |_, it| it.deadline <= now).collect();
+        for (_, request) in due {
+            if request.attempts == ATTEMPTS {
+                self.end_state_request(env, &request, Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+                continue;
+            }
+            let id = env.id();
+            if let Some((tp, to)) = coordinator_of(&self.image, SHARE_STATE_TOPIC, &request.key.to_string()) {
+                let command = Box::new(request.command.clone());
+                env.send(to, Message::ShareState { id, partition: tp.partition, command });
+            }
+            let (attempts, deadline) = (request.attempts + 1, now.plus(PATIENCE_MS));
+            self.state_store.requests.insert(id, Request { attempts, deadline, ..request });
+        }
+        let done: Vec<_> = self.state_store.jobs.extract_if(.., |_, job| job.missing == 0).collect();
+        for (_, Job { shard, work, errors, .. }) in done {
+            if self.groups.get(&shard.0).is_some_and(|led| led.id() == shard) {
+                self.notify::<Groups>(env, disk, shard.0, work.done(errors));
+            }
+        }
+    }
+
+    pub(super) fn state_answered(
+        &mut self,
+        env: &mut Env<'_>,
+        id: u64,
+        answer: Result<Box<Answer>, ErrorCode>,
+    ) {
+        let Some(request) = self.state_store.requests.remove(&id) else { return };
+        let result = answer.and_then(|answer| match *answer {
+            Answer::Done(result) => result.map(|()| None).map_err(|error| error.code),
+            Answer::State(result) => result.map(Some).map_err(|error| error.code),
+            Answer::Summary(_) => unreachable!("the simulation asks for no summary"),
+        });
+        if result.as_ref().is_err_and(|code| !is_lasting(*code)) {
+            self.state_store.requests.insert(id, Request { deadline: env.now.plus(RETRY_MS), ..request });
+        } else {
+            self.end_state_request(env, &request, result);
+        }
+    }
+
+    fn end_state_request(&mut self, env: &mut Env<'_>, request: &Request, result: StateResult) {
+        let Some(job) = self.state_store.jobs.get_mut(&request.owner) else {
+            return self.queue_answered(env, request.key.partition, request.owner, result);
+        };
+        job.missing -= 1;
+        job.errors.extend(result.err().map(|code| (request.key.partition, ApiError::from(code))));
+    }
+}
+
+/// True for the errors with which a share coordinator has judged a request.
+pub(super) fn is_lasting(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::FENCED_LEADER_EPOCH
+            | ErrorCode::FENCED_STATE_EPOCH
+            | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+            | ErrorCode::INVALID_REQUEST
+    )
+}

@@ -1,0 +1,203 @@
+//! A share consumer (KIP-932). It fetches from its assigned partitions, and acknowledges each record.
+//!
+//! Workers accept, release, reject, renew and forget records. They are slow, repeat acknowledgements, leave
+//! and crash. After the last fault, they accept everything.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use ottla_groups::{
+    Answer,
+    modern::{JOIN_EPOCH, LEAVE_EPOCH, MemberHeartbeat},
+    share::ShareHeartbeat,
+};
+use ottla_machine::Ask as _;
+use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC, Offset, TopicPartitionId};
+
+use super::{Cluster, Known};
+use crate::{
+    broker::coordinator_of,
+    env::Env,
+    message::Message,
+    sharing::{Action, GROUP, JOBS, LOCK_MS, Outcome, ShareRequest},
+};
+
+/// Longest wait for a response, in milliseconds. The worker then refreshes its metadata.
+const PATIENCE_MS: i64 = 250;
+/// Pause after an error or an empty fetch, in milliseconds.
+const RETRY_MS: i64 = 40;
+
+/// Acknowledgements that the worker will send, or has sent.
+#[derive(Debug)]
+struct Decided {
+    tp: TopicPartitionId,
+    outcomes: Vec<(Offset, Outcome)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Worker {
+    cluster: Cluster,
+    /// Empty before the first start, and after a leave or crash.
+    member_id: Arc<str>,
+    epoch: i32,
+    assigned: Vec<TopicPartitionId>,
+    /// The id of the outstanding heartbeat.
+    heartbeat: Option<u64>,
+    next_heartbeat: Millis,
+    /// The id and partition of the outstanding request to a leader.
+    asked: Option<(u64, TopicPartitionId)>,
+    decided: Option<Decided>,
+    /// The time of the next request to a leader, or the deadline of the outstanding one.
+    next: Millis,
+}
+
+impl Worker {
+    pub(crate) fn new() -> Self {
+        Self {
+            cluster: Cluster::new(),
+            member_id: "".into(),
+            epoch: JOIN_EPOCH,
+            assigned: Vec::new(),
+            heartbeat: None,
+            next_heartbeat: Millis(0),
+            asked: None,
+            decided: None,
+            next: Millis(0),
+        }
+    }
+
+    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, message: Message) {
+        match message {
+            Message::MetadataIs { id, image } => self.cluster.take(env, id, image),
+            Message::GroupAnswer { id, answer } if self.heartbeat == Some(id) => {
+                self.heartbeat_answered(env, answer.map(|answer| *answer));
+            }
+            Message::Shared { id, result } => {
+                if let Some((_, tp)) = self.asked.take_if(|(asked, _)| *asked == id) {
+                    match result {
+                        Ok(offsets) => self.work_on(env, known, tp, offsets),
+                        Err(_) => self.failed(env),
+                    }
+                }
+            }
+            Message::Disconnected => self.cluster.disconnected(env.now),
+            _ => {}
+        }
+        self.on_time(env, known);
+    }
+
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &Known) {
+        self.cluster.on_time(env, known);
+        if self.next_heartbeat <= env.now {
+            self.beat(env);
+        }
+        if self.next > env.now {
+            return;
+        }
+        self.next = env.now.plus(RETRY_MS);
+        if self.asked.take().is_some() {
+            self.failed(env);
+        } else if !known.draining && env.rng.permille(10) {
+            self.stop(env);
+        } else if let Some(Decided { tp, outcomes }) = &self.decided {
+            let (tp, action) = (*tp, Action::Acknowledge(outcomes.clone()));
+            self.ask(env, tp, action);
+        } else if let Some(tp) = env.rng.pick(&self.assigned) {
+            let max_records = env.rng.pick(&[1, 4, 20, 20]).expect("some");
+            let is_exact = env.rng.permille(500);
+            self.ask(env, tp, Action::Fetch { max_records, is_exact });
+        }
+    }
+
+    /// Decides on the fetched records, or on those whose locks were renewed.
+    fn work_on(&mut self, env: &mut Env<'_>, known: &Known, tp: TopicPartitionId, mut offsets: Vec<Offset>) {
+        let sent = self.decided.take();
+        let pause_ms = if sent.is_none() && offsets.is_empty() { RETRY_MS } else { env.rng.between(0, 10) };
+        let renewed = sent.iter().flat_map(|sent| &sent.outcomes).filter(|it| it.1 == Outcome::Renew);
+        offsets.extend(renewed.map(|(offset, _)| *offset));
+        let is_slow = !known.draining && !offsets.is_empty() && env.rng.permille(30);
+        self.next = env.now.plus(if is_slow { env.rng.between(0, (2 * LOCK_MS).into()) } else { pause_ms });
+        let decide = |offset: Offset| match env.rng.below(100) {
+            _ if known.draining => Some((offset, Outcome::Accept)),
+            0..3 => None,
+            3..12 => Some((offset, Outcome::Release)),
+            12..16 => Some((offset, Outcome::Reject)),
+            16..19 => Some((offset, Outcome::Renew)),
+            _ => Some((offset, Outcome::Accept)),
+        };
+        let outcomes: Vec<_> = offsets.into_iter().filter_map(decide).collect();
+        self.decided = (!outcomes.is_empty()).then_some(Decided { tp, outcomes });
+    }
+
+    /// Handles an error or a timeout. The acknowledgements are often sent again, perhaps to another leader.
+    fn failed(&mut self, env: &mut Env<'_>) {
+        self.cluster.refresh();
+        self.next = env.now.plus(RETRY_MS);
+        self.decided.take_if(|_| env.rng.permille(500));
+    }
+
+    /// Ends the worker's process. Half of the workers close their sessions and leave the group first.
+    fn stop(&mut self, env: &mut Env<'_>) {
+        if self.epoch > 0 && env.rng.permille(500) {
+            for tp in self.assigned.clone() {
+                self.ask(env, tp, Action::Close);
+            }
+            self.epoch = LEAVE_EPOCH;
+            self.beat(env);
+        }
+        let next = env.now.plus(env.rng.between(20, 500));
+        let cluster = std::mem::replace(&mut self.cluster, Cluster::new());
+        *self = Self { cluster, next, next_heartbeat: next, ..Self::new() };
+    }
+
+    fn ask(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, action: Action) {
+        let Some(leader) = self.cluster.leader(tp) else { return self.failed(env) };
+        let (id, request) = (env.id(), ShareRequest { member: self.member_id.clone(), tp, action });
+        env.send(leader, Message::Share { id, request });
+        (self.asked, self.next) = (Some((id, tp)), env.now.plus(PATIENCE_MS));
+    }
+
+    /// Sends a heartbeat. After a missing response, the worker joins again to learn its assignment.
+    fn beat(&mut self, env: &mut Env<'_>) {
+        if self.member_id.is_empty() {
+            let life = env.id();
+            self.member_id = format!("{}-{life}", env.node).into();
+        }
+        if self.heartbeat.take().is_some() {
+            self.cluster.refresh();
+            self.epoch = self.epoch.min(JOIN_EPOCH);
+        }
+        self.next_heartbeat = env.now.plus(PATIENCE_MS);
+        let Some((tp, to)) = coordinator_of(&self.cluster.image, OFFSETS_TOPIC, GROUP) else {
+            return self.cluster.refresh();
+        };
+        let member = MemberHeartbeat {
+            group_id: GROUP.into(),
+            member_id: self.member_id.clone(),
+            member_epoch: self.epoch,
+            client_id: "worker".into(),
+            client_host: "/simulated".into(),
+            ..MemberHeartbeat::default()
+        };
+        let topics = (self.epoch == JOIN_EPOCH).then(|| Arc::new(BTreeSet::from([Arc::from(JOBS)])));
+        let (id, command) = (env.id(), Box::new(ShareHeartbeat { member, topics }.command()));
+        env.send(to, Message::Group { id, partition: tp.partition, command });
+        self.heartbeat = Some(id);
+    }
+
+    fn heartbeat_answered(&mut self, env: &Env<'_>, answer: Result<Answer, ErrorCode>) {
+        self.heartbeat = None;
+        let Ok(Answer::ShareHeartbeat(Ok(answer))) = answer else {
+            (self.epoch, self.next_heartbeat) = (JOIN_EPOCH, env.now.plus(2 * RETRY_MS));
+            return self.cluster.refresh();
+        };
+        self.epoch = answer.member_epoch;
+        self.next_heartbeat = env.now.plus(answer.heartbeat_interval_ms.into());
+        if let Some(current) = &answer.assignment {
+            self.assigned = current.assigned.keys().copied().collect();
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Millis {
+        self.cluster.deadline().into_iter().fold(self.next.min(self.next_heartbeat), Millis::min)
+    }
+}

@@ -1,0 +1,82 @@
+//! The share group of a run: its topics, the requests of its consumers, and the events for the oracle.
+
+use std::sync::Arc;
+
+use ottla_types::{Millis, Offset, TopicPartitionId};
+
+use crate::log::{Batch, Payload};
+
+/// The id of the share group.
+pub(crate) const GROUP: &str = "workers";
+/// The topic that the group reads.
+pub(crate) const JOBS: &str = "jobs";
+/// The topic of the group's dead letters. All go to its first partition.
+pub(crate) const DEAD_LETTERS: &str = "dlq.jobs";
+/// `share.record.lock.duration.ms`.
+pub(crate) const LOCK_MS: i32 = 300;
+
+/// An acknowledge type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Accept,
+    Release,
+    Reject,
+    Renew,
+}
+
+/// A request of a share consumer to the leader of one partition.
+#[derive(Clone, Debug)]
+pub(crate) struct ShareRequest {
+    pub(crate) member: Arc<str>,
+    pub(crate) tp: TopicPartitionId,
+    pub(crate) action: Action,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Action {
+    /// ShareFetch, without a wait. If `is_exact` is false, the leader acquires whole batches.
+    Fetch { max_records: i32, is_exact: bool },
+    /// ShareAcknowledge, with ascending offsets.
+    Acknowledge(Vec<(Offset, Outcome)>),
+    /// The end of the consumer's session.
+    Close,
+}
+
+/// Something that the leader of a share partition has done. Times are those of the leader's clock.
+#[derive(Clone, Debug)]
+pub(crate) enum ShareEvent {
+    /// The leader has acquired records for a member.
+    Delivers { member: Arc<str>, at: Millis, offsets: Vec<Offset> },
+    /// The leader has applied acknowledgements. They may not be stored yet.
+    Takes { member: Arc<str>, at: Millis, outcomes: Vec<(Offset, Outcome)> },
+    /// The leader has answered these acknowledgements without an error.
+    Confirms { outcomes: Vec<(Offset, Outcome)> },
+    /// The leader has closed a member's session.
+    Closes { member: Arc<str> },
+    /// The leader has sent this start offset to the share coordinator.
+    Writes { start: Offset },
+    /// The share coordinator has answered that it has this start offset.
+    Stored { start: Offset },
+}
+
+/// Numbers of the checked events of a share group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShareCounts {
+    /// Records whose accept or reject was confirmed.
+    pub confirmed: usize,
+    /// Records with a committed dead letter.
+    pub dead_letters: usize,
+    /// Deliveries after the end of a lock.
+    pub expired: usize,
+    /// Deliveries of records that an earlier leader had delivered.
+    pub taken_over: usize,
+    /// Deliveries that had to keep the order of their key.
+    pub ordered: usize,
+}
+
+/// Returns the offset and key of each record of a producer. There are five keys, and records without one.
+pub(crate) fn keys(batch: &Batch) -> Vec<(Offset, Option<u64>)> {
+    let Payload::Values(values) = &*batch.payload else { return Vec::new() };
+    let keys = values.iter().map(|value| Some(value % 6).filter(|key| *key > 0));
+    (batch.facts.base_offset..).zip(keys).collect()
+}
