@@ -1,7 +1,8 @@
 //! Tests of the guard and the decoders with hostile bodies. They must neither panic nor allocate more than a
 //! small multiple of the received bytes.
 
-#[path = "it/support/mod.rs"]
+#[path = "../../xtask/tests/size/mod.rs"]
+mod size;
 mod support;
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -12,6 +13,7 @@ use ottla_protocol::guard::{self, Fault, Limits};
 use ottla_protocol::messages::*;
 use ottla_protocol::samples::{self, Fill};
 use ottla_protocol::{DecodeError, api, for_each_api, for_each_record};
+use size::sized;
 use support::numbers;
 
 /// Counts the bytes that this thread allocates, including those that it frees again.
@@ -129,13 +131,15 @@ fn accepts_valid_bodies() {
     }
 }
 
-/// Tests all 255 other values of every byte, in the newest version of every request.
+/// Tests all 255 other values of every byte, in the newest version of every request. The short run tests
+/// every 16th value, and begins with another one at each byte.
 #[test]
 fn limits_allocations_when_a_byte_of_a_request_changes() {
+    let step = sized(16, 1);
     for api in api::APIS {
         let body = samples::request(api.key, api.max, Fill::All, &mut numbers(11)).expect("a sample");
         for at in 0..body.len() {
-            for change in 1..=u8::MAX {
+            for change in (1..=u8::MAX).skip(at % step).step_by(step) {
                 let mut changed = body.clone();
                 changed[at] ^= change;
                 drop(bounded("request", decode_request, api.key, api.max, changed));

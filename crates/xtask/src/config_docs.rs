@@ -28,6 +28,7 @@ const HEAD: &str = "\
 <!-- Generated from crates/config by `cargo run -p ottla-xtask -- config-docs`; do not edit. -->
 
 Ottla has the keys, types, defaults and valid values of Apache Kafka 4.4. A few keys of its own begin with `ottla.`.
+The keys for `release.backoff` come from KIP-1395. DescribeConfigs lists them and `ottla.share.*` only if they are set.
 A key can be set in several places. Later places in this list take precedence:
 
 1. the default
@@ -44,7 +45,7 @@ The column **Effect** says if a key works:
 - *yes*: the key works as in Kafka.
 - *needless*: the key tunes a part of Kafka that Ottla does not have. Its meaning says why.
 - *refused*: ignoring the key is unsafe. Ottla accepts only the default, or Kafka's own Java class.
-- *not yet*: the key belongs to share groups or to tiered storage. These features are missing.
+- *not yet*: the key belongs to tiered storage. This feature is missing.
 
 Keys without an effect are checked, stored and shown. A warning at the start names them. Needless keys with
 their default cause no warning.
@@ -72,8 +73,7 @@ A broker knows its dynamic values when it starts. If one of them is unusable the
 pub fn render() -> String {
     let mut page = String::from(HEAD);
     let counts = |scope: Scope| {
-        let keys = || table::of(scope).filter(|key| !key.internal);
-        (keys().filter(|key| key.status == Status::Implemented).count(), keys().count())
+        (listed(scope).filter(|key| key.status == Status::Implemented).count(), listed(scope).count())
     };
     for (scope, title) in [
         (Scope::Broker, "Broker"),
@@ -87,9 +87,14 @@ pub fn render() -> String {
             .expect("strings take everything");
         page.push_str("| Key | Type | Default | Valid values | Change | Effect | Meaning |\n");
         page.push_str("|---|---|---|---|---|---|---|\n");
-        table::of(scope).filter(|key| !key.internal).for_each(|key| row(&mut page, key));
+        listed(scope).for_each(|key| row(&mut page, key));
     }
     page
+}
+
+/// Returns the keys of the page. Kafka's internal keys are left out.
+fn listed(scope: Scope) -> impl Iterator<Item = &'static Key> {
+    table::of(scope).filter(|key| !key.internal || key.is_own())
 }
 
 fn row(page: &mut String, key: &Key) {

@@ -13,11 +13,12 @@ const LAYERS: &[&[&str]] = &[
     &["types", "metrics"],
     &["machine", "protocol", "records"],
     &["metadata", "partition", "config"],
-    &["controller", "groups", "transactions", "security", "pki", "telemetry"],
+    &["controller", "groups", "share", "transactions", "security", "pki", "telemetry"],
     &["storage", "raft", "net"],
     &["replica", "login"],
     &["cluster"],
     &["coordinator"],
+    &["delivery"],
     &["router", "exporter", "tools"],
     &["broker"],
 ];
@@ -191,7 +192,7 @@ fn every_handler_is_in_the_table() {
             let handler = handler.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default();
             found = true;
             // The last form is a handler without fields.
-            let made = [format!("::{handler}::"), format!("::{handler}("), format!("::{handler})")];
+            let made = ["::", "(", " {", ")"].map(|after| format!("::{handler}{after}"));
             if !made.iter().any(|made| table.contains(made)) {
                 wrong.push(format!(
                     "{}: {handler} has no line in table.rs or controller_table.rs",

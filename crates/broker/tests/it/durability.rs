@@ -7,12 +7,12 @@ use bytes::Bytes;
 use ottla_protocol::messages::ProduceRequest;
 use ottla_records::Producer;
 
+use crate::size::sized;
 use crate::support::{
     self, Client, Home,
     requests::{PRODUCE, batch, create_topic, produce_request, producer_id, read_all},
 };
 
-const ROUNDS: usize = 10;
 const PARTITIONS: i32 = 3;
 const IN_FLIGHT: usize = 5;
 const TOPIC: &str = "kept";
@@ -96,7 +96,7 @@ fn value(number: i32) -> Vec<u8> {
 }
 
 #[test]
-fn keeps_each_record_once_and_in_order_over_ten_kills() {
+fn keeps_each_record_once_and_in_order_over_many_kills() {
     let home = Home::new();
     // With small segments, some kills happen while a new segment is created.
     let overrides = ["log.segment.bytes=1048576"];
@@ -105,7 +105,7 @@ fn keeps_each_record_once_and_in_order_over_ten_kills() {
     create_topic(&mut client, TOPIC, PARTITIONS, &[]);
     let mut senders: Vec<Sender> =
         (0..PARTITIONS).map(|partition| Sender::new(partition, producer_id(&mut client))).collect();
-    for round in 0..ROUNDS {
+    for round in 0..sized(4, 10_usize) {
         let (acknowledged, acknowledgements) = mpsc::channel();
         let address = node.address;
         let working: Vec<_> = senders

@@ -10,4 +10,6 @@ mod image;
 mod lifecycle;
 mod log_dirs;
 mod probes;
+#[path = "../../../xtask/tests/size/mod.rs"]
+mod size;
 mod support;

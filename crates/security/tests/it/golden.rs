@@ -31,6 +31,8 @@ use ottla_security::{
 use ottla_types::Millis;
 use proptest::prelude::*;
 
+use crate::size::sized;
+
 test_each_file::test_each_path! { in "./crates/security/tests/golden" => golden }
 
 fn golden(path: &Path) {
@@ -226,7 +228,7 @@ fn mechanisms() -> impl Strategy<Value = SaslMechanism> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig::with_cases(sized(10, 48)))]
 
     #[test]
     fn accepts_exactly_the_password(

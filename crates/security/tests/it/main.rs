@@ -2,3 +2,5 @@
 
 mod acls;
 mod golden;
+#[path = "../../../xtask/tests/size/mod.rs"]
+mod size;

@@ -7,6 +7,7 @@ use ottla_protocol::messages::{
 };
 use ottla_records::{BatchHeader, Codec, Producer, compression::Encoder};
 
+use crate::size::sized;
 use crate::support::{
     Client, Home, MIB,
     requests::{PRODUCE, batch, create_topic, produce, produce_request, read_all, topic_name},
@@ -74,7 +75,7 @@ fn refuses_or_stores_bombs_without_decompressing_them() {
     node.reset_peak();
     let before = node.resident();
     // Snappy compresses to one twentieth, LZ4 to 1/255. Their batches are as large as the topic allows.
-    let bombs = [
+    let full = [
         (Codec::Zstd, 2 << 30),
         (Codec::Gzip, 2 << 30),
         (Codec::Lz4, 1800 << 20),
@@ -83,7 +84,15 @@ fn refuses_or_stores_bombs_without_decompressing_them() {
         (Codec::Gzip, 300 << 20),
         (Codec::Lz4, 300 << 20),
     ];
-    for (codec, len) in bombs {
+    // Each of these is still larger than the memory that the node may use.
+    let short = [
+        (Codec::Zstd, 2 << 30),
+        (Codec::Snappy, 150 << 20),
+        (Codec::Zstd, 150 << 20),
+        (Codec::Gzip, 150 << 20),
+        (Codec::Lz4, 150 << 20),
+    ];
+    for &(codec, len) in sized(&short[..], &full[..]) {
         let bomb = bomb(codec, len);
         for topic in ["bombs", "recompressed"] {
             let answer = produce(&mut client, topic, 0, bomb.clone());

@@ -19,6 +19,7 @@ use ottla_records::{BatchBuilder, Codec, Producer};
 use ottla_types::TopicId;
 
 use super::Random;
+use crate::size::sized;
 use crate::support::{
     Client, Home, MIB, Node,
     cluster::{CLUSTER_ID, Three},
@@ -151,11 +152,10 @@ fn truncations(frame: &[u8]) -> impl Iterator<Item = Vec<u8>> + '_ {
     })
 }
 
-/// Returns the distance between the single-byte changes that are sent. `scripts/test fuzz` sets a smaller
-/// one. The number is prime, so that over all requests each position and each kind of change occurs.
-#[expect(clippy::disallowed_methods, reason = "the long run sets the size of this test")]
+/// Returns the distance between the single-byte changes that are sent. The number is prime, so that over all
+/// requests each position and each kind of change occurs.
 fn stride() -> usize {
-    std::env::var("MUTATION_STRIDE").map_or(503, |number| number.parse().expect("a number"))
+    sized(2003, 101)
 }
 
 /// Returns copies of the frame with one changed byte, for one in [`stride`] of all changes. `at` counts over
@@ -253,8 +253,12 @@ fn survives_truncated_requests() {
     let requests = [of_shapes(node.address), sensible(id)].concat();
     node.reset_peak();
     let before = node.resident();
-    let sent =
-        sweep(node.address, &requests, |requests| requests.iter().flat_map(|r| truncations(r)).collect());
+    // The short run cuts each request at every eighth length. Neighbours begin at different lengths.
+    let step = sized(8, 1);
+    let sent = sweep(node.address, &requests, |requests| {
+        let numbered = requests.iter().enumerate();
+        numbered.flat_map(|(n, request)| truncations(request).skip(n % step).step_by(step)).collect()
+    });
     finish(&node, before, sent);
     eprintln!("{} requests, {sent} truncations", requests.len());
 }
