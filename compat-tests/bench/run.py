@@ -26,7 +26,7 @@ JVM = {
     "KAFKA_LOG4J": str(settings.ROOT / "kafka/server-log4j2.properties"),
 }
 #: Properties with which the harness shortens the waits of tests. Benchmarks use the defaults.
-_FOR_TESTS = ("group.", "transaction.abort.")
+_FOR_TESTS = ("group.", "transaction.abort.", "share.coordinator.state.topic.num.partitions")
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,9 @@ from harness.nodes.broker import Broker
 from harness.ports import free_port
 from harness.waiting import until
 from harness.wire.connection import Connection
+from harness.wire.groups import Client
 from harness.wire.raw import build_batch, fetch_v4, produce_v8
+from harness.wire.share import ShareGroup
 
 FILES = settings.CHECKOUT / "docs/monitoring"
 NODE = settings.CACHE / "containers/node"
@@ -64,6 +66,11 @@ def load(monitored):
     """Returns a function that writes a record, reads it, commits it with a group, and fails once."""
     broker = monitored.broker
     topic = create_topic(broker.bootstrap, "watched")
+    sharing = ShareGroup(Client(broker), "sharing")
+    jobs = sharing.client.create("jobs", 1)
+    sharing.write(jobs)
+    with sharing.consumer(jobs) as session:
+        session.take()
 
     def use():
         with Connection(broker) as connection:

@@ -1,6 +1,7 @@
 // A consumer group member with franz-go. harness/clients/member.py describes its arguments, commands and events.
 //
 // With `transactional.id` and `output`, it copies the records in transactions, and aborts every second one.
+// With `share.acknowledgement.mode`, it is the share consumer of share.go.
 package main
 
 import (
@@ -19,6 +20,10 @@ func main() {
 	for _, pair := range os.Args[2:] {
 		key, value, _ := strings.Cut(pair, "=")
 		config[key] = value
+	}
+	if config["share.acknowledgement.mode"] != "" {
+		share(topic, config)
+		return
 	}
 	commands := bufio.NewScanner(os.Stdin)
 	for {

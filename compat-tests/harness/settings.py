@@ -29,7 +29,7 @@ KAFKA_BROKER_VERSION = "4.4.0"
 KAFKA_TOOLS_VERSION = "4.3.1"
 
 #: The first and the last port for brokers.
-PORTS = tuple(int(p) for p in os.environ.get("COMPAT_PORTS", "27000-31999").split("-"))
+PORTS = tuple(int(p) for p in os.environ.get("COMPAT_PORTS", "24000-31999").split("-"))
 
 #: The timeout in seconds for events that must happen. It only ends a hanging test and is never measured. On a slow
 #: machine, tests take longer, but do not fail.

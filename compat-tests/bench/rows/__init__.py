@@ -1,6 +1,6 @@
 """The groups of rows. Each is a function that gets a `Run`, starts brokers and records values."""
 
-from bench.rows import cluster, compaction, groups, node, partitions, security, transactions
+from bench.rows import cluster, compaction, groups, node, partitions, queues, security, transactions
 
 GROUPS = {
     "start": node.start,
@@ -14,6 +14,7 @@ GROUPS = {
     "transactional-ids": transactions.idle_ids,
     "rebalances": groups.rebalances,
     "large-group": groups.large_group,
+    "share-consumers": queues.share_consumers,
     "compaction": compaction.compaction,
     "cluster": cluster.three_nodes,
     "replication": cluster.replication,
@@ -31,6 +32,7 @@ SUITES = {
     "cluster": ["cluster", "cluster-partitions"],
     "transactions": ["transactions", "transactional-ids"],
     "groups": ["rebalances", "large-group"],
+    "queues": ["share-consumers"],
     "compaction": ["compaction"],
     "security": ["tls", "idle-tls", "acls", "hostile"],
 }

@@ -16,6 +16,8 @@ import re
 import shlex
 import subprocess
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -34,14 +36,17 @@ MAIN = {
     "kafka-configs": "kafka.admin.ConfigCommand",
     "kafka-console-consumer": TOOLS + "consumer.ConsoleConsumer",
     "kafka-console-producer": TOOLS + "ConsoleProducer",
+    "kafka-console-share-consumer": TOOLS + "consumer.ConsoleShareConsumer",
     "kafka-consumer-groups": TOOLS + "consumer.group.ConsumerGroupCommand",
     "kafka-delete-records": TOOLS + "DeleteRecordsCommand",
     "kafka-dump-log": TOOLS + "DumpLogSegments",
+    "kafka-features": TOOLS + "FeatureCommand",
     "kafka-get-offsets": TOOLS + "GetOffsetShell",
     "kafka-groups": TOOLS + "GroupsCommand",
     "kafka-leader-election": TOOLS + "LeaderElectionCommand",
     "kafka-log-dirs": TOOLS + "LogDirsCommand",
     "kafka-metadata-quorum": TOOLS + "MetadataQuorumCommand",
+    "kafka-share-groups": TOOLS + "consumer.group.ShareGroupCommand",
     "kafka-streams-groups": TOOLS + "streams.StreamsGroupCommand",
     "kafka-topics": TOOLS + "TopicCommand",
     "kafka-transactions": TOOLS + "TransactionsCommand",
@@ -53,6 +58,16 @@ def start(name: str, bootstrap: str, *arguments: str, **streams) -> subprocess.P
     kafka = [settings.ROOT / "kafka/run-class", settings.KAFKA_TOOLS_VERSION, MAIN[name]]
     command = kafka if settings.TARGET == "kafka" else [settings.OTTLA_BIN, name]
     return subprocess.Popen([*command, "--bootstrap-server", bootstrap, *arguments], text=True, **streams)
+
+
+@contextmanager
+def running(name: str, bootstrap: str, *arguments: str, **streams) -> Iterator[subprocess.Popen]:
+    """Same as `start`, and kills the tool at the end."""
+    with start(name, bootstrap, *arguments, **streams) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
 
 
 #: Commands with these options only read. They are repeated until the broker has applied an earlier change.
@@ -131,8 +146,8 @@ class Shell:
             (self.broker.cluster_id, "CLUSTER-ID"),
         ]:
             text = text.replace(value, word)
-        # In ToolHost, `System.exit` is an exception, which this tool reports on standard output.
-        text = text.replace("\nError: Executing streams group command failed due to null\n", "")
+        # In ToolHost, `System.exit` is an exception, which these tools report on standard output.
+        text = re.sub(r"\nError: Executing (share|streams) group command failed due to null\n", "", text)
         text = re.sub(r"(TopicId: )[\w-]{22}", r"\1TOPIC-ID", text)
         # Kafka's order of a user's credentials changes from one start to the next.
         text = re.sub(r"(SCRAM-SHA-512=iterations=\d+), (SCRAM-SHA-256=iterations=\d+)", r"\2, \1", text)
@@ -174,6 +189,11 @@ class Shell:
         if int(tasks):
             idle_members.settle(self.idle[-1:], int(tasks))
 
+    def share(self, group: str, member: str, topic: str, partitions: str) -> None:
+        """Adds a member to a share group, and waits for its partitions: `share GROUP MEMBER TOPIC PARTITIONS`."""
+        self.idle.append(idle_members.share(self.broker, group, member, [topic]))
+        idle_members.settle(self.idle[-1:], int(partitions))
+
     def leave(self) -> None:
         """Ends all consumers: `leave`."""
         self.close()
@@ -194,7 +214,7 @@ def errors(text: str) -> list[str]:
         # In ToolHost, `System.exit` is an exception, which some tools report as `null`.
         # Kafka's consumer recommends a new protocol, and its clients log their attempts.
         noise = (
-            r"The consumer rebalance protocol|\[(Producer|Consumer|AdminClient) clientId|\s*$|\s+at "
+            r"The consumer rebalance protocol|\[(Producer|(Share)?Consumer|AdminClient) clientId|\s*$|\s+at "
             r"|\s+Suppressed: |\s+\.\.\. \d+ more| \((org\.apache\.)?kafka\.\S+\)$|null$|ToolHost\$Ended"
             r"|com\.fasterxml\.|Caused by: (joptsimple|java\.lang\.NumberFormat)"
         )

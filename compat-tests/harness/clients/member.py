@@ -31,11 +31,12 @@ def _go_member() -> str:
     return str(settings.CACHE / "go/member")
 
 
-def _start(client: str, arguments: list[str]) -> subprocess.Popen:
+def start_program(client: str, java_class: str, module: str, arguments: list[str]) -> subprocess.Popen:
+    """Starts a client's program: the Java class, the Python module, or the program with franz-go."""
     output = {"stdout": subprocess.PIPE, "text": True}
     if client == "java":
-        return launch(settings.KAFKA_BROKER_VERSION, "GroupMember", *arguments, **output)
-    program = [_go_member()] if client == "franz-go" else [sys.executable, "-m", "harness.clients.member"]
+        return launch(settings.KAFKA_BROKER_VERSION, java_class, *arguments, **output)
+    program = [_go_member()] if client == "franz-go" else [sys.executable, "-m", module]
     return subprocess.Popen([*program, *arguments], stdin=subprocess.PIPE, cwd=settings.ROOT, **output)
 
 
@@ -58,7 +59,8 @@ class Member:
         if config.get("group_protocol") != "consumer":
             full |= {"session.timeout.ms": 6000, "heartbeat.interval.ms": 300}
         full |= {key.replace("_", "."): value for key, value in config.items()}
-        self.process = _start(client, [topic, *(f"{key}={value}" for key, value in full.items())])
+        arguments = [topic, *(f"{key}={value}" for key, value in full.items())]
+        self.process = start_program(client, "GroupMember", __name__, arguments)
         self._lock = threading.Lock()
         threading.Thread(target=self._listen, daemon=True).start()
 

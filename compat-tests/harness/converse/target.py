@@ -22,17 +22,11 @@ PROPERTIES = {
 }
 
 
-class _Broker(Broker):
-    def format_options(self) -> list[str]:
-        """Disables features that Ottla does not support yet."""
-        return ["--feature", "share.version=0"] if self.target == "kafka" else []
-
-
 class Target:
     """A broker, and a separate connection besides those of the conversations."""
 
     def __init__(self, directory: Path, kind: str):
-        self.broker = _Broker(directory, PROPERTIES, kind)
+        self.broker = Broker(directory, PROPERTIES, kind)
         self.broker.receive_telemetry()
         self.control = Talk(self.broker, "", lambda _: None)
         self.marks, self.names = itertools.count(1), itertools.count(1)

@@ -8,6 +8,7 @@ from pathlib import Path
 from harness.costs import state
 from harness.costs.probe import Probe
 from harness.costs.shapes import Shape
+from harness.costs.special import preparation
 from harness.costs.values import Known
 from harness.wire.connection import Connection
 
@@ -75,6 +76,8 @@ class Meter:
     def _once(self, client: state.Client, shape: Shape) -> Cost:
         if client not in self._connections:
             self._connections[client] = self.broker.log_in(client)
+        for request in preparation(shape.request.api, self.known):
+            self._connections[client].ask(*request)
         cost, frame = Cost(shape, client), shape.request.frame()
         Path(f"/proc/{self.broker.pid}/clear_refs").write_text("5")  # resets VmHWM
         before, log, cpu = memory(self.broker), self.broker.log_file.stat().st_size, self._cpu_ms()

@@ -3,10 +3,20 @@
 from collections.abc import Iterator
 
 from harness.costs.bombs import CODECS, MIB, header_bomb, most_zeros, value_bomb
-from harness.costs.values import CONSUMER_JOIN, MEMBER, QUERIED, RECOMPRESSED, STREAMS_JOIN, Known
+from harness.costs.values import (
+    CONSUMER_JOIN,
+    MEMBER,
+    QUERIED,
+    RECOMPRESSED,
+    SHARE_SESSION,
+    STATES,
+    STREAMS_JOIN,
+    Known,
+)
 from harness.wire import requests
 from harness.wire.connection import Request
 from harness.wire.schema import message
+from harness.wire.share import RELEASE, ack
 
 #: The most zeros and headers of a request, so that a run stays short. More of them only take more CPU time.
 _ZEROS, _HEADERS = 80 * MIB, 2_000_000
@@ -18,6 +28,8 @@ _SUBSCRIPTIONS = 10
 _REGEXES = (r"(?i)\p{Any}\p{Any}.*", "(.*a?){200}")
 #: Bytes for each subtopology of a large topology.
 _SUBTOPOLOGY = 40
+#: Bytes for each range of offsets in the requests of share groups.
+_RANGE = 20
 
 
 def special(api: str, known: Known, size: int) -> Iterator[tuple[str, Request]]:
@@ -47,6 +59,25 @@ def special(api: str, known: Known, size: int) -> Iterator[tuple[str, Request]]:
         yield f"{size // 8} owned tasks with a long subtopology id", Request(api, 1, body)
         body = {"GroupId": QUERIED, "MemberId": MEMBER, "MemberEpoch": known.queried_epoch}
         yield "a wrong epoch of endpoints, with many tasks", Request(api, 1, body | {"EndpointInformationEpoch": -1})
+    if api == "ShareAcknowledge":
+        singles = [ack(offset, offset, RELEASE) for offset in range(size // _RANGE - 5)]
+        for text, ranges in ((f"{len(singles)} single offsets", singles), ("all offsets", [ack(0, 2**63 - 1)])):
+            topics = [{"TopicId": known.topic_ids[0], "Partitions": [{"AcknowledgementBatches": ranges}]}]
+            yield text, Request(api, 2, SHARE_SESSION | {"Topics": topics})
+    if api == "WriteShareGroupState":
+        count = size // _RANGE - 5
+        nested = [{"FirstOffset": at, "LastOffset": 2 * count - at, "DeliveryCount": at} for at in range(count)]
+        topics = [{"TopicId": known.topic_ids[0], "Partitions": [{"StateBatches": nested}]}]
+        yield f"{count} ranges inside each other", Request(api, 1, {"GroupId": STATES, "Topics": topics})
+
+
+def preparation(api: str, known: Known) -> list[Request]:
+    """Returns the requests that must precede each request of an API on its connection."""
+    if api not in ("ShareFetch", "ShareAcknowledge"):
+        return []
+    indexes = [{"PartitionIndex": index} for index in range(known.partitions // 10)]
+    opening = {"ShareSessionEpoch": 0, "Topics": [{"TopicId": known.topic_ids[0], "Partitions": indexes}]}
+    return [Request("ShareFetch", 2, SHARE_SESSION | opening | {"MaxRecords": 500, "BatchSize": 500})]
 
 
 def _topologies(known: Known, count: int) -> Iterator[tuple[str, list[dict]]]:

@@ -5,17 +5,27 @@ from pathlib import Path
 from typing import NamedTuple
 
 from harness.costs.bombs import MIB, value_bomb
-from harness.costs.values import CONSUMER_JOIN, QUERIED, RECOMPRESSED, STREAMS_JOIN, Known
+from harness.costs.values import (
+    CONSUMER_JOIN,
+    IDLE_SHARES,
+    QUERIED,
+    RECOMPRESSED,
+    SHARE_JOIN,
+    SHARES,
+    STREAMS_JOIN,
+    Known,
+)
 from harness.nodes import acls, sasl
 from harness.ports import free_port
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection, Request
+from harness.wire.groups import GROUP_CONFIGS
 from harness.wire.raw import build_batch
 
 #: The first topic has PARTITIONS partitions, and the others have one. USERS have quotas and SCRAM credentials.
 TOPICS, PARTITIONS, GROUPS, TRANSACTIONS, PRODUCERS, ACLS, USERS = 1000, 2000, 100, 200, 500, 1000, 500
-#: The size of one consumer group and of one Streams group. Each member reads as many topics.
+#: The size of one consumer group, one Streams group and one share group. Each member reads as many topics.
 MEMBERS = 100
 #: The subtopologies of the group QUERIED. Each reads the first topic.
 SUBTOPOLOGIES = 50
@@ -57,7 +67,7 @@ class StatefulBroker(sasl.SaslBroker):
             "group.streams.initial.rebalance.delay.ms": "0",
             "group.streams.topology.description.plugin.class": _DESCRIPTIONS,
         }
-        for kind in ("consumer", "streams"):
+        for kind in ("consumer", "share", "streams"):
             self.properties |= {f"group.{kind}.{limit}session.timeout.ms": str(_LONG_MS) for limit in ("", "max.")}
         self.write_config()
 
@@ -88,6 +98,7 @@ def fill(broker: StatefulBroker, divisor: int = 1) -> Known:
         wait_until_loaded(broker, known)
         _records(connection, known, PRODUCERS // divisor)
         _groups(connection, known, counts)
+        _share_groups(connection, known)
         _members(connection, names("m", MEMBERS), names("t", MEMBERS))
         _queried_group(connection, known)
         _transactions(connection, known, counts)
@@ -165,11 +176,20 @@ def _groups(connection: Connection, known: Known, counts: dict[str, int]) -> Non
     known.chosen |= {"GenerationIdOrMemberEpoch": generation}
 
 
+def _share_groups(connection: Connection, known: Known) -> None:
+    """Creates the state topic and the empty share group. The other one will read from the start of the log."""
+    topics = [{"TopicName": known.topics[0], "Partitions": [{"PartitionIndex": 0}]}]
+    alter = Request("AlterShareGroupOffsets", 0, {"GroupId": IDLE_SHARES, "Topics": topics})
+    until("the share coordinators", lambda: not _errors(connection.ask(*alter)))
+    _ask(connection, [requests.alter_configs(GROUP_CONFIGS, SHARES, {"share.auto.offset.reset": "earliest"})])
+
+
 def _members(connection: Connection, members: list[str], topics: list[str]) -> None:
     parts = [{"SubtopologyId": topic, "SourceTopics": [topic]} for topic in topics]
     joins = {
         "ConsumerGroupHeartbeat": CONSUMER_JOIN | {"SubscribedTopicNames": topics},
         "StreamsGroupHeartbeat": STREAMS_JOIN | {"Topology": {"Subtopologies": parts}},
+        "ShareGroupHeartbeat": SHARE_JOIN | {"SubscribedTopicNames": topics},
     }
     for api, body in joins.items():
         _ask(connection, [Request(api, 1, body | {"MemberId": member}) for member in members])

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 
 from harness.wire.raw import build_batch
 from harness.wire.schema import NO_ID, Field, default
+from harness.wire.share import STATE_APIS
 
 #: A topic whose batches the broker compresses again.
 RECOMPRESSED = "recompressed"
@@ -15,6 +16,11 @@ CONSUMER_JOIN = {"GroupId": CONSUMERS, "TopicPartitions": []} | _JOIN
 STREAMS_JOIN = {"GroupId": STREAMS, "ActiveTasks": [], "StandbyTasks": [], "WarmupTasks": [], "ProcessId": "p"} | _JOIN
 #: A Streams group with endpoints and many tasks. It has this member, too.
 QUERIED = "queried"
+#: A share group (KIP-932) with this member, an empty one, and a group id that only share coordinators know.
+SHARES, IDLE_SHARES, STATES = "shares", "idle-shares", "states"
+SHARE_JOIN = {"GroupId": SHARES, "MemberId": MEMBER, "MemberEpoch": 0}
+#: The ids of a share session, and the epoch of its second request.
+SHARE_SESSION = {"ShareSessionEpoch": 1, "GroupId": SHARES, "MemberId": MEMBER}
 
 
 @dataclass
@@ -36,6 +42,7 @@ class Known:
 _BY_NAME = {
     "Acks": 1,
     "AllowAutoTopicCreation": False,
+    "BatchSize": 500,
     "BrokerId": 7,
     "BrokerIds": 1,
     "ClientSoftwareName": "costs",
@@ -50,6 +57,7 @@ _BY_NAME = {
     "Iterations": 4096,
     "Key": "producer_byte_rate",
     "MaxBytes": 1 << 20,
+    "MaxRecords": 500,
     "MaxVersionLevel": 2,
     "Mechanism": 1,
     "NodeType": 2,
@@ -121,6 +129,13 @@ VARIANTS = {
     "StreamsGroupHeartbeat": [STREAMS_JOIN | {"Topology": {}}],
     "StreamsGroupDescribe": [{"GroupIds": STREAMS}],
     "StreamsGroupTopologyDescriptionUpdate": [{"GroupId": STREAMS, "MemberId": MEMBER}],
+    "ShareGroupHeartbeat": [SHARE_JOIN | {"SubscribedTopicNames": []}],
+    "ShareGroupDescribe": [{"GroupIds": SHARES}],
+    "ShareFetch": [SHARE_SESSION | {"ShareSessionEpoch": 0, "AcknowledgementBatches": []}, SHARE_SESSION],
+    "ShareAcknowledge": [SHARE_SESSION],
+    "DescribeShareGroupOffsets": [{"GroupId": SHARES}],
+    **dict.fromkeys(("AlterShareGroupOffsets", "DeleteShareGroupOffsets"), [{"GroupId": IDLE_SHARES}]),
+    **dict.fromkeys(STATE_APIS, [{"GroupId": STATES}]),
 }
 #: Values that let a request change something.
 FOR_REAL = {"ValidateOnly": False, "validateOnly": False}

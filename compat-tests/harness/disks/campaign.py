@@ -16,12 +16,13 @@ from pathlib import Path
 from harness.checks.history import Anomaly
 from harness.disks import checks, disk, logs
 from harness.disks.client import Client
-from harness.disks.load import COMPACTED, Load, placement
+from harness.disks.load import COMPACTED, SMALL, Load, placement
 from harness.disks.logs import Partition
 from harness.disks.machines import Machines
 from harness.disks.watched import HANGS, IS_FULL
 from harness.nodes import retention
 from harness.nodes.cluster import Node
+from harness.wire.share import STATE_TOPIC
 
 #: The faults for one node and for three, and how often each is in a shuffled deck. With three nodes, they hit one
 #: node, unless their name says otherwise.
@@ -51,8 +52,13 @@ DECKS = {
 }
 #: The load gets new topics after this many rounds, so that the cost of the checks does not grow.
 ROUNDS_PER_LOAD = 6
-#: Compaction, retention and snapshots of the metadata happen all the time.
-BUSY = retention.BUSY | {"metadata.log.max.record.bytes.between.snapshots": "8192"}
+#: Compaction, retention, snapshots and the pruning of share state happen all the time.
+BUSY = retention.BUSY | {
+    "metadata.log.max.record.bytes.between.snapshots": "8192",
+    "share.coordinator.state.topic.num.partitions": "2",
+    "share.coordinator.snapshot.update.records.per.snapshot": "10",
+    "share.coordinator.state.topic.prune.interval.ms": "500",
+}
 
 
 @dataclass(frozen=True)
@@ -119,7 +125,8 @@ class Campaign:
         self.machines.until_voting(*self.everyone)
         # The broker's own settings for these topics allow no segments below 1 MiB.
         for topic in sorted(checks.INTERNAL):
-            self.client.create(topic, [placement(self.machines, self.dice) for _ in range(2)], COMPACTED)
+            config = SMALL | {"retention.ms": "-1"} if topic == STATE_TOPIC else COMPACTED
+            self.client.create(topic, [placement(self.machines, self.dice) for _ in range(2)], config)
         deck: list[str] = []
         while self.outcome.figures["cuts"] < self.plan.cuts and not self.outcome.found:
             began, number = time.monotonic(), self.outcome.rounds.total()
@@ -142,6 +149,7 @@ class Campaign:
             self.outcome.figures.update(self.load.counts)
         if self.outcome.found:
             history = self.load.ledger.lines() if self.load else []
+            history += map(str, self.load.queue.history.deliveries if self.load and self.load.queue else [])
             evidence = [*self.notes, *map(str, self.outcome.found), *history]
             (self.machines.directory / "evidence.txt").write_text("\n".join(evidence))
             for node in self.everyone:
@@ -303,6 +311,7 @@ class Campaign:
             self.notes.append(f"node {node.number} after a cut: {', '.join(sizes)}")
         if len(victims) > 1 and self.plan.fsync != "always" and self.kept is None:
             self.kept = self._on_some_disk()
+            self.load.end_consumers()
 
     def _on_some_disk(self) -> dict[Partition, set[bytes]]:
         """Returns the acknowledged values that a disk has. Compacted logs are left out: their gaps prove nothing."""
@@ -318,6 +327,9 @@ class Campaign:
         if lossy := self.kept is not None:
             self.load.ledger.promise_only(self.kept)
         self.outcome.found += checks.anomalies(self.machines, self.client, self.load, lossy, self.outcome.figures)
+        is_control = self.plan.nodes == 1 and self.plan.fsync == "never"
+        if not (lossy or is_control or self.outcome.found):
+            self.outcome.found += checks.queue_anomalies(self.machines, self.client, self.load)
 
 
 def _segments(node: Node) -> list[Path]:

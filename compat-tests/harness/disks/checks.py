@@ -6,11 +6,13 @@ from collections.abc import Callable
 from harness.checks.history import Anomaly
 from harness.disks import logs
 from harness.disks.client import Client, Reading, Refused
-from harness.disks.load import Load
+from harness.disks.load import Load, Producer
 from harness.disks.logs import Partition
 from harness.disks.machines import Machines
+from harness.disks.queue import text
+from harness.wire.share import STATE_TOPIC
 
-INTERNAL = {"__consumer_offsets", "__transaction_state"}
+INTERNAL = {"__consumer_offsets", "__transaction_state", STATE_TOPIC}
 
 
 def _until_none(machines: Machines, what: str, objection: Callable[[], str | None]) -> None:
@@ -84,7 +86,8 @@ def anomalies(machines: Machines, client: Client, load: Load, lossy: bool, figur
     found = [Anomaly("failed", None, repr(error)) for error in errors]
     committed = not (lossy or errors)
     for partition in until_in_sync(machines, client, ledger.topics):
-        end = until_agreed(machines, partition, partition[0] in INTERNAL or partition in ledger.compacted)
+        compacted = partition[0] in INTERNAL - {STATE_TOPIC} or partition in ledger.compacted
+        end = until_agreed(machines, partition, compacted)
         if partition in ledger.sent:
             reading = read_to(machines, client, partition, end, committed)
             found += ledger.anomalies(partition, reading)
@@ -95,3 +98,17 @@ def anomalies(machines: Machines, client: Client, load: Load, lossy: bool, figur
             {group: client.committed_offset(group, load.consumed) for group in ledger.offsets}
         )
     return found
+
+
+def queue_anomalies(machines: Machines, client: Client, load: Load) -> list[Anomaly]:
+    """Finishes all records of the share group, and judges its history. The load must have finished."""
+    queue, producer = load.queue, Producer(client, load.ledger)
+    for partition in queue.partitions:
+        # Records that return by mistake come before this one.
+        producer.send(partition, 1)
+        queue.history.produced |= {text(value) for value in load.ledger.sent[partition]}
+    try:
+        machines.until("the end of the share group's work", lambda: queue.drain(client))
+    except AssertionError as error:
+        return [*queue.history.anomalies(), Anomaly("stuck", None, str(error))]
+    return queue.history.anomalies()

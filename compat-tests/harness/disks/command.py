@@ -1,8 +1,8 @@
 """Cuts the power of Ottla's nodes on real file systems under load, and checks the promise of docs/durability.md.
 
-The load has idempotent producers, transactions, offset commits, topic changes, small segments, compaction and
-retention. After each round, the clients' history and the files of all replicas are checked. The first anomaly ends the
-campaign with status 1. Its directory then has evidence.txt, and the output and the files of each node.
+The load has idempotent producers, transactions, offset commits, share consumers, topic changes, small segments,
+compaction and retention. After each round, the clients' history and the files of all replicas are checked. The first
+anomaly ends the campaign with status 1. Its directory then has evidence.txt, and the output and the files of each node.
 
 `--fsync never` on one node is the control of the method: it must lose records, and its status is 1 if it does not.
 

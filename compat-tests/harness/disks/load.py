@@ -1,4 +1,4 @@
-"""The load of a campaign: idempotent producers, transactions, offset commits, and topics that come and go.
+"""The load of a campaign: idempotent producers, transactions, offset commits, share consumers and passing topics.
 
 Each kind has a thread, which repeats its current operation through every outage. After `finish`, each operation
 therefore has a known outcome.
@@ -11,10 +11,12 @@ import time
 from collections import Counter
 from collections.abc import Callable
 
+from harness.checks.queue import DEAD_LETTER_TOPIC
 from harness.disks.client import GROUP, TRANSACTION, Client
 from harness.disks.ledger import Ledger, Sent
 from harness.disks.logs import TRANSACTIONAL, Partition
 from harness.disks.machines import Machines
+from harness.disks.queue import Consumers
 from harness.wire.raw import build_batch
 
 SMALL = {"internal.segment.bytes": "4096"}
@@ -80,6 +82,8 @@ class Load:
         self._changed = threading.Condition()
         self._open, self._closed, self._busy, self._done = False, False, 0, 0
         self._clients: list[Client] = []
+        self._consumers: list[Client] = []
+        self.queue: Consumers | None = None
 
     def start(self, client: Client) -> None:
         """Creates the topics and the threads. These wait for `flow`."""
@@ -95,6 +99,11 @@ class Load:
         self._spawn(self._transactions, self.dice.random() < 0.5)
         self._spawn(self._commits)
         self._spawn(self._topics)
+        dead_letters = f"dlq.{self.name}"
+        client.create(dead_letters, [placement(self.machines, self.dice)], SMALL | DEAD_LETTER_TOPIC)
+        self.ledger.topics.add(dead_letters)
+        self.queue = Consumers(client, f"queue-{self.name}", plain, (dead_letters, 0))
+        self._consumers = [self._spawn(self.queue.consume, member) for member in ("one", "two")]
 
     def _topic(self, client: Client, kind: str, count: int, config: dict[str, str]) -> list[Partition]:
         topic = f"{kind}-{self.name}"
@@ -122,6 +131,11 @@ class Load:
         self.hold()
         self._wait("the end of the clients' operations", lambda: self._busy == 0)
 
+    def end_consumers(self) -> None:
+        """Ends the retries of the share consumers. They might never succeed after a fault that may lose their state."""
+        for client in self._consumers:
+            client.close()
+
     def close(self) -> None:
         with self._changed:
             self._closed = True
@@ -136,10 +150,11 @@ class Load:
 
         self.machines.until(what, soon)
 
-    def _spawn(self, work: Callable, *arguments) -> None:
+    def _spawn(self, work: Callable, *arguments) -> Client:
         client, dice = Client(self.machines), random.Random(self.dice.random())
         self._clients.append(client)
         threading.Thread(target=self._run, args=(work(client, dice, *arguments), dice), daemon=True).start()
+        return client
 
     def _run(self, operations, dice: random.Random) -> None:
         """Runs a generator, which makes one operation per step and yields what to count."""

@@ -12,6 +12,8 @@ from harness.ports import free_port
 from harness.waiting import until
 
 STARTED = "Kafka Server started"
+#: The state topic of share groups is small, and a group may have locks of 1 s.
+QUICK_SHARES = {"share.coordinator.state.topic.num.partitions": "3", "group.share.min.record.lock.duration.ms": "1000"}
 
 
 def cluster_id() -> str:
@@ -21,7 +23,7 @@ def cluster_id() -> str:
 
 
 def short_sessions(protocol: str) -> dict[str, str]:
-    """Returns properties with which `consumer` or `streams` groups remove a killed member after 6 s."""
+    """Returns properties with which `consumer`, `share` or `streams` groups remove a killed member after 6 s."""
     times = {"session.timeout.ms": "6000", "heartbeat.interval.ms": "500"}
     return {f"group.{protocol}.{bound}{key}": value for key, value in times.items() for bound in ("", "min.")}
 
@@ -79,6 +81,7 @@ class Broker:
             "transaction.state.log.min.isr": "1",
             "share.coordinator.state.topic.replication.factor": "1",
             "share.coordinator.state.topic.min.isr": "1",
+            **QUICK_SHARES,
             # Groups form without a delay, because the tests wait for states.
             "group.initial.rebalance.delay.ms": "0",
             "group.min.session.timeout.ms": "1000",

@@ -12,7 +12,7 @@ import signal
 from pathlib import Path
 
 from harness import settings
-from harness.nodes.broker import Broker, cluster_id
+from harness.nodes.broker import QUICK_SHARES, Broker, cluster_id
 from harness.nodes.network import Network
 from harness.ports import free_port
 from harness.waiting import until
@@ -91,6 +91,7 @@ class Node(Broker):
             "transaction.state.log.min.isr": least,
             "share.coordinator.state.topic.replication.factor": copies,
             "share.coordinator.state.topic.min.isr": least,
+            **QUICK_SHARES,
             **self.cluster.overrides,
             **self.overrides,
         }

@@ -151,6 +151,16 @@ class Group:
         return answer["ErrorCode"] or requests.only_partition(answer, topic)["ErrorCode"]
 
 
+def hand_over(broker, client: Client, target: str, properties: dict[str, str] | None = None) -> None:
+    """Stops the broker if it runs, and starts one of this kind with the same directory and ports."""
+    assert not broker.alive() or broker.terminate() in (0, 143)
+    broker.target = target
+    broker.properties |= properties or {}
+    broker.write_config()
+    client.connect(broker.start())
+    Group(client, "any", {})
+
+
 def when_ready(ask: Callable[[], dict]) -> dict:
     """Repeats a request while its coordinator is loading or moving, and returns the first other response."""
     return until("the coordinator", lambda: None if (answer := ask())["ErrorCode"] in NOT_READY else answer)

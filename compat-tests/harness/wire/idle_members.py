@@ -1,4 +1,4 @@
-"""Members of consumer groups and Streams groups that tools can describe. They send heartbeats only on demand."""
+"""Members of consumer, share and Streams groups that tools can describe. They send heartbeats only on demand."""
 
 from harness.waiting import until
 from harness.wire.connection import Connection
@@ -6,7 +6,7 @@ from harness.wire.connection import Connection
 #: Settings of a broker that assigns at once, and keeps silent members for the whole test.
 CONFIG = {"group.streams.initial.rebalance.delay.ms": "0"} | {
     f"group.{kind}.{key}": value
-    for kind in ("consumer", "streams")
+    for kind in ("consumer", "share", "streams")
     for key, value in [
         ("assignment.interval.ms", "0"),
         ("session.timeout.ms", "3600000"),
@@ -14,7 +14,15 @@ CONFIG = {"group.streams.initial.rebalance.delay.ms": "0"} | {
     ]
 }
 
+#: More settings for real share consumers. On Kafka, they get their partitions only with a later heartbeat.
+SHARE_CONFIG = CONFIG | {
+    "group.share.heartbeat.interval.ms": "100",
+    "group.share.min.heartbeat.interval.ms": "100",
+    "share.coordinator.state.topic.num.partitions": "1",
+}
+
 _NO_COORDINATOR = (14, 15, 16)
+_PATIENT = {"RebalanceTimeoutMs": 3_600_000}
 _TASKS = ("ActiveTasks", "StandbyTasks", "WarmupTasks")
 
 
@@ -30,15 +38,17 @@ class IdleMember:
 
         def joined() -> bool:
             self.connection.ask("FindCoordinator", 3, {"Key": self.identity["GroupId"]})
-            return self.heartbeat(RebalanceTimeoutMs=3_600_000, **body)
+            return self.heartbeat(**body)
 
         until("the coordinator", joined)
         return self
 
     def heartbeat(self, **more) -> bool:
         """Confirms the last assignment and takes the next one. Returns False if the coordinator is not ready."""
-        version = int(self.api == "ConsumerGroupHeartbeat")
-        answer = self.connection.ask(self.api, version, self.identity | self.owned | {"MemberEpoch": self.epoch} | more)
+        version = int(self.api != "StreamsGroupHeartbeat")
+        # Share consumers confirm nothing.
+        owned = {} if self.api == "ShareGroupHeartbeat" else self.owned
+        answer = self.connection.ask(self.api, version, self.identity | owned | {"MemberEpoch": self.epoch} | more)
         if answer["ErrorCode"] in _NO_COORDINATOR:
             return False
         assert answer["ErrorCode"] == 0, answer
@@ -61,6 +71,12 @@ def consumer(broker, group: str, member: str, topics: list[str], **more) -> Idle
     """Joins a consumer group."""
     identity = {"GroupId": group, "MemberId": member} | more
     joining = IdleMember(broker, "ConsumerGroupHeartbeat", identity, {"TopicPartitions": []})
+    return joining.join(_PATIENT | {"SubscribedTopicNames": topics})
+
+
+def share(broker, group: str, member: str, topics: list[str]) -> IdleMember:
+    """Joins a share group."""
+    joining = IdleMember(broker, "ShareGroupHeartbeat", {"GroupId": group, "MemberId": member}, {"TopicPartitions": []})
     return joining.join({"SubscribedTopicNames": topics})
 
 
@@ -75,7 +91,7 @@ def streams(broker, group: str, member: str, source: str) -> IdleMember:
     ]
     identity = {"GroupId": group, "MemberId": member}
     joining = IdleMember(broker, "StreamsGroupHeartbeat", identity, {field: [] for field in _TASKS})
-    return joining.join({"ProcessId": f"process-of-{member}", "Topology": {"Subtopologies": subtopologies}})
+    return joining.join(_PATIENT | {"ProcessId": f"process-of-{member}", "Topology": {"Subtopologies": subtopologies}})
 
 
 def settle(members: list[IdleMember], total: int) -> None:

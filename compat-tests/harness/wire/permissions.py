@@ -10,6 +10,8 @@ from dataclasses import dataclass
 
 from harness.settings import TARGET
 from harness.wire.raw import build_batch
+from harness.wire.schema import NO_ID
+from harness.wire.share import STATE_APIS
 
 #: Kafka's error codes.
 TOPIC, GROUP, CLUSTER, TRANSACTION = 29, 30, 31, 53
@@ -57,6 +59,13 @@ _SUBTOPOLOGY = {
     "RepartitionSourceTopics": [{"Name": "source"}],
     "StateChangelogTopics": [{"Name": "changelog"}],
 }
+_SHARE_SESSION = {
+    "GroupId": "g",
+    "MemberId": "m",
+    "Topics": [{"TopicId": "$id", "Partitions": [{"PartitionIndex": 0}]}],
+}
+#: The state of a topic that does not exist.
+_SHARE_STATE = {"GroupId": "g", "Topics": [{"TopicId": NO_ID, "Partitions": [{"Partition": 0}]}]}
 _ACL = {
     "ResourceType": 2,
     "ResourceName": "n",
@@ -193,6 +202,27 @@ BROKER = [
     ),
     Row("StreamsGroupDescribe", 1, {"GroupIds": ["g"]}, (group("describe"),)),
     Row("StreamsGroupTopologyDescriptionUpdate", 0, {"GroupId": "g", "MemberId": "m"}, (group("read"),)),
+    Row("ShareGroupHeartbeat", 1, _MEMBER | {"SubscribedTopicNames": ["t"]}, (group("read"), topic("describe"))),
+    Row("ShareGroupDescribe", 1, {"GroupIds": ["g"]}, (group("describe"),)),
+    Row("ShareFetch", 2, _SHARE_SESSION | {"MaxRecords": 1, "BatchSize": 1}, (group("read"), topic("read"))),
+    # The check of the topic needs a session: see tests/wire/test_share_access.py.
+    Row("ShareAcknowledge", 2, _SHARE_SESSION, (group("read"),)),
+    Row(
+        "DescribeShareGroupOffsets",
+        1,
+        {"Groups": [{"GroupId": "g", "Topics": [{"TopicName": "t", "Partitions": [0]}]}]},
+        (group("describe"), topic("describe")),
+    ),
+    # The checks of the topic need a share group: see tests/wire/test_share_access.py.
+    Row(
+        "AlterShareGroupOffsets",
+        0,
+        {"GroupId": "g", "Topics": [{"TopicName": "t", "Partitions": [{"PartitionIndex": 0}]}]},
+        (group("read"),),
+    ),
+    Row("DeleteShareGroupOffsets", 0, {"GroupId": "g", "Topics": [{"TopicName": "t"}]}, (group("delete"),)),
+    Row("FindCoordinator", 6, {"KeyType": 2, "CoordinatorKeys": [f"g:{NO_ID}:0"]}, (cluster("cluster-action"),)),
+    *(Row(api, 0, _SHARE_STATE, (cluster("cluster-action"),)) for api in STATE_APIS),
     Row("DeleteGroups", 2, {"GroupsNames": ["g"]}, (group("delete"),), repeatable=False),
     Row(
         "OffsetDelete",

@@ -88,6 +88,9 @@ public final class ToolHost {
         int status = 0;
         try {
             Class.forName(main).getMethod("main", String[].class).invoke(null, (Object) arguments);
+            // Some tools catch their own exit and return.
+            if (ENDED.get() != null)
+                status = ENDED.get();
         } catch (InvocationTargetException e) {
             status = statusOf(e.getCause());
         } catch (ReflectiveOperationException e) {

@@ -208,23 +208,13 @@ def test_cluster(transcript):
     transcript.check("cluster")
 
 
-SERVED = (
-    "metadata.version",
-    "kraft.version",
-    "transaction.version",
-    "group.version",
-    "streams.version",
-    "eligible.leader.replicas.version",
-)
+def without_epoch(text: str) -> str:
+    """Hides the epoch of the features."""
+    return "\n".join(re.sub(r"Epoch: \d+", "Epoch: N", line) for line in text.splitlines())
 
 
 def test_features(transcript):
-    def served(text: str) -> str:
-        """Returns the features that both brokers support, without the epoch."""
-        lines = [re.sub(r"Epoch: \d+", "Epoch: N", line) for line in text.splitlines()]
-        return "\n".join(line for line in lines if not line.startswith("Feature:") or line.split()[1] in SERVED)
-
-    transcript.step(FEATURES, "describe", hide=served)
+    transcript.step(FEATURES, "describe", hide=without_epoch)
     transcript.step(FEATURES, "upgrade", "--feature", "group.version=9")
     transcript.step(FEATURES, "upgrade", "--feature", "nothing.version=1")
     transcript.step(FEATURES, "downgrade", "--feature", "metadata.version=1")
@@ -249,25 +239,19 @@ def test_upgrades_and_downgrades_features(transcript):
     transcript.check("features-changed")
 
 
-def served(text: str) -> str:
-    """Returns the features that both brokers support, without the epoch."""
-    lines = [re.sub(r"Epoch: \d+", "Epoch: N", line) for line in text.splitlines()]
-    return "\n".join(line for line in lines if not line.startswith("Feature:") or line.split()[1] in SERVED)
-
-
 def test_upgrades_kraft_version(new_cluster, tools):
     """Static voters have kraft.version 0. After the upgrade, the voters are in the log and stay there (KIP-853)."""
     cluster = new_cluster("1").start()
     t = Transcript(cluster, tools)
     remove = ["remove-controller", "--controller-id", "9", "--controller-directory-id", "AAAAAAAAAAAAAAAAAAAACQ"]
-    t.step(FEATURES, "describe", hide=served)
+    t.step(FEATURES, "describe", hide=without_epoch)
     t.step(QUORUM, "describe", "--status", hide=quorum_hidden)
     t.step(QUORUM, *remove)
     t.step(FEATURES, "downgrade", "--feature", "kraft.version=1")
     t.step(FEATURES, "downgrade", "--feature", "kraft.version=0")
     t.step(FEATURES, "upgrade", "--feature", "kraft.version=1", "--feature", "group.version=7")
     t.step(FEATURES, "upgrade", "--feature", "kraft.version=1", "--dry-run")
-    t.step(FEATURES, "describe", hide=served)
+    t.step(FEATURES, "describe", hide=without_epoch)
     t.update_features(0, 0, False, group_version=1)
     t.update_features(0, 1, False, group_version=0)
     t.update_features(1, 1, True, kraft_version=1, group_version=1)
@@ -277,7 +261,7 @@ def test_upgrades_kraft_version(new_cluster, tools):
     t.update_features(2, 2, True, kraft_version=1)
     t.step(FEATURES, "upgrade", "--feature", "kraft.version=1")
     until("the new level to be reported", lambda: kraft_version(cluster, tools) == 1)
-    t.step(FEATURES, "describe", hide=served)
+    t.step(FEATURES, "describe", hide=without_epoch)
     t.step(FEATURES, "upgrade", "--feature", "kraft.version=1")
     t.step(FEATURES, "downgrade", "--feature", "kraft.version=0", "--dry-run")
     t.step(FEATURES, "downgrade", "--feature", "kraft.version=0")
@@ -325,7 +309,7 @@ def test_metadata_version_can_be_lowered_without_losses(new_cluster, tools):
         ("downgrade", "--feature", "metadata.version=24", "--feature", "group.version=0"),
         ("describe",),
     ]:
-        t.step(FEATURES, *arguments, hide=served if arguments == ("describe",) else lambda text: text)
+        t.step(FEATURES, *arguments, hide=without_epoch if arguments == ("describe",) else lambda text: text)
     t.check("metadata-version")
 
 

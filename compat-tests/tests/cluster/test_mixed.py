@@ -2,6 +2,7 @@
 
 import os
 import signal
+import time
 
 import pytest
 
@@ -30,9 +31,9 @@ from harness.waiting import until
 PAIRS = (
     [
         (OTTLA, KAFKA_OLD, RELEASE, "PLAINTEXT"),
-        pytest.param(OTTLA, KAFKA_NEW, NEWEST, "SASL_SSL", marks=pytest.mark.long),
+        (OTTLA, KAFKA_NEW, NEWEST, "SASL_SSL"),
         (KAFKA_OLD, OTTLA, RELEASE, "PLAINTEXT"),
-        pytest.param(KAFKA_NEW, OTTLA, NEWEST, "SASL_SSL", marks=pytest.mark.long),
+        (KAFKA_NEW, OTTLA, NEWEST, "SASL_SSL"),
     ]
     if settings.TARGET == "ottla"
     else [(KAFKA_NEW, KAFKA_OLD, RELEASE, protocol) for protocol in ("PLAINTEXT", "SASL_SSL")]
@@ -50,7 +51,33 @@ def create_at(cluster: Cluster, assignment: dict[int, list[int]]) -> None:
     view.until_whole(cluster, TOPIC, len(assignment))
 
 
+@pytest.mark.only("ottla", reason="the long test below has the pairs of Kafka's versions")
+@pytest.mark.parametrize("quorum, joiner", [(OTTLA, KAFKA_OLD), (KAFKA_OLD, OTTLA)], ids=named)
+@pytest.mark.heavy
+def test_leaders_move_between_the_kinds(new_cluster, tmp_path, quorum, joiner):
+    """The short form of the next test. It starts only one Kafka node, and only once."""
+    cluster = new_cluster("1", kind=quorum[0], version=version(quorum), release=RELEASE)
+    cluster.add(2, "broker", joiner[0], version(joiner))
+    cluster.add(3, "broker", "ottla")
+    for node in cluster.nodes.values():
+        node.configure()
+    cluster.start()
+    until("the brokers to join", lambda: there(cluster, {1, 2, 3}))
+    create_at(cluster, {0: [1, 2, 3], 1: [2, 3, 1], 2: [3, 1, 2]})
+    load = Load(Plan(cluster.bootstrap, TOPIC, 3, str(tmp_path / "load.log"), group=GROUP))
+    try:
+        until("the load", load.begun)
+        rearrange(cluster, TOPIC, {0: [2, 1, 3], 1: [1, 3, 2], 2: [3, 2, 1]})
+        view.until_whole(cluster, TOPIC, 3)
+        moved = time.monotonic()
+        until("more records", lambda: load.flowing(moved) and load.log.read_text().count("\nA ") > 500)
+        judge(cluster, load, 3)
+    finally:
+        load.process.kill()
+
+
 @pytest.mark.timeout(900)
+@pytest.mark.long
 @pytest.mark.parametrize("quorum, joiner, release, protocol", PAIRS, ids=named)
 @pytest.mark.heavy
 def test_broker_joins_a_quorum_of_the_other_kind(new_cluster, tmp_path, quorum, joiner, release, protocol):

@@ -96,9 +96,10 @@ def all_led(cluster, but):
     return len(seen) == PARTITIONS and all(p.leader not in (-1, but) for p in seen.values())
 
 
-def test_rolling_restart(cluster, load, tools):
-    """Restarts all three nodes one after the other, twice."""
-    for node in cluster.brokers * 2:
+@pytest.mark.parametrize("rounds", [1, pytest.param(2, marks=pytest.mark.long)])
+def test_rolling_restart(cluster, load, tools, rounds):
+    """Restarts all three nodes one after the other, in each round."""
+    for node in cluster.brokers * rounds:
         before = parts_of(cluster, node.number)
         node.terminate()
         back(cluster, load, node)
@@ -108,7 +109,8 @@ def test_rolling_restart(cluster, load, tools):
     judge(cluster, load, tools)
 
 
-def test_kills(cluster, load, tools):
+@pytest.mark.parametrize("kills", [1, pytest.param(3, marks=pytest.mark.long)])
+def test_kills(cluster, load, tools, kills):
     """Kills (kill -9) a leader of partitions, the coordinator of a group, and the active controller."""
     choices = {
         "leader": lambda: next(
@@ -117,7 +119,7 @@ def test_kills(cluster, load, tools):
         "coordinator": lambda: view.coordinator(cluster, "auto"),
         "active controller": lambda: view.active_controller(cluster),
     }
-    for what, choose in choices.items():
+    for what, choose in list(choices.items())[:kills]:
         victim = cluster.nodes[until(what, choose)]
         before = parts_of(cluster, victim.number)
         victim.kill()

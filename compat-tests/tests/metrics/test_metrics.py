@@ -17,7 +17,9 @@ from harness.settings import CHECKOUT
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection
+from harness.wire.groups import Client
 from harness.wire.raw import build_batch, fetch_v4, produce_v8
+from harness.wire.share import ShareGroup
 
 DASHBOARDS = Path(__file__).parent / "dashboards.txt"
 OWN = CHECKOUT / "docs/monitoring"
@@ -68,8 +70,10 @@ def test_own_dashboard_and_alerts_find_their_metrics(monitored):
     queries = [target["expr"] for panel in panels for target in panel["targets"]]
     queries += re.findall(r"expr: (.*)", (OWN / "alerts.yml").read_text())
     asked = set(re.findall(r"\b(?:kafka|ottla|process)_\w+", " ".join(queries)))
-    use(monitored.broker, "own")
-    assert len(asked) > 15 and asked <= {name for name, _ in monitored.samples()}
+    topic = use(monitored.broker, "own")
+    with ShareGroup(Client(monitored.broker), "sharing").consumer(topic) as session:
+        session.take()
+        assert len(asked) > 15 and asked <= {name for name, _ in monitored.samples()}
 
 
 def test_traffic_is_counted_as_in_kafka(monitored):

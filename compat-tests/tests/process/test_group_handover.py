@@ -7,7 +7,7 @@ from harness.nodes.view import TOPIC_CONFIGS, configure
 from harness.waiting import until
 from harness.wire import group_log, groups
 from harness.wire.group_log import CLASSIC, OFFSETS, ONE_PARTITION, compacted
-from harness.wire.groups import QUICK, Client, Group, partitions, when_ready
+from harness.wire.groups import QUICK, Client, Group, hand_over, partitions, when_ready
 from harness.wire.members import KINDS, Classic, Consumer, Streams, reading, settle, topology
 
 pytestmark = [
@@ -23,16 +23,6 @@ def sessions(timeout_ms: int) -> dict[str, str]:
     values = dict.fromkeys(["session.timeout", "min.session.timeout", "max.session.timeout"], timeout_ms)
     values |= dict.fromkeys(["heartbeat.interval", "min.heartbeat.interval", "max.heartbeat.interval"], 500)
     return {f"group.{kind.TYPE}.{key}.ms": str(value) for kind in KINDS for key, value in values.items()}
-
-
-def hand_over(broker, client: Client, target: str, properties: dict[str, str] | None = None) -> None:
-    """Stops the broker, and starts one of this kind with the same directory and ports."""
-    assert broker.terminate() in (0, 143)
-    broker.target = target
-    broker.properties |= properties or {}
-    broker.write_config()
-    client.connect(broker.start())
-    Group(client, "any", {})
 
 
 def live_groups(client: Client) -> list[tuple[list, set]]:

@@ -16,13 +16,14 @@ from harness.wire import idle_members
 pytestmark = pytest.mark.xdist_group("tools")
 
 FILES = [pytest.param(file, id=file.stem) for file in sorted((Path(__file__).parent / "commands").glob("*.txt"))]
+CONFIGS = {"kafka-groups": idle_members.CONFIG, "kafka-share-groups": idle_members.SHARE_CONFIG}
 
 
 @pytest.mark.parametrize("file", FILES)
 @pytest.mark.parametrize("tool", [pytest.param("java", marks=pytest.mark.long), "ottla"])
 def test_prints_the_same_as_kafka(new_broker, tmp_path, tools, tool, file):
     # Timestamps of records are old, and retention must not delete them.
-    config = {"log.initial.task.delay.ms": "3600000"} | (idle_members.CONFIG if file.stem == "kafka-groups" else {})
+    config = {"log.initial.task.delay.ms": "3600000"} | CONFIGS.get(file.stem, {})
     broker = new_broker(config).start()
     shell = Shell(broker, tmp_path, tools if tool == "java" else None)
     try:

@@ -84,12 +84,17 @@ kafka-transactions --bootstrap-server BROKER find-hanging --topic same-words --m
 kafka-transactions --bootstrap-server BROKER find-hanging --partition 1
 kafka-transactions --bootstrap-server BROKER abort --topic same-words --partition 0 --start-offset 0
 kafka-transactions --bootstrap-server BROKER abort --topic same-words --partition 0
+kafka-features --bootstrap-server BROKER describe
+kafka-features --bootstrap-controller CONTROLLER describe --node-id 1
 kafka-groups --bootstrap-server BROKER --list
 kafka-consumer-groups --bootstrap-server BROKER --list --type --state
 kafka-consumer-groups --bootstrap-server BROKER --describe --group same-moving --verbose
 kafka-consumer-groups --bootstrap-server BROKER --describe --group same-moving --members --verbose
 kafka-consumer-groups --bootstrap-server BROKER --describe --group same-moving --state --verbose
 kafka-consumer-groups --bootstrap-server BROKER --describe --group same-mixed --members --verbose
+kafka-share-groups --bootstrap-server BROKER --describe --all-groups --verbose
+kafka-share-groups --bootstrap-server BROKER --describe --all-groups --members --verbose
+kafka-share-groups --bootstrap-server BROKER --describe --all-groups --state --verbose
 kafka-streams-groups --bootstrap-server BROKER --describe --all-groups --verbose
 kafka-streams-groups --bootstrap-server BROKER --describe --all-groups --members --verbose
 kafka-streams-groups --bootstrap-server BROKER --describe --all-groups --state --verbose
@@ -115,6 +120,7 @@ kafka-dump-log --files DIR/{LOG[:-4]}.snapshot,DIR/damaged/{LOG[:-4]}.snapshot,D
 kafka-dump-log --files DIR/unknown,DIR/other.txt
 kafka-dump-log --files DIR/offsets/{LOG} --offsets-decoder
 kafka-dump-log --files DIR/transactions/{LOG} --transaction-log-decoder
+kafka-dump-log --files DIR/shares/{LOG} --share-group-state-decoder
 kafka-dump-log --files DIR/metadata/{LOG} --cluster-metadata-decoder
 kafka-dump-log --files DIR/metadata/{LOG} --cluster-metadata-decoder --skip-record-metadata
 kafka-dump-log --files DIR/bootstrap.checkpoint --cluster-metadata-decoder
@@ -135,7 +141,7 @@ def shells(tmp_path_factory, tools):
             "transaction.state.log.num.partitions": "1",
             "log.initial.task.delay.ms": "3600000",
         }
-        | idle_members.CONFIG,
+        | idle_members.SHARE_CONFIG,
     )
     broker.start()
     fill(broker)
@@ -151,6 +157,7 @@ def shells(tmp_path_factory, tools):
     for name, topic in [
         ("offsets", "__consumer_offsets"),
         ("transactions", "__transaction_state"),
+        ("shares", "__share_group_state"),
         ("metadata", "__cluster_metadata"),
     ]:
         (files / name).mkdir()
@@ -184,7 +191,7 @@ def fill(broker) -> None:
 
 
 def add_new_groups(broker) -> None:
-    """Creates consumer groups and a Streams group. They stay in the middle of a rebalance."""
+    """Creates consumer groups, a share group and a Streams group. They stay in the middle of a rebalance."""
     moving = idle_members.consumer(broker, "same-moving", "first", ["same-words", "same-other"], InstanceId="static")
     idle_members.settle([moving], 13)
     member = {"MemberId": "first", "GenerationIdOrMemberEpoch": moving.epoch}
@@ -199,6 +206,10 @@ def add_new_groups(broker) -> None:
     mixed = idle_members.consumer(broker, "same-mixed", "first", ["same-other"])
     join = requests.join_group(3, "same-mixed", requests.subscription("same-other"), 1_800_000)
     assert mixed.connection.ask(*join)["ErrorCode"] == 0
+
+    sharing = idle_members.share(broker, "same-work", "first", ["same-words", "same-other"])
+    idle_members.settle([sharing], 13)
+    idle_members.share(broker, "same-work", "second", ["same-other"])
 
     standby = requests.alter_configs(32, "same-stream", {"streams.num.standby.replicas": "1"})
     assert mixed.connection.ask(*standby)["Responses"][0]["ErrorCode"] == 0
@@ -222,7 +233,7 @@ def moving(lines: list[str]) -> list[str]:
     if any("low_watermark" in line for line in lines):
         # Kafka's tool prints the partitions in a random order.
         return sorted(lines)
-    return [re.sub(r"(HighWatermark|MaxFollowerLag\w*): +-?\d+", r"\1: N", line) for line in lines]
+    return [re.sub(r"(HighWatermark|MaxFollowerLag\w*|  Epoch): +-?\d+", r"\1: N", line) for line in lines]
 
 
 @pytest.mark.parametrize("command", CASES)
@@ -230,14 +241,15 @@ def test_prints_the_same_as_kafkas_tool(shells, command):
     broker, java, ottla = shells
     line = command.replace("CONTROLLER", f"127.0.0.1:{broker.controller_port}").replace("CONFIG", str(broker.config))
     expected, printed = (moving(shell.run(Step(f"$ {line}"))) for shell in (java, ottla))
-    assert printed == expected
+    # Kafka's tool is older than the broker, so it has no name for the newest metadata.version.
+    assert printed == [line.replace("UNKNOWN 33", "4.4-IV2   ") for line in expected]
 
 
 def test_dumps_every_record_type_of_the_new_groups(shells):
     _, _, ottla = shells
     lines = ottla.run(Step(f"$ kafka-dump-log --files DIR/offsets/{LOG} --offsets-decoder"))
     types = {int(found) for found in re.findall(r'key: \{"type":"(\d+)".* payload: \{"version"', "\n".join(lines))}
-    assert types >= {3, 5, 6, 7, 8, 16, 17, 19, 20, 21, 22, 23}
+    assert types >= {3, 5, 6, 7, 8, 10, 11, 12, 13, 14, 15, 16, 17, 19, 20, 21, 22, 23}
 
 
 def test_shows_the_same_api_versions(shells):

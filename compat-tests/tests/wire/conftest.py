@@ -1,4 +1,4 @@
-"""Fixtures for the tests of consumer groups and Streams groups."""
+"""Fixtures for the tests of consumer groups, Streams groups and share groups."""
 
 import pytest
 
@@ -7,17 +7,19 @@ from harness.nodes.broker import Broker
 from harness.wire.group_log import ONE_PARTITION
 from harness.wire.groups import Client, Group
 from harness.wire.members import KINDS
+from harness.wire.share import ShareGroup, Sharer
 
 STRICT = {
     "group.consumer.migration.policy": "disabled",
     "group.consumer.heartbeat.interval.ms": "5000",
     "group.streams.heartbeat.interval.ms": "6000",
+    "group.share.max.share.sessions": "2",
     "group.streams.topology.description.plugin.class": (
         "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin"
     ),
 } | {
     f"group.{kind.TYPE}.{key}": value
-    for kind in KINDS
+    for kind in [*KINDS, Sharer]
     for key, value in {"max.size": "2", "min.session.timeout.ms": "200", "min.heartbeat.interval.ms": "100"}.items()
 }
 
@@ -57,4 +59,40 @@ def strict_group(strict, unique):
     """A new group id on the strict broker, without delays."""
     client = Client(strict)
     yield Group(client, unique("group"))
+    client.connection.close()
+
+
+@pytest.fixture
+def shares(broker, unique):
+    """A new share group id on the shared broker. The group reads from the start of the log."""
+    client = Client(broker)
+    yield ShareGroup(client, unique("shares"))
+    client.connection.close()
+
+
+@pytest.fixture
+def jobs(shares, unique):
+    """An empty topic with one partition. The empty group `shares` has state for it, without a start offset."""
+    return shares.prepare(shares.client.create(unique("jobs"), 1))
+
+
+@pytest.fixture
+def session(shares, jobs):
+    """A session of the member `a` for `jobs`. Its first fetch opens it."""
+    with shares.session(jobs, "a") as made:
+        yield made
+
+
+@pytest.fixture
+def other(shares, jobs):
+    """A session of the member `b` for `jobs`."""
+    with shares.session(jobs, "b") as made:
+        yield made
+
+
+@pytest.fixture
+def strict_shares(strict, unique):
+    """A new share group id on the strict broker."""
+    client = Client(strict)
+    yield ShareGroup(client, unique("shares"))
     client.connection.close()

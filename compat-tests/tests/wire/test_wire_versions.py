@@ -2,7 +2,6 @@
 
 import pytest
 
-from harness import settings
 from harness.wire import requests
 from harness.wire.connection import Connection, Request
 from harness.wire.encoding import Writer, frame, request_frame  # noqa: TID251
@@ -169,15 +168,12 @@ KAFKA = {
 #: GetTelemetrySubscriptions and PushTelemetry. Kafka only has them with a metrics reporter for the metrics of clients.
 #: Ottla lists them while a subscription exists, which tests/metrics/test_telemetry.py checks.
 TELEMETRY = {71, 72}
-#: The APIs of share groups. Ottla lacks them (docs/API-SUPPORT.md).
-NOT_YET = {*range(76, 80), *range(83, 88), *range(90, 93)}
 
 
 def test_advertises_the_same_versions_as_kafka(connection):
     listed = versions_in(connection.ask("ApiVersions", 0))
     table = {key: versions for key, versions in listed.items() if key not in TELEMETRY}
-    ottla = {key: versions for key, versions in KAFKA.items() if key not in NOT_YET}
-    assert table == (KAFKA if settings.TARGET == "kafka" else ottla)
+    assert table == KAFKA
 
 
 @pytest.mark.parametrize("key, version", [(METADATA, 14), (METADATA, -1), (1, 3), (1, 19), (8, 1), (19, 1), (22, 99)])
@@ -188,7 +184,7 @@ def test_any_other_unsupported_version_closes_the_connection(broker, connection,
         assert another.ask("ApiVersions", 0)["ErrorCode"] == 0
 
 
-@pytest.mark.parametrize("key", [-1, 4, 5, 6, 7, 87, 500, 32767])
+@pytest.mark.parametrize("key", [-1, 4, 5, 6, 7, 95, 500, 32767])
 def test_unknown_keys_close_the_connection(connection, key):
     connection.write(request_frame(key, 0, 1))
     assert connection.closed()

@@ -1,0 +1,178 @@
+"""A share partition keeps its state when its leader or one of its coordinators moves, also between kinds of broker."""
+
+import pytest
+
+from harness.nodes.mixed import KAFKA_NEW, NEWEST, OTTLA, named, rearrange, there, version
+from harness.nodes.view import TOPIC_CONFIGS, configure
+from harness.waiting import until
+from harness.wire import dead_letters, requests, share
+from harness.wire.connection import Connection
+from harness.wire.group_log import OFFSETS
+from harness.wire.groups import Client
+from harness.wire.share import REJECT, RELEASE, STATE_TOPIC, ShareGroup, ack, acquired, delivered, results
+
+#: Each coordinator is the leader of one partition, and only the test moves leaders.
+PLACED = {
+    "offsets.topic.num.partitions": "1",
+    "share.coordinator.state.topic.num.partitions": "1",
+    "auto.leader.rebalance.enable": "false",
+    "group.share.session.timeout.ms": "600000",
+    "group.share.max.session.timeout.ms": "600000",
+}
+JOBS, NOT_COORDINATOR = "jobs", 16
+
+
+class Queue:
+    """A group with one member, and a topic with one partition. All three leaders begin on node 1."""
+
+    def __init__(self, cluster):
+        self.cluster, self.nodes = cluster, cluster.nodes
+        self.client = Client(self.nodes[1])
+        self.client.create(JOBS, 1, copies=len(self.nodes))
+        share.coordinator(self.client.connection, "group")
+        share.coordinator(self.client.connection, f"group:{self.client.topic_id(JOBS)}:0", share.SHARE_KEY)
+        for topic in (OFFSETS, STATE_TOPIC, JOBS):
+            self.move(topic, 1)
+        self.group = ShareGroup(self.client, "group")
+        self.member = self.group.join(JOBS)
+
+    def move(self, topic: str, leader: int) -> None:
+        """Moves a leader, and waits until all running nodes know it."""
+        rearrange(self.cluster, topic, {0: [leader, *(number for number in self.nodes if number != leader)]})
+        until("the same leader on all nodes", lambda: {self.leader(topic, n) for n in self.nodes} == {leader})
+
+    def leader(self, topic: str, asked: int = 1) -> int:
+        with Connection(self.nodes[asked]) as connection:
+            partitions = connection.ask(*requests.metadata(12, topic))["Topics"][0]["Partitions"]
+        return partitions[0]["LeaderId"] if partitions else -1
+
+    def session(self) -> share.Session:
+        """Returns a new session with the present leader."""
+        self.group.leader = self.nodes[self.leader(JOBS)]
+        return self.group.session(JOBS)
+
+    def leave_some_open(self, session: share.Session) -> int:
+        """Adds five records: accepted, held, released, rejected and accepted. Returns the first offset."""
+        first = self.group.write(JOBS, 5)
+        assert session.take(5) == delivered(first, first + 4)
+        assert session.acknowledge(ack(first, first), ack(first + 2, first + 4, RELEASE, REJECT, share.ACCEPT)) == 0
+        return first
+
+    def finish(self, session: share.Session, first: int) -> None:
+        """Takes and accepts the two open records of `leave_some_open`, after a change of the leader."""
+        taken = session.take(2)
+        assert (taken.keys(), taken[first + 2]) == ({first + 1, first + 2}, 2)
+        assert session.acknowledge(ack(first + 1, first + 2)) == 0
+        until("no lag", lambda: self.group.progress(JOBS)[1] == 0)
+
+
+def test_keeps_state_when_leaders_and_coordinators_move(new_cluster):
+    queue = Queue(new_cluster("3", overrides=PLACED).start())
+    with queue.session() as old:
+        first = queue.leave_some_open(old)
+        queue.move(JOBS, 2)
+        response = old.fetch(ack(first + 1, first + 1))
+        [found] = results(response)
+        assert (found["ErrorCode"], acquired(response)) == (share.NOT_LEADER_OR_FOLLOWER, {})
+        assert found["AcknowledgeErrorCode"] != 0 and found["CurrentLeader"]["LeaderId"] == 2
+        assert [(one["NodeId"], one["Port"]) for one in response["NodeEndpoints"]] == [(2, queue.nodes[2].port)]
+        # The old session stays open, so that its end releases nothing.
+        with queue.session() as session:
+            queue.finish(session, first)
+
+            # The leader keeps its locks, and finds the new share coordinator.
+            first = queue.leave_some_open(session)
+            queue.move(STATE_TOPIC, 3)
+            assert session.acknowledge(ack(first + 1, first + 1)) == 0
+            old_answer = queue.client.ask("ReadShareGroupStateSummary", 1, queue.group.state(JOBS).body())
+            assert old_answer["Results"][0]["Partitions"][0]["ErrorCode"] == NOT_COORDINATOR
+            assert session.take() == {first + 2: 2}
+            assert session.acknowledge(ack(first + 2, first + 2)) == 0
+
+    epoch = queue.member.epoch
+    queue.move(OFFSETS, 3)
+    queue.client.connect(queue.nodes[3])
+    queue.member.beat()
+    assert (queue.member.epoch, queue.group.progress(JOBS)[1]) == (epoch, 0)
+
+
+def test_sees_progress_of_other_leader_when_it_leads_again(new_cluster):
+    """A former leader must not use the state that it had in memory."""
+    queue = Queue(new_cluster("3", overrides=PLACED).start())
+    with queue.session() as old:
+        first = queue.leave_some_open(old)
+        queue.move(JOBS, 2)
+        with queue.session() as session:
+            queue.finish(session, first)
+        queue.move(JOBS, 1)
+        queue.group.leader = queue.nodes[1]
+        queue.group.write(JOBS)
+        assert old.take() == {5: 1}
+
+
+@pytest.mark.long
+@pytest.mark.heavy
+def test_keeps_state_when_leader_and_coordinator_die(new_cluster):
+    queue = Queue(new_cluster("3", overrides=PLACED).start())
+    for topic in (JOBS, STATE_TOPIC):
+        queue.move(topic, 2)
+    with queue.session() as session:
+        first = queue.leave_some_open(session)
+        queue.nodes[2].kill()
+    until("new leaders", lambda: {queue.leader(JOBS), queue.leader(STATE_TOPIC)} <= {1, 3})
+    with queue.session() as session:
+        queue.finish(session, first)
+
+
+@pytest.mark.long
+@pytest.mark.only("ottla", reason="Kafka takes the acknowledgement back")
+def test_writes_acknowledgement_again_when_write_failed(new_cluster):
+    """KAFKA-19476: the old state came back after a failed write. Here, the state topic has too few replicas."""
+    queue = Queue(new_cluster("3", overrides=PLACED).start())
+    queue.group.write(JOBS, 2)
+    with queue.session() as session:
+        session.take(2)
+        configure(queue.nodes[1], TOPIC_CONFIGS, STATE_TOPIC, {"min.insync.replicas": "3"})
+        queue.nodes[3].terminate()
+        assert session.acknowledge(ack(0, 0)) != 0
+        configure(queue.nodes[1], TOPIC_CONFIGS, STATE_TOPIC, {"min.insync.replicas": "2"})
+        until("the stored acknowledgement", lambda: queue.group.progress(JOBS) == (1, 1))
+        assert session.close() == 0
+    with queue.session() as session:
+        assert session.take() == {1: 2}
+
+
+@pytest.mark.long
+@pytest.mark.heavy
+@pytest.mark.only("ottla", reason="it runs both brokers")
+@pytest.mark.parametrize("quorum, joiner", [(OTTLA, KAFKA_NEW), (KAFKA_NEW, OTTLA)], ids=named)
+def test_serves_group_when_its_parts_are_of_both_kinds(new_cluster, quorum, joiner):
+    """The group coordinator and the dead letters stay on node 1. Leader and share coordinator take all places."""
+    cluster = new_cluster("1", kind=quorum[0], version=version(quorum), release=NEWEST, overrides=PLACED)
+    cluster.add(2, "broker", joiner[0], version(joiner))
+    for node in cluster.nodes.values():
+        node.configure()
+    cluster.start()
+    until("the broker to join", lambda: there(cluster, {1, 2}))
+    queue = Queue(cluster)
+    dead = dead_letters.create(queue.group, "dlq.jobs")
+    for number, (leader, coordinator) in enumerate([(2, 1), (1, 2), (2, 2), (1, 1)], 1):
+        with queue.session() as old:
+            first = queue.leave_some_open(old)
+            assert len(dead_letters.letters(cluster.nodes[1], dead, number)) == number
+            until("the end of the rejected record", lambda: queue.group.progress(JOBS)[1] == 2)
+            queue.move(STATE_TOPIC, coordinator)
+            queue.move(JOBS, leader)
+            with queue.session() as session:
+                queue.finish(session, first)
+
+    # The group coordinator initializes and deletes state on the other kind of broker.
+    queue.member.leave()
+    queue.move(STATE_TOPIC, 2)
+    assert queue.group.alter_offsets(JOBS, {0: 18}) == 0
+    with queue.group.consumer(JOBS, "next") as session:
+        assert session.take(2) == delivered(18, 19)
+        assert session.close(ack(18, 19)) == 0
+        session.member.leave()
+    assert queue.group.delete() == 0
+    assert queue.group.state(JOBS).summary()["StartOffset"] == -1
