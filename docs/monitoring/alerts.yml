@@ -77,6 +77,16 @@ groups:
         for: 10m
         annotations:
           summary: "Group {{ $labels.consumergroup }} does not become stable. A member may hang, or topics of a Streams group are missing"
+      - alert: DeadLettersNotWritten
+        expr: increase(kafka_server_sharegroupmetrics_deadletterqueuefailedproducerequests_total[2m]) > 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} cannot write dead letters, so their share group can stop. Its log names the topic and the remedy"
+      - alert: ShareRecordStaysOpen
+        expr: max by (job, group, topic) (ottla_share_oldest_open_record_age_seconds) > 3600
+        for: 10m
+        annotations:
+          summary: "Share group {{ $labels.group }} has not finished a record of {{ $labels.topic }} that is {{ $value | humanizeDuration }} old"
       - alert: FileDescriptorsRunOut
         expr: process_open_fds{job="ottla"} / process_max_fds{job="ottla"} > 0.9
         for: 5m
