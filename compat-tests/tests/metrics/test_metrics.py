@@ -70,8 +70,11 @@ def test_own_dashboard_and_alerts_find_their_metrics(monitored):
     queries = [target["expr"] for panel in panels for target in panel["targets"]]
     queries += re.findall(r"expr: (.*)", (OWN / "alerts.yml").read_text())
     asked = set(re.findall(r"\b(?:kafka|ottla|process)_\w+", " ".join(queries)))
-    topic = use(monitored.broker, "own")
-    with ShareGroup(Client(monitored.broker), "sharing").consumer(topic) as session:
+    use(monitored.broker, "own")
+    sharing = ShareGroup(Client(monitored.broker), "sharing")
+    jobs = sharing.client.create("jobs", 1)
+    sharing.write(jobs)
+    with sharing.consumer(jobs) as session:
         session.take()
         assert len(asked) > 15 and asked <= {name for name, _ in monitored.samples()}
 
