@@ -20,8 +20,8 @@ use tokio::{
 
 use crate::{DeadLetters, DeliveryCounts, QueueStatus, Stored, load::Slot, queue::Queue, timer::Timer};
 
-/// Maximum number of share partitions that load at the same time. Others wait for their turn.
-const LOADS: usize = 1024;
+/// Maximum number of share partitions that load at the same time. More tasks would delay other clients.
+const LOADS: usize = 64;
 
 /// The parts of the broker that deliveries need.
 pub struct DeliveryParts {
