@@ -116,6 +116,28 @@ def test_forgets_ranges_when_initialized_or_deleted(state):
     assert state.initialize(1, 0) == 0, "the old epoch fences nothing"
 
 
+@pytest.mark.only("ottla", reason="Kafka erases the outcomes")
+@pytest.mark.parametrize("updates", ["0", "500"], ids=["snapshot", "update"])
+def test_keeps_outcomes_when_initialization_is_repeated(new_broker, updates):
+    """The request of a reset may arrive again after the first deliveries."""
+    broker = new_broker({"share.coordinator.snapshot.update.records.per.snapshot": updates}).start()
+    shares = ShareGroup(Client(broker), "workers")
+    topic = shares.client.create("jobs", 1)
+    shares.write(topic, 10)
+    assert shares.alter_offsets(topic, {0: 2}) == 0
+    with shares.session(topic) as session:
+        session.take(8)
+        assert session.acknowledge(ack(5, 5)) == 0
+        epoch = facts(shares.state(topic))[0]
+        for restarts in (False, True):
+            if restarts:
+                broker.kill()
+                shares.client.connect(broker.start())
+            state = shares.state(topic)
+            assert state.initialize(epoch, 2) == 0
+            assert (facts(state), state.records()) == ((epoch, 0, 2, 1), {5: (ACKNOWLEDGED, 1)})
+
+
 def test_refuses_state_when_partition_is_unknown(state):
     for topic_id, index in ((state.topic_id, 1), ("BBBBBBBBBBBBBBBBBBBBBA", 0)):
         unknown = State(state.connection, state.group, topic_id, index)
@@ -136,6 +158,35 @@ def test_delivers_holes_when_state_has_them(shares, jobs, session):
     ranges = (2, 3, ACKNOWLEDGED, 1), (5, 5, AVAILABLE, 1), (7, 8, ARCHIVED, 1)
     assert state.write(0, *ranges, StateEpoch=facts(state)[0], DeliveryCompleteCount=4) == 0
     assert session.take(6) == {0: 1, 1: 1, 4: 1, 5: 2, 6: 1, 9: 1}
+
+
+def warnings(broker, text: str) -> list[str]:
+    return [line for line in broker.log.splitlines() if " WARN " in line and text in line]
+
+
+@pytest.mark.only("ottla", reason="the warning is Ottla's")
+@pytest.mark.parametrize("start", [3, 4])
+def test_warns_when_state_is_beyond_the_log_end(broker, shares, jobs, session, start):
+    shares.write(jobs, 3)
+    assert shares.alter_offsets(jobs, {0: start}) == 0
+    # Only a loaded share partition knows this error.
+    until("the load", lambda: session.poll() == {} and session.acknowledge(ack(9, 9)) != UNKNOWN_TOPIC_OR_PARTITION)
+    shares.write(jobs, 3)
+    assert session.take() == delivered(start, 5)
+    text = f'"{shares.name}" has state up to offset {start} of {jobs}-0, but the log ends at 3.'
+    assert len(warnings(broker, text)) == (start > 3)
+
+
+@pytest.mark.only("ottla", reason="the warning is Ottla's")
+def test_warns_once_when_groups_fetch_without_state(new_broker):
+    broker = new_broker().start()
+    client = Client(broker)
+    topic = ShareGroup(client, "usual").prepare(client.create("jobs", 1))
+    for name in ("first", "second"):
+        with ShareGroup(client, name).session(topic) as session:
+            until("an error", lambda: share.error(session.fetch(MaxWaitMs=200)))
+    [warning] = warnings(broker, "has no state")
+    assert '"first" fetches from jobs-0' in warning and "--reset-offsets" in warning
 
 
 def test_keeps_state_when_pruned_and_killed(new_broker):

@@ -19,6 +19,8 @@ pub(super) struct Stored {
     pub(super) batches: Batches,
     /// See [`Snapshot::created`].
     pub(super) created: Millis,
+    /// See [`Snapshot::is_used`].
+    pub(super) is_used: bool,
     /// Number of updates after the newest snapshot.
     pub(super) updates: u32,
     /// The offset of the first record in the log that this state needs.
@@ -43,6 +45,7 @@ impl Stored {
             finished,
             batches: Batches::of(batches, start),
             created: snapshot.created,
+            is_used: snapshot.is_used,
             updates: 0,
             needed_from: offset,
         };
@@ -57,6 +60,7 @@ impl Stored {
             self.start = update.start;
         }
         self.finished = update.finished;
+        self.is_used = true;
         self.batches.merge(&Batches::of(&update.batches, self.start), self.start);
         self.updates = self.updates.saturating_add(1);
     }
@@ -67,12 +71,12 @@ impl Stored {
         Update { snapshot_epoch, leader_epoch, start, finished, batches: Vec::new() }
     }
 
-    /// Returns the next snapshot: this state after `update`.
+    /// Returns the next snapshot: this state after a leader's `update`.
     pub(super) fn snapshot(&self, update: Update, wall: Millis) -> Snapshot {
         let mut batches = self.batches.clone();
         batches.merge(&Batches::of(&update.batches, update.start), update.start);
         let snapshot_epoch = self.snapshot_epoch.wrapping_add(1);
         let content = Update { snapshot_epoch, batches: batches.to_vec(), ..update };
-        Snapshot { state_epoch: self.state_epoch, created: wall, written: wall, content }
+        Snapshot { state_epoch: self.state_epoch, created: wall, written: wall, is_used: true, content }
     }
 }

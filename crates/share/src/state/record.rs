@@ -13,6 +13,9 @@ use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 
 use crate::{ShareKey, StateBatch};
 
+/// Tag of an empty field that stands for [`Snapshot::is_used`]. Kafka ignores it.
+const USED_TAG: i32 = 10_000;
+
 /// One record about a share partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
@@ -33,6 +36,8 @@ pub struct Snapshot {
     pub created: Millis,
     /// Wall clock of this snapshot. It differs from `created` in the snapshot of an idle share partition.
     pub written: Millis,
+    /// True if a leader has changed the state since it was initialized. Always false in Kafka's snapshots.
+    pub is_used: bool,
     /// The state, as a change of an empty one.
     pub content: Update,
 }
@@ -104,10 +109,11 @@ impl Record {
     pub fn encode(&self) -> Result<(Bytes, Option<Bytes>), RecordError> {
         let persisted = match self {
             Self::Snapshot(key, snapshot) => {
-                let value = to_value!(ShareSnapshotValue, snapshot.content)
+                let mut value = to_value!(ShareSnapshotValue, snapshot.content)
                     .with_state_epoch(snapshot.state_epoch)
                     .with_create_timestamp(snapshot.created.0)
                     .with_write_timestamp(snapshot.written.0);
+                value.unknown_tagged_fields.extend(snapshot.is_used.then_some((USED_TAG, Bytes::new())));
                 Persisted::ShareSnapshot(to_key!(ShareSnapshotKey, key), Some(value))
             }
             Self::Update(key, update) => Persisted::ShareUpdate(
@@ -134,6 +140,7 @@ impl Record {
                     state_epoch: value.state_epoch,
                     created: Millis(value.create_timestamp),
                     written: Millis(value.write_timestamp),
+                    is_used: value.unknown_tagged_fields.contains_key(&USED_TAG),
                     content: from_value!(value),
                 };
                 Self::Snapshot(from_key!(key), snapshot)

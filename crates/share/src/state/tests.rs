@@ -133,7 +133,8 @@ fn keeps_the_largest_snapshot_within_a_batch() {
     let end = 2 * MAX_BATCHES as Offset;
     let batches = (0..end).step_by(2).map(|offset| available(offset..offset + 1)).collect();
     let content = Update { snapshot_epoch: 0, leader_epoch: 0, start: 0, finished: 0, batches };
-    let snapshot = Snapshot { state_epoch: 0, created: Millis(0), written: Millis(0), content };
+    let snapshot =
+        Snapshot { state_epoch: 0, created: Millis(0), written: Millis(0), is_used: true, content };
     let largest = Record::Snapshot(key.clone(), snapshot);
     let (encoded_key, value) = largest.encode().expect("the id fits");
     assert!(encoded_key.len() + value.expect("a snapshot").len() < (1 << 20) - 100);

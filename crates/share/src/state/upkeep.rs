@@ -66,7 +66,8 @@ impl ShareStates {
                 records.push(Record::Tombstone(key.clone()));
             } else if stored.needed_from < before {
                 let snapshot = stored.snapshot(stored.unchanged(), ctx.wall);
-                records.push(Record::Snapshot(key.clone(), Snapshot { created: stored.created, ..snapshot }));
+                let (created, is_used) = (stored.created, stored.is_used);
+                records.push(Record::Snapshot(key.clone(), Snapshot { created, is_used, ..snapshot }));
             }
         }
         // Records of requests need another round. The records of this round do not.

@@ -97,7 +97,10 @@ fn batch(text: &str) -> Outcome<StateBatch> {
 
 fn show(event: &Event) -> String {
     match event {
-        Event::Logged(offset, Record::Snapshot(key, Snapshot { state_epoch, created, written, content })) => {
+        Event::Logged(
+            offset,
+            Record::Snapshot(key, Snapshot { state_epoch, created, written, content, .. }),
+        ) => {
             let head = format!("epoch={state_epoch} created={} written={}", created.0, written.0);
             format!("{offset}: snapshot {} {head} {}", key.partition.partition, show_update(content))
         }

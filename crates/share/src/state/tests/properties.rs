@@ -6,7 +6,8 @@ use super::*;
 
 #[derive(Clone, Debug)]
 enum Step {
-    Initialize(i32, Offset),
+    /// The partition, the start, and whether the epoch is a new one.
+    Initialize(i32, Offset, bool),
     Write(i32, Offset, Vec<StateBatch>),
     Delete(i32),
     Tick(i64),
@@ -14,7 +15,10 @@ enum Step {
     Restart,
 }
 
+#[derive(Default)]
 struct Model {
+    epoch: i32,
+    is_written: bool,
     start: Offset,
     offsets: BTreeMap<Offset, (i16, RecordState)>,
 }
@@ -29,6 +33,7 @@ impl Model {
             }
         }
         self.start = self.start.max(start);
+        self.is_written = true;
         self.offsets = self.offsets.split_off(&self.start);
     }
 
@@ -57,7 +62,7 @@ fn step() -> impl Strategy<Value = Step> {
         });
     let write = (0..3_i32, -1..20_i64, prop::collection::vec(batch, 0..5));
     prop_oneof![
-        3 => (0..3_i32, -1..5_i64).prop_map(|(partition, start)| Step::Initialize(partition, start)),
+        3 => (0..3_i32, -1..5_i64, any::<bool>()).prop_map(|(at, start, new)| Step::Initialize(at, start, new)),
         12 => write.prop_map(|(partition, start, batches)| Step::Write(partition, start, batches)),
         1 => (0..3_i32).prop_map(Step::Delete),
         4 => (0..150_i64).prop_map(Step::Tick),
@@ -68,17 +73,21 @@ fn step() -> impl Strategy<Value = Step> {
 
 fn perform(harness: &mut Harness, models: &mut BTreeMap<ShareKey, Model>, step: Step) {
     match step {
-        Step::Initialize(partition, start) => {
-            let is_repetition = start == -1 && models.contains_key(&key(partition));
-            if harness.ask(Initialize { key: key(partition), state_epoch: 0, start }).is_ok()
+        Step::Initialize(partition, start, is_new) => {
+            let old = models.get(&key(partition));
+            let is_repetition = !is_new && old.is_some_and(|old| start == -1 || old.is_written);
+            let epoch = old.map_or(0, |old| old.epoch) + i32::from(is_new);
+            if harness.ask(Initialize { key: key(partition), state_epoch: epoch, start }).is_ok()
                 && !is_repetition
             {
-                models.insert(key(partition), Model { start, offsets: BTreeMap::new() });
+                models.insert(key(partition), Model { epoch, start, ..Model::default() });
             }
         }
         Step::Write(partition, start, batches) => {
             let model = models.get_mut(&key(partition)).filter(|_| harness.refusal.is_none());
-            assert_eq!(harness.ask(write(&key(partition), start, batches.clone())).is_ok(), model.is_some());
+            let mut request = write(&key(partition), start, batches.clone());
+            request.write.state_epoch = model.as_ref().map_or(0, |model| model.epoch);
+            assert_eq!(harness.ask(request).is_ok(), model.is_some());
             if let Some(model) = model {
                 model.write(start, &batches);
             }
