@@ -12,7 +12,7 @@ use futures::{FutureExt, TryFutureExt, future::BoxFuture};
 use ottla_machine::{Ask, Ctx, DecisionOf, Shard, Token};
 use ottla_metadata::ImageCell;
 use ottla_metrics::RecentTimes;
-use ottla_net::blocking;
+use ottla_net::blocking::{self, TimeSlice};
 use ottla_replica::DiskState;
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis};
 use parking_lot::{Mutex, MutexGuard};
@@ -245,6 +245,7 @@ impl<C: Kind> Driver<C> {
 
     /// Reports durable appends to the shard, oldest first. Ends when all are durable or leadership is lost.
     async fn watch_appends(self: Arc<Self>) {
+        let mut slice = TimeSlice::begin();
         while let Some((position, durable)) = self.next_append() {
             if durable.await.is_err() {
                 // All waiting requests fail now. If leadership is lost, the next metadata closes the shard.
@@ -252,11 +253,30 @@ impl<C: Kind> Driver<C> {
                 self.lock().send_answers(Millis(i64::MAX), None);
                 self.wait_until_settled().await;
             }
-            let state = &mut *self.lock();
-            state.shard.commit(position);
-            self.start_work(state);
-            state.send_answers(self.world.clock.ticks(), None);
+            self.commit(position);
+            // A long request takes the lock again and again. The short waits for it add up.
+            slice.yield_if_over().await;
         }
+    }
+
+    /// Commits up to `position`, and the following appends that are durable, too.
+    fn commit(self: &Arc<Self>, mut position: u64) {
+        let state = &mut *self.lock();
+        while let Some((next, durable)) = state.appends.front_mut() {
+            match durable.as_mut().now_or_never() {
+                Some(Ok(())) => position = *next,
+                Some(failure) => {
+                    // `watch_appends` handles the failure. A finished future must not be polled again.
+                    *durable = std::future::ready(failure).boxed();
+                    break;
+                }
+                None => break,
+            }
+            state.appends.pop_front();
+        }
+        state.shard.commit(position);
+        self.start_work(state);
+        state.send_answers(self.world.clock.ticks(), None);
     }
 
     fn next_append(&self) -> Option<(u64, Durable)> {

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_net::blocking::TimeSlice;
 use ottla_types::Millis;
 use tokio::sync::Notify;
 
@@ -43,6 +44,7 @@ impl Alarm {
 
 /// Runs until the coordinators are dropped or closed.
 pub(crate) async fn run<C: Kind>(coordinators: Weak<Coordinators<C>>, alarm: Arc<Alarm>) {
+    let mut slice = TimeSlice::begin();
     loop {
         let sleep = {
             let Some(coordinators) = coordinators.upgrade() else { return };
@@ -65,7 +67,8 @@ pub(crate) async fn run<C: Kind>(coordinators: Weak<Coordinators<C>>, alarm: Arc
                 let sleep = tokio::time::sleep(Duration::from_millis(ms.unsigned_abs()));
                 tokio::select! {
                     () = sleep => {}
-                    () = alarm.sooner.notified() => {}
+                    // During a long request, the alarm is always set again. The task would keep its worker.
+                    () = alarm.sooner.notified() => slice.yield_if_over().await,
                 }
             }
             None => alarm.sooner.notified().await,

@@ -159,7 +159,7 @@ impl TimeSlice {
     }
 
     /// Lets other tasks run if the slice is over, and begins the next one.
-    pub(crate) async fn yield_if_over(&mut self) {
+    pub async fn yield_if_over(&mut self) {
         if self.is_over() {
             tokio::task::yield_now().await;
             *self = Self::begin();
