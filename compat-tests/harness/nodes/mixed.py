@@ -40,6 +40,14 @@ def there(cluster: Cluster, brokers: set[int]) -> bool:
     return set(admin(cluster.bootstrap, cluster.login).list_topics(timeout=settings.PATIENCE).brokers) == brokers
 
 
+def start_joined(cluster: Cluster) -> None:
+    """Starts a cluster that has got more brokers, and waits until clients see all of them."""
+    for node in cluster.nodes.values():
+        node.configure()
+    cluster.start()
+    until("the brokers to join", lambda: there(cluster, {node.number for node in cluster.brokers}))
+
+
 def judge(cluster: Cluster, load: Load, partitions: int) -> None:
     """Checks the history of a load. Segments must be equal byte for byte. If a Kafka broker reported a gap to a client,
     that client may have written batches twice (see harness/checks/history.py)."""

@@ -22,7 +22,7 @@ from harness.nodes.mixed import (
     judge,
     named,
     rearrange,
-    there,
+    start_joined,
     version,
 )
 from harness.waiting import until
@@ -59,10 +59,7 @@ def test_leaders_move_between_the_kinds(new_cluster, tmp_path, quorum, joiner):
     cluster = new_cluster("1", kind=quorum[0], version=version(quorum), release=RELEASE)
     cluster.add(2, "broker", joiner[0], version(joiner))
     cluster.add(3, "broker", "ottla")
-    for node in cluster.nodes.values():
-        node.configure()
-    cluster.start()
-    until("the brokers to join", lambda: there(cluster, {1, 2, 3}))
+    start_joined(cluster)
     create_at(cluster, {0: [1, 2, 3], 1: [2, 3, 1], 2: [3, 1, 2]})
     load = Load(Plan(cluster.bootstrap, TOPIC, 3, str(tmp_path / "load.log"), group=GROUP))
     try:
@@ -83,10 +80,7 @@ def test_leaders_move_between_the_kinds(new_cluster, tmp_path, quorum, joiner):
 def test_broker_joins_a_quorum_of_the_other_kind(new_cluster, tmp_path, quorum, joiner, release, protocol):
     cluster = new_cluster("2", protocol == "SASL_SSL", kind=quorum[0], version=version(quorum), release=release)
     third = cluster.add(3, "broker", joiner[0], version(joiner))
-    for node in cluster.nodes.values():
-        node.configure()
-    cluster.start()
-    until("the broker to join", lambda: there(cluster, {1, 2, 3}))
+    start_joined(cluster)
     create_at(cluster, {0: [1, 3, 2], 1: [3, 1, 2], 2: [2, 3, 1]})
     load = Load(Plan(cluster.bootstrap, TOPIC, 3, str(tmp_path / "load.log"), group=GROUP, login=cluster.login))
     try:

@@ -7,7 +7,7 @@ from harness import settings
 from harness.checks.chaos import make_topic
 from harness.clients.rdkafka import commit, consumer, produce
 from harness.nodes import view
-from harness.nodes.mixed import KAFKA_NEW, NEWEST, OTTLA, PAIRS, RELEASE, TOPIC, named, rearrange, there, version
+from harness.nodes.mixed import KAFKA_NEW, NEWEST, OTTLA, PAIRS, RELEASE, TOPIC, named, rearrange, start_joined, version
 from harness.waiting import until
 from harness.wire.connection import Connection
 from harness.wire.groups import Client, Group, partitions
@@ -61,10 +61,7 @@ def test_group_coordinator_moves_between_the_kinds(new_cluster, quorum, joiner):
     overrides = {"offsets.topic.num.partitions": "1", "group.initial.rebalance.delay.ms": "0"}
     cluster = new_cluster("1", kind=quorum[0], version=version(quorum), release=RELEASE, overrides=overrides)
     cluster.add(2, "broker", joiner[0], version(joiner))
-    for node in cluster.nodes.values():
-        node.configure()
-    cluster.start()
-    until("the broker to join", lambda: there(cluster, {1, 2}))
+    start_joined(cluster)
     make_topic(cluster, TOPIC, 4, copies=2)
     produce(cluster.bootstrap, TOPIC, [{"value": f"{n}", "partition": n % 4} for n in range(40)])
 
@@ -113,9 +110,7 @@ def test_live_groups_move_between_the_kinds(new_cluster):
     cluster.add(2, "broker", joiner[0], version(joiner))
     for node in cluster.nodes.values():
         node.overrides = {"broker.rack": f"rack{node.number}"}
-        node.configure()
-    cluster.start()
-    until("the broker to join", lambda: there(cluster, {1, 2}))
+    start_joined(cluster)
     client = Client(cluster.nodes[1])
     client.create(TOPIC, 4, copies=2)
     until("a coordinator", lambda: view.coordinator(cluster, "any"))

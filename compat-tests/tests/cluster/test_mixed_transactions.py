@@ -4,8 +4,7 @@ Each kind coordinates transactions that write to partitions of the other."""
 import pytest
 
 from harness.checks.chaos import make_topic
-from harness.nodes.mixed import PAIRS, RELEASE, named, rearrange, there, version
-from harness.waiting import until
+from harness.nodes.mixed import PAIRS, RELEASE, named, rearrange, start_joined, version
 
 pytestmark = [pytest.mark.long, pytest.mark.heavy]
 
@@ -15,10 +14,7 @@ def test_each_kind_coordinates_transactions(new_cluster, java, quorum, joiner):
     overrides = {"transaction.state.log.num.partitions": "1", "offsets.topic.num.partitions": "1"}
     cluster = new_cluster("1", kind=quorum[0], version=version(quorum), release=RELEASE, overrides=overrides)
     cluster.add(2, "broker", joiner[0], version(joiner))
-    for node in cluster.nodes.values():
-        node.configure()
-    cluster.start()
-    until("the broker to join", lambda: there(cluster, {1, 2}))
+    start_joined(cluster)
     for leader in (1, 2):
         topic = f"led-{leader}"
         for name in (topic, f"{topic}-in", f"{topic}-in-out"):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.nodes.mixed import KAFKA_NEW, NEWEST, OTTLA, named, rearrange, there, version
+from harness.nodes.mixed import KAFKA_NEW, NEWEST, OTTLA, named, rearrange, start_joined, version
 from harness.nodes.view import TOPIC_CONFIGS, configure
 from harness.waiting import until
 from harness.wire import dead_letters, requests, share
@@ -150,10 +150,7 @@ def test_serves_group_when_its_parts_are_of_both_kinds(new_cluster, quorum, join
     """The group coordinator and the dead letters stay on node 1. Leader and share coordinator take all places."""
     cluster = new_cluster("1", kind=quorum[0], version=version(quorum), release=NEWEST, overrides=PLACED)
     cluster.add(2, "broker", joiner[0], version(joiner))
-    for node in cluster.nodes.values():
-        node.configure()
-    cluster.start()
-    until("the broker to join", lambda: there(cluster, {1, 2}))
+    start_joined(cluster)
     queue = Queue(cluster)
     dead = dead_letters.create(queue.group, "dlq.jobs")
     for number, (leader, coordinator) in enumerate([(2, 1), (1, 2), (2, 2), (1, 1)], 1):

@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from harness import settings
 from harness.checks.metrics import Monitored, sample
 from harness.checks.queue import DEAD_LETTER_TOPIC, dead_letters_to
 from harness.clients.rdkafka import create_topic
@@ -77,3 +78,27 @@ def test_shows_backlog_until_dead_letter_is_written(monitored):
         assert session.acknowledge(ack(2, 2)) == 0
         create_topic(monitored.broker.bootstrap, "dlq.late", 1, DEAD_LETTER_TOPIC)
         until("only the new records", lambda: backlog() == [4, 0, 0, 0])
+
+
+@pytest.mark.long
+@pytest.mark.only("ottla", reason="Kafka has no such metrics")
+def test_drops_metrics_when_state_is_reset_or_deleted(monitored):
+    """The leader compares its state with the stored one once a minute."""
+    client = Client(monitored.broker)
+    topic = client.create("dropped", 1)
+    groups = kept, reset, cleared, deleted = [ShareGroup(client, name) for name in ("kept", "reset", "cleared", "gone")]
+    kept.write(topic, 3)
+    for group in groups:
+        with group.consumer(topic) as session:
+            session.take(3)
+            assert session.close(ack(0, 0)) == 0
+            session.member.leave()
+
+    def reported() -> list[ShareGroup]:
+        labels = {label for _, labels in monitored.samples() for label in labels}
+        return [group for group in groups if ("group", group.name) in labels]
+
+    assert reported() == groups
+    assert (reset.alter_offsets(topic, {0: 1}), cleared.delete_offsets(topic), deleted.delete()) == (0, 0, 0)
+    until("the end of the metrics", lambda: reported() == [kept], 60 + settings.PATIENCE)
+    assert monitored.samples()[sample("ottla_share_lag", group=kept.name, topic=topic)] == 2

@@ -63,20 +63,6 @@ def strict_group(strict, unique):
 
 
 @pytest.fixture
-def shares(broker, unique):
-    """A new share group id on the shared broker. The group reads from the start of the log."""
-    client = Client(broker)
-    yield ShareGroup(client, unique("shares"))
-    client.connection.close()
-
-
-@pytest.fixture
-def jobs(shares, unique):
-    """An empty topic with one partition. The empty group `shares` has state for it, without a start offset."""
-    return shares.prepare(shares.client.create(unique("jobs"), 1))
-
-
-@pytest.fixture
 def session(shares, jobs):
     """A session of the member `a` for `jobs`. Its first fetch opens it."""
     with shares.session(jobs, "a") as made:

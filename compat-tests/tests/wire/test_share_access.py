@@ -1,11 +1,11 @@
 """The limits of share consumers: ACLs of topics, and quotas."""
 
-from harness.nodes.acls import acl, granted, stranger
+from harness.nodes.acls import ADMINISTRATOR, PROPERTIES, acl, granted, stranger
 from harness.waiting import until
-from harness.wire import quotas
+from harness.wire import quotas, requests
 from harness.wire.connection import Connection
-from harness.wire.groups import TOPIC_AUTHORIZATION_FAILED
-from harness.wire.share import SHORT_LOCKS, Session, ack, acquired, error
+from harness.wire.groups import TOPIC_AUTHORIZATION_FAILED, Client
+from harness.wire.share import SHORT_LOCKS, Session, ShareGroup, ack, acquired, error
 
 
 def test_acquires_nothing_when_topic_is_forbidden(strict, strict_shares, unique):
@@ -39,6 +39,31 @@ def test_hides_topic_when_client_may_not_describe_it(strict, strict_shares, uniq
         everything = {"Groups": [{"GroupId": group.name, "Topics": None}]}
         [offsets] = client.ask("DescribeShareGroupOffsets", 1, everything)["Groups"]
         assert (offsets["ErrorCode"], offsets["Topics"]) == (0, [])
+
+
+def test_hides_topic_when_cluster_has_no_acl(new_broker):
+    """Everybody has ClusterAction here, by `allow.everyone.if.no.acl.found`. That makes no client a broker."""
+    broker = new_broker(PROPERTIES | {"offsets.topic.num.partitions": "1"}).start()
+    group = ShareGroup(Client(broker), "workers")
+    topic = group.client.create("secret", 1)
+    group.write(topic, 5)
+    assert group.alter_offsets(topic, {0: 3}) == 0
+    group.join(topic)
+
+    def codes(client: Connection) -> list[int]:
+        end = requests.only_partition(client.ask(*requests.list_offsets(5, topic, -1)), topic)
+        [described] = client.ask("ShareGroupDescribe", 1, {"GroupIds": [group.name]})["Groups"]
+        named = {"Groups": [{"GroupId": group.name, "Topics": [{"TopicName": topic, "Partitions": [0]}]}]}
+        [start] = client.ask("DescribeShareGroupOffsets", 1, named)["Groups"][0]["Topics"][0]["Partitions"]
+        return [found["ErrorCode"] for found in (end, described, start)]
+
+    with granted(group.client.connection, [acl("all", "topic", topic, ADMINISTRATOR)]) as grant:
+        with stranger(broker) as client:
+            assert codes(client) == [0] * 3
+            grant()
+            group.client.catch_up()
+            assert codes(client) == [TOPIC_AUTHORIZATION_FAILED] * 3
+        assert group.progress(topic) == (3, 2)
 
 
 def test_keeps_offsets_when_topic_is_forbidden(strict, strict_shares, unique):

@@ -1,5 +1,7 @@
 """Dead letters of share groups (KIP-1191), and the levels of `share.version`."""
 
+import shutil
+
 import pytest
 
 from harness.clients.rdkafka import produce
@@ -8,6 +10,7 @@ from harness.waiting import until
 from harness.wire import requests, share
 from harness.wire.dead_letters import COPY, SUITABLE, TOPIC, create, headers, letters
 from harness.wire.groups import UNSUPPORTED_VERSION, Client
+from harness.wire.raw import batches, resealed
 from harness.wire.share import REJECT, RELEASE, ShareGroup, Sharer, ack, error
 
 INVALID_CONFIG = 40
@@ -97,6 +100,33 @@ def test_keeps_own_headers_in_dead_letter(broker, shares, jobs, session, dead, c
     session.take()
     assert session.acknowledge(ack(0, 0, REJECT)) == 0
     assert [letter.headers() for letter in letters(broker, dead, 1)] == [own + headers(shares, jobs, 0)]
+
+
+@pytest.mark.only("ottla", reason="the header about omitted parts is Ottla's")
+def test_writes_dead_letters_when_batch_is_malformed(new_broker):
+    """Produce refuses such a batch. So the test changes the segment, and corrects the checksum."""
+    broker = new_broker().start()
+    group = ShareGroup(Client(broker), "workers", {COPY: "true"})
+    topic, dead = group.client.create("jobs", 1), create(group, "dlq.jobs")
+    group.write(topic, 2)
+    group.write(topic)
+    broker.terminate()
+    [segment] = broker.segments(topic)
+    first, second = batches(segment.read_bytes())
+    # The value of the second record now claims 63 bytes.
+    segment.write_bytes(resealed(first.data.replace(b"\x10record 1", b"\x7erecord 1")) + second.data)
+    # The stored indexes would show the change as damage.
+    shutil.rmtree(broker.data / "__cluster_metadata-2147483647")
+    group.client.connect(broker.start())
+    with group.consumer(topic) as session:
+        session.take(3)
+        assert session.acknowledge(ack(0, 2, REJECT)) == 0
+    assert [(letter.value(), letter.headers()) for letter in letters(broker, dead, 3)] == [
+        (b"record 0", headers(group, topic, 0)),
+        (None, [("__dlq.ottla.omitted", b"record"), *headers(group, topic, 1)]),
+        (b"record 0", headers(group, topic, 2)),
+    ]
+    until("the end of the records", lambda: group.progress(topic) == (3, 0))
 
 
 def set_level(client: Client, level: int, kind: int = UPGRADE) -> None:

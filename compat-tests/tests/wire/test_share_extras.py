@@ -6,7 +6,7 @@ import pytest
 
 from harness.clients.rdkafka import produce
 from harness.waiting import until
-from harness.wire import dead_letters
+from harness.wire import dead_letters, transactional
 from harness.wire.connection import Connection
 from harness.wire.groups import Client
 from harness.wire.share import (
@@ -148,6 +148,23 @@ def test_holds_back_key_until_dead_letter_is_written(shares, jobs, session, uniq
     assert session.take() == {1: 1}
 
 
+@pytest.mark.parametrize("is_held", [False, True], ids=["new", "held"])
+def test_keeps_order_when_aborted_batch_is_hidden(broker, shares, jobs, session, other, unique, is_held):
+    """A member can hold an aborted record from the time before `read_committed`."""
+    producer = transactional.Client(broker, unique("producer"))
+    with producer.connection:
+        assert (producer.add(jobs), producer.produce(jobs, b"aborted")) == (0, 0)
+        if is_held:
+            assert other.take() == {0: 1}
+        write_keys(shares, jobs, "aab")
+        assert producer.end(False) == 0
+    shares.configure(ORDER | {"share.isolation.level": "read_committed"})
+    marker = 4
+    assert (session.take(2) | session.poll()).keys() - {marker} == {1, 3}
+    assert session.acknowledge(ack(1, 1)) == 0
+    assert session.take() == {2: 1}
+
+
 # ---- the count of open records
 
 
@@ -200,6 +217,18 @@ def test_ends_lock_of_live_member_at_its_limit(shares, jobs, other):
         session.take()
         assert other.take() == {0: 2}
         assert time.monotonic() - began >= 1.49
+
+
+def test_keeps_usual_lock_when_limit_is_shorter(shares, jobs, session, other):
+    """The lock of `b` is younger than the limit of `a`. So its end shows that this limit has passed."""
+    shares.configure({LOCK_MAX: "1"})
+    shares.write(jobs)
+    session.take()
+    shares.configure(SHORT_LOCKS)
+    shares.write(jobs)
+    assert other.take() == {1: 1}
+    assert other.take() == {1: 2}
+    assert session.acknowledge(ack(0, 0)) == 0
 
 
 def test_keeps_idle_connection_during_long_work(new_broker):

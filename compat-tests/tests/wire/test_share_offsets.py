@@ -3,6 +3,7 @@
 import pytest
 
 from harness.waiting import until
+from harness.wire import dead_letters
 from harness.wire.groups import GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP
 from harness.wire.members import Consumer
 from harness.wire.schema import NO_ID
@@ -101,6 +102,26 @@ def test_starts_anew_when_state_is_deleted(shares, begun, unique, deleted):
     assert bystander.progress(begun) == (3, 7)
     with shares.consumer(begun, "next") as session:
         assert session.take(10) == delivered(0, 9)
+
+
+_WAITS = pytest.mark.only("ottla", reason="Kafka does not wait for a dead letter")
+
+
+@pytest.mark.parametrize("config", [{}, pytest.param({dead_letters.TOPIC: "dlq.missing"}, marks=_WAITS)], ids=str)
+@pytest.mark.parametrize("creation", ["join", "reset"])
+def test_forgets_outcomes_when_group_is_created_again(shares, unique, config, creation):
+    """Both groups have the same history, so their epochs may be equal. A waiting dead letter keeps the leader busy."""
+    topic = shares.client.create(unique("jobs"), 1)
+    shares.configure(config)
+    shares.write(topic, 4)
+    for _ in range(2):
+        if creation == "reset":
+            assert shares.alter_offsets(topic, {0: 0}) == 0
+        with shares.consumer(topic) as session:
+            assert session.take() == delivered(0, 3)
+            assert session.close(ack(0, 0, RELEASE), ack(1, 1, REJECT), ack(2, 3)) == 0
+            session.member.leave()
+        assert shares.delete() == 0
 
 
 def test_forgets_state_when_topic_is_deleted(shares, begun):

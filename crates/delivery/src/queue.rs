@@ -60,6 +60,8 @@ struct State {
     wants_check: bool,
     /// The highest start offset that the share coordinator can have from this queue.
     sent_start: Offset,
+    /// True if the last confirmed write had finished records beyond its start offset.
+    has_stored_finished: bool,
     is_checking: bool,
     is_writing_state: bool,
     is_writing_letters: bool,
@@ -83,6 +85,7 @@ impl Queue {
     ) -> Arc<Self> {
         let state = State {
             sent_start: core.stored_start(),
+            has_stored_finished: false,
             core,
             epoch,
             unwritten: Vec::new(),

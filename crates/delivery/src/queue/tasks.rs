@@ -27,7 +27,8 @@ impl Queue {
         }
         if !state.is_checking && std::mem::take(&mut state.wants_check) {
             state.is_checking = true;
-            runtime.spawn(self.clone().compare_state(state.core.state_epoch(), state.core.stored_start()));
+            let (state_epoch, start) = (state.core.state_epoch(), state.core.stored_start());
+            runtime.spawn(self.clone().compare_state(state_epoch, start, state.has_stored_finished));
         }
     }
 
@@ -41,8 +42,15 @@ impl Queue {
         };
         let mut pause = None;
         while let Some((write, confirmations)) = self.change(next).flatten() {
+            let has_finished = write.finished > 0;
             let result = self.store(write).await;
-            if self.change(|state| state.core.written(result.is_ok())).is_none() {
+            let written = self.change(|state| {
+                state.core.written(result.is_ok());
+                if result.is_ok() {
+                    state.has_stored_finished = has_finished;
+                }
+            });
+            if written.is_none() {
                 // A new queue may have read the state before this write.
                 return confirm(confirmations, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
@@ -116,12 +124,15 @@ impl Queue {
     }
 
     /// Closes the queue if the stored state was replaced or deleted. A group that was deleted and created
-    /// again may have the same epoch, but hardly the same start offset.
-    async fn compare_state(self: Arc<Self>, state_epoch: i32, start: Offset) {
+    /// again may have the same epoch and start offset, but has no finished records.
+    async fn compare_state(self: Arc<Self>, state_epoch: i32, start: Offset, has_finished: bool) {
         let is_stale = match self.deliveries.parts.state_store.summary(&self.key).await {
             Ok(stored) => {
                 let sent_start = self.change(|state| state.sent_start).unwrap_or(start);
-                stored.state_epoch != state_epoch || !(start..=sent_start).contains(&stored.start)
+                let is_emptied = has_finished && stored.start == start && stored.finished == 0;
+                is_emptied
+                    || stored.state_epoch != state_epoch
+                    || !(start..=sent_start).contains(&stored.start)
             }
             Err(error) => !is_retriable(error.code),
         };
