@@ -17,95 +17,82 @@ pytestmark = pytest.mark.xdist_group("tools")
 TOOL = "kafka-console-share-consumer"
 
 
-@pytest.fixture
-def group(broker, unique):
-    """A share group that reads from the start of the log."""
-    client = Client(broker)
-    yield ShareGroup(client, unique("shares"))
-    client.connection.close()
+def consumer(broker, shares: ShareGroup, topic: str, *more: str):
+    return running(TOOL, broker.bootstrap, "--topic", topic, "--group", shares.name, *more, stdout=subprocess.PIPE)
 
 
-@pytest.fixture
-def jobs(group, unique) -> str:
-    return group.prepare(group.client.create(unique("jobs"), 1))
-
-
-def consumer(broker, group: ShareGroup, topic: str, *more: str):
-    return running(TOOL, broker.bootstrap, "--topic", topic, "--group", group.name, *more, stdout=subprocess.PIPE)
-
-
-def printed(broker, group: ShareGroup, topic: str, count: int) -> list[str]:
-    with consumer(broker, group, topic, "--max-messages", str(count)) as process:
+def printed(broker, shares: ShareGroup, topic: str, count: int) -> list[str]:
+    with consumer(broker, shares, topic, "--max-messages", str(count)) as process:
         out, _ = process.communicate(timeout=settings.PATIENCE)
     assert process.returncode == 0
     return out.splitlines()
 
 
-def test_leaves_the_rest_when_it_reaches_max_messages(broker, group, jobs):
-    group.write(jobs, 5)
-    assert printed(broker, group, jobs, 2) == ["record 0", "record 1"]
-    with group.session(jobs) as session:
+def test_leaves_the_rest_when_it_reaches_max_messages(broker, shares, jobs):
+    shares.write(jobs, 5)
+    assert printed(broker, shares, jobs, 2) == ["record 0", "record 1"]
+    with shares.session(jobs) as session:
         rest = session.take(3)
     assert rest.keys() == {2, 3, 4}
     # Kafka's tool acquires the whole batch, which uses up a delivery of each record.
     assert settings.TARGET == "kafka" or set(rest.values()) == {1}
 
 
-def test_finishes_markers_when_it_reads_transactions(broker, group, jobs, unique):
+def test_finishes_markers_when_it_reads_transactions(broker, shares, jobs, unique):
     producer = rdkafka.producer(broker.bootstrap, transactional_id=unique("writer"))
     rdkafka.repeated(lambda: producer.init_transactions(settings.PATIENCE))
     producer.begin_transaction()
     producer.produce(jobs, "first")
     producer.commit_transaction(settings.PATIENCE)
     rdkafka.until_stable(broker.bootstrap, jobs, 1)
-    group.write(jobs)
-    with consumer(broker, group, jobs) as process:
+    shares.write(jobs)
+    with consumer(broker, shares, jobs) as process:
         assert [process.stdout.readline() for _ in range(2)] == ["first\n", "record 0\n"]
-        until("no lag", lambda: group.progress(jobs)[1] == 0)
+        until("no lag", lambda: shares.progress(jobs)[1] == 0)
 
 
-def test_accepts_no_unwritten_record_when_pipe_closes(broker, group, jobs):
+def test_accepts_no_unwritten_record_when_pipe_closes(broker, shares, jobs):
     rdkafka.produce(broker.bootstrap, jobs, [{"value": "x" * 1000} for _ in range(2000)])
-    with consumer(broker, group, jobs) as process:
+    with consumer(broker, shares, jobs) as process:
         assert process.stdout.readline() == "x" * 1000 + "\n"
         process.stdout.close()
         assert process.wait(settings.PATIENCE) == 0
     # The pipe has room for 64 KiB, and this process has read a little more.
-    assert group.progress(jobs)[1] > 1800
-    with group.session(jobs) as session:
+    assert shares.progress(jobs)[1] > 1800
+    with shares.session(jobs) as session:
         assert min(session.take()) < 200
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, pytest.param(signal.SIGTERM, marks=pytest.mark.long)])
-def test_accepts_and_leaves_when_a_signal_ends_it(broker, group, jobs, number):
-    group.write(jobs)
-    with consumer(broker, group, jobs) as process:
+def test_accepts_and_leaves_when_a_signal_ends_it(broker, shares, jobs, number):
+    shares.write(jobs)
+    with consumer(broker, shares, jobs) as process:
         assert process.stdout.readline() == "record 0\n"
         process.send_signal(number)
         assert process.wait(settings.PATIENCE) == 128 + number
-    assert group.progress(jobs)[1] == 0
-    assert group.describe("ShareGroupDescribe")["Members"] == []
+    assert shares.progress(jobs)[1] == 0
+    assert shares.describe("ShareGroupDescribe")["Members"] == []
 
 
-def test_joins_again_when_it_was_removed(broker, group, jobs):
+def test_joins_again_when_it_was_removed(broker, shares, jobs):
     def members() -> list[str]:
-        return [member["MemberId"] for member in group.describe("ShareGroupDescribe")["Members"]]
+        return [member["MemberId"] for member in shares.describe("ShareGroupDescribe")["Members"]]
 
-    with consumer(broker, group, jobs) as process:
+    with consumer(broker, shares, jobs) as process:
         [member] = until("the consumer to join", members)
-        leave = {"GroupId": group.name, "MemberId": member, "MemberEpoch": -1}
-        assert group.client.ask("ShareGroupHeartbeat", 1, leave)["ErrorCode"] == 0
+        leave = {"GroupId": shares.name, "MemberId": member, "MemberEpoch": -1}
+        assert shares.client.ask("ShareGroupHeartbeat", 1, leave)["ErrorCode"] == 0
         assert until("the consumer to join again", members) == [member]
-        group.write(jobs)
+        shares.write(jobs)
         assert process.stdout.readline() == "record 0\n"
 
 
 @pytest.mark.long
 def test_goes_on_when_the_broker_restarts(new_broker):
     broker = new_broker().start()
-    group = ShareGroup(Client(broker), "workers")
-    group.write(group.client.create("jobs", 1))
-    with consumer(broker, group, "jobs") as process:
+    shares = ShareGroup(Client(broker), "workers")
+    shares.write(shares.client.create("jobs", 1))
+    with consumer(broker, shares, "jobs") as process:
         assert process.stdout.readline() == "record 0\n"
         broker.terminate()
         broker.start()

@@ -7,6 +7,7 @@ mod fetcher;
 mod member;
 mod session;
 
+use ottla_types::ErrorCode;
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until, timeout},
@@ -100,21 +101,19 @@ async fn consume(
     if !wrong.is_empty() {
         return Err(config(format!("{} cannot be set when using a share group.", wrong.join(", "))).into());
     }
+    let amount = amount(settings)?;
     let client = Client::new(settings)?;
-    let topic = given.value("topic")?.unwrap_or_default();
-    let member = Member::new(&client, settings.get("group.id").unwrap_or(NAME), topic);
+    let (group, topic) =
+        (settings.get("group.id").unwrap_or(NAME), given.value("topic")?.unwrap_or_default());
+    check_names(group, topic)?;
+    let member = Member::new(&client, group, topic);
     let (assign, assignment) = watch::channel(Assignment::new());
     let mut run = Run {
         given,
         fetcher: Fetcher::new(&member, assignment),
         formatter,
         limits: Limits::of(given)?,
-        amount: Amount {
-            records: settings.number("max.poll.records", 500_i32)?.max(1),
-            is_exact: settings
-                .get("share.acquire.mode")
-                .is_some_and(|mode| mode.eq_ignore_ascii_case("record_limit")),
-        },
+        amount,
         printed: 0,
     };
     let read = async {
@@ -130,6 +129,37 @@ async fn consume(
     member.leave().await;
     console::error(&format!("Processed a total of {} messages\n", run.printed));
     ended
+}
+
+/// Returns the size of a fetch, by the settings.
+fn amount(settings: &Settings) -> Result<Amount, Exception> {
+    let records: i32 = settings.number("max.poll.records", 500)?;
+    if records < 1 {
+        let text = "for configuration max.poll.records: Value must be at least 1";
+        return Err(config(format!("Invalid value {records} {text}")));
+    }
+    let mode = settings.get("share.acquire.mode").map_or("batch_optimized", str::trim);
+    let is_exact = mode.eq_ignore_ascii_case("record_limit");
+    if !is_exact && !mode.eq_ignore_ascii_case("batch_optimized") {
+        let text = "for configuration share.acquire.mode: Use batch_optimized or record_limit";
+        return Err(config(format!("Invalid value {mode} {text}")));
+    }
+    Ok(Amount { records, is_exact })
+}
+
+/// Refuses empty names. After the broker's error for them, the exit code would be 0.
+fn check_names(group: &str, topic: &str) -> Result<(), Exception> {
+    if group.is_empty() {
+        let text = "You must provide a valid group.id in the consumer configuration.";
+        let cause = Exception::from_code(ErrorCode::INVALID_GROUP_ID, Some(text));
+        let class = "org.apache.kafka.common.KafkaException";
+        return Err(Exception::new(class, "Failed to construct Kafka share consumer").caused_by(cause));
+    }
+    if topic.trim().is_empty() {
+        let text = "Topic collection to subscribe to cannot contain null or empty topic";
+        return Err(Exception::illegal_argument(text));
+    }
+    Ok(())
 }
 
 /// A running consumer.
