@@ -1,5 +1,6 @@
 //! Writes the first inputs for the fuzzers to `corpus`: a body of every request and response in every
-//! version, headers, batches of every codec, logins, handshakes, chains, key stores and settings.
+//! version, headers, batches of every codec, logins, handshakes, chains, key stores, settings and remote
+//! objects.
 
 use std::{fs, path::Path};
 
@@ -100,5 +101,11 @@ fn main() -> std::io::Result<()> {
     put("settings", "module", format!("\0{module}").as_bytes())?;
     put("settings", "file", format!("\x01KafkaServer {{ {module} }};").as_bytes())?;
     put("settings", "rules", b"\x02RULE:^CN=(.*?),OU=(.*?)$/$1@$2/L,DEFAULT")?;
+    let objects = Path::new(env!("CARGO_MANIFEST_DIR")).join("../remote/tests/samples");
+    let names =
+        "added.record plain.rsm-manifest zstd.rsm-manifest segment.indexes plain.batches zstd.batches";
+    for (kind, name) in (0..6u8).zip(names.split(' ')) {
+        put("remote", name, &[&[kind], &fs::read(objects.join(name))?[..]].concat())?;
+    }
     Ok(())
 }

@@ -67,6 +67,11 @@ groups:
         for: 1m
         annotations:
           summary: "{{ $labels.instance }} keeps old revocation lists, because a new file is unusable. Its log names the file"
+      - alert: BackupIsOld
+        expr: increase(ottla_backup_errors_total[5m]) > 0 or time() - (ottla_backup_timestamp_seconds > 0) > 900
+        for: 10m
+        annotations:
+          summary: "{{ $labels.instance }} does not back up metadata and offsets, so a restore would get old ones. Its log names the cause"
       - alert: ConsumerGroupLags
         expr: sum by (job, consumergroup, topic) (kafka_consumergroup_lag) > 100000
         for: 10m
@@ -87,6 +92,24 @@ groups:
         for: 10m
         annotations:
           summary: "Share group {{ $labels.group }} has not finished a record of {{ $labels.topic }} that is {{ $value | humanizeDuration }} old"
+      - alert: RemoteCopyLags
+        expr: ottla_remote_copy_behind_seconds{topic=""} > 900
+        annotations:
+          summary: "Copies of {{ $labels.instance }} to the bucket have lagged for {{ $value | humanizeDuration }}. Its disks may fill up"
+      - alert: RemoteStoreFails
+        expr: increase(kafka_server_brokertopicmetrics_remotecopyerrors_total{topic=""}[3m]) > 0 or increase(kafka_server_brokertopicmetrics_remotefetcherrors_total{topic=""}[3m]) > 0 or increase(kafka_server_brokertopicmetrics_remotedeleteerrors_total{topic=""}[3m]) > 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} cannot copy, read or delete remote segments. Its log names the object and the remedy"
+      - alert: RemoteObjectsDamaged
+        expr: increase(ottla_remote_damaged_objects_total[10m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} has found missing or damaged objects in the bucket. Its log names them"
+      - alert: RemoteSegmentsUnknown
+        expr: ottla_remote_unready_partitions > 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} cannot read __remote_log_metadata, so {{ $value }} tiered replicas wait"
       - alert: FileDescriptorsRunOut
         expr: process_open_fds{job="ottla"} / process_max_fds{job="ottla"} > 0.9
         for: 5m

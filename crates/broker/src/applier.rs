@@ -190,7 +190,7 @@ impl Applier {
         if !deleted.is_empty() {
             self.deleted_topics.add(deleted.iter().map(|topic| &topic.name), self.clock.ticks());
         }
-        dynamic_values::report_tiered(&self.cell.load(), image);
+        dynamic_values::report_missing_store(&config, &self.cell.load(), image);
         self.cell.publish(image.clone());
         if !Arc::ptr_eq(&before, &config) {
             dynamic_values::report(&config, &before);

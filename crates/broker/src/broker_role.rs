@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
+use ottla_backup::{BackupParts, Backups};
 use ottla_cluster::{
     Losses,
     controller::ActiveController,
@@ -21,6 +22,7 @@ use ottla_replica::{ReplicaManager, ReplicaOptions};
 use ottla_router::{Authenticator, AuthorizerCell, Controllers, DeletedTopics, Router, Services, table};
 use ottla_security::quotas::Quotas;
 use ottla_telemetry::Telemetry;
+use ottla_tiered::{Tiering, TieringParts};
 use ottla_types::Clock;
 use tokio::{sync::watch, task::JoinHandle};
 
@@ -82,6 +84,8 @@ pub(crate) struct BrokerRole {
     bound: Vec<Bound>,
     /// The addresses that the controller knows.
     advertised: Vec<Endpoint>,
+    /// `None` unless tiered storage is on.
+    tiering: Option<Arc<Tiering>>,
 }
 
 /// Parts of the node that the broker shares.
@@ -103,6 +107,8 @@ pub(crate) struct Serving {
     listeners: OpenListeners<Router>,
     heartbeats: JoinHandle<String>,
     neighbours: Neighbours,
+    /// `None` unless tiered storage is on.
+    backups: Option<Backups>,
     _connections: Connections,
 }
 
@@ -118,6 +124,7 @@ impl BrokerRole {
     ) -> Result<Self> {
         let Shared { config, cluster_id, controller, image, security, .. } = shared;
         let controller = controller.clone();
+        let tiering = start_tiering(shared, &parts.replicas)?;
         replication::start(config, &parts.replicas, controller.clone(), security);
         let links = Links { controller, image: image.clone(), replicas: parts.replicas.clone() };
         let advertised = endpoints::of_broker(config, &endpoints::ports(&bound));
@@ -139,7 +146,17 @@ impl BrokerRole {
         let deleted_topics = applier.deleted_topics().clone();
         let (configs, authorizer) = (applier.config(), applier.authorizer());
         let quotas = applier.quotas().clone();
-        Ok(Self { parts, registration, configs, deleted_topics, authorizer, quotas, bound, advertised })
+        Ok(Self {
+            parts,
+            registration,
+            configs,
+            deleted_topics,
+            authorizer,
+            quotas,
+            bound,
+            advertised,
+            tiering,
+        })
     }
 
     /// Accepts connections and sends heartbeats.
@@ -213,6 +230,7 @@ impl BrokerRole {
             connections: admission.clone(),
             quotas: self.quotas.clone(),
             telemetry,
+            tiering: self.tiering.clone(),
         });
         let pool = BufferPool::new(KEPT_BUFFERS);
         let server =
@@ -226,8 +244,41 @@ impl BrokerRole {
         let listeners = OpenListeners::serve(server, std::mem::take(&mut self.bound), links);
         let interval = Duration::from_millis(config.broker_heartbeat_interval_ms.unsigned_abs().into());
         let heartbeats = tokio::spawn(self.registration.clone().keep_alive(interval, dirs));
-        Serving { role: self, listeners, heartbeats, neighbours, _connections: connections }
+        let backups = self.start_backups(shared);
+        Serving { role: self, listeners, heartbeats, neighbours, backups, _connections: connections }
     }
+
+    /// Starts the backups of the cluster's state, if tiered storage is on.
+    fn start_backups(&self, shared: &Shared) -> Option<Backups> {
+        Some(Backups::start(BackupParts {
+            bucket: self.tiering.as_ref()?.bucket().clone(),
+            cluster_id: shared.cluster_id.clone(),
+            replicas: self.parts.replicas.clone(),
+            groups: self.parts.coordinators.groups.clone(),
+            metrics: shared.exporter.metrics().clone(),
+            clock: shared.clock.clone(),
+        }))
+    }
+}
+
+/// Starts tiered storage if it is on. The replicas must not have an image yet.
+fn start_tiering(shared: &Shared, replicas: &Arc<ReplicaManager>) -> Result<Option<Arc<Tiering>>> {
+    let Shared { config, image, controller, clock, security, .. } = shared;
+    let Some(store) = &config.remote.store else { return Ok(None) };
+    // This broker has only the credentials for the inter-broker listener. They do not fit another protocol.
+    let between = config.listeners.inter_broker.as_deref().unwrap_or("PLAINTEXT");
+    let fits = |name: &&str| config.listeners.protocol(name) == config.listeners.protocol(between);
+    let listener = config.remote.metadata_listener.as_deref().filter(fits).unwrap_or(between);
+    let parts = TieringParts {
+        replicas: replicas.clone(),
+        image: image.clone(),
+        controller: controller.clone(),
+        listener: listener.to_owned(),
+        peers: settings::peers(config, &security.brokers),
+        clock: clock.clone(),
+        random: random(),
+    };
+    Tiering::start(store, parts).map(Some).context("Starting tiered storage")
 }
 
 impl Serving {
@@ -243,12 +294,16 @@ impl Serving {
     /// closes coordinators and logs.
     pub(crate) async fn stop(self, shared: &Shared) -> Result<()> {
         self.heartbeats.abort();
-        let BrokerRole { parts, registration, .. } = self.role;
+        drop(self.backups);
+        let BrokerRole { parts, registration, tiering, .. } = self.role;
         if shared.config.controlled_shutdown_enable {
             registration.leave().await;
         }
         drop(self.neighbours);
         self.listeners.stop().await;
+        if let Some(tiering) = tiering {
+            tiering.stop().await;
+        }
         parts.coordinators.close();
         let epoch = registration.epoch();
         let closed = tokio::task::spawn_blocking(move || parts.replicas.close(epoch));

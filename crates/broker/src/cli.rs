@@ -10,10 +10,10 @@ use std::{ffi::OsString, path::PathBuf};
 
 use lexopt::{Arg, Parser, ValueExt};
 
-pub use configuration::{check_config, load_config, print_config};
+pub use configuration::{check_config, load_config, print_config, try_bucket};
 pub use security::check_security;
 pub use signals::stop;
-pub use storage::{CheckArgs, FormatArgs, Quorum, StorageCommand};
+pub use storage::{CheckArgs, FormatArgs, Quorum, RestoreArgs, StorageCommand};
 
 /// The command to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +24,8 @@ pub enum Cli {
     Storage(StorageCommand),
     /// Verify a log directory.
     Check(CheckArgs),
+    /// Make the first node of a new cluster from the bucket.
+    Restore(RestoreArgs),
     /// Print this usage and explanation, and exit 0.
     Help(&'static str, &'static str),
     /// Print the version and exit 0.
@@ -43,6 +45,8 @@ pub struct ServeArgs {
     pub auto_format: bool,
     /// `--check-config`: check the configuration, print the result, and exit.
     pub check_config: bool,
+    /// `--try-bucket`: the check also writes, reads and deletes an object in the store.
+    pub try_bucket: bool,
     /// `--print-config`: print all values that are in effect, and exit.
     pub print_config: bool,
 }
@@ -76,10 +80,10 @@ impl CliError {
 }
 
 const USAGE: &str = "\
-ottla [-h] [--version] [--check-config | --print-config]
+ottla [-h] [--version] [--check-config [--try-bucket] | --print-config]
              [--auto-format] [--override KEY=VALUE]...
              [SERVER.PROPERTIES]
-       ottla storage {info,format,random-uuid,check} ...
+       ottla storage {info,format,random-uuid,check,restore} ...
        ottla tools";
 
 const HELP: &str = "\
@@ -98,6 +102,8 @@ options:
                          cluster id is CLUSTER_ID of the environment, or a
                          new one.
   --check-config         Checks the configuration and exits.
+  --try-bucket           Like --check-config, but also writes, reads, lists and
+                         deletes one object in the store of tiered storage.
   --print-config         Prints the values of all keys and exits.
   --version              Prints the version and exits.
   -h, --help             Prints this help and exits.
@@ -161,6 +167,7 @@ fn serve(mut parser: Parser) -> Result<Cli, CliError> {
             }
             Arg::Long("auto-format") => serve.auto_format = true,
             Arg::Long("check-config") => serve.check_config = true,
+            Arg::Long("try-bucket") => (serve.check_config, serve.try_bucket) = (true, true),
             Arg::Long("print-config") => serve.print_config = true,
             Arg::Long("version") => return Ok(Cli::Version),
             Arg::Long("help") | Arg::Short('h') => return Ok(Cli::Help(USAGE, HELP)),

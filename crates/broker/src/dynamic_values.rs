@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::{BrokerConfig, check_inherited, is_tiered};
+use ottla_config::{BrokerConfig, check_inherited, check_tiering_is_on};
 use ottla_metadata::{Configs, Image, ResourceType};
 use ottla_raft::{Fault, MetadataLog as _, SegmentLog, checkpoint};
 use tracing::{error, warn};
@@ -30,8 +30,8 @@ pub(crate) fn apply(fixed: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
     config
 }
 
-/// Refuses metadata with values that only Kafka can obey, such as plug-ins. Only a broker refuses tiered
-/// topics, because a controller serves no records.
+/// Refuses metadata with values that only Kafka can obey, such as plug-ins. A broker without tiered storage
+/// also refuses tiered topics. A controller serves no records, and accepts them.
 ///
 /// `image` must have caught up with the controllers. An old copy could have a value that is deleted by now.
 pub(crate) fn check(config: &Arc<BrokerConfig>, image: &Image) -> Result<(), String> {
@@ -40,26 +40,26 @@ pub(crate) fn check(config: &Arc<BrokerConfig>, image: &Image) -> Result<(), Str
     check_inherited(&current.layers, topics.filter(|_| config.is_broker))
 }
 
-/// Logs the topics that a controller of Kafka has made tiered since the image `before`.
+/// Logs the topics that became tiered since the image `before`, if this broker has no store.
 ///
-/// The node goes on, so that no client can stop it with a topic. No record is hidden: replicas ignore
+/// The broker goes on, so that no client can stop it with a topic. No record is hidden: its replicas ignore
 /// the local retention, and a follower that lacks remote records never gets in sync.
-pub(crate) fn report_tiered(before: &Image, image: &Image) {
-    for topic in newly_tiered(before, image) {
-        error!(
-            "Topic {topic} uses tiered storage, which Ottla does not have yet. Ottla's brokers cannot \
-             copy its remote records, and refuse their next start. Set remote.storage.enable=false on it"
-        );
+pub(crate) fn report_missing_store(config: &BrokerConfig, before: &Image, image: &Image) {
+    for problem in missing_store(config, before, image) {
+        error!("{problem}");
     }
 }
 
-fn newly_tiered(before: &Image, image: &Image) -> Vec<Arc<str>> {
-    if Arc::ptr_eq(&before.configs, &image.configs) {
+fn missing_store(config: &BrokerConfig, before: &Image, image: &Image) -> Vec<String> {
+    if !config.is_broker || Arc::ptr_eq(&before.configs, &image.configs) {
         return Vec::new();
     }
     let topics = image.configs.iter().filter(|(resource, _)| resource.kind == ResourceType::TOPIC);
-    let new = topics.filter(|(topic, values)| is_tiered(values) && !is_tiered(before.configs.get(topic)));
-    new.map(|(topic, _)| topic.name.clone()).collect()
+    let new = topics.filter_map(|(topic, values)| {
+        let problem = check_tiering_is_on(&config.layers, &topic.name, values).err()?;
+        check_tiering_is_on(&config.layers, &topic.name, before.configs.get(topic)).is_ok().then_some(problem)
+    });
+    new.collect()
 }
 
 /// Logs the broken rules and open listeners of `config`, unless `before` has them, too.
@@ -140,8 +140,10 @@ mod tests {
     fn names_a_topic_once_when_it_becomes_tiered() {
         let (first, mut later) = (tiered(), tiered());
         later.apply(&set("", "log.retention.ms", "7"));
-        assert_eq!(newly_tiered(&Image::new(), &first), [Arc::<str>::from("t")]);
-        assert!(newly_tiered(&first, &later).is_empty());
+        let config = load(&Default::default()).expect("valid").broker;
+        let problems = missing_store(&config, &Image::new(), &first);
+        assert!(matches!(&problems[..], [one] if one.starts_with("Topic t has")), "{problems:?}");
+        assert!(missing_store(&config, &first, &later).is_empty());
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::{process::ExitCode, sync::Arc};
 use ottla_broker::{Server, cli, logging, open_files, scheduling, storage_tool};
 use ottla_tools::{TOOLS, Tool, print};
 use ottla_types::{Clock, SystemClock};
-use rand::{SeedableRng, rngs::StdRng};
+use rand::{RngCore, SeedableRng, rngs::StdRng};
 use tracing::{error, info, warn};
 
 fn main() -> ExitCode {
@@ -22,6 +22,10 @@ fn main() -> ExitCode {
             print(&outcome.out, &outcome.err, outcome.code)
         }
         Ok(cli::Cli::Check(args)) => storage_tool::check::run(&args, Arc::new(SystemClock::new())),
+        Ok(cli::Cli::Restore(args)) => {
+            let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+            storage_tool::restore::run(&args, &environment, &clock, &mut StdRng::from_os_rng())
+        }
         Ok(cli::Cli::Help(usage, text)) => show(&format!("usage: {usage}\n\n{text}")),
         Ok(cli::Cli::Tools) => {
             let names: Vec<_> = TOOLS.iter().map(|tool| tool.name).chain(["kafka-storage"]).collect();
@@ -54,6 +58,13 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     if let Err(problem) = cli::check_security(&loaded, environment, &clock, !args.check_config) {
         return refuse(problem);
+    }
+    if args.try_bucket {
+        let checked = cli::check_config(&loaded);
+        return match cli::try_bucket(&loaded, StdRng::from_os_rng().next_u64()) {
+            Ok(result) => show(&format!("{checked}\n{result}")),
+            Err(problem) => print(&format!("{checked}\n"), &format!("{problem}\n"), 1),
+        };
     }
     if args.check_config {
         return show(&cli::check_config(&loaded));

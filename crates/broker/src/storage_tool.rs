@@ -5,6 +5,7 @@ pub mod check;
 mod format;
 mod identity;
 mod info;
+pub mod restore;
 mod scram;
 
 use std::path::Path;

@@ -4,6 +4,7 @@
 //! - [`connections`]: connections to other nodes, by node id or address;
 //! - [`controller`]: requests to the active controller, and its address;
 //! - [`registration`], [`controller_registration`]: registrations, and the broker's heartbeats;
+//! - [`producer`]: writes this broker's own batches to any leader;
 //! - [`endpoints`]: advertised addresses;
 //! - [`failed_dirs`]: decides when failed log dirs end the process;
 //! - [`feed`]: how a broker without the controller role follows the metadata;
@@ -22,6 +23,7 @@ mod losses;
 pub mod neighbours;
 pub mod presence;
 mod probes;
+pub mod producer;
 pub mod quorum;
 pub mod registration;
 

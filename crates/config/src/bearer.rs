@@ -8,7 +8,7 @@ use crate::{
     location::{Location, WebAddress},
     lookup::Lookup,
     rule::Rule,
-    tls::{StoreConfig, TlsConfig},
+    tls::{KeyStoreConfig, TlsConfig},
 };
 
 pub(crate) const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";
@@ -389,10 +389,10 @@ fn provider_tls(module: &LoginModule) -> TlsConfig {
     let text = |key: &str| module.option(key).filter(|text| !text.is_empty()).map(str::to_owned);
     let whole = |key: &str| module.option(key).map(str::to_owned);
     TlsConfig {
-        key_store: StoreConfig::of_keys(whole),
+        key_store: KeyStoreConfig::of_keys(whole),
         key: text("ssl.keystore.key"),
         key_password: text("ssl.key.password"),
-        trust_store: StoreConfig::of_trust(whole),
+        trust_store: KeyStoreConfig::of_trust(whole),
         protocols: vec!["TLSv1.2".into(), "TLSv1.3".into()],
         checks_host_names: module.option("ssl.endpoint.identification.algorithm") != Some(""),
         ..TlsConfig::default()

@@ -12,6 +12,7 @@ use crate::{
     listeners::{Listeners, parse_server},
     placeholders::dynamic::Secrets,
     reader::Reader,
+    remote::RemoteConfig,
     rule::Rule,
     sasl::SaslConfig,
     settings::{Layers, Overrides, Settings},
@@ -48,6 +49,8 @@ fields! {
         dirs: Dirs = { Dirs::read(from) };
         /// `log.cleaner.*`.
         cleaner: CleanerConfig = { CleanerConfig::read(from) };
+        /// Tiered storage.
+        remote: RemoteConfig = { RemoteConfig::read(from) };
         /// `socket.*`, timeouts and memory for requests.
         sockets: Sockets = { Sockets::read(from) };
         /// `max.connections*`.

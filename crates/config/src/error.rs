@@ -3,6 +3,7 @@
 use crate::{
     key::Kind,
     location::Location,
+    remote,
     rule::Rule,
     settings::{Origin, Settings},
     table,
@@ -67,7 +68,10 @@ impl ConfigErrors {
     /// Adds to each broken rule the place where its key was set.
     pub fn of_rules(rules: Vec<Rule>, settings: &Settings) -> Self {
         let place = |key: &str| match settings.get(key) {
-            Some(setting) if is_password(key) => format!("{}: {key}=\"[hidden]\"", setting.origin),
+            // The query of a store's URL may be a signature.
+            Some(setting) if is_password(key) || key == remote::URL && setting.text.contains('?') => {
+                format!("{}: {key}=\"[hidden]\"", setting.origin)
+            }
             Some(setting) if key.split('.').next_back() == Some("url") => {
                 format!("{}: {key}=\"{}\"", setting.origin, Location::without_password(&setting.text))
             }

@@ -56,6 +56,13 @@ impl FromValue for u32 {
     }
 }
 
+/// Negative numbers become 0.
+impl FromValue for u64 {
+    fn from_value(value: Option<Value>) -> Self {
+        i64::from_value(value).max(0).unsigned_abs()
+    }
+}
+
 impl FromValue for usize {
     fn from_value(value: Option<Value>) -> Self {
         u32::from_value(value) as Self

@@ -6,7 +6,7 @@ use crate::{
     error::ConfigError,
     jaas::{LoginModule, Secret},
     rule::Rule,
-    tls::{StoreConfig, TlsConfig},
+    tls::{KeyStoreConfig, TlsConfig},
 };
 
 /// Variables from which Kafka's scripts or the JVM take options. Later ones override earlier ones.
@@ -90,7 +90,7 @@ const HARMLESS: &[&str] = &[
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Jvm {
     /// `javax.net.ssl.trustStore`: the trust store for connections that have none of their own.
-    trust_store: Option<StoreConfig>,
+    trust_store: Option<KeyStoreConfig>,
     checks_revocation: bool,
     allowed_urls: Option<Vec<String>>,
     allowed_modules: Option<Vec<String>>,
@@ -104,7 +104,7 @@ impl Jvm {
         let list = |name: &str| {
             property(environment, name).map(|text| text.split(',').map(str::to_owned).collect::<Vec<_>>())
         };
-        let trust_store = text(TRUST_STORE).filter(|path| !path.is_empty()).map(|path| StoreConfig {
+        let trust_store = text(TRUST_STORE).filter(|path| !path.is_empty()).map(|path| KeyStoreConfig {
             // The content of the file tells JKS from PKCS12, as in Java.
             format: "JKS".into(),
             location: Some(path),
@@ -161,7 +161,7 @@ impl Jvm {
     /// Gives a login module for OAuth the default trust store, unless the module has its own.
     pub(crate) fn lend_trust_store(&self, module: &mut LoginModule) {
         let Some(store) = &self.trust_store else { return };
-        if StoreConfig::of_trust(|key| module.option(key).map(str::to_owned)).is_set() {
+        if KeyStoreConfig::of_trust(|key| module.option(key).map(str::to_owned)).is_set() {
             return;
         }
         let format = Some(store.format.clone());

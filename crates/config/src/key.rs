@@ -143,8 +143,6 @@ pub enum Status {
     /// Ottla cannot obey the key, and ignoring it is unsafe. Only the default and Kafka's own classes are
     /// valid.
     Refused,
-    /// The value is checked, stored and shown, but has no effect yet. An open issue has its feature.
-    Accepted,
 }
 
 /// The definition of a configuration key.

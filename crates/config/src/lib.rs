@@ -44,6 +44,7 @@ mod provider;
 mod reader;
 mod reconfigure;
 mod refused;
+mod remote;
 mod rule;
 mod sasl;
 mod settings;
@@ -88,15 +89,16 @@ pub use mechanism::SaslMechanism;
 pub use pattern::Pattern;
 pub use placeholders::ReadFile;
 pub use reconfigure::validate_broker_change;
-pub use refused::{check_inherited, is_tiered};
+pub use refused::{check_inherited, check_tiering_is_on};
+pub use remote::{RemoteConfig, RemoteQuota, StoreConfig, StorePlace};
 pub use rule::Rule;
 pub use sasl::{SaslConfig, SaslListener, SaslRules};
 pub use settings::{Layers, Origin, Overrides, Setting, Settings};
 pub use synonyms::{of_broker_key, of_topic_key};
-pub use tls::{ClientAuth, REVOCATION_LISTS, StoreConfig, TlsConfig};
-pub use topic::{ThrottledReplicas, TopicConfig};
+pub use tls::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
+pub use topic::{ThrottledReplicas, TopicConfig, TopicTiering};
 pub use validate::{
     BrokerResource, validate_broker_override, validate_broker_overrides, validate_group_overrides,
-    validate_topic_override, validate_topic_overrides,
+    validate_topic_change, validate_topic_override, validate_topic_overrides,
 };
 pub use value::{Value, java_trim};

@@ -14,6 +14,7 @@ use crate::{
     provider::{self, Flat},
     settings::{Layers, Origin, Setting, Settings},
     table,
+    validate::tiering,
     value::Value,
 };
 
@@ -95,6 +96,11 @@ pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
     let layers = Layers::fixed_only(settings);
     let broker =
         BrokerConfig::resolve(&layers).map_err(|rules| ConfigErrors::of_rules(rules, &layers.fixed))?;
+    // A dynamic change of these values has another message, so `resolve` must not check them.
+    let rules = tiering::rules_of_defaults(&layers);
+    if broker.is_broker && !rules.is_empty() {
+        return Err(ConfigErrors::of_rules(rules, &layers.fixed));
+    }
     let warnings = warnings::all(&broker);
     Ok(Loaded { settings: layers.fixed, broker, warnings })
 }

@@ -7,7 +7,7 @@ use crate::{
     rule::Rule,
     settings::{Layers, Overrides},
     table,
-    validate::{BrokerResource, validate_broker_overrides},
+    validate::{BrokerResource, tiering, validate_broker_overrides},
     value::Value,
 };
 
@@ -45,7 +45,7 @@ pub fn validate_broker_change(
     required(now, &next)?;
     let refused = threads(now, &next)
         .or_else(|| listener_threads(now, wanted))
-        .or_else(|| retention(&next))
+        .or_else(|| tiering::check_changed_defaults(&next).err())
         .or_else(|| reporters(now, &next))
         .or_else(|| protocols(now, &next));
     refused.map_or(Ok(()), |problem| {
@@ -124,31 +124,6 @@ fn listener_threads(now: &Layers, wanted: &Overrides) -> Option<String> {
         pool(NETWORK, old, number(text)?)
     })
     .next()
-}
-
-/// Checks the retention of local segments in tiered storage. Local retention must not exceed total retention,
-/// and segments must stay local until they are copied.
-fn retention(next: &Layers) -> Option<String> {
-    let ms = [("log.retention.ms", 1), ("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)];
-    let ms = ms.into_iter().find_map(|(key, unit)| Some(next.maybe_number(key)?.saturating_mul(unit)))?;
-    local(next, "ms", ms).or_else(|| local(next, "bytes", next.number("log.retention.bytes")))
-}
-
-fn local(next: &Layers, unit: &str, retained: i64) -> Option<String> {
-    let (key, lag_key) = (format!("log.local.retention.{unit}"), format!("log.remote.copy.lag.{unit}"));
-    let (set, lag) = (next.number(&key), next.number(&lag_key));
-    // -2 means the same as the total retention.
-    let effective = if set == -2 { retained } else { set };
-    let (key, value, problem) = if retained >= 0 && effective == -1 {
-        (key, set, format!("Value must not be -1 as log.retention.{unit} value is set as {retained}."))
-    } else if retained >= 0 && effective > retained {
-        (key, set, format!("Value must not be more than log.retention.{unit} property value: {retained}"))
-    } else if effective >= 0 && lag > effective {
-        (lag_key, lag, format!("Value must not exceed {key} (effective value: {effective})"))
-    } else {
-        return None;
-    };
-    Some(format!("Invalid value {value} for configuration {key}: {problem}"))
 }
 
 /// Refuses new metrics reporters, because their Java classes cannot be loaded.

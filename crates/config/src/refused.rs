@@ -1,10 +1,12 @@
-//! Settings that Ottla cannot obey, and must not ignore: plug-ins in Java, and tiered storage.
+//! Settings that Ottla cannot obey, and must not ignore: plug-ins in Java, and tiered topics without a store.
 
 use crate::{
     key::{Key, Kind, Status},
+    remote::{SWITCH, URL},
     rule::Rule,
     settings::{Layers, Overrides, default_of},
     table,
+    topic::TopicValues,
     value::Value,
 };
 
@@ -22,8 +24,6 @@ const BUILT_IN: &[(&str, &str)] = &[
     ),
     ("group.streams.topology.description.plugin.class", "server.streams.InMemoryTopologyDescriptionPlugin"),
 ];
-
-const WITHOUT_TIERING: &str = "Ottla has no tiered storage yet, and would hide the records in remote storage";
 
 /// True for the classes whose work Ottla does. Others cannot be loaded.
 pub(crate) fn is_built_in(key: &Key, class: &str) -> bool {
@@ -53,22 +53,28 @@ pub(crate) fn rules(layers: &Layers) -> Vec<Rule> {
             return None;
         }
         let remedy = format!("remove {name} if you can do without it");
-        Some(match key.name {
-            _ if key.kind == Kind::Class => foreign_class(key.name, text, remedy),
-            "remote.log.storage.system.enable" => Rule::new(
-                key.name,
-                WITHOUT_TIERING,
-                format!("turn tiering off for all topics while Kafka runs, then remove {name}"),
-            ),
+        Some(match key.kind {
+            Kind::Class => foreign_class(key.name, text, remedy),
             _ => Rule::new(key.name, format!("Ottla supports only the default. {}", key.doc), remedy),
         })
     };
     layers.set_names().filter_map(rule).collect()
 }
 
-/// True if a topic with these values uses tiered storage. Only Kafka's controllers accept such a topic.
-pub fn is_tiered(values: &Overrides) -> bool {
-    values.get("remote.storage.enable").is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+/// Checks that a broker with these `layers` can serve a topic with the values `overrides`.
+///
+/// # Errors
+/// If the topic is tiered, and the broker's switch is off. The broker would hide the remote records.
+pub fn check_tiering_is_on(layers: &Layers, topic: &str, overrides: &Overrides) -> Result<(), String> {
+    let values = TopicValues { overrides, layers };
+    if !values.wants_tiering() || layers.flag(SWITCH) {
+        return Ok(());
+    }
+    Err(format!(
+        "Topic {topic} has remote.storage.enable=true, but tiered storage is off on this broker. \
+         The broker cannot serve the remote records, and does not start like this. \
+         Set {URL} and remove {SWITCH}=false, or turn tiering off for the topic"
+    ))
 }
 
 /// Checks the dynamic values that Kafka has left in the metadata, before a broker serves clients. `layers`
@@ -84,11 +90,5 @@ pub fn check_inherited<'a>(
         let (key, problem) = (rule.key, rule.problem.trim_end_matches('.'));
         return Err(format!("The dynamic value of {key} is refused: {problem}. Delete it while Kafka runs"));
     }
-    match topics.find(|(_, values)| is_tiered(values)) {
-        Some((topic, _)) => Err(format!(
-            "Topic {topic} has remote.storage.enable=true. {WITHOUT_TIERING}. \
-             Turn tiering off for all topics while Kafka runs"
-        )),
-        None => Ok(()),
-    }
+    topics.try_for_each(|(topic, values)| check_tiering_is_on(layers, topic, values))
 }

@@ -7,7 +7,7 @@ use crate::{
     jvm::Jvm,
     key::{Key, Scope},
     placeholders::{Providers, dynamic::Secrets},
-    synonyms, table,
+    remote, synonyms, table,
     value::Value,
 };
 
@@ -132,8 +132,9 @@ impl Layers {
         Self { fixed, cluster, broker, effective, secrets: Secrets::default() }
     }
 
-    /// Returns layers without dynamic values.
-    pub fn fixed_only(fixed: Settings) -> Self {
+    /// Returns layers without dynamic values. The URL of a store turns tiered storage on by default.
+    pub fn fixed_only(mut fixed: Settings) -> Self {
+        remote::imply_switch(&mut fixed);
         Self::new(Arc::new(fixed), Overrides::new(), Overrides::new())
     }
 

@@ -30,7 +30,6 @@ macro_rules! keys {
     (@status done) => { crate::key::Status::Implemented };
     (@status needless) => { crate::key::Status::Needless };
     (@status refused) => { crate::key::Status::Refused };
-    (@status accepted) => { crate::key::Status::Accepted };
     (@default required) => { crate::key::DefaultValue::Required };
     (@default null) => { crate::key::DefaultValue::Null };
     (@default $text:literal) => { crate::key::DefaultValue::Value($text) };
@@ -151,7 +150,7 @@ pub(crate) static UNKNOWN: Key = Key {
     importance: Importance::Low,
     update: Update::ReadOnly,
     internal: true,
-    status: Status::Accepted,
+    status: Status::Needless,
     doc: "",
 };
 
@@ -176,22 +175,6 @@ mod tests {
         assert_eq!(all().filter(|key| !key.is_own()).count() - extra, 451);
         assert_eq!(INDEX.len(), all().count(), "names are unique in their scope");
         assert!(all().all(|key| key.doc.ends_with('.') && key.doc.len() > 15), "every key has a description");
-    }
-
-    #[test]
-    fn postpones_only_keys_of_open_features() {
-        // Tiered storage is the only missing feature.
-        let prefixes = ["remote.", "log.remote.", "local.", "log.local.", "follower.fetch.last.tiered."];
-        let postponed = || all().filter(|key| key.status == Status::Accepted).map(|key| key.name);
-        for name in postponed() {
-            assert!(
-                prefixes.iter().any(|prefix| name.starts_with(prefix)),
-                "{name} is of no missing feature"
-            );
-        }
-        for prefix in prefixes {
-            assert!(postponed().any(|name| name.starts_with(prefix)), "all keys with {prefix} work now");
-        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ pub const REVOCATION_LISTS: &str = "ottla.ssl.crl.location";
 
 /// Place and format of a key store or a trust store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StoreConfig {
+pub struct KeyStoreConfig {
     /// `ssl.keystore.type` or `ssl.truststore.type`, in upper case: JKS, JCEKS, PKCS12 or PEM.
     pub format: String,
     /// Path of the file.
@@ -18,7 +18,7 @@ pub struct StoreConfig {
     pub certificates: Option<String>,
 }
 
-impl StoreConfig {
+impl KeyStoreConfig {
     /// Reads the settings `ssl.keystore.*`. `get` returns the value of a key, also an empty one.
     pub fn of_keys(get: impl Fn(&str) -> Option<String>) -> Self {
         Self::read("certificate.chain", |end| get(&format!("ssl.keystore.{end}")))
@@ -60,13 +60,13 @@ pub enum ClientAuth {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsConfig {
     /// The store with this node's certificates.
-    pub key_store: StoreConfig,
+    pub key_store: KeyStoreConfig,
     /// `ssl.keystore.key`: the private key as PEM text, if `key_store` is no file.
     pub key: Option<String>,
     /// `ssl.key.password`.
     pub key_password: Option<String>,
     /// The store with the trusted certificates.
-    pub trust_store: StoreConfig,
+    pub trust_store: KeyStoreConfig,
     /// `ottla.ssl.crl.location`: paths of files with revocation lists. Empty if revocation is not checked.
     pub revocation_lists: Vec<String>,
     /// True if Java's option `checkRevocation` is on. Settings without revocation lists are refused then.
@@ -109,7 +109,7 @@ impl TlsConfig {
             _ => Vec::new(),
         };
         let flag = |key: &str| value(key) == Some(Value::Boolean(true));
-        let revealed = |store: StoreConfig| StoreConfig {
+        let revealed = |store: KeyStoreConfig| KeyStoreConfig {
             password: store.password.map(reveal),
             certificates: store.certificates.map(reveal),
             ..store
@@ -123,10 +123,10 @@ impl TlsConfig {
             _ => ClientAuth::None,
         };
         layers.fixed.jvm.apply(Self {
-            key_store: revealed(StoreConfig::of_keys(whole)),
+            key_store: revealed(KeyStoreConfig::of_keys(whole)),
             key: secret("ssl.keystore.key"),
             key_password: secret("ssl.key.password"),
-            trust_store: revealed(StoreConfig::of_trust(whole)),
+            trust_store: revealed(KeyStoreConfig::of_trust(whole)),
             revocation_lists: list(REVOCATION_LISTS),
             demands_revocation_lists: false,
             client_auth,

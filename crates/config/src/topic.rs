@@ -8,6 +8,7 @@ use ottla_records::{Codec, TimestampType, validate::TargetCompression};
 use crate::{
     fields::{FromValue, fields},
     key::{Key, Scope},
+    remote,
     settings::{Layers, Overrides, default_of},
     synonyms, table,
     value::Value,
@@ -15,8 +16,8 @@ use crate::{
 
 /// The values that the configuration of a topic is read from.
 pub(crate) struct TopicValues<'a> {
-    overrides: &'a Overrides,
-    layers: &'a Layers,
+    pub(crate) overrides: &'a Overrides,
+    pub(crate) layers: &'a Layers,
 }
 
 impl TopicValues<'_> {
@@ -24,12 +25,51 @@ impl TopicValues<'_> {
         effective(table::find(Scope::Topic, name).expect("a topic key"), self.overrides, self.layers)
     }
 
-    fn get<T: FromValue>(&self, name: &str) -> T {
+    pub(crate) fn get<T: FromValue>(&self, name: &str) -> T {
         T::from_value(self.value(name))
     }
 
-    fn has_policy(&self, policy: &str) -> bool {
+    pub(crate) fn has_policy(&self, policy: &str) -> bool {
         self.get::<Vec<String>>("cleanup.policy").iter().any(|item| item == policy)
+    }
+
+    /// True if `remote.storage.enable` is true.
+    pub(crate) fn wants_tiering(&self) -> bool {
+        self.get("remote.storage.enable")
+    }
+
+    /// Returns the limits in one unit, `ms` or `bytes`.
+    pub(crate) fn retention(&self, unit: &'static str) -> Retention {
+        let get = |name: &str| self.get::<i64>(&format!("{name}.{unit}"));
+        Retention {
+            unit,
+            total: get("retention"),
+            local: get("local.retention"),
+            copy_lag: get("remote.copy.lag"),
+        }
+    }
+
+    fn is_tiered(&self) -> bool {
+        self.wants_tiering() && self.layers.flag(remote::SWITCH)
+    }
+
+    fn tiering(&self) -> Option<TopicTiering> {
+        if !self.is_tiered() {
+            return None;
+        }
+        let copies = !self.get::<bool>("remote.log.copy.disable");
+        let resolve = |unit| {
+            let retention = self.retention(unit);
+            // Without copies, new records exist only locally. So they get the total retention.
+            let local = if copies { retention.effective_local() } else { retention.total };
+            let local = local.max(-1);
+            (local, if retention.copy_lag == -1 { local } else { retention.copy_lag })
+        };
+        let (local_retention_ms, lag_ms) = resolve("ms");
+        let (local_retention_bytes, copy_lag_bytes) = resolve("bytes");
+        // Without any limit, Kafka never copies.
+        let copy_lag_ms = if lag_ms < 0 && copy_lag_bytes < 0 { i64::MAX } else { lag_ms };
+        Some(TopicTiering { copies, local_retention_ms, local_retention_bytes, copy_lag_ms, copy_lag_bytes })
     }
 
     fn segment_bytes(&self) -> u32 {
@@ -55,8 +95,9 @@ fields! {
     TopicConfig(from: TopicValues<'_>) {
         /// True if `cleanup.policy` contains `delete`.
         cleanup_delete: bool = { from.has_policy("delete") };
-        /// True if `cleanup.policy` contains `compact`.
-        cleanup_compact: bool = { from.has_policy("compact") };
+        /// True if `cleanup.policy` contains `compact`. A tiered topic can only get that from a new default of the
+        /// broker. It then stays tiered, because its remote records would be deleted otherwise.
+        cleanup_compact: bool = { from.has_policy("compact") && !from.is_tiered() };
         /// `compression.type` and the level of that codec (KIP-390).
         compression: TargetCompression = { from.compression() };
         delete_retention_ms: i64 = "delete.retention.ms";
@@ -89,6 +130,8 @@ fields! {
         segment_jitter_ms: i64 = "segment.jitter.ms";
         segment_ms: i64 = "segment.ms";
         takes_dead_letters: bool = "errors.deadletterqueue.group.enable";
+        /// `None` unless the broker's switch is on, and `remote.storage.enable` is true.
+        tiering: Option<TopicTiering> = { from.tiering() };
         unclean_leader_election_enable: bool = "unclean.leader.election.enable";
     }
 }
@@ -97,6 +140,37 @@ impl TopicConfig {
     /// Resolves the configuration of a topic. Ignores stored values that do not fit their keys.
     pub fn resolve(overrides: &Overrides, layers: &Layers) -> Self {
         Self::read(&mut TopicValues { overrides, layers })
+    }
+}
+
+/// Settings of a tiered topic (KIP-405).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TopicTiering {
+    /// False if `remote.log.copy.disable` is true (KIP-950).
+    pub copies: bool,
+    /// Age after which a copied segment leaves the disk. -1 for no limit.
+    pub local_retention_ms: i64,
+    /// Size of the local log above which copied segments leave the disk. -1 for no limit.
+    pub local_retention_bytes: i64,
+    /// Age at which a sealed segment is copied (KIP-1241). -1 if only the size counts.
+    pub copy_lag_ms: i64,
+    /// Size of the later segments at which a sealed segment is copied. -1 if only the age counts.
+    pub copy_lag_bytes: i64,
+}
+
+/// The limits of a tiered topic in one unit, as they were set.
+#[derive(Clone, Copy)]
+pub(crate) struct Retention {
+    pub(crate) unit: &'static str,
+    pub(crate) total: i64,
+    pub(crate) local: i64,
+    pub(crate) copy_lag: i64,
+}
+
+impl Retention {
+    /// Returns the local limit. -2 stands for the total limit.
+    pub(crate) fn effective_local(&self) -> i64 {
+        if self.local == -2 { self.total } else { self.local }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Checks dynamic values, with Kafka's error messages.
 
 mod group;
+pub(crate) mod tiering;
 
 pub use group::validate_group_overrides;
 
@@ -51,14 +52,16 @@ pub fn validate_topic_overrides(overrides: &Overrides, layers: &Layers) -> Resul
             "conflict topic config setting min.compaction.lag.ms ({least}) > max.compaction.lag.ms ({most})"
         ));
     }
-    let remote =
-        overrides.get("remote.storage.enable").is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
-    if remote && !layers.flag("remote.log.storage.system.enable") {
-        return Err("Tiered Storage functionality is disabled in the broker. \
-                    Topic cannot be configured with remote log storage."
-            .into());
-    }
-    Ok(())
+    tiering::check(overrides, layers)
+}
+
+/// Checks all new values of an existing topic, which had the values `before`.
+///
+/// # Errors
+/// As [`validate_topic_overrides`]. Also if the change would lose remote records without consent (KIP-950).
+pub fn validate_topic_change(before: &Overrides, after: &Overrides, layers: &Layers) -> Result<(), String> {
+    validate_topic_overrides(after, layers)?;
+    tiering::check_change(before, after, layers)
 }
 
 /// The broker resource that a dynamic value is set on.

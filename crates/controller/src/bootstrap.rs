@@ -4,6 +4,7 @@ use ottla_metadata::Fact;
 use ottla_metadata::{ResourceType, feature};
 use ottla_protocol::persisted::metadata::{
     AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord, FeatureLevelRecord,
+    MetadataRecord,
 };
 
 use crate::{DecisionBuilder, text};
@@ -44,7 +45,12 @@ impl DecisionBuilder<'_, '_> {
         }
         let elr =
             |(name, level): &(String, i16)| name == feature::ELIGIBLE_LEADER_REPLICAS_VERSION && *level > 0;
-        if settings.bootstrap.iter().any(elr) {
+        // A restored cluster brings its own value.
+        let sets_min_isr = |record: &MetadataRecord| {
+            matches!(record, MetadataRecord::Config(config)
+                if config.resource_type == ResourceType::BROKER.0 && config.name.as_str() == MIN_ISR)
+        };
+        if settings.bootstrap.iter().any(elr) && !settings.bootstrap_records.iter().any(sets_min_isr) {
             // Eligible leader replicas need the same `min.insync.replicas` on all brokers. So the controller
             // records its own value for the whole cluster, as in Kafka.
             let layers = self.state.layers();

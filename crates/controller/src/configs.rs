@@ -10,7 +10,7 @@ use std::{
 
 use ottla_config::{
     BrokerResource, Kind, Layers, Scope, table, validate_broker_overrides, validate_group_overrides,
-    validate_topic_overrides,
+    validate_topic_change,
 };
 use ottla_metadata::{ConfigResource, ConfigValues, Fact, ResourceType};
 use ottla_protocol::{
@@ -230,7 +230,7 @@ fn set(
         }
     }
     check_name(resource)?;
-    check_values(scope, resource, &changed, checks)?;
+    check_values(scope, resource, state.image.configs.get(resource), &changed, checks)?;
     check_exists(state, resource)?;
     // Each record repeats the resource's name. So the checks come first: they limit names and keys.
     let written = settings.iter().filter(|setting| setting.written);
@@ -435,12 +435,13 @@ fn subtracted(list: &str, gone: &str) -> String {
 fn check_values(
     scope: Scope,
     resource: &ConfigResource,
+    before: &ConfigValues,
     values: &ConfigValues,
     checks: &mut Checks,
 ) -> Result<(), ApiError> {
     let Checks { layers, patterns } = checks;
     match scope {
-        Scope::Topic => validate_topic_overrides(values, layers).map_err(invalid_config),
+        Scope::Topic => validate_topic_change(before, values, layers).map_err(invalid_config),
         Scope::Broker => {
             let which = if resource.name.is_empty() { BrokerResource::Default } else { BrokerResource::One };
             validate_broker_overrides(values, which).map_err(invalid_request)

@@ -11,15 +11,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_cluster::{connections::Connections, controller::ActiveController};
+use ottla_cluster::{controller::ActiveController, producer::Producer};
 use ottla_net::{blocking::block_in_place, peer::PeerOptions};
-use ottla_protocol::messages::{
-    ProduceRequest,
-    produce_request::{PartitionProduceData, TopicProduceData},
-};
-use ottla_replica::{AppendOptions, Origin, Replica, ReplicaManager, Ticket};
+use ottla_replica::{LongPoll, ReadAs, Replica, ReplicaManager};
 use ottla_share::{DeadLetterSettings, ShareKey, delivery::DeadLetter};
-use ottla_types::{Clock, ErrorCode, NodeId, Offset};
+use ottla_types::{Clock, ErrorCode, Offset};
+use tokio::time::Instant;
 
 use self::{
     batch::{Built, LetterBatch, Limits, Sender},
@@ -33,21 +30,20 @@ const MAX_BATCH_BYTES: usize = 1 << 20;
 /// Maximum bytes of the source that are searched for one batch. Later records wait for the next batch.
 const MAX_SEARCHED_BYTES: usize = 4 << 20;
 
+/// Bytes of the source that are read at a time, unless one batch is larger.
+const READ_BYTES: usize = 64 << 10;
+
 /// Upper bound for the bytes of a Produce request beside its batch.
 const REQUEST_OVERHEAD: usize = 1 << 10;
 
 /// Longest wait in milliseconds for the in-sync replicas or the controller. Afterwards the attempt fails.
 const TIMEOUT_MS: u16 = 15_000;
 
-/// The version of Produce, which names topics by id. Every broker with dead letters has it.
-const PRODUCE_VERSION: i16 = 13;
-
 /// Writes the dead letters of all share partitions that this broker leads.
 pub struct DeadLetters {
     replicas: Arc<ReplicaManager>,
     controller: OnceLock<ActiveController>,
-    /// Connections for dead letters only, because each answer waits for the in-sync replicas.
-    connections: Connections<NodeId>,
+    producer: Producer,
     clock: Arc<dyn Clock>,
 }
 
@@ -56,7 +52,8 @@ impl DeadLetters {
     /// another broker opens a connection.
     #[must_use]
     pub fn new(replicas: Arc<ReplicaManager>, peers: PeerOptions, clock: Arc<dyn Clock>) -> Self {
-        Self { replicas, controller: OnceLock::new(), connections: Connections::new(peers, 0), clock }
+        let producer = Producer::new(replicas.clone(), peers);
+        Self { replicas, controller: OnceLock::new(), producer, clock }
     }
 
     /// Sets the way to the controller, which creates missing topics. Only the first call has an effect.
@@ -88,8 +85,15 @@ impl DeadLetters {
         loop {
             let sender =
                 Sender { source: name, group, copies_record: *copies_record, now: self.clock.wall() };
+            let download = LongPoll::new(usize::MAX);
+            let _ = download.watch(source, &source.view(), false);
             let built = block_in_place(|| fill(LetterBatch::new(sender, letters, limits), source));
-            let built = built.map_err(failed)?;
+            let Some(built) = built.map_err(failed)? else {
+                if !download.until(Instant::now() + Duration::from_millis(TIMEOUT_MS.into())).await {
+                    return Err(failed("remote storage does not send the records. Check the bucket".into()));
+                }
+                continue;
+            };
             if built.letters == 0 {
                 return Ok(built.end);
             }
@@ -140,64 +144,43 @@ impl DeadLetters {
 
     /// Appends a batch with acks=all. Returns the leader's answer, or the reason why there is none.
     async fn produce(&self, target: &Target, batch: &Bytes) -> Result<ErrorCode, String> {
-        let Target { id, leader, .. } = *target;
-        let timeout = Duration::from_millis(TIMEOUT_MS.into());
-        if leader == self.replicas.node() {
-            return Ok(match self.append(target, batch) {
-                Ok(ticket) => Ticket::wait_all(&[ticket], timeout).await[0],
-                Err(error) => error,
-            });
-        }
         let config = self.replicas.config();
         let listener = config.listeners.inter_broker.as_deref().unwrap_or("PLAINTEXT");
-        let peer = self.connections.to_broker(&self.replicas.image(), leader, listener);
-        let peer = peer.ok_or_else(|| format!("broker {leader} has no listener {listener}. Add it"))?;
-        let partition =
-            PartitionProduceData::default().with_index(id.partition).with_records(Some(batch.clone()));
-        let topic =
-            TopicProduceData::default().with_topic_id(id.topic.0).with_partition_data(vec![partition]);
-        let request = ProduceRequest::default()
-            .with_acks(-1)
-            .with_timeout_ms(TIMEOUT_MS.into())
-            .with_topic_data(vec![topic]);
-        let versions = PRODUCE_VERSION..=PRODUCE_VERSION;
-        let answer = peer.ask_within::<ProduceRequest>(2 * timeout, versions, |_| request).await;
-        let (_, response) =
-            answer.map_err(|error| format!("broker {leader} did not answer ({error}). Check that broker"))?;
-        let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
-        Ok(result.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, |result| ErrorCode(result.error_code)))
-    }
-
-    fn append(&self, target: &Target, batch: &Bytes) -> Result<Ticket, ErrorCode> {
-        let replica = self.replicas.by_id(target.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        let options = AppendOptions {
-            acks: -1,
-            origin: Origin::Client,
-            version: PRODUCE_VERSION,
-            frame: None,
-            leader_epoch: None,
-        };
-        let appended = block_in_place(|| self.replicas.append(&replica, batch, &options));
-        appended.map(|appended| appended.ticket).map_err(|refusal| refusal.code)
+        self.producer.write(target.id, target.leader, listener, batch, TIMEOUT_MS).await
     }
 }
 
-/// Fills a batch with the records of `source`. Waits for the disk.
-fn fill(mut letters: LetterBatch<'_>, source: &Arc<Replica>) -> Result<Built, String> {
+/// Fills a batch with the records of `source`. Waits for the disk. Returns `None` if the first record is being
+/// downloaded from remote storage.
+fn fill(mut letters: LetterBatch<'_>, source: &Replica) -> Result<Option<Built>, String> {
     let unreadable =
-        |error: String| format!("the records cannot be read ({error}). Check this broker's disk");
+        |error: ErrorCode| format!("the records cannot be read ({error}). See this broker's other errors");
+    let first = letters.wanted();
     // The first batch of the log can still hold deleted records. They must not be copied.
     letters.add_missing(source.view().log_start);
-    let Some(from) = letters.wanted() else { return Ok(letters.build()) };
-    let (mut batches, mut searched) = (source.batches(from), 0);
-    while letters.wanted().is_some() && searched < MAX_SEARCHED_BYTES {
-        match batches.next().transpose().map_err(|error| unreadable(error.to_string()))? {
-            Some(batch) => {
-                searched += batch.bytes.len();
+    let mut searched = 0;
+    while let Some(from) = letters.wanted().filter(|_| searched < MAX_SEARCHED_BYTES) {
+        let batches = match source.read_batches(from, READ_BYTES, ReadAs::Uncommitted) {
+            Err(ErrorCode::OFFSET_OUT_OF_RANGE) if from > source.view().log_end => Vec::new(),
+            read => read.map_err(unreadable)?,
+        };
+        if batches.is_empty() && from < source.view().local_start {
+            return Ok((Some(from) != first).then(|| letters.build()));
+        } else if batches.is_empty() {
+            // A new leader does not know its high watermark yet. Later offsets were lost, or compacted away.
+            let view = source.view();
+            if view.high_watermark < view.epoch_start {
+                return Err(unreadable(ErrorCode::OFFSET_NOT_AVAILABLE));
+            }
+            letters.add_missing(Offset::MAX);
+        }
+        for batch in &batches {
+            searched += batch.header.size_in_bytes();
+            if letters.wanted().is_some_and(|wanted| wanted < batch.header.next_offset()) {
+                let batch = source.load_batch(batch).map_err(unreadable)?;
                 DECOMPRESSIONS.run(|| letters.add_batch(&batch));
             }
-            None => letters.add_missing(Offset::MAX),
         }
     }
-    Ok(letters.build())
+    Ok(Some(letters.build()))
 }

@@ -153,6 +153,7 @@ pub(crate) fn is_retriable(code: ErrorCode) -> bool {
             | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
             | ErrorCode::NOT_COORDINATOR
             | ErrorCode::OFFSET_NOT_AVAILABLE
+            | ErrorCode::REQUEST_TIMED_OUT
     )
 }
 

@@ -14,11 +14,14 @@
 //! | `shares` | deliveries to share groups |
 //! | `coordinators` | partitions of group and transaction coordinators |
 //! | `logs` | syncs and compaction of logs |
+//! | `backups` | backups of the cluster's state in the bucket |
+//! | `tiered` | copies to the bucket, remote reads |
 //! | `quotas` | what clients with quotas use |
 //! | `clients` | metrics that clients push, on a page of their own |
 //! | `cluster` | the controller, the metadata quorum |
 //! | `process` | CPU, memory, files, disk |
 
+mod backups;
 mod clients;
 mod cluster;
 mod coordinators;
@@ -31,6 +34,7 @@ mod process;
 mod quotas;
 mod requests;
 mod shares;
+mod tiered;
 mod tls;
 mod topics;
 
@@ -54,6 +58,7 @@ use ottla_replica::ReplicaManager;
 use ottla_security::quotas::Quotas;
 use ottla_share::state::ShareStates;
 use ottla_telemetry::Telemetry;
+use ottla_tiered::Tiering;
 use ottla_types::{Clock, NodeId};
 use parking_lot::Mutex;
 use tokio::{
@@ -121,6 +126,8 @@ pub struct Broker {
     pub quotas: Arc<Quotas>,
     /// Metrics that clients push.
     pub telemetry: Option<Arc<Telemetry>>,
+    /// Tiered storage, if it is on.
+    pub tiering: Option<Arc<Tiering>>,
 }
 
 /// The parts of a controller.
@@ -334,12 +341,16 @@ impl Exporter {
             if detail >= Detail::Topic {
                 quotas::write(&mut text, &broker.quotas, clock.ticks());
             }
+            backups::write(&mut text, &metrics.backups);
             logs::write_dirs(&mut text, &broker.replicas);
             logs::write_cleaner(&mut text, &broker.replicas.cleaner_status());
             coordinators::write(&mut text, &broker.groups, &broker.transactions);
             coordinators::write_share(&mut text, &broker.share_states);
             let rates = self.topic_rates.lock().clone();
             rates.write(&mut text, &broker.replicas, detail);
+            if let Some(tiering) = &broker.tiering {
+                tiered::write(&mut text, tiering, detail);
+            }
             if let Some(groups) = groups {
                 groups.write(&mut text, detail);
             }

@@ -16,7 +16,7 @@ use std::{
 };
 
 use libfuzzer_sys::fuzz_target;
-use ottla_config::{ClientAuth, StoreConfig, TlsConfig};
+use ottla_config::{ClientAuth, KeyStoreConfig, TlsConfig};
 use ottla_pki::Settings;
 use rustls::{
     client::danger::ServerCertVerifier,
@@ -46,7 +46,7 @@ static PREPARED: LazyLock<Prepared> = LazyLock::new(|| {
     let known = [chains.concat(), certificates(&read("trusted.pem"))].concat();
     let location = Some(path("trusted.pem"));
     let config = TlsConfig {
-        trust_store: StoreConfig { format: "PEM".into(), location, ..StoreConfig::default() },
+        trust_store: KeyStoreConfig { format: "PEM".into(), location, ..KeyStoreConfig::default() },
         revocation_lists: vec![path("current.crl")],
         client_auth: ClientAuth::Required,
         checks_host_names: true,

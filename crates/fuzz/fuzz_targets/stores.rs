@@ -6,13 +6,13 @@
 use std::{env::temp_dir, fs, process};
 
 use libfuzzer_sys::fuzz_target;
-use ottla_config::{StoreConfig, TlsConfig};
+use ottla_config::{KeyStoreConfig, TlsConfig};
 use ottla_net::Tls;
 
 fuzz_target!(|data: &[u8]| {
     let [kind, rest @ ..] = data else { return };
     let secret = || Some("secret".to_owned());
-    let (mut config, mut store) = (TlsConfig::default(), StoreConfig::default());
+    let (mut config, mut store) = (TlsConfig::default(), KeyStoreConfig::default());
     config.protocols = vec!["TLSv1.3".into()];
     config.key_password = secret();
     let path = temp_dir().join(format!("ottla-fuzz-{}", process::id()));

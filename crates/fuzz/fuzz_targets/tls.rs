@@ -7,17 +7,17 @@
 use std::sync::{Arc, LazyLock};
 
 use libfuzzer_sys::fuzz_target;
-use ottla_config::{ClientAuth, StoreConfig, TlsConfig};
+use ottla_config::{ClientAuth, KeyStoreConfig, TlsConfig};
 use ottla_net::{Tls, conversation};
 
 const DATA: &[u8] = &[b'x'; 300];
 
 /// Reads the certificates of the unit tests.
 fn tls(name: &str) -> Arc<Tls> {
-    let store = |name| StoreConfig {
+    let store = |name| KeyStoreConfig {
         format: "PEM".into(),
         location: Some(format!("{}/../pki/tests/certificates/{name}", env!("CARGO_MANIFEST_DIR"))),
-        ..StoreConfig::default()
+        ..KeyStoreConfig::default()
     };
     let config = TlsConfig {
         key_store: store(name),

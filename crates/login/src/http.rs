@@ -163,7 +163,7 @@ fn chunks(mut rest: &[u8]) -> Result<Option<Vec<u8>>, String> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_config::StoreConfig;
+    use ottla_config::KeyStoreConfig;
     use proptest::prelude::*;
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
@@ -209,10 +209,10 @@ mod tests {
 
     /// Requests a document from a server whose certificate the CA of the tests has signed.
     async fn request_with_tls(certificate: &str, trusted: &str) -> Result<Vec<u8>, String> {
-        let store = |name: &str| StoreConfig {
+        let store = |name: &str| KeyStoreConfig {
             format: "PEM".into(),
             location: Some(format!("{}/../pki/tests/certificates/{name}", env!("CARGO_MANIFEST_DIR"))),
-            ..StoreConfig::default()
+            ..KeyStoreConfig::default()
         };
         let usual =
             TlsConfig { protocols: vec!["TLSv1.3".into()], checks_host_names: true, ..TlsConfig::default() };

@@ -63,6 +63,17 @@ pub struct Metrics {
     pub revocation_lists: RevocationState,
     /// Connections to other controllers.
     pub quorum_channel: Arc<Channel>,
+    /// Backups of the cluster's state in the bucket.
+    pub backups: BackupCounts,
+}
+
+/// State of this broker's backups.
+#[derive(Debug, Default)]
+pub struct BackupCounts {
+    /// Begin of the last complete round, in milliseconds since 1970. 0 before the first one.
+    pub complete_at: Gauge,
+    /// Rounds that have failed.
+    pub errors: Counter,
 }
 
 /// Counters of connections to other nodes.

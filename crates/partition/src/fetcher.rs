@@ -33,7 +33,7 @@ pub struct Position {
 enum Stage {
     /// The next request contains the partition.
     Ready,
-    /// The log end is not in the leader's log. The range of the leader's log must be requested first.
+    /// The log end is not in the leader's local log. The range of the leader's log must be requested first.
     OutOfRange,
     /// The partition pauses until this time.
     Paused(Millis, Pause),
@@ -344,11 +344,12 @@ impl Core {
         let Some(sent) = sent.filter(|sent| partition.fetch() == Some(*sent)) else {
             return Verdict::Ignore;
         };
+        let is_outside =
+            matches!(error, ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
         match error {
             ErrorCode::NONE => return Verdict::Apply(sent),
-            ErrorCode::OFFSET_OUT_OF_RANGE if partition.failures == 0 => self.enter(*key, Stage::OutOfRange),
-            ErrorCode::OFFSET_OUT_OF_RANGE => self.pause(key, true, now),
-            _ => self.pause(key, false, now),
+            _ if is_outside && partition.failures == 0 => self.enter(*key, Stage::OutOfRange),
+            _ => self.pause(key, is_outside, now),
         }
         Verdict::Ignore
     }

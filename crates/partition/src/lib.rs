@@ -14,6 +14,7 @@ pub mod recovery;
 pub mod repair;
 mod replication;
 pub mod retention;
+mod tiers;
 mod verifications;
 mod view;
 
@@ -28,5 +29,6 @@ pub use replication::{
     BrokerRegistration, Brokers, FollowerFetch, IsrAnswer, IsrProposal, LeaderTerm, NO_BROKER_EPOCH,
     RemoteReplica,
 };
+pub use tiers::{Lineage, RemoteHead};
 pub use verifications::Verifications;
 pub use view::{FetchPosition, View};

@@ -13,6 +13,7 @@ use crate::{
 
 mod messages;
 mod queries;
+mod remote;
 mod restart;
 
 /// Role of the replica, with the state that it needs.
@@ -29,6 +30,8 @@ pub struct Partition {
     rules: Rules,
     state: State,
     log_start: Offset,
+    /// First offset on disk. Records from the log start to this offset are only in remote storage.
+    local_start: Offset,
     log_end: Offset,
     high_watermark: Offset,
     epochs: LeaderEpochs,
@@ -57,6 +60,7 @@ impl Partition {
             rules,
             state,
             log_start,
+            local_start: log_start,
             log_end,
             high_watermark,
             epochs,
@@ -208,7 +212,7 @@ impl Partition {
                     self.publish_if_advanced(now, out);
                 }
             }
-            Event::LeaderAnswered => out.truncate_to = self.hole(),
+            Event::LeaderAnswered => self.hole().into_iter().for_each(|hole| self.truncate(hole, out)),
             Event::StartOver => self.start_over(out),
             Event::LeaderProgress { high_watermark, log_start } => {
                 self.leader_progress(high_watermark, log_start, out)
@@ -220,6 +224,9 @@ impl Partition {
             Event::Truncated { end, producers } => self.truncated(end, *producers, out),
             Event::StartedOver { at } => self.started_over(at, out),
             Event::LogStartMoved { to } => self.log_start_moved(to, out),
+            Event::Offloaded { to } => self.local_start_moved(to, out),
+            Event::MovedToRemote(head) => self.moved_to_remote(head, out),
+            Event::StartedFrom(head) => self.started_from(*head, out),
         }
     }
 
@@ -284,7 +291,7 @@ impl Partition {
         }
         if self.epochs.entries().is_empty() && self.log_end > self.high_watermark {
             // Logs without epochs cannot be compared. Keep only the records that are known to be replicated.
-            out.truncate_to = Some(self.high_watermark);
+            self.truncate(self.high_watermark, out);
         }
     }
 
@@ -306,7 +313,7 @@ impl Partition {
         if high_watermark <= self.log_end {
             self.trusted(out);
         }
-        let reached = high_watermark.clamp(self.log_start, self.log_end);
+        let reached = high_watermark.clamp(self.local_start, self.log_end);
         if reached > self.high_watermark {
             self.high_watermark = reached;
             self.high_watermark_moved(reached);
@@ -329,7 +336,7 @@ impl Partition {
             ours.end_offset.min(leaders.end_offset)
         };
         // After an unclean election, this offset can be before the log start.
-        out.truncate_to = Some(agreed.clamp(0, self.complete_end()));
+        self.truncate(agreed.clamp(0, self.complete_end()), out);
     }
 
     /// Handles a fetch offset outside the leader's log. Either the leader was elected uncleanly and has a
@@ -343,7 +350,7 @@ impl Partition {
             // The two logs have no records in common.
             out.start_over_at = Some(leader_end.max(0));
         } else if leader_end < log_end {
-            out.truncate_to = Some(leader_end);
+            self.truncate(leader_end, out);
         } else if leader_start > log_end {
             out.start_over_at = Some(leader_start);
         }
@@ -351,6 +358,7 @@ impl Partition {
 
     fn started_over(&mut self, at: Offset, out: &mut Effects) {
         self.log_start = at;
+        self.local_start = at;
         self.log_end = at;
         self.high_watermark = at;
         self.epochs = LeaderEpochs::default();
@@ -362,6 +370,7 @@ impl Partition {
     fn truncated(&mut self, end: Offset, producers: ProducerTable, out: &mut Effects) {
         self.log_end = end;
         self.log_start = self.log_start.min(end);
+        self.local_start = self.local_start.min(end);
         self.high_watermark = self.high_watermark.min(end);
         self.epochs.truncate_to(end);
         self.set_producers(producers);
@@ -374,9 +383,18 @@ impl Partition {
             return;
         }
         self.log_start = to;
+        self.epochs.advance_start(to);
+        self.local_start_moved(to, out);
+        out.moved = true;
+    }
+
+    fn local_start_moved(&mut self, to: Offset, out: &mut Effects) {
+        if to <= self.local_start {
+            return;
+        }
+        self.local_start = to;
         self.log_end = self.log_end.max(to);
         self.high_watermark = self.high_watermark.max(to);
-        self.epochs.advance_start(to);
         if let Some(producers) = self.producers.get_mut() {
             producers.log_start_moved(to);
         }

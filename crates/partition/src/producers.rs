@@ -5,6 +5,7 @@
 //! and changes no state.
 
 mod entry;
+mod kafka;
 mod refusal;
 mod snapshot;
 mod transactions;
@@ -278,6 +279,24 @@ impl ProducerTable {
     pub fn before(&self, offset: Offset) -> Self {
         let producers = self.producers.iter().filter_map(|(id, known)| Some((*id, known.before(offset)?)));
         Self { producers: producers.collect(), ..Self::default() }
+    }
+
+    /// Returns the producers [`before`](Self::before) a local log that begins at `offset`, with some open
+    /// transactions: those that are still open, and those of `aborted` whose markers are not before `offset`.
+    ///
+    /// Their earlier records stay readable in remote storage. A replay of the local log must know where they
+    /// begin, or consumers would see aborted records.
+    pub fn at_local_start(&self, offset: Offset, aborted: &[AbortedTransaction]) -> Self {
+        let mut table = self.before(offset);
+        let open = self.transactions.open.iter().map(|(first, producer)| (*first, *producer));
+        let ends_later = aborted.iter().filter(|one| one.last_offset >= offset);
+        let spanning = open.chain(ends_later.map(|one| (one.first_offset, one.producer_id)));
+        for (first, producer) in spanning.filter(|(first, _)| *first < offset) {
+            let known = table.producers.entry(producer).or_insert_with(|| ProducerState::new(-1));
+            known.transaction_start = Some(first);
+            table.transactions.begin(producer, first);
+        }
+        table
     }
 
     /// Returns the aborted transactions with records in `from..upper_bound`, ordered by last offset. A Fetch

@@ -81,6 +81,19 @@ impl StoredLog<'_> {
         })
     }
 
+    /// Decides which segments of a tiered log leave the disk at time `now` (KIP-405). `limits` are the local
+    /// ones, and both log starts stand for the local one. Only segments that end at or before `copied_end` go.
+    ///
+    /// An old active segment is rolled once all others can go, so that it can be copied.
+    pub fn offloaded(&self, limits: RetentionLimits, now: Millis, copied_end: Offset) -> Option<Expired> {
+        let high_watermark = self.high_watermark.min(copied_end.max(self.log_start));
+        let copied = Self { high_watermark, ..*self }.expired(limits, now);
+        let log_start = copied.map_or(self.log_start, |expired| expired.log_start);
+        let is_last = self.segments.last().is_some_and(|active| active.base <= log_start);
+        let roll = is_last && self.expired(limits, now).is_some_and(|expired| expired.roll);
+        (roll || copied.is_some()).then_some(Expired { log_start, roll })
+    }
+
     /// Returns the oldest segment with records after the log start, if only a timestamp in the future lets it
     /// stay.
     pub fn waits_for_future(&self, limits: RetentionLimits, now: Millis) -> Option<&StoredSegment> {

@@ -9,6 +9,8 @@ use crate::{EpochEnd, Partition, Role};
 pub struct View {
     /// First offset of the log.
     pub log_start: Offset,
+    /// First offset on this broker's disk. Earlier ones are only in remote storage (KIP-405).
+    pub local_start: Offset,
     /// Consumers with `isolation.level=read_committed` read below this offset.
     pub last_stable_offset: Offset,
     /// Consumers read below this offset.
@@ -27,6 +29,8 @@ pub struct View {
     pub has_aborted: bool,
     /// True if the replica has lost records, and has not fetched them again yet.
     pub has_loss: bool,
+    /// Counts the downloads from remote storage that readers have waited for. Only the driver changes it.
+    pub downloads: u32,
 }
 
 /// The position of a reader, from one partition of a Fetch request.
@@ -52,6 +56,7 @@ impl View {
         };
         Self {
             log_start: partition.log_start(),
+            local_start: partition.local_start(),
             last_stable_offset: partition.last_stable_offset(),
             high_watermark: partition.high_watermark(),
             log_end: partition.log_end(),
@@ -61,6 +66,7 @@ impl View {
             is_leader,
             has_aborted: partition.producers().has_aborted(),
             has_loss: partition.loss().is_some(),
+            downloads: 0,
         }
     }
 
@@ -115,6 +121,7 @@ mod tests {
 
     const VIEW: View = View {
         log_start: 10,
+        local_start: 10,
         last_stable_offset: 20,
         high_watermark: 20,
         log_end: 30,
@@ -124,6 +131,7 @@ mod tests {
         is_leader: true,
         has_aborted: false,
         has_loss: false,
+        downloads: 0,
     };
     const POSITION: FetchPosition =
         FetchPosition { from: 15, current_leader_epoch: -1, last_fetched_epoch: -1, leader_only: true };

@@ -1,7 +1,7 @@
 //! Reads private keys and certificates from key stores: PEM, PKCS12, JKS and JCEKS.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use ottla_config::{StoreConfig, TlsConfig};
+use ottla_config::{KeyStoreConfig, TlsConfig};
 use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12Archive, Pkcs12ImportPolicy};
 use pkcs8::PrivateKeyInfoRef;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -178,7 +178,7 @@ fn wrong_password(source: &str, key: &str) -> SettingsError {
     SettingsError(format!("{source} cannot be decrypted: the password is wrong. Correct {key}"))
 }
 
-fn require_pem(store: &StoreConfig, what: &str, key: &str) -> Result<()> {
+fn require_pem(store: &KeyStoreConfig, what: &str, key: &str) -> Result<()> {
     if store.format == "PEM" {
         return Ok(());
     }
@@ -189,7 +189,7 @@ fn require_pem(store: &StoreConfig, what: &str, key: &str) -> Result<()> {
 }
 
 /// Reads a file and finds its format. `name` is `keystore` or `truststore`.
-fn read(path: &str, store: &StoreConfig, name: &str, files: Files<'_>) -> Result<Contents> {
+fn read(path: &str, store: &KeyStoreConfig, name: &str, files: Files<'_>) -> Result<Contents> {
     let bytes = files(path).map_err(|why| {
         SettingsError(format!(
             "Failed to load SSL {name} {path} of type {}: {why}. Correct ssl.{name}.location, or the permissions of the file",
@@ -207,7 +207,7 @@ fn read(path: &str, store: &StoreConfig, name: &str, files: Files<'_>) -> Result
     Ok(if is_java { Contents::Java(bytes) } else { Contents::Pkcs12(bytes) })
 }
 
-fn password<'a>(store: &'a StoreConfig, name: &str) -> Result<&'a str> {
+fn password<'a>(store: &'a KeyStoreConfig, name: &str) -> Result<&'a str> {
     store.password.as_deref().ok_or_else(|| {
         SettingsError(format!(
             "SSL key store is specified, but key store password is not specified. Set ssl.{name}.password"

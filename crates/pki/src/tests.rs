@@ -2,7 +2,7 @@
 
 use std::{fs, io, path::Path, sync::Arc, time::Duration};
 
-use ottla_config::{ClientAuth, StoreConfig, TlsConfig};
+use ottla_config::{ClientAuth, KeyStoreConfig, TlsConfig};
 use rustls::{
     crypto::CryptoProvider,
     pki_types::{CertificateDer, ServerName, UnixTime},
@@ -24,9 +24,9 @@ pub(crate) fn certificates(name: &str) -> Vec<CertificateDer<'static>> {
     pem_certificates(&read_text(name), name).expect("certificates")
 }
 
-pub(crate) fn store(format: &str, name: &str, password: Option<&str>) -> StoreConfig {
+pub(crate) fn store(format: &str, name: &str, password: Option<&str>) -> KeyStoreConfig {
     let (location, password) = (Some(name.into()), password.map(Into::into));
-    StoreConfig { format: format.into(), location, password, certificates: None }
+    KeyStoreConfig { format: format.into(), location, password, certificates: None }
 }
 
 /// Returns settings with a PEM file as key store.

@@ -22,6 +22,7 @@ pub struct LogBatch {
 
 impl Replica {
     /// Returns the batches from the one that contains `from`: at least one, and more up to `max_bytes`.
+    /// Returns none while they are being downloaded from remote storage.
     ///
     /// # Errors
     /// The errors of [`read`](Self::read) on a leader.
@@ -39,14 +40,15 @@ impl Replica {
         let mut parts = records.into_iter();
         while let Some(part) = parts.next() {
             match &part {
-                Part::Bytes(head) => {
-                    let header = BatchHeader::parse(head).map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
-                    let rest = if head.len() < header.size_in_bytes() { parts.next() } else { None };
-                    batches.push(LogBatch {
-                        header,
-                        parts: [part].into_iter().chain(rest).collect(),
-                        is_aborted: false,
-                    });
+                Part::Bytes(run) => {
+                    let mut run = run.clone();
+                    while !run.is_empty() {
+                        let header = BatchHeader::parse(&run).map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
+                        let head = run.split_to(header.size_in_bytes().min(run.len()));
+                        let rest = if head.len() < header.size_in_bytes() { parts.next() } else { None };
+                        let parts = [Part::Bytes(head)].into_iter().chain(rest).collect();
+                        batches.push(LogBatch { header, parts, is_aborted: false });
+                    }
                 }
                 Part::File { file, offset, len } => {
                     let mut at = *offset;

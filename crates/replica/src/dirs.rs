@@ -43,6 +43,8 @@ pub(crate) struct Dir {
     pub(crate) activity: Activity,
     pub(crate) threads: Threads,
     pub(crate) counts: Counts,
+    /// Set if this broker has tiered storage.
+    pub(crate) remote: std::sync::OnceLock<std::sync::Weak<dyn crate::RemoteLogs>>,
     /// Replicas whose reads have failed, with the base offset of the segment.
     suspects: Mutex<BTreeSet<(TopicPartitionId, Offset)>>,
     health: Arc<Health>,
@@ -119,6 +121,7 @@ impl Dir {
             activity: Activity::default(),
             threads,
             counts: Counts::default(),
+            remote: std::sync::OnceLock::new(),
             suspects: Mutex::default(),
             health,
         })

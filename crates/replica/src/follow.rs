@@ -143,11 +143,11 @@ impl Replica {
                 return Ok((Err(FollowError::OutOfDate), self.publish(owned, &effects), 0));
             }
             owned.partition.on(now, Event::LeaderAnswered, &mut effects);
-            if effects.truncate_to.is_some() {
+            if effects.truncate_to.is_some() || effects.start_over_at.is_some() {
                 self.perform(owned, &mut effects);
-                effects.truncate_to = None;
+                (effects.truncate_to, effects.start_over_at) = (None, None);
                 if owned.partition.log_end() != sent.offset {
-                    return Err(FollowError::OutOfDate);
+                    return Ok((Err(FollowError::OutOfDate), self.publish(owned, &effects), 0));
                 }
             }
             let written = self.write_batches(owned, &parsed, sent, &mut effects);
@@ -180,7 +180,7 @@ impl Replica {
         result
     }
 
-    /// Truncates or clears the log, as the leader's response requires (`Diverged`, `OutOfRange`).
+    /// Truncates or clears the log, as the leader's response requires (`Diverged`, `OutOfRange`, `MovedToRemote`).
     pub(crate) fn correct(&self, leader: LeaderRef, event: Event) -> Result<Position, FollowError> {
         if self.is_offline() {
             return Err(FollowError::Offline);

@@ -154,7 +154,7 @@ fn copy(log: &mut Log, source: &Arc<LogReader>, max_bytes: usize) -> Result<usiz
     if !batches.is_empty() {
         log.append(&batches).map_err(CopyError::Write)?;
     }
-    log.advance_log_start(start.min(log.log_end()), b"").map_err(CopyError::Write)?;
+    log.follow_start(source).map_err(|fault| CopyError::Read(fault.into()))?.map_err(CopyError::Write)?;
     Ok(bytes)
 }
 
@@ -179,6 +179,7 @@ fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyE
     for (epoch, start) in old.epochs() {
         log.assign_epoch(epoch, start);
     }
+    log.follow_start(&source).map_err(|fault| CopyError::Read(fault.into()))?.map_err(CopyError::Write)?;
     let history = old.history().map_err(|fault| CopyError::Read(ReadError::Fault(fault)))?;
     log.set_history(&history).map_err(CopyError::Write)?;
     let aborted = source.aborted(source.log_start()..Offset::MAX, source.aborted_end());

@@ -459,6 +459,7 @@ impl Hosting {
                 let config = log_config(&settings, replica.name.partition);
                 replica.with(|owned| owned.log.as_mut().map(|log| log.update_config(config)));
                 replica.on(Event::RulesChanged(self.rules(&settings)));
+                replica.drop_remote_unless_tiered();
             }
         }
     }

@@ -18,6 +18,7 @@
 //! | `flusher` | syncs logs in the background |
 //! | `cleaner` | compacts logs |
 //! | `retention`, `deletion` | delete old segments, and records on request |
+//! | `remote` | reads records of tiered storage, and offers segments to copy |
 //! | `scrub`, `repair` | find damaged batches, and copy them from other replicas |
 //! | `hang`, `watchdog` | notice disks that do not answer |
 //! | `upkeep` | runs the periodic jobs of each log dir |
@@ -55,6 +56,7 @@ mod poll;
 mod producers;
 mod read;
 mod registry;
+mod remote;
 mod repair;
 mod replica;
 mod retention;
@@ -90,7 +92,8 @@ pub use ottla_partition::{
 pub use poll::LongPoll;
 pub use read::{Fetched, ReadAs, ReadRequest};
 pub use registry::HostedTopic;
+pub use remote::{LeaderLog, RemoteLogs, RemoteRead, RemoteRecords, SegmentCopy};
 pub use repair::REPAIR_TAG;
 pub use replica::Replica;
 pub use ticket::Ticket;
-pub use transactions::{Verification, abort_markers};
+pub use transactions::{Verification, abort_markers, marker};

@@ -187,7 +187,7 @@ pub(crate) fn snapshot_before(partition: &Partition, log_start: Offset) -> Bytes
     snapshot(&partition.producers().before(log_start))
 }
 
-fn snapshot(producers: &ProducerTable) -> Bytes {
+pub(crate) fn snapshot(producers: &ProducerTable) -> Bytes {
     if producers.is_blank() { Bytes::new() } else { producers.snapshot() }
 }
 
@@ -216,10 +216,12 @@ fn replay_batch(producers: &mut ProducerTable, header: &BatchHeader, control: Op
 /// returns the first error beside the producers.
 pub(crate) fn replay(log: &Log) -> (ProducerTable, Option<Fault>) {
     let reader = log.reader();
-    let snapshot = log.producer_snapshot();
+    let mut error = None;
+    let mut at_start = || reader.producers_at_start().map_err(|fault| error = Some(fault)).ok()?;
+    let snapshot = log.producer_snapshot().or_else(|| Some((reader.log_start(), at_start()?)));
     let restored = snapshot.and_then(|(offset, bytes)| Some((offset, from_snapshot(&bytes)?)));
     let (from, mut producers) = restored.unwrap_or((reader.log_start(), ProducerTable::default()));
-    let (mut next, mut error) = (from.max(reader.log_start()), None);
+    let mut next = from.max(reader.log_start());
     let mut batches = reader.batches_from(next);
     while let Some(batch) = batches.next() {
         match batch {

@@ -192,6 +192,13 @@ impl ReplicaManager {
         !is_same || !Arc::ptr_eq(&self.config(), config) || !TopicsDelta::between(&before, image).is_empty()
     }
 
+    /// Connects the replicas to tiered storage. Only the first call has an effect.
+    pub fn use_remote(&self, remote: std::sync::Weak<dyn crate::RemoteLogs>) {
+        for dir in self.parts.dirs.opened() {
+            dir.remote.get_or_init(|| remote.clone());
+        }
+    }
+
     /// Calls `listener` at every later change of leadership, and now for each partition that this broker
     /// leads.
     pub fn on_leadership_change(&self, listener: LeadershipListener) {

@@ -1,10 +1,12 @@
 //! ListOffsets: finds offsets by timestamp and by position.
 
-use ottla_partition::LeaderEpochs;
+use std::{sync::Arc, task::Poll};
+
+use ottla_partition::{LeaderEpochs, View};
 use ottla_storage::TimestampHit;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
-use crate::{ReadAs, Replica};
+use crate::{ReadAs, RemoteLogs, Replica};
 
 /// The end of the records that a query considers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,14 +24,17 @@ pub enum Isolation {
 pub enum OffsetQuery {
     /// The end offset (-1).
     Latest,
-    /// The first offset (-2), or the first offset on the local disk (-4). Both are the same without remote
-    /// storage.
+    /// The first offset (-2).
     Earliest,
-    /// The first record with the greatest timestamp (-3, KIP-734).
+    /// The first offset on the leader's disk (-4, KIP-405).
+    EarliestLocal,
+    /// The first record with the greatest timestamp (-3, KIP-734). As in Kafka, only local records count.
     MaxTimestamp,
-    /// The last offset in remote storage (-5), or the first one that is not there (-6). Ottla has no remote
-    /// storage, so it finds no offset.
-    Tiered,
+    /// The last offset in remote storage (-5, KIP-1005).
+    LastCopied,
+    /// The first offset of a tiered partition that is not in remote storage yet (-6, KIP-1023). As in Kafka,
+    /// there is none if all records are.
+    FirstUncopied,
     /// The first record with this timestamp in ms or a later one.
     At(i64),
 }
@@ -55,7 +60,8 @@ impl Replica {
     ///
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER`, `KAFKA_STORAGE_ERROR`, `FENCED_LEADER_EPOCH`, `UNKNOWN_LEADER_EPOCH`;
-    /// `OFFSET_NOT_AVAILABLE` if a new leader does not know its high watermark yet (KIP-207).
+    /// `OFFSET_NOT_AVAILABLE` if a new leader does not know its high watermark yet (KIP-207);
+    /// `REQUEST_TIMED_OUT` while a download from remote storage runs. Its end wakes the replica's long polls.
     pub fn list_offset(
         &self,
         query: OffsetQuery,
@@ -82,31 +88,66 @@ impl Replica {
         // A new leader does not know the high watermark yet. Its answer could be lower than the previous
         // leader's (KIP-207).
         let unknown_end = view.high_watermark < view.epoch_start && isolation != Isolation::Replica;
-        let position = |offset, leader_epoch| Some(FoundOffset { offset, timestamp: -1, leader_epoch });
+        let position = |offset| {
+            let epoch = LeaderEpochs::new(self.place().reader.epochs()).epoch_of(offset);
+            FoundOffset { offset, timestamp: -1, leader_epoch: epoch.unwrap_or(view.leader_epoch) }
+        };
         let found = match query {
             OffsetQuery::Latest if unknown_end => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),
-            OffsetQuery::Latest => position(end, view.leader_epoch),
-            OffsetQuery::Earliest => {
-                let epochs = LeaderEpochs::new(self.place().reader.epochs());
-                position(view.log_start, epochs.epoch_of(view.log_start).unwrap_or(view.leader_epoch))
+            OffsetQuery::Latest => {
+                Some(FoundOffset { offset: end, timestamp: -1, leader_epoch: view.leader_epoch })
             }
-            OffsetQuery::Tiered => None,
+            OffsetQuery::Earliest => Some(position(view.log_start)),
+            OffsetQuery::EarliestLocal => Some(position(view.local_start)),
+            OffsetQuery::LastCopied => {
+                self.copied_end(&view).filter(|end| *end > view.log_start).map(|end| position(end - 1))
+            }
+            OffsetQuery::FirstUncopied => self.copied_end(&view).filter(|first| *first < end).map(position),
+            // Records beyond the end may still be lost.
             OffsetQuery::MaxTimestamp | OffsetQuery::At(_) => {
-                let hit = self.read_log(|log| match query {
-                    OffsetQuery::At(timestamp) => Ok(log.find_by_timestamp(timestamp)?),
-                    _ => Ok(log.max_timestamp()?),
-                })?;
-                // Records beyond the end may still be lost.
-                match hit.filter(|hit| hit.offset < end) {
+                match self.search(query)?.filter(|hit| hit.offset < end) {
                     None if unknown_end => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),
-                    hit => hit.map(|TimestampHit { offset, timestamp, leader_epoch }| FoundOffset {
-                        offset,
-                        timestamp,
-                        leader_epoch,
-                    }),
+                    hit => hit,
                 }
             }
         };
         Ok(found.unwrap_or(FoundOffset::NONE))
+    }
+
+    /// Returns the first offset that is not in remote storage. `None` if that is unknown, or without tiering.
+    fn copied_end(&self, view: &View) -> Option<Offset> {
+        let known = self.tiering().and(self.remote())?.copied_end(self, &self.lineage_of(view));
+        known.or((view.log_start == view.local_start).then_some(view.log_start))
+    }
+
+    fn search(&self, query: OffsetQuery) -> Result<Option<FoundOffset>, ErrorCode> {
+        loop {
+            let view = self.view();
+            if let OffsetQuery::At(timestamp) = query
+                && view.log_start < view.local_start
+            {
+                let search = |remote: Arc<dyn RemoteLogs>| {
+                    remote.find_timestamp(self, &self.lineage_of(&view), timestamp)
+                };
+                let Some(Poll::Ready(found)) = self.remote().map(search) else {
+                    return Err(ErrorCode::REQUEST_TIMED_OUT);
+                };
+                if found != Ok(None) {
+                    return found;
+                }
+            }
+            let hit = self.read_log(|log| match query {
+                OffsetQuery::At(timestamp) => Ok(log.find_by_timestamp(timestamp)?),
+                _ => Ok(log.max_timestamp()?),
+            })?;
+            // Neither search has seen a segment that left the disk between them.
+            if !self.is_offloaded(view.local_start, &view) {
+                return Ok(hit.map(|TimestampHit { offset, timestamp, leader_epoch }| FoundOffset {
+                    offset,
+                    timestamp,
+                    leader_epoch,
+                }));
+            }
+        }
     }
 }

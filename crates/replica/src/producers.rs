@@ -10,7 +10,10 @@ use ottla_partition::{AbortedTransaction, Effects, ProducerTable};
 use ottla_storage::{Fault, Log};
 use ottla_types::Offset;
 
-use crate::{Replica, load, replica::Owned};
+use crate::{
+    Replica, load,
+    replica::{Owned, Place},
+};
 
 /// Number of aborted transactions that stay in memory. Older ones are stored once there are as many of them.
 const KEPT_ABORTED: usize = 512;
@@ -24,6 +27,14 @@ const CHEAP_SNAPSHOT: usize = 4 << 10;
 /// A larger snapshot is renewed after the log has grown by this multiple of its size. A start reads these
 /// bytes.
 const GROWTH: usize = 20;
+
+/// Aborted transactions that are only in memory.
+struct Newest {
+    place: Arc<Place>,
+    /// The store has those whose markers are before this offset.
+    end: Offset,
+    newest: Vec<AbortedTransaction>,
+}
 
 impl Owned {
     /// Writes the producers' state into the log, for the next checkpoint.
@@ -108,12 +119,29 @@ impl Replica {
     /// Returns the aborted transactions with records in `offsets`, ordered by their markers. `None` if the
     /// store fails, or if the log has left its dir meanwhile.
     pub(crate) fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<AbortedTransaction>> {
-        let (place, end, newest) = self.with(|owned| {
-            let place = Arc::clone(&self.place());
-            let end = place.reader.aborted_end();
-            let in_memory = owned.partition.producers().aborted(offsets.start.max(end), offsets.end);
-            (place, end, in_memory.collect::<Vec<_>>())
-        });
+        let newest = self.with(|owned| self.newest_aborted(owned, &offsets));
+        self.with_stored_aborted(offsets, newest)
+    }
+
+    /// Same as [`aborted`](Self::aborted), for the holder of the lock.
+    pub(crate) fn aborted_in(
+        &self,
+        owned: &Owned,
+        offsets: Range<Offset>,
+    ) -> Option<Vec<AbortedTransaction>> {
+        let newest = self.newest_aborted(owned, &offsets);
+        self.with_stored_aborted(offsets, newest)
+    }
+
+    fn newest_aborted(&self, owned: &Owned, offsets: &Range<Offset>) -> Newest {
+        let place = Arc::clone(&self.place());
+        let end = place.reader.aborted_end();
+        let newest = owned.partition.producers().aborted(offsets.start.max(end), offsets.end).collect();
+        Newest { place, end, newest }
+    }
+
+    fn with_stored_aborted(&self, offsets: Range<Offset>, newest: Newest) -> Option<Vec<AbortedTransaction>> {
+        let Newest { place, end, newest } = newest;
         if offsets.start >= end {
             return Some(newest);
         }

@@ -66,11 +66,14 @@ pub struct Fetched {
     pub diverging: Option<EpochEnd>,
     /// Aborted transactions among the records. `None` unless the reader has `read_committed`.
     pub aborted: Option<Vec<AbortedTransaction>>,
+    /// True if the records are being downloaded from remote storage. The end of the download ends a long poll.
+    pub is_loading: bool,
 }
 
 impl Fetched {
-    fn empty(view: View, error: ErrorCode) -> Self {
-        Self { error, view, records: SmallVec::new(), bytes: 0, end: 0, diverging: None, aborted: None }
+    pub(crate) fn empty(view: View, error: ErrorCode) -> Self {
+        let records = SmallVec::new();
+        Self { error, view, records, bytes: 0, end: 0, diverging: None, aborted: None, is_loading: false }
     }
 
     /// True if a long poll must end because of this partition: an error, or a diverging log.
@@ -97,6 +100,9 @@ impl Replica {
             Err(code) => return refuse(code),
         }
         let (from, bound) = (request.position.from, request.reader.bound(&view));
+        if from < view.local_start && from < bound {
+            return self.read_remote(view, request);
+        }
         let slice = if from >= bound {
             Ok(Slice::default())
         } else {
@@ -105,10 +111,13 @@ impl Replica {
             let read = || self.read_log(|log| log.read(from, max_bytes, bound, at_least_one_batch));
             cached.map_or_else(|| block_in_place_if(max_bytes > LONG_READ, read), Ok)
         };
-        match slice {
+        let fetched = match slice {
             Ok(slice) => self.fetched(view, request, slice),
             Err(code) => refuse(code),
-        }
+        };
+        // Records that have just left the disk are still readable. Their aborted transactions have left, too.
+        let may_be_wrong = fetched.error == ErrorCode::OFFSET_OUT_OF_RANGE || fetched.aborted.is_some();
+        if may_be_wrong && self.is_offloaded(from, &view) { self.read(request) } else { fetched }
     }
 
     fn divergence(&self, position: &FetchPosition) -> Option<EpochEnd> {

@@ -1,7 +1,7 @@
 //! Deletes old segments (`cleanup.policy=delete`), on one thread for each log dir.
 //!
-//! The rules are in `ottla_partition::retention`. Leaders and followers delete their own segments. A check of
-//! all logs reads only memory. Long checks are followed by long pauses, so checks take about one percent of
+//! The rules are in `ottla_partition::retention`. Leaders and followers delete their own segments. Of a tiered log,
+//! only copied segments go, and their records stay readable. A check of all logs reads only memory. Long checks are followed by long pauses, so checks take about one percent of
 //! a processor's time at most.
 //!
 //! The files of a segment are renamed to `.deleted` at once, and removed after `file.delete.delay.ms`.
@@ -14,12 +14,22 @@ use std::{
 };
 
 use ottla_config::TopicConfig;
-use ottla_partition::retention::{Expired, RetentionLimits, StoredLog, StoredSegment};
+use ottla_partition::{
+    Effects, Event,
+    retention::{Expired, RetentionLimits, StoredLog, StoredSegment},
+};
 use ottla_storage::{DetachedHead, LogReader, SegmentInfo};
 use ottla_types::{Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 
-use crate::{DiskState, Replica, dirs::Dir, registry::Registry, replica::Owned, worker::Alarm};
+use crate::{
+    DiskState, Replica,
+    dirs::Dir,
+    load,
+    registry::Registry,
+    replica::{Owned, Wakeup},
+    worker::Alarm,
+};
 
 /// The pause after a check is at least this many times as long as the check.
 const PAUSE_FACTOR: u32 = 100;
@@ -58,6 +68,17 @@ impl DeletedFiles {
     fn next_time(&self) -> Option<Millis> {
         self.segments.first_key_value().map(|((at, _), _)| *at)
     }
+}
+
+/// The result of a log's check.
+#[derive(Clone, Copy)]
+enum Due {
+    /// Records expire.
+    Delete(Expired),
+    /// Segments leave the disk, but no record expires.
+    Offload(Expired),
+    /// A timestamp in the future keeps this segment.
+    Future(StoredSegment),
 }
 
 /// Times of the next check.
@@ -129,21 +150,18 @@ impl Retention {
         let (mut due, mut warned) = (Vec::new(), self.warned.lock());
         let before = std::mem::take(&mut *warned);
         self.registry.each_in(&self.dir, |replica| {
-            let check = |log: &StoredLog<'_>, limits| {
-                (log.expired(limits, wall), log.waits_for_future(limits, wall).copied())
-            };
             match replica
-                .with_unless(DiskState::Stalls, |owned| replica.with_stored(owned, wall, check))
+                .with_unless(DiskState::Stalls, |owned| replica.check_retention(owned, wall))
                 .flatten()
             {
-                Some((Some(_), _)) => due.push(Arc::clone(replica)),
-                Some((None, Some(segment))) => {
+                Some(Due::Delete(_) | Due::Offload(_)) => due.push(Arc::clone(replica)),
+                Some(Due::Future(segment)) => {
                     if before.get(&replica.id()) != Some(&segment.base) {
                         replica.warn_of_future(&segment, wall);
                     }
                     warned.insert(replica.id(), segment.base);
                 }
-                _ => {}
+                None => {}
             }
         });
         drop(warned);
@@ -185,29 +203,46 @@ impl Retention {
 }
 
 impl Replica {
-    /// Applies a rule of retention to the log. `None` if the log is not in service.
-    fn with_stored<T>(
-        &self,
-        owned: &Owned,
-        now: Millis,
-        rule: impl FnOnce(&StoredLog<'_>, RetentionLimits) -> T,
-    ) -> Option<T> {
+    /// Returns the sizes and ages of the segments. `None` if the log is not in service.
+    pub(crate) fn stored_segments(&self, owned: &Owned, now: Millis) -> Option<Vec<StoredSegment>> {
         if owned.log.is_none() || self.is_offline() || self.disk_state() != DiskState::Answers {
             return None;
         }
-        let (limits, place) = (limits(&self.settings.load()), self.place());
+        let (settings, place) = (self.settings.load(), self.place());
+        let needs_age = limits(&settings).ms >= 0 || settings.tiering.is_some();
         let segments = place.reader.segments();
         let active = segments.last().map_or(0, |segment| segment.base_offset);
-        let stored = |segment| stored(segment, active, &place.reader, limits, now);
-        let segments: Vec<_> = segments.iter().map(stored).collect();
-        let partition = &owned.partition;
+        Some(segments.iter().map(|segment| stored(segment, active, &place.reader, needs_age, now)).collect())
+    }
+
+    /// Applies the rules of retention to the log. `None` if there is nothing to do or to report.
+    fn check_retention(&self, owned: &Owned, now: Millis) -> Option<Due> {
+        let (segments, partition) = (self.stored_segments(owned, now)?, &owned.partition);
         let log = StoredLog {
             segments: &segments,
-            log_start: partition.log_start(),
+            log_start: partition.local_start(),
             log_end: partition.log_end(),
             high_watermark: partition.high_watermark(),
         };
-        Some(rule(&log, limits))
+        let mut limits = limits(&self.settings.load());
+        let due = match self.tiering().filter(|tiering| tiering.copies) {
+            Some(tiering) => {
+                if self.settings.load().cleanup_delete {
+                    limits = RetentionLimits {
+                        ms: tiering.local_retention_ms,
+                        bytes: tiering.local_retention_bytes,
+                    };
+                }
+                let copied = self.remote().and_then(|remote| remote.copied_end(self, &partition.lineage()));
+                log.offloaded(limits, now, copied.unwrap_or(0)).map(Due::Offload)
+            }
+            // Segments that have left the disk are not expired.
+            None => log.expired(limits, now).map(|expired| match expired.log_start > log.log_start {
+                true => Due::Delete(expired),
+                false => Due::Offload(expired),
+            }),
+        };
+        due.or_else(|| log.waits_for_future(limits, now).copied().map(Due::Future))
     }
 
     fn warn_of_future(&self, segment: &StoredSegment, now: Millis) {
@@ -222,17 +257,42 @@ impl Replica {
 
     /// Moves the log start past the segments that must be deleted.
     fn expire(&self, now: Millis) -> Option<()> {
+        if self.tiering().is_some() {
+            // After a power cut, the log must not end before its start. Appends do not wait for this sync.
+            let reader = Arc::clone(&self.place().reader);
+            reader.sync_up_to(reader.sealed_end()).inspect_err(|fault| self.fail(fault)).ok()?;
+        }
         let wakeup = self.with(|owned| {
-            let Expired { log_start, roll } =
-                self.with_stored(owned, now, |log, limits| log.expired(limits, now))??;
+            let due = self.check_retention(owned, now)?;
+            let (Due::Delete(Expired { log_start, roll }) | Due::Offload(Expired { log_start, roll })) = due
+            else {
+                return None;
+            };
             if roll {
                 let log = owned.log.as_mut()?;
                 self.on_disk(|| log.roll())?;
             }
-            Some(self.advance_log_start(owned, log_start))
+            match due {
+                Due::Delete(_) => Some(self.advance_log_start(owned, log_start)),
+                _ => self.offload(owned, log_start),
+            }
         })?;
         self.wake(wakeup);
         Some(())
+    }
+
+    /// Moves the local log start to `to`. The earlier records stay readable in remote storage.
+    fn offload(&self, owned: &mut Owned, to: Offset) -> Option<Wakeup> {
+        let mut effects = Effects::default();
+        let is_synced = self.place().reader.recovery_point() >= to;
+        if to > owned.partition.local_start() && is_synced && !owned.lacks_producers {
+            let aborted = self.aborted_in(owned, to..to)?;
+            let producers = load::snapshot(&owned.partition.producers().at_local_start(to, &aborted));
+            let log = owned.log.as_mut()?;
+            self.on_disk(|| log.offload(to, producers))?;
+            owned.partition.on(Millis(0), Event::Offloaded { to }, &mut effects);
+        }
+        Some(self.publish(owned, &effects))
     }
 
     /// Removes the segments below the log start from the log. Returns the files that are left to remove.
@@ -249,7 +309,7 @@ impl Replica {
         }
         tracing::info!(
             partition = %self.name, segments = head.deletion.segments, bytes = head.deletion.bytes,
-            log_start = self.view().log_start, "deleted old segments"
+            log_start = self.view().local_start, "deleted old segments"
         );
         Some(head)
     }
@@ -260,7 +320,7 @@ fn pause_ms_after(check: Duration) -> i64 {
     i64::try_from((check * PAUSE_FACTOR).min(MAX_PAUSE).as_millis()).unwrap_or(i64::MAX)
 }
 
-fn limits(topic: &TopicConfig) -> RetentionLimits {
+pub(crate) fn limits(topic: &TopicConfig) -> RetentionLimits {
     if topic.cleanup_delete {
         RetentionLimits { ms: topic.retention_ms, bytes: topic.retention_bytes }
     } else {
@@ -273,14 +333,14 @@ fn stored(
     segment: &SegmentInfo,
     active: Offset,
     log: &LogReader,
-    limits: RetentionLimits,
+    needs_age: bool,
     now: Millis,
 ) -> StoredSegment {
     let is_new = segment.size == 0 && segment.base_offset == active;
     let newest = match segment.max_timestamp {
         // Records of old clients have no timestamps, and compaction can remove all records of a segment. Both
         // are rare, so the time of the file's last write is seldom read.
-        -1 if !is_new && limits.ms >= 0 => log.last_write(segment.base_offset).unwrap_or(now),
+        -1 if !is_new && needs_age => log.last_write(segment.base_offset).unwrap_or(now),
         timestamp => Millis(timestamp),
     };
     StoredSegment { base: segment.base_offset, size: segment.size, newest }

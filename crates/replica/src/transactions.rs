@@ -76,7 +76,9 @@ impl Replica {
     }
 }
 
-fn marker(
+/// Returns the batch that ends a producer's transaction. `time` is its timestamp in milliseconds.
+#[must_use]
+pub fn marker(
     batch: BatchBuilder,
     (id, epoch): (ProducerId, ProducerEpoch),
     end: TransactionEnd,

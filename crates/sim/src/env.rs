@@ -13,6 +13,7 @@ use crate::{
     message::Message,
     rng::Rng,
     sharing::ShareEvent,
+    tiering::{Remote, TierEvent},
     variant::Variant,
 };
 
@@ -68,6 +69,8 @@ pub(crate) enum Note {
     ReadCommitted { tp: TopicPartitionId, range: Range<Offset>, records: Vec<Offset> },
     /// The leader of `epoch` has done something for the share group.
     Shares { tp: TopicPartitionId, epoch: LeaderEpoch, event: ShareEvent },
+    /// A replica has used remote storage.
+    Tiers { tp: TopicPartitionId, event: TierEvent },
     /// The operator requests an unclean leader election for this topic.
     UncleanAsked { topic: Arc<str> },
     /// A broker with metadata up to `position` answered that the topic does not exist.
@@ -92,6 +95,7 @@ pub(crate) struct Env<'a> {
     /// True while that disk has no room for appends.
     pub(crate) is_full: bool,
     pub(crate) rng: &'a mut Rng,
+    pub(crate) remote: &'a mut Remote,
     pub(crate) out: &'a mut Vec<(Addr, Message)>,
     pub(crate) notes: &'a mut Vec<Note>,
     pub(crate) fault: Option<Fault>,

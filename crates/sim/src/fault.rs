@@ -155,6 +155,16 @@ faults! {
     DropKeys = "drop-keys", seed 0;
     /// A leader releases records before their locks end.
     EndLocksEarly = "end-locks-early", seed 0;
+    /// Brokers take a started copy for a finished one, and delete their local segments.
+    TrustStartedCopy = "trust-started-copy", seed 0;
+    /// Brokers choose remote segments by their offsets alone, also those of a replaced leader.
+    IgnoreLineage = "ignore-lineage", seed 0;
+    /// A leader deletes an old unfinished copy, although no other segment has its records.
+    SweepUncovered = "sweep-uncovered", seed 0;
+    /// A follower takes its leader's local log start for the log start.
+    ForgetRemoteStart = "forget-remote-start", seed 0;
+    /// Leaders keep the objects of failed copies.
+    NeverSweep = "never-sweep", seed 0;
 }
 
 impl Fault {

@@ -14,6 +14,10 @@
 //! From [`FIRST_SHARE_SEED`] on, share consumers work on a queue with dead letters (`client/worker.rs`).
 //! `oracle/shares.rs` says what is promised to them. Share sessions are not simulated.
 //!
+//! From [`FIRST_TIERED_SEED`] on, topics are tiered (`broker/tiers.rs`). The bucket and the log of remote
+//! segments are stand-ins (`tiering.rs`), and `oracle/tiers.rs` has the promises. These runs delete no
+//! topics, and their disks neither damage batches nor lose single files.
+//!
 //! The real rules run: coordinators, the fetcher with its sessions, the observer of the metadata quorum, the
 //! recovery of logs, and recovery elections. The drivers of this crate (`replica`, `broker`, `quorum`, `log`)
 //! replace the threads, sockets and files around them. The leader's side of fetch sessions is a stand-in.
@@ -44,6 +48,7 @@ mod replica;
 mod rng;
 mod sharing;
 mod skew;
+mod tiering;
 mod trace;
 mod variant;
 mod world;
@@ -55,11 +60,12 @@ use ottla_types::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 pub use fault::Fault;
 pub use oracle::Violation;
 pub use sharing::ShareCounts;
-pub use variant::FIRST_SHARE_SEED;
+pub use tiering::TierCounts;
+pub use variant::{FIRST_SHARE_SEED, FIRST_TIERED_SEED};
 
 use client::{
-    Auditor, Client, Copier, Deleter, INPUT, Member, ModernMember, OUTPUT, Operator, Producer, Wanted,
-    Watcher, Worker,
+    Auditor, Client, Copier, Deleter, INPUT, Member, ModernMember, OUTPUT, Operator, Producer, Rereader,
+    Wanted, Watcher, Worker,
 };
 use sharing::{DEAD_LETTERS, JOBS};
 use world::World;
@@ -67,7 +73,7 @@ use world::World;
 /// Options for one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Number of events during which faults happen. Runs with modern groups take twice as many.
+    /// Number of events during which faults happen. Runs with newer groups or tiers take twice as many.
     pub steps: u64,
     /// Number of last events to keep for the report of a failure.
     pub trace: usize,
@@ -108,6 +114,8 @@ pub struct Report {
     pub downgrades: usize,
     /// The checked events of the share group.
     pub shares: ShareCounts,
+    /// The checked events of tiered storage.
+    pub tiers: TierCounts,
     /// Checksum of all events. Equal runs have equal checksums.
     pub sum: u64,
 }
@@ -175,6 +183,7 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
                 upgrades: world.oracle.groups.upgrades,
                 downgrades: world.oracle.groups.downgrades,
                 shares: world.oracle.shares.counts,
+                tiers: world.oracle.tiers.counts,
                 sum: world.trace.sum(),
             });
         }
@@ -208,8 +217,8 @@ fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
             return Err(failure(world, "topics could not be created"));
         }
     }
-    // Several sessions must fit into a run with modern groups.
-    let is_long = world.variant.modern_groups || world.variant.share_groups;
+    // Several sessions must fit into a run with modern groups, and several segments into one with tiers.
+    let is_long = world.variant.modern_groups || world.variant.share_groups || world.variant.tiers;
     let end = world.steps + options.steps * if is_long { 2 } else { 1 };
     world.nemesis_after(100_000);
     while world.steps < end {
@@ -275,6 +284,9 @@ fn populate(world: &mut World) {
     for number in 0..2 {
         let pace = world.rng.between(10, 60);
         world.add_client(1100 + number, Client::Producer(Producer::new(pace)));
+    }
+    if world.variant.tiers {
+        world.add_client(1600, Client::Rereader(Rereader::new()));
     }
     if transactions {
         for number in 0..4 {

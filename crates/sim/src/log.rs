@@ -6,6 +6,7 @@
 mod damage;
 mod faults;
 mod recovery;
+mod tiers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -61,6 +62,13 @@ impl Batch {
     pub(crate) fn end(&self) -> Option<TransactionEnd> {
         if let Payload::End(end) = &*self.payload { Some(*end) } else { None }
     }
+
+    /// Returns the record at `offset`, if this batch has it.
+    pub(crate) fn entry(&self, offset: Offset) -> Option<Entry> {
+        let (leader_epoch, content, index) =
+            (self.leader_epoch, self.content, offset - self.facts.base_offset);
+        (index >= 0 && offset <= self.facts.last_offset).then_some(Entry { leader_epoch, content, index })
+    }
 }
 
 /// Identifies one record, to compare two logs.
@@ -90,7 +98,12 @@ struct File {
 pub(crate) struct Log {
     /// All batches. Deleted batches stay in this list, because real logs keep a snapshot of their producers.
     batches: Vec<Batch>,
+    /// The local log start.
     start: Offset,
+    /// The log start, if it is before the local one.
+    remote_start: Option<Offset>,
+    /// The offset at which the log started from the bucket, and the producers before it.
+    head: Option<(Offset, ProducerTable)>,
     end: Offset,
     epochs: LeaderEpochs,
     files: Vec<File>,
@@ -114,16 +127,17 @@ pub(crate) struct Log {
 
 impl Log {
     pub(crate) fn start(&self) -> Offset {
-        self.start
+        self.remote_start.unwrap_or(self.start)
     }
 
     /// Returns the log start as the files show it. It is later than the stored one if the first file is lost.
     pub(crate) fn first_offset(&self) -> Offset {
         let first = self.batches.iter().find(|batch| batch.facts.last_offset >= self.start);
-        first.map_or(self.start, |batch| batch.facts.base_offset.max(self.start))
+        let local = first.map_or(self.start, |batch| batch.facts.base_offset.max(self.start));
+        self.remote_start.unwrap_or(local)
     }
 
-    /// Returns the records from `from` on that can be read from the log start without a gap.
+    /// Returns the records from `from` on that can be read from the local log start without a gap.
     pub(crate) fn entries_from(&self, from: Offset) -> Vec<(Offset, Entry)> {
         let entries = (self.start..self.end).map_while(|offset| Some((offset, self.entry(offset)?)));
         entries.filter(|(offset, _)| *offset >= from).collect()
@@ -178,6 +192,8 @@ impl Log {
     /// Deletes the records before `offset`. As in `ottla-storage`, the new log start is synced.
     pub(crate) fn advance_start(&mut self, offset: Offset) {
         self.start = self.start.max(offset);
+        self.remote_start =
+            self.remote_start.map(|start| start.max(offset)).filter(|start| *start < self.start);
         self.sync_to(offset);
         self.dropped.retain(|base| *base >= offset);
         self.damage.retain(|last, _| *last >= offset);
@@ -211,6 +227,7 @@ impl Log {
             return self.epochs.truncate_to(offset);
         }
         self.forget(offset..Offset::MAX);
+        self.head = self.head.take().filter(|(start, _)| *start <= offset);
         (self.start, self.end) = (self.start.min(offset), offset);
         self.files.retain(|file| file.base < offset);
         if let Some(last) = self.files.last_mut() {
@@ -256,13 +273,7 @@ impl Log {
     }
 
     pub(crate) fn entry(&self, offset: Offset) -> Option<Entry> {
-        let at = self.batches.partition_point(|batch| batch.facts.last_offset < offset);
-        let batch = self.batches.get(at).filter(|batch| batch.facts.base_offset <= offset)?;
-        Some(Entry {
-            leader_epoch: batch.leader_epoch,
-            content: batch.content,
-            index: offset - batch.facts.base_offset,
-        })
+        self.batch_at(offset)?.entry(offset)
     }
 
     pub(crate) fn batch_at(&self, offset: Offset) -> Option<&Batch> {
@@ -272,8 +283,8 @@ impl Log {
 
     /// Rebuilds the producer table, as a start does.
     pub(crate) fn producers(&self) -> ProducerTable {
-        let mut producers = ProducerTable::default();
-        for batch in &self.batches {
+        let (from, mut producers) = self.head.clone().unwrap_or_default();
+        for batch in self.batches.iter().filter(|batch| batch.facts.base_offset >= from) {
             match batch.end() {
                 Some(end) => drop(producers.record_end(&batch.facts, end, batch.facts.max_timestamp)),
                 None => producers.record(&batch.facts, batch.facts.max_timestamp),

@@ -20,6 +20,7 @@ use crate::{
     broker::{MarkerResult, ShardId, Write},
     log::Batch,
     sharing::ShareRequest,
+    tiering::LocalStart,
 };
 
 /// One partition of a Fetch request.
@@ -144,6 +145,7 @@ pub(crate) enum Message {
     Located {
         id: u64,
         ranges: Vec<(TopicPartitionId, LeaderEpoch, Option<Range<Offset>>)>,
+        local_starts: Vec<LocalStart>,
     },
     /// A Produce with acks=all.
     Produce {

@@ -64,11 +64,12 @@ impl Replica {
         let partition = Partition::new(
             node,
             rules,
-            (log.first_offset(), log.end()),
+            (log.local_start(), log.end()),
             log.high_watermark(),
             log.epochs().clone(),
             log.producers(),
         )
+        .with_remote_start(log.remote_start())
         .after_restart(unclean, log.loss);
         let seen_high_watermark = partition.high_watermark();
         let (history, waiting) = (log.history.clone(), WaitingAcks::default());
@@ -136,6 +137,10 @@ impl Replica {
         if let Some(at) = effects.start_over_at {
             env.note(Note::Truncated { tp: self.tp, epoch: self.epoch(), removed: log.entries_from(0) });
             self.start_over(log, at, effects);
+        }
+        if let Some(head) = effects.start_from.take() {
+            log.start_from(&head);
+            self.partition.on(Millis(0), Event::StartedFrom(head), effects);
         }
         if let Some((epoch, start)) = effects.assign_epoch {
             log.assign_epoch(epoch, start);
@@ -337,6 +342,13 @@ impl Replica {
                 found.error = error;
                 return (found, None);
             }
+        }
+        if asked.position.from < self.partition.local_start() {
+            // The broker reads remote records for consumers.
+            if matches!(reader, Reader::Follower { .. }) {
+                found.error = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
+            }
+            return (found, None);
         }
         let mut proposal = None;
         let bound = match reader {

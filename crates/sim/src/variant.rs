@@ -3,8 +3,10 @@
 
 use crate::{Fault, rng::Rng};
 
-/// Runs with this seed or a higher one have a share group.
+/// Runs from this seed up to [`FIRST_TIERED_SEED`] have a share group.
 pub const FIRST_SHARE_SEED: u64 = 1_000_000;
+/// Runs with this seed or a higher one have tiered topics.
+pub const FIRST_TIERED_SEED: u64 = 2_000_000;
 
 /// The optional behaviour of one run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,6 +63,8 @@ pub(crate) struct Variant {
     pub(crate) orders_keys: bool,
     /// The share group waits before each retry, and counts open records instead of a span of offsets.
     pub(crate) backs_off: bool,
+    /// All topics but the internal ones are tiered.
+    pub(crate) tiers: bool,
 }
 
 impl Variant {
@@ -68,6 +72,7 @@ impl Variant {
     /// the fault needs. Other options would make the fault rarer.
     pub(crate) fn of(seed: u64, fault: Option<Fault>) -> Self {
         match fault {
+            None if seed >= FIRST_TIERED_SEED => Self::draw_with_tiers(seed),
             None if seed >= FIRST_SHARE_SEED => Self::draw_with_share_group(seed),
             None => Self::draw(seed),
             Some(Fault::ClaimLogByName | Fault::ServeDeletedTopics) => {
@@ -111,6 +116,15 @@ impl Variant {
             Some(Fault::FinishBeforeDeadLetter | Fault::EndLocksEarly) => {
                 Self { share_groups: true, ..Self::default() }
             }
+            Some(Fault::IgnoreLineage) => {
+                Self { tiers: true, unclean: &["orders", "events"], stormy: true, ..Self::default() }
+            }
+            Some(
+                Fault::TrustStartedCopy
+                | Fault::SweepUncovered
+                | Fault::ForgetRemoteStart
+                | Fault::NeverSweep,
+            ) => Self { tiers: true, ..Self::default() },
             Some(_) => Self::default(),
         }
     }
@@ -136,6 +150,21 @@ impl Variant {
             rots: false,
             ends_recovery_wait: false,
             always_syncs: drawn.always_syncs || drawn.blackouts,
+            ..drawn
+        }
+    }
+
+    fn draw_with_tiers(seed: u64) -> Self {
+        let drawn = Self::draw(seed);
+        // Unclean elections leave segments of replaced leaders in the bucket, so more runs allow them.
+        let allows_unclean = drawn.transactions.is_none() && seed % 2 == 1;
+        Self {
+            tiers: true,
+            unclean: if allows_unclean { &["orders", "events"] } else { drawn.unclean },
+            modern_groups: false,
+            deletes: false,
+            loses_files: false,
+            rots: false,
             ..drawn
         }
     }

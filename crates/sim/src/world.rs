@@ -23,6 +23,7 @@ use crate::{
     quorum::Controller,
     rng::Rng,
     skew::Skew,
+    tiering::Remote,
     trace::Trace,
     variant::Variant,
 };
@@ -95,6 +96,7 @@ pub(crate) struct World {
     /// The id of each client's latest [`Message::membership_request`].
     membership_requests: BTreeMap<Addr, u64>,
     pub(crate) network: Network,
+    remote: Remote,
     pub(crate) nemesis: Nemesis,
     pub(crate) oracle: Oracle,
     pub(crate) known: Known,
@@ -119,6 +121,7 @@ impl World {
             clients: BTreeMap::new(),
             membership_requests: BTreeMap::new(),
             network,
+            remote: Remote::default(),
             nemesis,
             oracle: Oracle::new(variant),
             known: Known { brokers: Vec::new(), controllers: Vec::new(), draining: false, leaderless: None },
@@ -183,6 +186,7 @@ impl World {
         self.now = self.now.max(at);
         self.steps += 1;
         self.trace.count(self.now);
+        self.advance_remote()?;
         match event {
             Event::Deliver { sent, message, .. } if delivery::is_too_late(&message, sent, at) => Ok(()),
             Event::Deliver { from, message, .. } if self.is_overtaken(from, &message) => Ok(()),
@@ -264,6 +268,7 @@ impl World {
             hangs: node.as_ref().is_some_and(|node| node.hung_until > now),
             is_full: node.as_ref().is_some_and(|node| node.full_until > now),
             rng: &mut self.rng,
+            remote: &mut self.remote,
             out: &mut out,
             notes: &mut notes,
             fault: self.fault,
@@ -364,6 +369,7 @@ impl World {
     /// Restarts all nodes, ends all faults, and lets clients finish their work.
     pub(crate) fn heal(&mut self) {
         self.network.calm();
+        self.remote.is_calm = true;
         self.nemesis.is_over = true;
         self.known.draining = true;
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();

@@ -1,16 +1,19 @@
-//! Runs fifty seeds, and eight with a share group. Each one is a cluster with faults.
+//! Runs fifty seeds, eight with a share group, and eight with tiered topics. Each one is a cluster with
+//! faults.
 
 use std::{
     ops::Range,
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use ottla_sim::{FIRST_SHARE_SEED, Options, Report, ShareCounts, run};
+use ottla_sim::{FIRST_SHARE_SEED, FIRST_TIERED_SEED, Options, Report, ShareCounts, TierCounts, run};
 
 /// Number of seeds. `scripts/test seeds` runs later ones.
 const SEEDS: u64 = 50;
 /// Number of seeds with a share group.
 const SHARE_SEEDS: u64 = 8;
+/// Number of seeds with tiered topics.
+const TIERED_SEEDS: u64 = 8;
 
 /// Runs the seeds on all processors. Panics if one fails.
 fn run_all(seeds: Range<u64>) -> Vec<Report> {
@@ -72,8 +75,21 @@ fn keeps_the_promises_of_share_groups() {
 }
 
 #[test]
+fn keeps_the_promises_of_tiered_storage() {
+    let reports = run_all(FIRST_TIERED_SEED..FIRST_TIERED_SEED + TIERED_SEEDS);
+    let counts: Vec<TierCounts> = reports.iter().map(|report| report.tiers).collect();
+    let sum = |count: fn(&TierCounts) -> usize| counts.iter().map(count).sum::<usize>();
+    assert!(sum(|it| it.copies) > 100, "few segments were copied: {counts:?}");
+    assert!(sum(|it| it.offloads) > 100, "few local segments were deleted: {counts:?}");
+    assert!(sum(|it| it.reads) > 200, "few batches were read from the bucket: {counts:?}");
+    assert!(sum(|it| it.starts) > 2, "few followers started from the bucket: {counts:?}");
+    assert!(sum(|it| it.expired) > 2, "few remote segments expired: {counts:?}");
+    assert!(sum(|it| it.swept) > 5, "few failed copies were deleted: {counts:?}");
+}
+
+#[test]
 fn repeats_a_run_when_the_seed_is_equal() {
-    for seed in [3, 17, 42, FIRST_SHARE_SEED + 3] {
+    for seed in [3, 17, 42, FIRST_SHARE_SEED + 3, FIRST_TIERED_SEED + 3] {
         let options = Options { steps: 2_000, ..Options::default() };
         let (first, second) = (run(seed, &options), run(seed, &options));
         match (first, second) {

@@ -14,6 +14,7 @@ use crate::{
     fault::Fault,
     files::{Handle, SealedIndex},
     index::{CHUNK, End, Index},
+    log_start::LogStart,
     names,
     reader::LogReader,
     state::{Segment, State, Stored},
@@ -292,7 +293,9 @@ pub(crate) fn store_one(reader: &LogReader, log_start: bool, synced: bool) -> Re
     let done = {
         let state = reader.state.read();
         if log_start {
-            put_log_start(reader, state.log_start, &[], &mut changes);
+            let at_start = state.snapshots.latest.as_ref().filter(|_| state.remote_start.is_some());
+            let producers = at_start.map(|(_, producers)| producers.clone()).unwrap_or_default();
+            LogStart::of(&state, producers).put(reader, &mut changes);
         }
         describe(reader, &state, &mut changes)
     };
@@ -326,37 +329,6 @@ pub(crate) fn write_before_replacement(reader: &LogReader, range: &Range<Offset>
     write_epochs(reader)
 }
 
-/// Writes the log start offset, which segments do not contain, and a snapshot of the producers before it.
-pub(crate) fn write_log_start(reader: &LogReader, offset: Offset, producers: &[u8]) -> Result<(), Fault> {
-    let mut changes = reader.shared.store.changes();
-    // A deletion must work on a full disk. After a restart, these producers then count as new (KIP-360).
-    let producers = if reader.shared.has_room_for_producers(producers.len()) { producers } else { &[] };
-    put_log_start(reader, offset, producers, &mut changes);
-    reader.shared.commit_to_sync(changes)
-}
-
-fn put_log_start(reader: &LogReader, offset: Offset, producers: &[u8], changes: &mut Changes<'_>) {
-    let mut value = reader.topic_id().0.as_bytes().to_vec();
-    value.extend_from_slice(&offset.to_le_bytes());
-    value.extend_from_slice(producers);
-    changes.put(Family::Index, &names::log_start_key(reader.partition()), &value);
-}
-
-/// Returns the log start in the store, and the snapshot of the producers before it. Ignores the entry of an
-/// earlier topic with the same name, unless `topic_id` is [`TopicId::ZERO`] (unknown).
-pub(crate) fn read_log_start(
-    store: &Store,
-    partition: &TopicPartition,
-    topic_id: TopicId,
-) -> Result<Option<(Offset, Bytes)>, Fault> {
-    let value = store.get(Family::Index, &names::log_start_key(partition))?.unwrap_or_default();
-    let mut reader = Reader(&value);
-    let id = reader.bytes(16);
-    let meant = topic_id == TopicId::ZERO || id == Some(topic_id.0.as_bytes().as_slice());
-    let offset = reader.i64().filter(|_| meant);
-    Ok(offset.map(|offset| (offset, Bytes::copy_from_slice(reader.0))))
-}
-
 /// Updates `leader-epoch-checkpoint`. A sync is not needed, because recovery finds the epochs in the batches.
 pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), Fault> {
     let epochs = {
@@ -386,11 +358,7 @@ pub(crate) fn leave_kafka_snapshot(reader: &LogReader) -> Result<(), Fault> {
     if none_ever || names::has_snapshot(&reader.path())? {
         return Ok(());
     }
-    let entries = 0i32.to_be_bytes();
-    let mut bytes = 1i16.to_be_bytes().to_vec();
-    bytes.extend_from_slice(&crc32c::crc32c(&entries).to_be_bytes());
-    bytes.extend_from_slice(&entries);
-    text::replace(&reader.path().join(format!("{start:020}.snapshot")), &bytes, false)
+    LogStart { offset: start, ..LogStart::default() }.write_kafka_snapshot(reader)
 }
 
 /// Reads one of our producer snapshots from the store.

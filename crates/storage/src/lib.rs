@@ -32,6 +32,7 @@ mod index;
 mod leftovers;
 mod load;
 mod log;
+mod log_start;
 mod loss;
 mod meta;
 mod names;

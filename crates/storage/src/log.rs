@@ -8,8 +8,8 @@ use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::RwLock;
 
 use crate::{
-    checkpoint, config::LogConfig, dir::Shared, epochs, fault::Fault, names, reader::LogReader, state::State,
-    text, write::Cached,
+    checkpoint, config::LogConfig, dir::Shared, epochs, fault::Fault, log_start::LogStart, names,
+    reader::LogReader, state::State, text, write::Cached,
 };
 
 /// A log that is open for writing. Each partition has one. Use [`Log::close`] for a clean shutdown. Dropping
@@ -60,8 +60,10 @@ impl Log {
         }
         let path = self.reader.path().join(names::PARTITION_METADATA);
         text::replace(&path, text::partition_metadata_text(topic_id).as_bytes(), true)?;
+        let producers = self.reader.producers_at_start()?.unwrap_or_default();
         self.reader.set_topic_id(topic_id);
-        checkpoint::write_log_start(&self.reader, self.log_start(), &[])?;
+        let start = LogStart::of(&self.reader.state.read(), producers);
+        start.write(&self.reader)?;
         self.reader.shared.sync_store()?;
         self.reader.mark_dirty();
         Ok(())
@@ -73,7 +75,7 @@ impl Log {
         Arc::clone(&self.reader)
     }
 
-    /// Returns the first readable offset.
+    /// Returns the first offset on disk. See [`remote_start`](Self::remote_start).
     #[must_use]
     pub fn log_start(&self) -> Offset {
         self.reader.log_start()
@@ -100,36 +102,6 @@ impl Log {
     pub(crate) fn broken(&self, op: &'static str, source: std::io::Error) -> Fault {
         self.reader.state.write().broken = true;
         Fault::io(op, self.reader.path())(source)
-    }
-
-    /// Moves the log start to `offset`. Does nothing if the log start is already at or beyond `offset`.
-    /// `producers` is the owner's snapshot of the producers before `offset`.
-    ///
-    /// The new log start survives a kill of the process, and after [`LogDir::sync_store`] also a power cut.
-    ///
-    /// [`LogDir::sync_store`]: crate::LogDir::sync_store
-    ///
-    /// # Errors
-    /// [`Fault::OutOfOrder`] if `offset` is beyond the log end; another [`Fault`] if the store fails.
-    pub fn advance_log_start(&mut self, offset: Offset, producers: &[u8]) -> Result<(), Fault> {
-        {
-            let state = self.reader.state.read();
-            if offset <= state.log_start {
-                return Ok(());
-            }
-            if offset > state.log_end {
-                let (path, log_end) = (self.reader.path(), state.log_end);
-                return Err(Fault::OutOfOrder { path, given: offset, log_end });
-            }
-        }
-        checkpoint::write_log_start(&self.reader, offset, producers)?;
-        let mut state = self.reader.state.write();
-        state.log_start = offset;
-        state.snapshots.advance_start(offset, Bytes::copy_from_slice(producers));
-        state.epochs_changed |= epochs::truncate_from_start(&mut state.epochs, offset);
-        drop(state);
-        self.reader.mark_dirty();
-        Ok(())
     }
 
     /// Syncs all unsynced data. Returns the recovery point, which is the log end.

@@ -155,6 +155,11 @@ pub(crate) fn remove_all(paths: Vec<PathBuf>) -> Result<(), Fault> {
     paths.into_iter().try_for_each(|path| fs::remove_file(&path).map_err(Fault::io("remove", &path)))
 }
 
+/// Returns the name of Kafka's snapshot of the producers before `offset`.
+pub(crate) fn kafka_snapshot(offset: Offset) -> String {
+    format!("{offset:020}.snapshot")
+}
+
 /// True if a partition's directory holds a producer snapshot of Kafka's.
 pub(crate) fn has_snapshot(dir: &Path) -> Result<bool, Fault> {
     for entry in fs::read_dir(dir).map_err(Fault::io("list", dir))? {

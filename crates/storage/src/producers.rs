@@ -38,10 +38,9 @@ pub(crate) fn restore(
     };
     if log_start > 0 && snapshots.latest.as_ref().is_none_or(|(offset, _)| *offset <= log_start) {
         // A snapshot before the log start is useless: batches between the two may be deleted. A snapshot at
-        // the log start can have open transactions. As in Kafka, a start forgets them, because none of their
-        // records is left.
-        let start = checkpoint::read_log_start(&reader.shared.store, reader.partition(), reader.topic_id())?;
-        let latest = start.filter(|(offset, _)| *offset == log_start);
+        // the log start can have open transactions. As in Kafka, a start forgets them, unless their
+        // records are in remote storage.
+        let latest = reader.producers_at_start()?.map(|producers| (log_start, producers));
         snapshots = Snapshots { latest, version: 1, ..Snapshots::default() };
     }
     let restored = snapshots.latest.as_ref().filter(|(offset, bytes)| loader.restore(*offset, bytes));

@@ -23,6 +23,7 @@ use crate::{
     leftovers::{self, Listing},
     load::{LoadReport, Loader, PartitionLoader},
     log::Log,
+    log_start::{LogStart, Remote, read_kafka_snapshot},
     names, producers,
     rebuild::Rebuild,
     start::Start,
@@ -143,7 +144,7 @@ pub(crate) fn read_topic_id(shared: &Shared, place: &Place) -> Result<Option<Top
     if written.is_some() {
         return Ok(written);
     }
-    let start = checkpoint::read_log_start(&shared.store, partition, TopicId::ZERO)?.map(|(start, _)| start);
+    let start = LogStart::read(&shared.store, partition, TopicId::ZERO)?.map(|start| start.offset);
     let start = start.or_else(|| shared.texts.log_starts.get(partition).copied()).unwrap_or(0);
     if start == 0 && leftovers::list(&dir)?.segments.iter().all(|&segment| segment == (0, 0)) {
         return Ok(None);
@@ -193,7 +194,8 @@ pub(crate) fn load_one(
     // A log without its topic id cannot use the checkpoint, but it must have the synced records.
     let nameless = parsed.as_ref().filter(|_| topic_id.is_zero()).cloned();
     let checkpoint = parsed.filter(|parsed| is_valid(parsed, topic_id, &listing));
-    let start = stored_log_start(shared, partition, topic_id, checkpoint.as_ref())?;
+    let entry = LogStart::read(&shared.store, partition, topic_id)?;
+    let start = stored_log_start(shared, partition, entry.as_ref(), checkpoint.as_ref());
     let expected = match &checkpoint {
         Some(checkpoint) => expected_by(checkpoint, partition, &listing, start),
         None => expected_by_texts(shared, partition, &dir, &listing, start, nameless.as_ref())?,
@@ -208,6 +210,7 @@ pub(crate) fn load_one(
     restore_log_start(shared, partition, &dir, start, &mut state)?;
     let epochs_file = listing.has_epochs.then(|| dir.join(names::EPOCHS));
     restore_epochs(shared, epochs_file.as_deref(), checkpoint.as_ref(), &last_of, &mut state)?;
+    let new_entry = restore_remote(shared, place, (start, entry), checkpoint.is_some(), &mut state)?;
     if stored.is_some() && checkpoint.is_none() {
         // The checkpoint no longer matches the files. Delete it, or a start after a kill would use it.
         shared.forget_checkpoint(partition)?;
@@ -219,6 +222,10 @@ pub(crate) fn load_one(
     let mut log = Log::new(shared, partition, topic_id, state, place.future.clone(), config);
     // The loss is stored first, because a new checkpoint hides it.
     log.note_loss(loss).or_else(Fault::unless_temporary)?;
+    if let Some(entry) = new_entry {
+        entry.write(&log.reader())?;
+        shared.sync_store()?;
+    }
     producers::restore(&log.reader(), checkpoint.as_ref(), quiet_from, has_damage, &mut *loader)?;
     if let Some(stale) = stale {
         // Replace the stale checkpoint now, not at the next regular one. A start in between could mistake new
@@ -229,14 +236,6 @@ pub(crate) fn load_one(
     }
     if changed || checkpoint.is_none() || stale.is_some() {
         log.reader().mark_dirty();
-    }
-    if !shared.start.ours()
-        && checkpoint::read_log_start(&shared.store, partition, topic_id)?
-            .is_some_and(|(start, _)| start != log.log_start())
-    {
-        // Kafka has moved the log start since we wrote it, up or down.
-        checkpoint::write_log_start(&log.reader(), log.log_start(), &[])?;
-        shared.sync_store()?;
     }
     report.logs = 1;
     loader.done(log);
@@ -307,6 +306,11 @@ fn expected_by_texts(
 /// Returns the log start according to `leader-epoch-checkpoint`, whose first entry moves with it. A log
 /// without this file is younger than the first checkpoint, and begins at 0.
 fn start_of_epochs(dir: &Path, listing: &Listing) -> Result<Option<Offset>, Fault> {
+    // The epochs of a tiered log begin before its first segment.
+    let first = listing.segments.first().map(|&(base, _)| base);
+    if first.is_some_and(|base| dir.join(names::kafka_snapshot(base)).exists()) {
+        return Ok(first);
+    }
     if !listing.has_epochs {
         return Ok(Some(0));
     }
@@ -318,13 +322,40 @@ fn start_of_epochs(dir: &Path, listing: &Listing) -> Result<Option<Offset>, Faul
 fn stored_log_start(
     shared: &Shared,
     partition: &TopicPartition,
-    topic_id: TopicId,
+    entry: Option<&LogStart>,
     checkpoint: Option<&Checkpoint>,
-) -> Result<Offset, Fault> {
-    let synced = checkpoint::read_log_start(&shared.store, partition, topic_id)?.map(|(start, _)| start);
-    let stored =
-        if shared.start.ours() { synced.or(checkpoint.map(|checkpoint| checkpoint.log_start)) } else { None };
-    Ok(stored.or_else(|| shared.texts.log_starts.get(partition).copied()).unwrap_or(0))
+) -> Offset {
+    let stored = entry.map(|entry| entry.offset).or(checkpoint.map(|checkpoint| checkpoint.log_start));
+    let stored = stored.filter(|_| shared.start.ours());
+    stored.or_else(|| shared.texts.log_starts.get(partition).copied()).unwrap_or(0)
+}
+
+/// Restores the remote records of a log. `start` is the stored log start. Returns the entry that must replace the one
+/// in the store.
+fn restore_remote(
+    shared: &Shared,
+    place: &Place,
+    (start, entry): (Offset, Option<LogStart>),
+    has_checkpoint: bool,
+    state: &mut State,
+) -> Result<Option<LogStart>, Fault> {
+    let offset = state.log_start;
+    let is_same = entry.as_ref().is_some_and(|entry| entry.offset == offset);
+    if has_checkpoint || is_same && shared.start.ours() {
+        entry.unwrap_or_default().apply_remote(state);
+        return Ok(None);
+    }
+    // Kafka may have moved both starts since we wrote them, up or down.
+    let remote_before = entry.as_ref().and_then(|entry| entry.remote.as_ref());
+    let start = remote_before.filter(|_| shared.start.ours()).map_or(start, Remote::start);
+    let mut new =
+        LogStart { offset, remote: Remote::of_texts(&place.partition, start, state), ..Default::default() };
+    new.apply_remote(state);
+    if new.remote.is_some() {
+        new.producers = read_kafka_snapshot(&place.path(shared), offset)?;
+    }
+    let is_outdated = entry.is_some() && !is_same && !shared.start.ours();
+    Ok((is_outdated || new.remote.is_some() || remote_before.is_some()).then_some(new))
 }
 
 /// Sets the log start, and empties a log that ends before it.
@@ -391,7 +422,6 @@ fn restore_epochs(
     if !clean {
         epochs::truncate_from_end(&mut state.epochs, state.log_end);
     }
-    epochs::truncate_from_start(&mut state.epochs, state.log_start);
     // After a kill, `leader-epoch-checkpoint` may be older than the checkpoint in the store.
     state.epochs_changed = state.epochs != known || !clean && !known.is_empty();
     Ok(())

@@ -1,4 +1,4 @@
-//! Reads sealed segments from begin to end, for log compaction.
+//! Reads sealed segments from begin to end, for log compaction and tiered storage.
 
 use std::{
     fs::File,
@@ -246,6 +246,19 @@ impl<'a> Piece<'a> {
             at += header.size_in_bytes();
             Some((begin, header, &self.bytes[begin + BatchHeader::LEN..at]))
         })
+    }
+
+    /// Verifies the checksums of all batches.
+    ///
+    /// # Errors
+    /// [`Fault`] for the first damaged batch.
+    pub fn verify(self) -> Result<(), Fault> {
+        let SealedSegment { reader, handle, .. } = self.segment;
+        let damaged = |(at, header, _): &(usize, BatchHeader, _)| {
+            !is_sound(&(*header, &self.bytes[*at..*at + header.size_in_bytes()]))
+        };
+        let first = self.batches().find(damaged);
+        first.map_or(Ok(()), |(at, ..)| Err(reader.unreadable(handle.base, self.position + at as u64)))
     }
 
     /// Returns the error for a batch with invalid records, which begins at byte `at`.

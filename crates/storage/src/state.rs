@@ -160,6 +160,8 @@ pub(crate) struct Stored {
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) log_start: Offset,
+    /// First offset of the records that precede the log in remote storage. The epochs reach back to it.
+    pub(crate) remote_start: Option<Offset>,
     pub(crate) log_end: Offset,
     /// Segments in ascending order. There is always at least one, and the last one is active.
     pub(crate) segments: Vec<Segment>,
@@ -198,6 +200,7 @@ impl State {
     pub(crate) fn empty(offset: Offset, created: i64) -> Self {
         Self {
             log_start: offset,
+            remote_start: None,
             log_end: offset,
             segments: vec![Segment::new(offset, created)],
             index: Index::default(),

@@ -1,6 +1,6 @@
 //! Finds records by timestamp.
 
-use ottla_records::{Batch, BatchHeader};
+use ottla_records::Batch;
 use ottla_types::Offset;
 
 use crate::{
@@ -111,17 +111,8 @@ fn first_at(
     timestamp: i64,
     log_start: Offset,
 ) -> Result<Option<TimestampHit>, ottla_records::BatchError> {
-    let hit = |offset, timestamp, header: &BatchHeader| {
-        let leader_epoch = header.partition_leader_epoch;
-        Ok(Some(TimestampHit { offset, timestamp, leader_epoch }))
-    };
-    let mut entries = batch.entries()?;
-    while let Some(entry) = entries.try_next()? {
-        if entry.timestamp >= timestamp && entry.offset >= log_start {
-            return hit(entry.offset, entry.timestamp, &batch.header);
-        }
-    }
-    Ok(None)
+    let (entry, leader_epoch) = (batch.first_at(timestamp, log_start)?, batch.header.partition_leader_epoch);
+    Ok(entry.map(|entry| TimestampHit { offset: entry.offset, timestamp: entry.timestamp, leader_epoch }))
 }
 
 /// Returns the greatest timestamp of a batch at or after the log start.

@@ -13,6 +13,7 @@ use crate::{
     fault::Fault,
     index::Index,
     log::Log,
+    log_start::LogStart,
     names,
     state::{NONE, Segment, State},
 };
@@ -45,7 +46,8 @@ impl Log {
         let shared = Arc::clone(&self.reader.shared);
         let locks = (shared.checkpointing.lock(), self.reader.syncing.lock());
         // Find the cut under the locks, because retention and compaction change the segments, too.
-        if offset <= self.reader.state.read().segments[0].base {
+        let keeps_remote = self.remote_start().is_some() && offset == self.log_start();
+        if offset <= self.reader.state.read().segments[0].base && !keeps_remote {
             drop(locks);
             return self.truncate_fully_and_start_at(offset);
         }
@@ -90,17 +92,22 @@ impl Log {
     /// # Errors
     /// Same as [`Log::truncate_to`].
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), Fault> {
+        self.start_over(&LogStart { offset, ..LogStart::default() })
+    }
+
+    pub(crate) fn start_over(&mut self, start: &LogStart) -> Result<(), Fault> {
         self.check_not_broken()?;
+        let offset = start.offset;
         let shared = Arc::clone(&self.reader.shared);
         let _checkpoint = shared.checkpointing.lock();
         let _sync = self.reader.syncing.lock();
         let leftovers = self.leftovers(Some(Offset::MIN), offset)?;
         self.lower_cleaned(offset)?;
-        let old = self.change_state(true, |_| State {
-            // Without `leader-epoch-checkpoint` and the store, a start would expect the log to begin at 0.
-            epochs_changed: true,
-            ..State::empty(offset, shared.clock.wall().0)
-        })?;
+        // Without `leader-epoch-checkpoint` and the store, a start would expect the log to begin at 0.
+        let mut new = State { epochs_changed: true, ..State::empty(offset, shared.clock.wall().0) };
+        new.snapshots.latest = Some((offset, start.producers.clone()));
+        start.apply_remote(&mut new);
+        let old = self.change_state(true, |_| new)?;
         self.change_files(|| {
             self.remove_segments(&old.segments, true)?;
             names::remove_all(leftovers)?;
@@ -232,6 +239,7 @@ fn state_after(old: &mut State, cut: Cut, offset: Offset) -> State {
     snapshots.truncate(offset);
     State {
         log_start: old.log_start.min(offset),
+        remote_start: old.remote_start.filter(|_| old.log_start <= offset),
         log_end: offset,
         segments,
         index: cut.index,

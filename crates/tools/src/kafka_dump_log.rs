@@ -7,6 +7,7 @@ mod legacy;
 mod log;
 mod problems;
 mod producers;
+mod remote;
 mod segment;
 
 use std::io;
@@ -42,10 +43,7 @@ static SYNTAX: Syntax = Syntax {
         ),
         flag("offsets-decoder", "Prints the records of __consumer_offsets."),
         flag("print-data-log", "Prints keys and values. The decoders do so, too."),
-        flag(
-            "remote-log-metadata-decoder",
-            "Not supported yet: prints the records of __remote_log_metadata.",
-        ),
+        flag("remote-log-metadata-decoder", "Prints the records of __remote_log_metadata."),
         flag("share-group-state-decoder", "Prints the records of __share_group_state."),
         flag("skip-record-metadata", "Prints only keys and values of records, and no control records."),
         flag("transaction-log-decoder", "Prints the records of __transaction_state."),
@@ -117,14 +115,12 @@ fn decoder(given: &Given) -> Result<Option<Decoder>, Exception> {
         ("offsets-decoder", Decoder::Offsets),
         ("transaction-log-decoder", Decoder::Transactions),
         ("cluster-metadata-decoder", Decoder::Metadata),
+        ("remote-log-metadata-decoder", Decoder::RemoteSegments),
         ("share-group-state-decoder", Decoder::ShareGroups),
     ] {
         if given.has(option) {
             return Ok(Some(decoder));
         }
-    }
-    if given.has("remote-log-metadata-decoder") {
-        return Err(Exception::illegal_argument("--remote-log-metadata-decoder is not supported yet."));
     }
     let plain = |option| {
         let Some(class) = given.value(option)? else { return Ok(Plain::Text) };

@@ -6,6 +6,8 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 /// Topic with the state of share groups.
 pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
+/// Topic with the facts about remote segments (KIP-405). As in Kafka, it is an ordinary topic for clients.
+pub const REMOTE_METADATA_TOPIC: &str = "__remote_log_metadata";
 /// Topic of the cluster's metadata log. It is not part of the metadata, so clients do not see it.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 

@@ -9,9 +9,12 @@ mod internal_topics;
 
 pub use clock::{Clock, Millis, SystemClock};
 pub use error::{ApiError, ErrorCode};
-pub use ids::{TopicId, TopicPartition, TopicPartitionId, java_string_hash, partition_for_key, show_id};
+pub use ids::{
+    TopicId, TopicPartition, TopicPartitionId, java_string_hash, murmur2, partition_for_key, show_id,
+};
 pub use internal_topics::{
-    METADATA_TOPIC, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, is_internal_topic,
+    METADATA_TOPIC, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
+    is_internal_topic,
 };
 
 /// Node id of a broker or controller (`node.id`).

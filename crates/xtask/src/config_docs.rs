@@ -45,7 +45,6 @@ The column **Effect** says if a key works:
 - *yes*: the key works as in Kafka.
 - *needless*: the key tunes a part of Kafka that Ottla does not have. Its meaning says why.
 - *refused*: ignoring the key is unsafe. Ottla accepts only the default, or Kafka's own Java class.
-- *not yet*: the key belongs to tiered storage. This feature is missing.
 
 Keys without an effect are checked, stored and shown. A warning at the start names them. Needless keys with
 their default cause no warning.
@@ -114,7 +113,6 @@ fn row(page: &mut String, key: &Key) {
         Status::Implemented => "yes",
         Status::Needless => "needless",
         Status::Refused => "refused",
-        Status::Accepted => "not yet",
     };
     let (name, kind, valid) = (key.name, key.kind.name().to_lowercase(), key.valid_values());
     writeln!(page, "| `{name}` | {kind} | {default} | {valid} | {change} | {effect} | {} |", key.doc)

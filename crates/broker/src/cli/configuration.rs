@@ -8,6 +8,7 @@ use std::{
     path::Path,
 };
 
+use ottla_bucket::Bucket;
 use ottla_config::{
     ConfigErrors, FileText, Inputs, Layers, Loaded, ReadFile, describe_broker, environment, load, properties,
 };
@@ -91,8 +92,29 @@ pub fn check_config(loaded: &Loaded) -> String {
     for (key, value) in lines {
         writeln!(text, "{key}={value}").expect("writing to a string cannot fail");
     }
+    if let Some(store) = &broker.remote.store {
+        writeln!(text, "Tiered storage uses {store}").expect("writing to a string cannot fail");
+    }
     text.push_str("The configuration is valid.");
     text
+}
+
+/// Writes, reads, lists and deletes one object in the store, for `--try-bucket`. Returns the line to print.
+/// `random` makes the object's name unique.
+///
+/// # Errors
+/// If no store is configured, or a request fails. The text has the remedy, and no secret.
+pub fn try_bucket(loaded: &Loaded, random: u64) -> Result<String, String> {
+    let store = loaded.broker.remote.store.as_ref();
+    let store = store.ok_or("There is no bucket to try. Set ottla.remote.storage.url")?;
+    let runtime = ottla_net::blocking::runtime(tokio::runtime::Builder::new_multi_thread().enable_all())
+        .map_err(|fault| format!("cannot start threads to try the bucket: {fault}"))?;
+    let unique = format!("ottla-probe-{random:016x}");
+    let tried = runtime.block_on(async { Bucket::open(store)?.probe(&unique).await });
+    // A directory that hangs must not delay the exit.
+    runtime.shutdown_background();
+    tried.map_err(|fault| format!("The store {store} does not work: {fault}"))?;
+    Ok(format!("The store {store} works: an object was written, read, listed and deleted."))
 }
 
 /// Returns the output of `--print-config`: one line `key=value` for each key that has a value. Passwords, and

@@ -1,8 +1,9 @@
 //! Arguments of `ottla storage`, the same as those of kafka-storage.sh.
 
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use lexopt::{Arg, Parser, ValueExt};
+use ottla_types::{NodeId, TopicId};
 
 use super::{Cli, CliError, unrecognized};
 
@@ -29,6 +30,21 @@ pub struct CheckArgs {
     pub cut: bool,
     /// `--yes`.
     pub yes: bool,
+}
+
+/// Arguments of `restore`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RestoreArgs {
+    /// `--config`. Without it, the settings come from the environment, as for a broker.
+    pub config: Option<PathBuf>,
+    /// `--from`: the id of a backup.
+    pub from: Option<TopicId>,
+    /// `--brokers`: the brokers of the new cluster. Empty for this node alone.
+    pub brokers: BTreeSet<NodeId>,
+    /// `--dry-run`.
+    pub dry_run: bool,
+    /// `--accept-damage`.
+    pub accept_damage: bool,
 }
 
 /// Arguments of `format`.
@@ -63,7 +79,7 @@ pub enum Quorum {
     InitialControllers(String),
 }
 
-const USAGE: &str = "ottla storage [-h] {info,format,random-uuid,check} ...";
+const USAGE: &str = "ottla storage [-h] {info,format,random-uuid,check,restore} ...";
 
 const HELP: &str = "\
 Prepares log directories, as kafka-storage.sh does.
@@ -73,6 +89,7 @@ commands:
   format                 Format the log directories of this node.
   random-uuid            Print a random UUID.
   check                  Verify all records in a log directory of a stopped broker.
+  restore                Make the first node of a new cluster from the bucket.
 
 options:
   -h, --help             Prints this help and exits.";
@@ -135,6 +152,24 @@ options:
   -y, --yes              Answers all questions with yes.
   -h, --help             Prints this help and exits.";
 
+const RESTORE_USAGE: &str = "\
+ottla storage restore [-h] [--config CONFIG] [--brokers ID,...] [--from ID]
+                             [--dry-run] [--accept-damage]";
+
+const RESTORE_HELP: &str = "\
+Makes the first node of a new cluster from the bucket of tiered storage, in
+place of format. Needs empty log directories, and only reads the bucket. All
+brokers of the old cluster must be stopped for good.
+
+options:
+  -c, --config CONFIG    The configuration file of this node.
+  --brokers ID,...       The node ids of all new brokers. Topics then keep
+                         their replication factor.
+  --from ID              The backup, if the bucket has those of several clusters.
+  --dry-run              Prints the summary, and writes nothing.
+  --accept-damage        Restores the rest if objects are damaged or missing.
+  -h, --help             Prints this help and exits.";
+
 /// Parses the arguments after `storage`.
 pub(super) fn parse(mut parser: Parser) -> Result<Cli, CliError> {
     let error = |message: String| CliError::new(USAGE, "ottla storage", message);
@@ -145,9 +180,10 @@ pub(super) fn parse(mut parser: Parser) -> Result<Cli, CliError> {
             "info" => info(parser),
             "format" => format(parser),
             "check" => check(parser),
+            "restore" => restore(parser),
             "random-uuid" => random_uuid(parser),
             other => {
-                let choices = "(choose from 'info', 'format', 'random-uuid', 'check')";
+                let choices = "(choose from 'info', 'format', 'random-uuid', 'check', 'restore')";
                 Err(error(format!("invalid choice: '{other}' {choices}")))
             }
         },
@@ -202,6 +238,36 @@ fn check(mut parser: Parser) -> Result<Cli, CliError> {
         return Err(error("argument --yes needs --cut".into()));
     }
     Ok(Cli::Check(CheckArgs { dir, cut, yes }))
+}
+
+fn restore(mut parser: Parser) -> Result<Cli, CliError> {
+    const COMMAND: &str = "ottla storage restore";
+    let error = |message: String| CliError::new(RESTORE_USAGE, COMMAND, message);
+    let mut args = RestoreArgs::default();
+    while let Some(arg) = parser.next().map_err(|fault| error(fault.to_string()))? {
+        match arg {
+            Arg::Long("config") | Arg::Short('c') => {
+                args.config = Some(value(&mut parser, RESTORE_USAGE, COMMAND, "--config/-c")?.into());
+            }
+            Arg::Long("from") => {
+                let id = value(&mut parser, RESTORE_USAGE, COMMAND, "--from")?;
+                let invalid = |_| error(format!("argument --from: '{id}' is not the id of a backup"));
+                args.from = Some(id.parse::<TopicId>().map_err(invalid)?);
+            }
+            Arg::Long("brokers") => {
+                let ids = value(&mut parser, RESTORE_USAGE, COMMAND, "--brokers")?;
+                let parse = |id: &str| id.trim().parse::<NodeId>().ok().filter(|id| *id >= 0);
+                let ids: Option<BTreeSet<NodeId>> = ids.split(',').map(parse).collect();
+                let invalid = || error("argument --brokers: expected node ids, such as 1,2,3".into());
+                args.brokers = ids.ok_or_else(invalid)?;
+            }
+            Arg::Long("dry-run") => args.dry_run = true,
+            Arg::Long("accept-damage") => args.accept_damage = true,
+            Arg::Long("help") | Arg::Short('h') => return Ok(Cli::Help(RESTORE_USAGE, RESTORE_HELP)),
+            other => return Err(error(unrecognized(&other))),
+        }
+    }
+    Ok(Cli::Restore(args))
 }
 
 fn random_uuid(mut parser: Parser) -> Result<Cli, CliError> {

@@ -17,9 +17,11 @@ fn accepts_the_arguments_of_kafka_server_start() {
         overrides: vec!["a=b".into(), "c=d=e".into()],
         auto_format: true,
         check_config: true,
+        try_bucket: false,
         print_config: true,
     };
     assert_eq!(full, Ok(Cli::Serve(expected)));
+    assert_eq!(cli("ottla --try-bucket"), cli("ottla --check-config --try-bucket"));
     assert_eq!(cli("ottla --override=a=b"), cli("ottla --override a=b"));
     assert_eq!(cli("ottla x --version"), Ok(Cli::Version));
     assert!(matches!(cli("ottla -h"), Ok(Cli::Help(..))));
@@ -48,7 +50,12 @@ fn names_wrong_arguments() {
             "kafka-acls is not included. `ottla tools` lists the tools that are. Kafka's own work, too",
         ),
         ("ottla storage", "too few arguments"),
-        ("ottla storage foo", "invalid choice: 'foo' (choose from 'info', 'format', 'random-uuid', 'check')"),
+        (
+            "ottla storage foo",
+            "invalid choice: 'foo' (choose from 'info', 'format', 'random-uuid', 'check', 'restore')",
+        ),
+        ("ottla storage restore --from x", "argument --from: 'x' is not the id of a backup"),
+        ("ottla storage restore --brokers 1,-2", "argument --brokers: expected node ids, such as 1,2,3"),
         ("ottla storage format", "argument --cluster-id/-t is required"),
         ("ottla storage format -t x", "argument --config/-c is required"),
         ("ottla storage format -c", "argument --config/-c: expected one argument"),

@@ -41,7 +41,7 @@ pub(super) fn run(args: &FormatArgs, config: &BrokerConfig, rng: &mut dyn RngCor
         let features = features(args, release)?;
         kraft_version(args)?;
         let users = users(args, release, rng)?;
-        let (metadata_directory_id, quorum) = quorum(args, config, rng)?;
+        let (metadata_directory_id, quorum) = quorum(&args.quorum, config, rng)?;
         Ok(Plan { metadata_directory_id, quorum, release, features, users })
     });
     match planned {
@@ -59,11 +59,15 @@ fn bootstrap(dir: &str, plan: &Plan) -> Result<(), String> {
         Fact::at_level(record, level)
     });
     let users = plan.users.iter().map(|user| Fact::at_level(user.clone(), level));
-    let facts = facts.chain(users);
+    write_first_records(dir, &plan.quorum, &facts.chain(users).collect::<Vec<_>>())
+}
+
+/// Writes the bootstrap snapshot of the metadata directory `dir`.
+pub(super) fn write_first_records(dir: &str, quorum: &Membership, facts: &[Fact]) -> Result<(), String> {
     let at = SystemClock::new().wall();
-    let facts = records::encode(&facts.collect::<Vec<_>>(), at)?;
+    let facts = records::encode(facts, at)?;
     let dir = Path::new(dir).join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
-    write_bootstrap(&dir, &plan.quorum, facts, at).map_err(|fault| fault.to_string())
+    write_bootstrap(&dir, quorum, facts, at).map_err(|fault| fault.to_string())
 }
 
 /// Checks all directories, then formats those that need it.
@@ -218,14 +222,14 @@ fn users(
 }
 
 /// Returns the first voters, and the id of the metadata directory.
-fn quorum(
-    args: &FormatArgs,
+pub(super) fn quorum(
+    first: &Quorum,
     config: &BrokerConfig,
     rng: &mut dyn RngCore,
 ) -> Result<(Uuid, Membership), String> {
     let is_static = !config.quorum.voters.is_empty();
     let dynamic = |voters| Membership { kraft_version: 1, voters };
-    match &args.quorum {
+    match first {
         Quorum::Standalone | Quorum::InitialControllers(_) if is_static => {
             Err("You cannot specify controller.quorum.voters and format the node with --initial-controllers or \
                  --standalone. If you want to use dynamic quorum, please remove controller.quorum.voters and specify \

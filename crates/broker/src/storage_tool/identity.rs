@@ -37,7 +37,7 @@ pub struct Identity {
 ///
 /// # Errors
 /// One line. A directory is not formatted, belongs to another cluster or node, or is listed twice, or the
-/// metadata directory cannot be read.
+/// metadata directory cannot be read. Or a restore is unfinished.
 pub fn ensure_formatted(
     config: &BrokerConfig,
     format_all: bool,
@@ -46,6 +46,7 @@ pub fn ensure_formatted(
 ) -> Result<Identity, String> {
     let mut dirs = directories(config);
     check_distinct(&dirs)?;
+    super::restore::check_finished(&dirs)?;
     let mut found = read_all(&mut dirs)?;
     let known = common_cluster_id(&dirs, &found, config.node_id, None)?;
     if found[0].is_none()

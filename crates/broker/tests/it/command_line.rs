@@ -57,3 +57,22 @@ fn refuses_missing_sasl_settings_before_formatting() {
         assert!(!home.data().exists(), "nothing was touched");
     }
 }
+
+#[test]
+fn tries_the_bucket_only_when_asked() {
+    let home = Home::new();
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let (bucket, file) = (scratch.path().join("bucket"), scratch.path().join("file"));
+    std::fs::create_dir(&bucket).expect("created");
+    File::create(&file).expect("created");
+    for (store, option, code, line) in [
+        (&bucket, "--try-bucket", 0, "works: an object was written"),
+        (&file, "--try-bucket", 1, "does not work"),
+        (&file, "--check-config", 0, "Tiered storage uses file:///"),
+    ] {
+        let properties = home.properties(&format!("ottla.remote.storage.url=file://{}", store.display()));
+        let done = home.command(&[properties.to_str().expect("text"), option]).output().expect("it runs");
+        let output = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+        assert!(done.status.code() == Some(code) && output.contains(line), "{option}: {output}");
+    }
+}

@@ -49,7 +49,7 @@ pub type KRaftVersion = Arc<dyn Fn() -> i16 + Send + Sync>;
 
 /// Sends requests to the active controller. Clones share the connections.
 #[derive(Clone)]
-pub struct ActiveController(Arc<Inner>);
+pub struct ActiveController(pub(super) Arc<Inner>);
 
 pub(super) struct Inner {
     pub(super) access: ControllerAccess,

@@ -17,13 +17,25 @@ use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use super::{
-    Channel,
+    ActiveController, Channel,
     active::{Inner, RETRY},
 };
 
 /// Longest time to hold back a response. After that, the client is answered though this node's image lacks
 /// the change.
 const LAG: Duration = Duration::from_secs(1);
+
+impl ActiveController {
+    /// Waits until this node's image has everything that is committed now. False if the controller refuses to
+    /// name its high watermark. The caller must limit the time.
+    pub async fn catch_up(&self) -> bool {
+        let inner = &self.0;
+        let own = || inner.active_quorum().map(|quorum| quorum.status().borrow().high_watermark);
+        let Some(end) = inner.high_watermark().await.or_else(own) else { return false };
+        inner.access.image.watch().until(|image| image.position.offset + 1 >= end).await;
+        true
+    }
+}
 
 impl Inner {
     /// Waits until this node's image has everything that is committed now. Boxed, so that all request types

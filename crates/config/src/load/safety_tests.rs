@@ -162,9 +162,7 @@ fn refuses_foreign_classes_also_behind_prefixes() {
 }
 
 #[test]
-fn refuses_tiered_storage() {
-    let refused = start("remote.log.storage.system.enable=true", &[]).map(drop).unwrap_err();
-    assert!(refused.contains("no tiered storage yet"), "{refused}");
+fn refuses_tiered_topic_when_the_switch_is_off() {
     let layers = start("", &[]).unwrap().broker.layers;
     let topic = |value: &str| Overrides::from([("remote.storage.enable".into(), value.into())]);
     let (local, tiered) = (topic("false"), topic("true"));
@@ -172,6 +170,8 @@ fn refuses_tiered_storage() {
     assert_eq!(check_inherited(&layers, [("a", &local)].into_iter()), Ok(()));
     let refused = check_inherited(&layers, [("a", &local), ("b", &tiered)].into_iter()).unwrap_err();
     assert!(refused.starts_with("Topic b has remote.storage.enable=true"), "{refused}");
+    let layers = start("ottla.remote.storage.url=s3://b", &[]).unwrap().broker.layers;
+    assert_eq!(check_inherited(&layers, [("b", &tiered)].into_iter()), Ok(()));
 }
 
 #[test]

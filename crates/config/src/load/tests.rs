@@ -439,14 +439,16 @@ fn accepts_configurations_that_kafka_accepts() {
 #[test]
 fn warns_once_per_key() {
     let loaded = with(
-        "remote.fetch.max.wait.ms=2\nlog.retention.hour=2\nmy.plugin=1\nnum.partitions=3\nremote.fetch.max.wait.ms=3",
+        "remote.log.storage.manager.class.path=a\nlog.retention.hour=2\nmy.plugin=1\nnum.partitions=3\n\
+         remote.log.storage.manager.class.path=b",
     );
     assert_eq!(
         loaded.unwrap().warnings,
         [
             "server.properties:8: unknown key log.retention.hour, did you mean log.retention.hours?",
             "server.properties:9: unknown key my.plugin has no effect",
-            "server.properties:11: remote.fetch.max.wait.ms is known but has no effect yet: Tiered: longest wait of a fetch from remote storage.",
+            "server.properties:11: remote.log.storage.manager.class.path has no effect: \
+             Tiered: class path of the storage manager. Ottla loads no Java classes.",
         ]
     );
 }

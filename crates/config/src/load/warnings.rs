@@ -4,7 +4,8 @@ use crate::{
     broker::BrokerConfig,
     key::{Scope, Status},
     placeholders,
-    settings::{Origin, Setting, default_of},
+    remote::{self, PlugInKey},
+    settings::{Origin, Setting, Settings, default_of},
     table,
     value::Value,
 };
@@ -17,7 +18,7 @@ pub(super) fn all(config: &BrokerConfig) -> Vec<String> {
             && !matches!(setting.origin, Origin::ZeroConfig | Origin::Derived(_))
     });
     let of_keys = own.filter_map(|(name, setting)| {
-        let problem = of_prefix(name, config).or_else(|| of_key(name, setting))?;
+        let problem = of_prefix(name, config).or_else(|| of_key(name, setting, settings))?;
         Some(format!("{}: {problem}", setting.origin))
     });
     of_keys.chain(config.sasl.warnings()).collect()
@@ -36,17 +37,21 @@ fn of_prefix(name: &str, config: &BrokerConfig) -> Option<String> {
         .then(|| format!("{name} has no effect: write it in lower case, as listener.name.{rest}"))
 }
 
-fn of_key(name: &str, setting: &Setting) -> Option<String> {
+fn of_key(name: &str, setting: &Setting, settings: &Settings) -> Option<String> {
     if let Some(key) = table::find_broker(name) {
         return match key.status {
             Status::Implemented | Status::Refused => None,
-            Status::Accepted => Some(format!("{name} is known but has no effect yet: {}", key.doc)),
             Status::Needless => (Value::parse(key, &setting.text).ok() != default_of(key))
                 .then(|| format!("{name} has no effect: {}", key.doc)),
         };
     }
     if let Some(reason) = table::removed(name) {
         return Some(format!("{name} has no effect: {reason}"));
+    }
+    match remote::plug_in_key(settings, name) {
+        Some(PlugInKey::Read) => return None,
+        Some(PlugInKey::Ignored(reason)) => return Some(format!("{name} has no effect: {reason}")),
+        None => {}
     }
     Some(match table::nearest(Scope::Broker, name) {
         Some(nearest) => format!("unknown key {name}, did you mean {nearest}?"),

@@ -62,10 +62,10 @@ keys! { LOG: Broker;
         "Index size at which a segment is sealed."
     done "log.initial.task.delay.ms": Long = "30000", AtLeast(0), Low, ReadOnly, internal;
         "Time from the start to the first check for segments that retention deletes."
-    accepted "log.local.retention.bytes": Long = "-2", AtLeast(-2), Medium, ClusterWide;
-        "Tiered: bytes kept locally, -2 for the same as log.retention.bytes."
-    accepted "log.local.retention.ms": Long = "-2", AtLeast(-2), Medium, ClusterWide;
-        "Tiered: time that records are kept locally, -2 for the same as log.retention.ms."
+    done "log.local.retention.bytes": Long = "-2", AtLeast(-2), Medium, ClusterWide;
+        "Tiered: bytes kept on the broker's disk, -2 for the same as log.retention.bytes. Only copied segments are deleted."
+    done "log.local.retention.ms": Long = "-2", AtLeast(-2), Medium, ClusterWide;
+        "Tiered: time that records stay on the broker's disk, -2 for the same as log.retention.ms. Only copied segments are deleted."
     done "log.message.timestamp.after.max.ms": Long = "3600000", AtLeast(0), Medium, ClusterWide;
         "Maximum milliseconds by which a producer's timestamp may be in the future."
     done "log.message.timestamp.before.max.ms": Long = "9223372036854775807", AtLeast(0), Medium, ClusterWide;
@@ -74,10 +74,10 @@ keys! { LOG: Broker;
         "Timestamp of records: the producer's time (CreateTime) or the time of the append (LogAppendTime)."
     done "log.preallocate": Boolean = "false", Any, Medium, ClusterWide;
         "Reserves a segment's space when it is created."
-    accepted "log.remote.copy.lag.bytes": Long = "-1", AtLeast(-1), Medium, ClusterWide;
-        "Tiered: bytes after which a sealed segment is copied, -1 for no limit."
-    accepted "log.remote.copy.lag.ms": Long = "0", AtLeast(-1), Medium, ClusterWide;
-        "Tiered: time after which a sealed segment is copied, -1 for no limit."
+    done "log.remote.copy.lag.bytes": Long = "-1", AtLeast(-1), Medium, ClusterWide;
+        "Tiered: a sealed segment is copied when this many bytes follow it, or earlier by log.remote.copy.lag.ms. -1 takes the local retention."
+    done "log.remote.copy.lag.ms": Long = "0", AtLeast(-1), Medium, ClusterWide;
+        "Tiered: a sealed segment is copied at this age, or earlier by log.remote.copy.lag.bytes. -1 takes the local retention."
     done "log.retention.bytes": Long = "-1", Any, High, ClusterWide;
         "Bytes a partition keeps, -1 for no limit."
     done "log.retention.check.interval.ms": Long = "300000", AtLeast(1), Medium, ReadOnly;

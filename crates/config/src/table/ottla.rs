@@ -20,6 +20,18 @@ keys! { OTTLA: Broker;
         "Reads verify stored bytes, unless this process wrote or verified them within this time; 0 verifies each read from a file."
     done "ottla.log.write.mode": String = "auto", OneOf(&["auto", "buffered", "dontcache"]), Medium, ReadOnly;
         "Write mode of segments: buffered keeps written pages in the page cache, dontcache drops them, auto suits the file system."
+    done "ottla.remote.backup.interval.ms": Long = "60000", BetweenOr(1, 86_400_000, -1), Medium, ReadOnly;
+        "Tiered: interval of the uploads of topics, configs, ACLs, users and group offsets, which a restore needs; -1 turns them off."
+    done "ottla.remote.cache.bytes": Long = "268435456", AtLeast(1), Medium, ClusterWide;
+        "Tiered: maximum size of the cache of remote records, including those that are read ahead."
+    done "ottla.remote.copy.max.delay.ms": Long = "-1", AtLeast(-1), Medium, ClusterWide;
+        "Tiered: age of records at which their segment is rolled and copied; limits the loss in a restore. -1 for no limit."
+    done "ottla.remote.request.timeout.ms": Long = "60000", AtLeast(1), Low, ReadOnly;
+        "Tiered: time after which a request to the store fails."
+    done "ottla.remote.storage.options": Password = null, Any, Medium, ReadOnly;
+        "Tiered: settings of the store as name=value,name=value, such as endpoint, region, access_key_id and secret_access_key."
+    done "ottla.remote.storage.url": String = null, Any, High, ReadOnly;
+        "Turns tiered storage on, and names its store: s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or file:///directory."
     done "ottla.ssl.crl.location": List = "", Any, Medium, PerBroker;
         "Files with certificate revocation lists, in PEM or DER. Clients and nodes are refused if a certificate is revoked, or if a CA has no current list."
     done "ottla.ssl.kernel.enable": Boolean = "true", Any, Low, ReadOnly;

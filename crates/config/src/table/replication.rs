@@ -28,8 +28,8 @@ keys! { REPLICATION: Broker;
         "Creates the dead letter topics of share groups when they are missing."
     done "errors.deadletterqueue.topic.name.prefix": String = "dlq.", Any, Medium, ClusterWide;
         "Prefix of the topics that serve as dead letter queues of share groups."
-    accepted "follower.fetch.last.tiered.offset.enable": Boolean = "false", Any, Medium, ClusterWide;
-        "Lets a new follower start at the last tiered offset instead of the earliest local offset."
+    done "follower.fetch.last.tiered.offset.enable": Boolean = "false", Any, Medium, ClusterWide;
+        "Tiered: lets an empty follower start after the last copied offset instead of the leader's first local offset."
     done "leader.imbalance.check.interval.seconds": Long = "300", AtLeast(1), High, ReadOnly;
         "Interval between checks for partitions that the preferred replica does not lead."
     done "min.insync.replicas": Int = "1", AtLeast(1), High, ClusterWide;

@@ -34,10 +34,10 @@ keys! { TOPIC: Topic;
         "Segment size without its lower limit, for tests."
     done "leader.replication.throttled.replicas": List = "", ThrottledReplicas, Medium, Dynamic;
         "Replicas whose outgoing replication is throttled, partition:broker or *."
-    accepted "local.retention.bytes" ("log.local.retention.bytes"): Long = "-2", AtLeast(-2), Medium, Dynamic;
-        "Tiered: bytes kept locally, -2 for the same as retention.bytes."
-    accepted "local.retention.ms" ("log.local.retention.ms"): Long = "-2", AtLeast(-2), Medium, Dynamic;
-        "Tiered: time that records are kept locally, -2 for the same as retention.ms."
+    done "local.retention.bytes" ("log.local.retention.bytes"): Long = "-2", AtLeast(-2), Medium, Dynamic;
+        "Tiered: bytes kept on the broker's disk, -2 for the same as retention.bytes. Only copied segments are deleted."
+    done "local.retention.ms" ("log.local.retention.ms"): Long = "-2", AtLeast(-2), Medium, Dynamic;
+        "Tiered: time that records stay on the broker's disk, -2 for the same as retention.ms. Only copied segments are deleted."
     done "max.compaction.lag.ms" ("log.cleaner.max.compaction.lag.ms"): Long = "9223372036854775807", AtLeast(1), Medium, Dynamic;
         "Longest time a record stays uncompacted."
     done "max.decompressed.message.bytes" ("max.decompressed.message.bytes"): Int = "2147483639", Between(1, 2_147_483_639), Medium, Dynamic;
@@ -58,16 +58,16 @@ keys! { TOPIC: Topic;
         "Minimum number of in-sync replicas for writes with acks=all."
     done "preallocate" ("log.preallocate"): Boolean = "false", Any, Medium, Dynamic;
         "Reserves a segment's space when it is created."
-    accepted "remote.copy.lag.bytes" ("log.remote.copy.lag.bytes"): Long = "-1", AtLeast(-1), Medium, Dynamic;
-        "Tiered: bytes after which a sealed segment is copied, -1 for no limit."
-    accepted "remote.copy.lag.ms" ("log.remote.copy.lag.ms"): Long = "0", AtLeast(-1), Medium, Dynamic;
-        "Tiered: time after which a sealed segment is copied, -1 for no limit."
-    accepted "remote.log.copy.disable": Boolean = "false", Any, Medium, Dynamic;
+    done "remote.copy.lag.bytes" ("log.remote.copy.lag.bytes"): Long = "-1", AtLeast(-1), Medium, Dynamic;
+        "Tiered: a sealed segment is copied when this many bytes follow it, or earlier by remote.copy.lag.ms. -1 takes the local retention."
+    done "remote.copy.lag.ms" ("log.remote.copy.lag.ms"): Long = "0", AtLeast(-1), Medium, Dynamic;
+        "Tiered: a sealed segment is copied at this age, or earlier by remote.copy.lag.bytes. -1 takes the local retention."
+    done "remote.log.copy.disable": Boolean = "false", Any, Medium, Dynamic;
         "Tiered: stops copying. Remote segments stay readable."
-    accepted "remote.log.delete.on.disable": Boolean = "false", Any, Medium, Dynamic;
-        "Tiered: deletes the remote data when tiering is turned off."
-    refused "remote.storage.enable": Boolean = "false", Any, Medium, Dynamic;
-        "Tiered: enables tiered storage for the topic."
+    done "remote.log.delete.on.disable": Boolean = "false", Any, Medium, Dynamic;
+        "Tiered: allows turning tiering off, which deletes the remote records."
+    done "remote.storage.enable": Boolean = "false", Any, Medium, Dynamic;
+        "Tiered: copies the topic's sealed segments to the store. Compacted topics cannot be tiered."
     done "retention.bytes" ("log.retention.bytes"): Long = "-1", Any, Medium, Dynamic;
         "Bytes a partition keeps, -1 for no limit."
     done "retention.ms" ("log.retention.ms"): Long = "604800000", AtLeast(-1), Medium, Dynamic;

@@ -1,7 +1,7 @@
 //! TLS over real sockets: key stores, trust, client certificates, new settings, and clients that break the
 //! rules.
 
-use ottla_config::{ClientAuth, StoreConfig};
+use ottla_config::{ClientAuth, KeyStoreConfig};
 use rustls::pki_types::ServerName;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
@@ -13,8 +13,8 @@ pub(super) fn path(name: &str) -> String {
     format!("{}/../pki/tests/certificates/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
-pub(super) fn store(format: &str, name: &str, password: Option<&str>) -> StoreConfig {
-    StoreConfig {
+pub(super) fn store(format: &str, name: &str, password: Option<&str>) -> KeyStoreConfig {
+    KeyStoreConfig {
         format: format.into(),
         location: Some(path(name)),
         password: password.map(Into::into),
@@ -105,7 +105,8 @@ async fn serves_further_requests_after_a_file() {
 #[tokio::test]
 async fn reads_key_stores_of_every_format() {
     let inline = |name: &str| Some(std::fs::read_to_string(path(name)).expect("a file").replace('\n', " "));
-    let pem = |certificates| StoreConfig { format: "PEM".into(), certificates, ..StoreConfig::default() };
+    let pem =
+        |certificates| KeyStoreConfig { format: "PEM".into(), certificates, ..KeyStoreConfig::default() };
     let with = |key_store, key_password: Option<&str>, trust_store| TlsConfig {
         key_store,
         key_password: key_password.map(Into::into),
@@ -207,7 +208,7 @@ fn names_the_file_and_the_remedy() {
     let secret = Some("secret");
     let keys = |key_store| TlsConfig { key_store, ..config("server.pem") };
     for (settings, expected) in [
-        (keys(StoreConfig::default()), "SSL needs a certificate. Set ssl.keystore.location"),
+        (keys(KeyStoreConfig::default()), "SSL needs a certificate. Set ssl.keystore.location"),
         (keys(store("JKS", "missing.jks", secret)), "missing.jks of type JKS: No such file"),
         (keys(store("JKS", "server.pem", secret)), "server.pem is a PEM file. Set ssl.keystore.type=PEM"),
         (
@@ -242,7 +243,7 @@ async fn knows_the_user_of_a_client_certificate() {
     let rules = "RULE:^O=Ottla,CN=(.*)$/$1/L".to_owned();
     let settings =
         |client_auth| TlsConfig { client_auth, principal_rules: rules.clone(), ..config("server.pem") };
-    let anonymous = TlsConfig { key_store: StoreConfig::default(), ..config("client.pem") };
+    let anonymous = TlsConfig { key_store: KeyStoreConfig::default(), ..config("client.pem") };
     for (auth, certified) in [(ClientAuth::Required, Some("User:alice")), (ClientAuth::None, None)] {
         let world = start(settings(auth)).await;
         let mut client = connect(&world, config("client.pem"), "localhost").await.expect("trusted");
@@ -275,7 +276,7 @@ async fn trusts_only_known_certificates_and_hosts() {
     connect(&world, stranger.clone(), "localhost").await.expect("its issuer is trusted");
     let text = std::fs::read_to_string(path("named.pem")).expect("a file");
     let own = text.split_inclusive("-----END CERTIFICATE-----").next().map(Into::into);
-    let only = StoreConfig { format: "PEM".into(), certificates: own, ..StoreConfig::default() };
+    let only = KeyStoreConfig { format: "PEM".into(), certificates: own, ..KeyStoreConfig::default() };
     let stranger = TlsConfig { trust_store: only, ..stranger };
     connect(&world, stranger.clone(), "localhost").await.expect_err("an unknown certificate");
     // As in Java, a trusted certificate needs no issuer, and its common name is its host.
@@ -321,7 +322,7 @@ async fn uses_new_certificates_without_a_restart() {
     let file = dir.path().join("keys.pem");
     std::fs::copy(path("encrypted.pem"), &file).expect("copied");
     let location = Some(file.to_string_lossy().into_owned());
-    let key_store = StoreConfig { format: "PEM".into(), location, ..StoreConfig::default() };
+    let key_store = KeyStoreConfig { format: "PEM".into(), location, ..KeyStoreConfig::default() };
     let settings = TlsConfig { key_store, key_password: Some("secret".into()), ..config("server.pem") };
     let server = tls(settings.clone());
     std::fs::copy(path("server.pem"), &file).expect("copied");

@@ -4,7 +4,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset};
 
 use crate::{
     Brokers, EpochEnd, FollowerFetch, IsrAnswer, IsrProposal, LeaderTerm, ProducerRefusal, ProducerTable,
-    recovery::Epochs,
+    RemoteHead, recovery::Epochs,
 };
 
 /// Settings of the rules. They can change at any time.
@@ -91,6 +91,15 @@ pub enum Event {
         /// The new log start.
         to: Offset,
     },
+    /// Records before `to` have left the disk. They stay readable in remote storage (KIP-405).
+    Offloaded {
+        /// The new local log start.
+        to: Offset,
+    },
+    /// This follower's next records are in remote storage. It may continue after them, at the head's local start.
+    MovedToRemote(Box<RemoteHead>),
+    /// All local records were removed, and the log has this head now.
+    StartedFrom(Box<RemoteHead>),
 }
 
 /// Tasks for the driver, in the order of the fields.
@@ -100,6 +109,8 @@ pub struct Effects {
     pub truncate_to: Option<Offset>,
     /// Remove all records and let the log start at this offset, then report [`Event::StartedOver`].
     pub start_over_at: Option<Offset>,
+    /// Remove all records and give the log this head, then report [`Event::StartedFrom`].
+    pub start_from: Option<Box<RemoteHead>>,
     /// Write this epoch and its start offset to the log's checkpoint.
     pub assign_epoch: Option<(LeaderEpoch, Offset)>,
     /// Advance the log start to this offset.

@@ -14,7 +14,7 @@ impl Partition {
     pub fn after_restart(mut self, unclean: bool, loss: Option<Loss>) -> Self {
         self.unclean = unclean;
         self.loss = loss.map(Box::new);
-        self.high_watermark = self.high_watermark.min(self.complete_end()).max(self.log_start);
+        self.high_watermark = self.high_watermark.min(self.complete_end()).max(self.local_start);
         self
     }
 
@@ -95,7 +95,7 @@ impl Partition {
     /// Forgets the hole once the log has no records after it.
     pub(super) fn close_hole(&mut self, out: &mut Effects) {
         if let Some(loss) = &mut self.loss
-            && loss.hole.take_if(|hole| self.log_end <= *hole || self.log_start == self.log_end).is_some()
+            && loss.hole.take_if(|hole| self.log_end <= *hole || self.local_start == self.log_end).is_some()
         {
             out.store_loss = true;
         }

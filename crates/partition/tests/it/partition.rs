@@ -102,6 +102,7 @@ fn show(effects: &Effects) -> String {
     let Effects {
         truncate_to,
         start_over_at,
+        start_from,
         assign_epoch,
         advance_log_start,
         store_loss,
@@ -115,6 +116,9 @@ fn show(effects: &Effects) -> String {
     }
     if let Some(at) = start_over_at {
         out += &format!(" start_over={at}");
+    }
+    if let Some(head) = start_from {
+        out += &format!(" start_from={}", head.local_start);
     }
     if let Some((epoch, start)) = assign_epoch {
         out += &format!(" epoch={epoch}@{start}");

@@ -23,10 +23,14 @@ struct Log {
 }
 
 impl Log {
-    fn expired(&self, limits: RetentionLimits, now: i64) -> Option<Expired> {
+    fn stored(&self) -> StoredLog<'_> {
         let Self { segments, log_start, log_end, high_watermark } = self;
         let (log_start, log_end, high_watermark) = (*log_start, *log_end, *high_watermark);
-        StoredLog { segments, log_start, log_end, high_watermark }.expired(limits, Millis(now))
+        StoredLog { segments, log_start, log_end, high_watermark }
+    }
+
+    fn expired(&self, limits: RetentionLimits, now: i64) -> Option<Expired> {
+        self.stored().expired(limits, Millis(now))
     }
 
     /// Deletes segments as a broker does.
@@ -62,10 +66,16 @@ impl Runner for Log {
                 String::new()
             }
             // expire [ms=-1] [bytes=-1] [now=0]
-            "expire" => {
+            // offload [ms=-1] [bytes=-1] [now=0] [copied=0]
+            name @ ("expire" | "offload") => {
                 let mut number = |key, default| args.take_key(key).map_or(Ok(default), str::parse);
                 let limits = RetentionLimits { ms: number("ms", -1)?, bytes: number("bytes", -1)? };
-                match self.expired(limits, number("now", 0)?) {
+                let now = number("now", 0)?;
+                let expired = match name {
+                    "offload" => self.stored().offloaded(limits, Millis(now), number("copied", 0)?),
+                    _ => self.expired(limits, now),
+                };
+                match expired {
                     None => "all stay".to_owned(),
                     Some(Expired { log_start, roll: false }) => format!("log starts at {log_start}"),
                     Some(Expired { log_start, roll: true }) => format!("log starts at {log_start}, rolled"),

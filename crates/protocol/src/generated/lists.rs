@@ -143,6 +143,8 @@ macro_rules! for_each_record {
         control::VotersRecord;
         snapshot::AbortedTxn;
         snapshot::ProducerSnapshot;
+        remote::RemoteLogSegmentMetadataRecord;
+        remote::RemoteLogSegmentMetadataUpdateRecord;
         offsets::LegacyOffsetCommitKey;
         offsets::LegacyOffsetCommitValue;
         offsets::OffsetCommitKey;

@@ -10,6 +10,7 @@ pub(crate) mod lists;
 pub(crate) mod messages;
 pub(crate) mod metadata;
 pub(crate) mod offsets;
+pub(crate) mod remote;
 pub(crate) mod shapes;
 pub(crate) mod share;
 pub(crate) mod transactions;

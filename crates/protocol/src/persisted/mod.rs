@@ -2,6 +2,7 @@
 //!
 //! - [`metadata`]: the metadata log `__cluster_metadata` and its snapshots
 //! - [`offsets`], [`transactions`], [`share`]: the topics of the coordinators
+//! - [`remote`]: the topic of tiered storage
 //! - [`control`]: the records of control batches
 //! - [`snapshot`]: the first and last record of a metadata snapshot, and the binary files next to a log
 //! - [`json`]: the same records as Kafka's tools print them
@@ -34,6 +35,13 @@ pub mod share {
 
     pub use super::versioned::{decode_key, decode_versioned, encode_key, encode_versioned, read_version};
     pub use crate::generated::share::*;
+}
+
+pub mod remote {
+    //! The records of `__remote_log_metadata` (KIP-405). They have the frame of metadata records, with their
+    //! own keys.
+
+    pub use crate::generated::remote::*;
 }
 
 pub mod snapshot {

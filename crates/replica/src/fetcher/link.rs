@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use ottla_net::peer::{Peer, PeerError};
-use ottla_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse};
+use ottla_protocol::messages::{
+    FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+};
 use ottla_types::NodeId;
 
 /// Reason why a leader did not answer, for the log.
@@ -17,11 +20,17 @@ pub trait LeaderLink: Send + Sync + 'static {
     /// Sends Fetch, version 17 or 18. The records of the response are slices of its frame.
     fn fetch(&self, request: FetchRequest) -> BoxFuture<'_, Result<FetchResponse, LinkError>>;
 
-    /// Sends ListOffsets, version 4 to 10.
+    /// Sends ListOffsets, version 4 to 11.
     fn list_offsets(
         &self,
         request: ListOffsetsRequest,
     ) -> BoxFuture<'_, Result<ListOffsetsResponse, LinkError>>;
+
+    /// Sends OffsetForLeaderEpoch, version 3 or 4.
+    fn end_of_epoch(
+        &self,
+        request: OffsetForLeaderEpochRequest,
+    ) -> BoxFuture<'_, Result<OffsetForLeaderEpochResponse, LinkError>>;
 
     /// Closes the connection, so that the current request fails. The next request opens another connection.
     fn close(&self);
@@ -55,7 +64,14 @@ impl LeaderLink for Peer {
         &self,
         request: ListOffsetsRequest,
     ) -> BoxFuture<'_, Result<ListOffsetsResponse, LinkError>> {
-        Box::pin(async move { Ok(self.ask(4..=10, |_| request).await?.1) })
+        Box::pin(async move { Ok(self.ask(4..=11, |_| request).await?.1) })
+    }
+
+    fn end_of_epoch(
+        &self,
+        request: OffsetForLeaderEpochRequest,
+    ) -> BoxFuture<'_, Result<OffsetForLeaderEpochResponse, LinkError>> {
+        Box::pin(async move { Ok(self.ask(3..=4, |_| request).await?.1) })
     }
 
     fn close(&self) {

@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use ottla_partition::{EpochEnd, fetcher::SessionRequest};
 use ottla_protocol::messages::{
-    BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, TopicName,
+    BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, TopicName,
     fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState},
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
+    offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
 };
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId};
 
@@ -87,19 +89,22 @@ pub(super) fn fetched_partitions(response: FetchResponse) -> impl Iterator<Item 
 pub(super) const EARLIEST: i64 = -2;
 /// Timestamp that requests the offset after the last record.
 pub(super) const LATEST: i64 = -1;
+/// Timestamp that requests the first offset on the leader's disk (KIP-405).
+pub(super) const EARLIEST_LOCAL: i64 = -4;
+/// Timestamp that requests the first offset that is not in remote storage (KIP-1023).
+pub(super) const FIRST_UNCOPIED: i64 = -6;
 
-/// Writes a ListOffsets request for partitions with their leader epochs.
+/// Writes a ListOffsets request for partitions with their leader epochs and timestamps.
 pub(super) fn list_offsets(
     node: NodeId,
-    timestamp: i64,
-    partitions: &[(TopicPartition, LeaderEpoch)],
+    partitions: &[(&TopicPartition, LeaderEpoch, i64)],
 ) -> ListOffsetsRequest {
     let mut topics: Vec<ListOffsetsTopic> = Vec::new();
-    for (name, leader_epoch) in partitions {
+    for (name, leader_epoch, timestamp) in partitions {
         let partition = ListOffsetsPartition::default()
             .with_partition_index(name.partition)
             .with_current_leader_epoch(*leader_epoch)
-            .with_timestamp(timestamp);
+            .with_timestamp(*timestamp);
         match topics.last_mut() {
             Some(topic) if **topic.name == *name.topic => topic.partitions.push(partition),
             _ => topics.push(
@@ -112,14 +117,35 @@ pub(super) fn list_offsets(
     ListOffsetsRequest::default().with_replica_id(BrokerId(node)).with_topics(topics)
 }
 
-/// Reads a partition's offset from a ListOffsets response.
-pub(super) fn offset_of(response: &ListOffsetsResponse, name: &TopicPartition) -> Result<Offset, ErrorCode> {
-    let topic = response.topics.iter().find(|topic| **topic.name == *name.topic);
-    let partition =
-        topic.and_then(|topic| topic.partitions.iter().find(|one| one.partition_index == name.partition));
-    match partition {
-        Some(one) if one.error_code != 0 => Err(ErrorCode(one.error_code)),
-        Some(one) if one.offset >= 0 => Ok(one.offset),
-        _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
-    }
+/// Reads a partition's offset and its epoch from a ListOffsets response. `None` if the leader has found none.
+pub(super) fn offset_of(
+    response: &ListOffsetsResponse,
+    name: &TopicPartition,
+) -> Option<(Offset, LeaderEpoch)> {
+    let topics = response.topics.iter().filter(|topic| **topic.name == *name.topic);
+    let one = topics.flat_map(|topic| &topic.partitions).find(|one| one.partition_index == name.partition)?;
+    (one.error_code == 0 && one.offset >= 0).then_some((one.offset, one.leader_epoch))
+}
+
+/// Writes a request for the end of `epoch` to the leader of `leader_epoch`.
+pub(super) fn end_of_epoch(
+    node: NodeId,
+    name: &TopicPartition,
+    leader_epoch: LeaderEpoch,
+    epoch: LeaderEpoch,
+) -> OffsetForLeaderEpochRequest {
+    let partition = OffsetForLeaderPartition::default()
+        .with_partition(name.partition)
+        .with_current_leader_epoch(leader_epoch)
+        .with_leader_epoch(epoch);
+    let topic = OffsetForLeaderTopic::default()
+        .with_topic(TopicName(name.topic.to_string().into()))
+        .with_partitions(vec![partition]);
+    OffsetForLeaderEpochRequest::default().with_replica_id(BrokerId(node)).with_topics(vec![topic])
+}
+
+/// Reads the answer to [`end_of_epoch`]. `None` after an error.
+pub(super) fn epoch_end(response: &OffsetForLeaderEpochResponse) -> Option<EpochEnd> {
+    let one = response.topics.first()?.partitions.first().filter(|one| one.error_code == 0)?;
+    Some(EpochEnd { epoch: one.leader_epoch, end_offset: one.end_offset })
 }

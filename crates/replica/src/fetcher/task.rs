@@ -1,5 +1,7 @@
 //! The task of one fetcher: sends requests, passes responses to the replicas, and waits.
 
+mod locate;
+
 use std::{
     sync::{
         Arc, Weak,
@@ -310,62 +312,6 @@ impl Task {
         }
         let position = replica.position();
         self.core.lock().stuck(&key, epoch, position, now);
-    }
-
-    /// Requests the range of the leader's logs, and brings the replicas' logs into it.
-    async fn locate(
-        &self,
-        turn: &Turn,
-        link: &dyn LeaderLink,
-        lost: &[(TopicPartitionId, LeaderEpoch)],
-    ) -> Result<(), Replaced> {
-        let (known, end_request, start_request) = {
-            let Some(registry) = self.registry.upgrade() else { return Ok(()) };
-            let mut known = Vec::new();
-            for (key, epoch) in lost {
-                match registry.by_id(*key) {
-                    Some(replica) => known.push((replica.name.clone(), *epoch)),
-                    None => self.core.lock().failed(key),
-                }
-            }
-            let request = |timestamp| message::list_offsets(registry.node, timestamp, &known);
-            let (end_request, start_request) = (request(message::LATEST), request(message::EARLIEST));
-            (known, end_request, start_request)
-        };
-        let ranges = async {
-            let ends = link.list_offsets(end_request).await?;
-            Ok::<_, LinkError>((link.list_offsets(start_request).await?, ends))
-        };
-        let ranges = ranges.await;
-        let Some(registry) = self.registry.upgrade() else { return Ok(()) };
-        let now = self.clock.ticks();
-        let (starts, ends) = match ranges {
-            Ok(ranges) => ranges,
-            Err(error) => {
-                tracing::debug!("ListOffsets from leader {}: {error}", self.leader);
-                self.core.lock().unanswered(now);
-                return Ok(());
-            }
-        };
-        for (name, epoch) in &known {
-            let Some(replica) = registry.by_name(name) else { continue };
-            let key = replica.id();
-            let range = message::offset_of(&starts, name)
-                .and_then(|start| Ok((start, message::offset_of(&ends, name)?)));
-            let Ok((leader_start, leader_end)) = range else {
-                self.core.lock().pause(&key, true, now);
-                continue;
-            };
-            let leader = LeaderRef { node: self.leader, epoch: *epoch };
-            match turn
-                .with(&replica, || replica.correct(leader, Event::OutOfRange { leader_start, leader_end }))?
-            {
-                Ok(position) => self.core.lock().located(&key, *epoch, position, now),
-                Err(FollowError::Offline) => self.core.lock().failed(&key),
-                Err(_) => self.core.lock().pause(&key, false, now),
-            }
-        }
-        Ok(())
     }
 }
 

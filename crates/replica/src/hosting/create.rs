@@ -62,10 +62,12 @@ impl Hosting {
             LeaderEpochs::new(log.epochs()),
             producers,
         )
+        .with_remote_start(log.remote_start())
         .after_restart(self.first && !dir.storage.was_clean(), loss);
         let (settings, clock) = (Arc::clone(settings), Arc::clone(&registry.clock));
         let replica = Replica::new(topic.id, Arc::clone(traffic), dir, log, partition, settings, clock);
         replica.store_aborted();
+        replica.drop_remote_unless_tiered();
         if let Some(future) = future {
             moves.begin(&replica, future);
         }

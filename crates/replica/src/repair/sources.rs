@@ -48,7 +48,7 @@ impl<'a> Sources<'a> {
         };
         let others: Vec<_> =
             image.partition_by_id(id.topic, id.partition)?.replicas.iter().filter(is_other).collect();
-        let offset = offset.max(self.replica.view().log_start);
+        let offset = offset.max(self.replica.view().local_start);
         others.into_iter().find_map(|node| {
             let (records, _) = self.fetch(*node, offset, bytes)?;
             batches_lenient(records.clone()).next()?.ok()?.verify_crc().ok().map(|()| records)
@@ -59,8 +59,12 @@ impl<'a> Sources<'a> {
     pub(super) fn is_healthy(&mut self, node: NodeId, is_stopped: &dyn Fn() -> bool) -> bool {
         let (mut next, mut end) = (0, Offset::MAX);
         while next < end && !is_stopped() {
-            let from = next.max(self.replica.view().log_start);
+            let from = next.max(self.replica.view().local_start);
             let Some((records, high_watermark)) = self.fetch(node, from, MAX_BYTES) else { return false };
+            if records.is_empty() && from < high_watermark && self.replica.tiering().is_some() {
+                // The broker still waits for remote storage.
+                return false;
+            }
             (next, end) = (Offset::MAX, end.min(high_watermark));
             for batch in batches_lenient(records) {
                 let last = batch.and_then(|batch| batch.verify_crc().map(|()| batch.header.last_offset()));

@@ -117,6 +117,19 @@ impl Replica {
                 owned.partition.on(Millis(0), Event::StartedOver { at }, effects);
             }
         }
+        if let Some(head) = effects.start_from.take() {
+            tracing::info!(
+                "{}: continues at offset {}, after the records in remote storage",
+                self.name,
+                head.local_start
+            );
+            if let Some(future) = future {
+                future.truncate_to(0);
+            }
+            if self.on_disk(|| log.start_from(&head)).is_some() {
+                owned.partition.on(Millis(0), Event::StartedFrom(head), effects);
+            }
+        }
         if let Some((epoch, start)) = effects.assign_epoch {
             log.assign_epoch(epoch, start);
         }
@@ -156,8 +169,12 @@ impl Replica {
         if !effects.moved {
             return Wakeup::default();
         }
-        let view = View::of(&owned.partition);
-        let before = std::mem::replace(&mut *self.view.lock(), view);
+        let mut view = View::of(&owned.partition);
+        let before = {
+            let mut published = self.view.lock();
+            view.downloads = published.downloads;
+            std::mem::replace(&mut *published, view)
+        };
         if view.high_watermark != before.high_watermark {
             self.high_watermark_changed.store(true, Ordering::Relaxed);
         }

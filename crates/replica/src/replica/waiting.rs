@@ -67,6 +67,14 @@ impl Replica {
         self.wake(Wakeup::ALL);
     }
 
+    /// Lets waiting consumers read again, because a download from remote storage has ended.
+    pub fn downloaded(&self) {
+        let mut view = self.view.lock();
+        view.downloads = view.downloads.wrapping_add(1);
+        drop(view);
+        self.waiters.consumers.notify(usize::MAX);
+    }
+
     /// Adds this replica to `changes` at every later change. Read the replica after this call, or a change in
     /// between is missed.
     pub fn report_to(&self, changes: &Arc<Changes>) {
@@ -76,7 +84,7 @@ impl Replica {
 
 impl LongPoll {
     /// Counts the bytes that become readable in `replica` after the view `seen`. Returns false if the replica
-    /// has changed since `seen`: new records, another leader, its removal or a failed log dir. Then the
+    /// has changed since `seen`: new records, a download, another leader, its removal or a failed log dir. Then the
     /// caller must read again instead of waiting.
     #[must_use]
     pub fn watch(&self, replica: &Replica, seen: &View, follower: bool) -> bool {
@@ -85,7 +93,7 @@ impl LongPoll {
         fence(Ordering::SeqCst);
         let relevant = |view: &View| {
             let end = if follower { view.log_end } else { view.high_watermark };
-            (end, view.leader, view.leader_epoch)
+            (end, view.leader, view.leader_epoch, view.downloads)
         };
         replica.is_in_service() && relevant(&replica.view()) == relevant(seen)
     }

@@ -294,7 +294,7 @@ fn finds_offsets_by_position_and_timestamp() {
     assert_eq!(ask(OffsetQuery::At(1_001)), (1, 1_001, 0));
     assert_eq!(ask(OffsetQuery::At(1_500)), (2, 3_000, 0));
     assert_eq!(ask(OffsetQuery::At(9_000)), (-1, -1, -1));
-    assert_eq!(ask(OffsetQuery::Tiered), (-1, -1, -1));
+    assert_eq!(ask(OffsetQuery::LastCopied), (-1, -1, -1));
     let epoch = |epoch| replica.list_offset(OffsetQuery::Latest, Isolation::Uncommitted, epoch);
     assert_eq!(epoch(5), Err(ErrorCode::UNKNOWN_LEADER_EPOCH));
     assert_eq!(epoch(-5), Err(ErrorCode::FENCED_LEADER_EPOCH));

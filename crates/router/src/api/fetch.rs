@@ -19,7 +19,9 @@
 //! outside its log, the follower returns OFFSET_OUT_OF_RANGE, and the consumer returns to the leader. Brokers
 //! can fetch only from the leader, and only partitions of which they have a replica.
 //!
-//! Not done: tiered storage (error 109 never happens).
+//! Records in remote storage come from a cache (KIP-405). Their downloads run side by side, and outlive the request.
+//! The request waits for them at least `remote.fetch.max.wait.ms`, unless other partitions have enough bytes. A
+//! follower gets OFFSET_MOVED_TO_TIERED_STORAGE instead.
 
 mod answer;
 #[cfg(test)]
@@ -49,7 +51,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 pub(crate) use preferred::RACK_AWARE;
-use read::{Found, bytes, is_enough};
+use read::{Found, bytes, is_enough, is_loading};
 pub(crate) use reply::{FetchReply, PartitionReply, TopicReply};
 use request::{allowed, partitions, reader, refuse_isolation};
 use versions::{knows_follower_fetching, names_leaders, uses_ids};
@@ -231,6 +233,10 @@ impl Fetch {
             None => shared.read(&wanted, &terms, watched.as_ref()),
         };
         let nothing = wanted.is_empty() && watched.is_none();
+        if found.iter().any(is_loading) {
+            let remote_ms = shared.replicas.config().remote.fetch_max_wait_ms;
+            terms.max_wait = terms.max_wait.max(Duration::from_millis(remote_ms.unsigned_abs()));
+        }
         if terms.max_wait.is_zero() || nothing || is_enough(&found, &terms) {
             return Reply::Now(shared.reply(wanted, found, &terms));
         }

@@ -15,20 +15,22 @@
 //!
 //! Versions: 2 adds the isolation level; 4 leader epochs (KIP-320); 5 OFFSET_NOT_AVAILABLE; 6 is flexible; 7,
 //! 8, 9 and 11 add
-//! -3 to -6; 10 adds a timeout for remote storage (KIP-1075), which is ignored.
+//! -3 to -6; 10 adds a timeout for remote storage (KIP-1075), or
+//! `remote.list.offsets.request.timeout.ms`. Partitions that still wait for the bucket then get REQUEST_TIMED_OUT.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use ottla_metadata::ImageCell;
-use ottla_net::Work;
+use ottla_net::{Work, blocking::block_in_place};
 use ottla_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse,
     list_offsets_request::ListOffsetsPartition,
     list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse},
 };
-use ottla_replica::{FoundOffset, Isolation, OffsetQuery, ReplicaManager};
+use ottla_replica::{FoundOffset, Isolation, LongPoll, OffsetQuery, Replica, ReplicaManager};
 use ottla_security::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, LeaderEpoch};
+use tokio::time::Instant;
 
 use crate::{
     Authorization, Handler, RawRequest, Reply, RequestContext, topics::topic_key::TopicKey,
@@ -94,12 +96,61 @@ impl Handler for ListOffsets {
         if !(0..=1).contains(&request.isolation_level) {
             return Reply::Now(refuse_all(request, ErrorCode::UNKNOWN_SERVER_ERROR));
         }
-        Reply::Now(self.answer(request, version))
+        let timeout_ms = match request.timeout_ms {
+            ..=0 => self.replicas.config().remote.list_offsets_timeout_ms,
+            own => own.into(),
+        };
+        let (response, searches) = self.answer(request, version);
+        if searches.is_empty() {
+            return Reply::Now(response);
+        }
+        let deadline = Instant::now() + Duration::from_millis(timeout_ms.unsigned_abs().min(MAX_WAIT_MS));
+        let holds = response.topics.iter().map(|topic| size_of_val(&topic.partitions[..])).sum::<usize>();
+        let holds = holds + size_of_val(&searches[..]);
+        Reply::later(await_searches(response, searches, version, deadline)).holding(holds)
+    }
+}
+
+/// Longest wait for remote storage in ms, whatever the timeout.
+const MAX_WAIT_MS: u64 = i32::MAX as u64;
+
+/// A search by time that waits for remote storage.
+struct Search {
+    /// Positions of the topic and the partition in the response.
+    place: (usize, usize),
+    replica: Arc<Replica>,
+    query: OffsetQuery,
+    isolation: Isolation,
+    leader_epoch: LeaderEpoch,
+}
+
+/// Repeats the searches after each download, until all have an answer or the deadline has passed.
+async fn await_searches(
+    mut response: ListOffsetsResponse,
+    mut searches: Vec<Search>,
+    version: i16,
+    deadline: Instant,
+) -> ListOffsetsResponse {
+    loop {
+        let poll = LongPoll::new(usize::MAX);
+        block_in_place(|| {
+            searches.retain(|Search { place, replica, query, isolation, leader_epoch }| {
+                // The search that follows sees a change that has come meanwhile.
+                let _ = poll.watch(replica, &replica.view(), false);
+                let found = replica.list_offset(*query, *isolation, *leader_epoch);
+                let partition = &mut response.topics[place.0].partitions[place.1];
+                *partition = partition_response(partition.partition_index, found, version);
+                found == Err(ErrorCode::REQUEST_TIMED_OUT)
+            });
+        });
+        if searches.is_empty() || !poll.until(deadline).await || Instant::now() >= deadline {
+            return response;
+        }
     }
 }
 
 impl ListOffsets {
-    fn answer(&self, request: ListOffsetsRequest, version: i16) -> ListOffsetsResponse {
+    fn answer(&self, request: ListOffsetsRequest, version: i16) -> (ListOffsetsResponse, Vec<Search>) {
         let isolation = match (request.replica_id.0, request.isolation_level) {
             (-1, 1) => Isolation::Committed,
             (-1, _) => Isolation::Uncommitted,
@@ -108,7 +159,8 @@ impl ListOffsets {
         let twice = named_twice(&request);
         // As in Kafka, topics without partitions are not in the response.
         let topics = request.topics.into_iter().filter(|topic| !topic.partitions.is_empty());
-        let topics = topics.map(|topic| {
+        let mut searches = Vec::new();
+        let topics = topics.enumerate().map(|(at, topic)| {
             let (hosted, key) = (self.replicas.topic(&topic.name), TopicKey::from(topic.name.clone()));
             let mut answered = HashSet::new();
             let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -122,8 +174,14 @@ impl ListOffsets {
                 } else if let Some(query) = query(partition.timestamp, version) {
                     match hosted.as_ref().and_then(|hosted| hosted.partition(index)) {
                         Some(replica) => {
-                            let epoch = partition.current_leader_epoch;
-                            replica.list_offset(query, isolation, epoch)
+                            let (place, leader_epoch) =
+                                ((at, partitions.len()), partition.current_leader_epoch);
+                            let found = replica.list_offset(query, isolation, leader_epoch);
+                            if found == Err(ErrorCode::REQUEST_TIMED_OUT) {
+                                let replica = Arc::clone(replica);
+                                searches.push(Search { place, replica, query, isolation, leader_epoch });
+                            }
+                            found
                         }
                         None => Err(TopicRef::Name(&topic.name).absent(&self.image.load(), index)),
                     }
@@ -134,7 +192,7 @@ impl ListOffsets {
             }
             ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions)
         });
-        ListOffsetsResponse::default().with_topics(topics.collect())
+        (ListOffsetsResponse::default().with_topics(topics.collect()), searches)
     }
 }
 
@@ -145,9 +203,9 @@ fn query(timestamp: i64, version: i16) -> Option<OffsetQuery> {
         -1 => Some(OffsetQuery::Latest),
         -2 => Some(OffsetQuery::Earliest),
         -3 if version >= 7 => Some(OffsetQuery::MaxTimestamp),
-        -4 if version >= 8 => Some(OffsetQuery::Earliest),
-        -5 if version >= 9 => Some(OffsetQuery::Tiered),
-        -6 if version >= 11 => Some(OffsetQuery::Tiered),
+        -4 if version >= 8 => Some(OffsetQuery::EarliestLocal),
+        -5 if version >= 9 => Some(OffsetQuery::LastCopied),
+        -6 if version >= 11 => Some(OffsetQuery::FirstUncopied),
         _ => None,
     }
 }

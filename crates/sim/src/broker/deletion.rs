@@ -70,8 +70,12 @@ impl Broker {
         });
     }
 
-    /// Deletes old batches of all logs, like `Retention::delete_old_segments`.
+    /// Deletes old batches of all logs, like `Retention::delete_old_segments`. In tiered topics, only the
+    /// leader applies retention (see `tiers`).
     pub(super) fn delete_old_batches(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        if env.variant.tiers {
+            return;
+        }
         let tps: Vec<TopicPartitionId> = self.replicas.keys().copied().collect();
         for tp in tps {
             let Some(bytes) = retention_bytes(&self.image, tp.topic) else { continue };
@@ -94,7 +98,7 @@ impl Broker {
 }
 
 /// Returns `retention.bytes` of a topic, if it is set.
-fn retention_bytes(image: &Image, topic: TopicId) -> Option<i64> {
+pub(super) fn retention_bytes(image: &Image, topic: TopicId) -> Option<i64> {
     let topic = image.topic_by_id(topic)?;
     image.configs.topic_value(&topic.name, RETENTION_BYTES)?.parse().ok()
 }

@@ -18,6 +18,7 @@ use crate::{
     env::Env,
     message::{FetchedPartition, Message},
     replica::SYNC_MS,
+    tiering::LocalStart,
 };
 
 /// `replica.fetch.backoff.ms`.
@@ -175,9 +176,12 @@ impl Broker {
                     partitions.into_iter().for_each(|found| self.take_over(env, disk, core, found));
                 }
             }
-            (Activity::Locating(asked), Message::Located { id, ranges }) if asked.id == id => {
+            (Activity::Locating(asked), Message::Located { id, ranges, local_starts }) if asked.id == id => {
                 fetcher.activity = Activity::Idle;
-                ranges.into_iter().for_each(|range| self.locate(env, disk, core, range));
+                for range in ranges {
+                    let local_start = local_starts.iter().find(|start| start.tp == range.0).cloned();
+                    self.locate(env, disk, core, range, local_start);
+                }
             }
             _ => {}
         }
@@ -209,21 +213,33 @@ impl Broker {
         }
     }
 
-    /// Brings a replica's log into the range of the leader's log.
+    /// Brings a replica's log into the range of the leader's local log.
     fn locate(
         &mut self,
         env: &mut Env<'_>,
         disk: &mut Disk,
         core: &mut Core,
         (tp, epoch, range): (TopicPartitionId, LeaderEpoch, Option<Range<Offset>>),
+        local_start: Option<LocalStart>,
     ) {
         let Some(Range { start, end }) = range else { return core.pause(&tp, true, env.now) };
         let followed = self.replicas.get(&tp).and_then(|replica| replica.follows());
         if env.hangs || followed.is_none_or(|(_, now)| now != epoch) {
             return core.pause(&tp, false, env.now);
         }
-        let event = Event::OutOfRange { leader_start: start, leader_end: end };
-        self.with_replica(env, disk, tp, |replica, env, log, done| replica.on(env, log, event, done));
+        let log_end = self.replicas[&tp].partition.position().log_end;
+        match local_start.filter(|local| local.offset > log_end) {
+            Some(local) if !env.has(Fault::ForgetRemoteStart) => {
+                if self.start_from_bucket(env, disk, start, local).is_none() {
+                    return core.pause(&tp, true, env.now);
+                }
+            }
+            local => {
+                let leader_start = local.map_or(start, |local| local.offset);
+                let event = Event::OutOfRange { leader_start, leader_end: end };
+                self.with_replica(env, disk, tp, |replica, env, log, done| replica.on(env, log, event, done));
+            }
+        }
         core.located(&tp, epoch, self.replicas[&tp].partition.position(), env.now);
     }
 }

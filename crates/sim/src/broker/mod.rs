@@ -11,10 +11,12 @@ mod hosting;
 mod isr;
 mod life;
 mod queues;
+mod remote_reads;
 mod repair;
 mod serve;
 mod sessions;
 mod share_states;
+mod tiers;
 mod transactions;
 mod withdrawal;
 mod writes;
@@ -96,6 +98,7 @@ pub(crate) struct Broker {
     hang: Option<withdrawal::Hang>,
     assignments: withdrawal::Assignments,
     repairs: BTreeMap<TopicPartitionId, repair::Case>,
+    tiers: tiers::Tiers,
     next_checkpoint: Millis,
     done: Vec<Done>,
 }
@@ -141,6 +144,7 @@ impl Broker {
             hang: None,
             assignments: withdrawal::Assignments::default(),
             repairs: BTreeMap::new(),
+            tiers: tiers::Tiers::default(),
             next_checkpoint: env.now.plus(500),
             done: Vec::new(),
         }
@@ -168,7 +172,7 @@ impl Broker {
             Message::Replicate { id, broker_epoch, request } => {
                 self.serve_follower(env, disk, (from, id), broker_epoch, request)
             }
-            Message::Locate { id, partitions } => self.serve_ranges(env, (from, id), partitions),
+            Message::Locate { id, partitions } => self.serve_ranges(env, disk, (from, id), partitions),
             Message::Replicated { .. } | Message::Located { .. } => {
                 self.leader_answered(env, disk, from, message)
             }
@@ -276,6 +280,9 @@ impl Broker {
 
     /// Sends acknowledgements, answers waiting fetches and sends new requests, after every event.
     fn follow_up(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        if env.variant.tiers {
+            self.run_tiers(env, disk);
+        }
         self.run_queues(env);
         self.ask_share_coordinators(env, disk);
         loop {

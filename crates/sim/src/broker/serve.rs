@@ -83,7 +83,13 @@ impl Broker {
                 one = Some(read);
                 proposal
             });
-            let read = one.unwrap_or_else(|| absent(asked.tp, self.why_absent(env, asked.tp.topic)));
+            let mut read = one.unwrap_or_else(|| absent(asked.tp, self.why_absent(env, asked.tp.topic)));
+            if read.error == ErrorCode::NONE
+                && read.diverging.is_none()
+                && let Err(error) = self.read_remote(env, disk, (reader, asked.position.from), &mut read)
+            {
+                read.error = error;
+            }
             if !matches!(reader, Reader::Follower { .. }) && read.error == ErrorCode::NONE {
                 env.note(Note::Served { topic: asked.tp.topic, position: self.image.position.offset });
             }

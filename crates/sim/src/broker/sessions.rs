@@ -16,6 +16,7 @@ use crate::{
     disk::Disk,
     env::{Addr, Env},
     message::{FetchPartition, Message, Reader},
+    tiering::LocalStart,
 };
 
 /// The partitions that a leader remembers for one follower.
@@ -74,13 +75,23 @@ impl Broker {
     pub(super) fn serve_ranges(
         &self,
         env: &mut Env<'_>,
+        disk: &Disk,
         (to, id): (Addr, u64),
         partitions: Vec<(TopicPartitionId, LeaderEpoch)>,
     ) {
+        let local_starts = partitions.iter().filter_map(|(tp, _)| self.local_start(disk, *tp)).collect();
         let ranges = partitions.into_iter().map(|(tp, epoch)| {
             let leader = self.replicas.get(&tp).filter(|replica| replica.leads() == Some(epoch));
             (tp, epoch, leader.map(|it| it.partition.log_start()..it.partition.log_end()))
         });
-        env.send(to, Message::Located { id, ranges: ranges.collect() });
+        env.send(to, Message::Located { id, ranges: ranges.collect(), local_starts });
+    }
+
+    /// Returns the local start of a log that has remote records.
+    fn local_start(&self, disk: &Disk, tp: TopicPartitionId) -> Option<LocalStart> {
+        let partition = &self.replicas.get(&tp)?.partition;
+        let offset = Some(partition.local_start()).filter(|offset| *offset > partition.log_start())?;
+        let epoch = partition.epochs().epoch_of(offset - 1).unwrap_or(-1);
+        Some(LocalStart { tp, offset, epoch, earlier: disk.logs.get(&tp)?.read(0, offset, usize::MAX) })
     }
 }

@@ -86,6 +86,10 @@ impl Auditor {
         let partition = env.rng.between(0, i64::from(topic.partition_count()) - 1);
         let tp = TopicPartitionId { topic: topic.id, partition: i32::try_from(partition).expect("few") };
         let Some(leader) = self.cluster.leader(tp) else { return self.cluster.refresh() };
+        if env.variant.tiers && !known.draining && env.rng.permille(200) {
+            // Old records are in the bucket.
+            self.positions.entry(tp).and_modify(|position| *position = env.rng.between(0, *position));
+        }
         let (id, from) = (env.id(), self.positions.get(&tp).copied().unwrap_or(0));
         let partitions = vec![FetchPartition::of_consumer(tp, from)];
         env.send(leader, Message::Fetch { id, reader: Reader::Committed, partitions });

@@ -8,6 +8,7 @@ mod member;
 mod modern;
 mod operator;
 mod producer;
+mod rereader;
 mod watcher;
 mod worker;
 
@@ -25,6 +26,7 @@ pub(crate) use member::Member;
 pub(crate) use modern::ModernMember;
 pub(crate) use operator::{Operator, Wanted};
 pub(crate) use producer::Producer;
+pub(crate) use rereader::Rereader;
 pub(crate) use watcher::Watcher;
 pub(crate) use worker::Worker;
 
@@ -58,6 +60,7 @@ pub(crate) enum Client {
     Copier(Copier),
     Auditor(Auditor),
     Worker(Worker),
+    Rereader(Rereader),
 }
 
 impl Client {
@@ -72,6 +75,7 @@ impl Client {
             Self::Copier(it) => it.on_message(env, known, from, message),
             Self::Auditor(it) => it.on_message(env, known, message),
             Self::Worker(it) => it.on_message(env, known, message),
+            Self::Rereader(it) => it.on_message(env, known, message),
         }
     }
 
@@ -86,6 +90,7 @@ impl Client {
             Self::Copier(it) => it.on_time(env, known),
             Self::Auditor(it) => it.on_time(env, known),
             Self::Worker(it) => it.on_time(env, known),
+            Self::Rereader(it) => it.on_time(env, known),
         }
     }
 
@@ -100,6 +105,7 @@ impl Client {
             Self::Copier(it) => it.deadline(),
             Self::Auditor(it) => it.deadline(),
             Self::Worker(it) => it.deadline(),
+            Self::Rereader(it) => it.deadline(),
         }
     }
 
@@ -110,9 +116,12 @@ impl Client {
             Self::Member(it) => it.unfinished(),
             Self::Operator(it) => it.unfinished(),
             Self::Copier(it) => it.unfinished(),
-            Self::Modern(_) | Self::Deleter(_) | Self::Watcher(_) | Self::Auditor(_) | Self::Worker(_) => {
-                None
-            }
+            Self::Modern(_)
+            | Self::Deleter(_)
+            | Self::Watcher(_)
+            | Self::Auditor(_)
+            | Self::Worker(_)
+            | Self::Rereader(_) => None,
         }
     }
 }

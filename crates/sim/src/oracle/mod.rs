@@ -14,7 +14,8 @@
 //! - Readers get no damaged batch. A damaged replica starts over only while it is not in sync. This counts
 //!   like a power cut of that node.
 //!
-//! A replica may lack records that were deleted on request or by retention (see `deletion`).
+//! A replica may lack records that were deleted on request or by retention (see `deletion`). A replica of a
+//! tiered topic has its older records in the bucket (see `tiers`).
 //!
 //! Nothing else excuses a loss: no killed process, restart, pause, network fault or decision of a controller.
 
@@ -25,6 +26,7 @@ mod groups;
 mod ownership;
 mod partition;
 mod shares;
+mod tiers;
 mod topics;
 mod transactions;
 mod unclean;
@@ -98,6 +100,7 @@ pub(crate) struct Oracle {
     pub(crate) ownership: ownership::Ownership,
     pub(crate) transactions: transactions::Transactions,
     pub(crate) shares: shares::Shares,
+    pub(crate) tiers: tiers::Tiers,
 }
 
 impl Oracle {
@@ -113,6 +116,9 @@ impl Oracle {
         note: &Note,
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
+        if self.variant.tiers {
+            self.tiers.on(node, note, disks)?;
+        }
         match note {
             Note::Facts { from } => {
                 let batches = disks.disk(node).map_or(&[][..], |disk| &disk.quorum.facts[*from..]);
@@ -191,7 +197,7 @@ impl Oracle {
             }
             Note::Unknown { topic, position } => self.topics.unknown(node, *topic, *position),
             Note::Served { topic, position } => self.topics.served(node, *topic, *position),
-            Note::Stopped | Note::Trace(_) => Ok(()),
+            Note::Tiers { .. } | Note::Stopped | Note::Trace(_) => Ok(()),
         }
     }
 

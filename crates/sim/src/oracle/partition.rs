@@ -340,6 +340,7 @@ impl Oracle {
     /// are healed.
     pub(crate) fn difference(&self, disks: &Disks<'_>) -> Option<String> {
         let unfinished = self.leftovers(disks).or_else(|| self.transactions.unfinished());
+        let unfinished = unfinished.or_else(|| self.tiers.unfinished(&self.image, disks));
         if let Some(left) = unfinished.or_else(|| self.unfinished_shares()) {
             return Some(left);
         }

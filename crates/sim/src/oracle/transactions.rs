@@ -37,7 +37,7 @@ pub(crate) struct Transactions {
     copied: BTreeSet<(i32, Offset)>,
     /// The committed position in each partition of the input.
     positions: BTreeMap<i32, Offset>,
-    /// The position of the reader with `read_committed`.
+    /// The highest position of the reader with `read_committed`.
     read: BTreeMap<TopicPartitionId, Offset>,
     /// True after an allowed loss of records. Then the checks are skipped.
     pub(super) tainted: bool,
@@ -133,7 +133,8 @@ impl Transactions {
         range: &Range<Offset>,
         records: &[Offset],
     ) -> Result<(), Violation> {
-        self.read.insert(tp, range.end);
+        let read = self.read.entry(tp).or_default();
+        *read = range.end.max(*read);
         let committed = self.visible.get(&tp).into_iter().flat_map(|it| it.range(range.clone()));
         let committed: Vec<Offset> = committed.copied().collect();
         if committed != records && !self.tainted {

@@ -45,6 +45,17 @@ impl World {
         text
     }
 
+    /// Lets the due requests to remote storage take effect, and checks them.
+    pub(super) fn advance_remote(&mut self) -> Result<(), Violation> {
+        for (at, request) in self.remote.advance(Skew::TRUE.local(self.now)) {
+            if self.trace.is_on() {
+                self.trace_line(0, &request.name());
+            }
+            self.oracle.tiers.stored(at, &request, &Disks(&self.nodes))?;
+        }
+        Ok(())
+    }
+
     pub(super) fn check_notes(&mut self, addr: Addr, notes: Vec<Note>) -> Result<(), Violation> {
         let mut stopped = false;
         for note in notes {

@@ -98,7 +98,7 @@ impl LogDir {
         let lines = self.shared.lines();
         let write = |name, keep: &dyn Fn(&Line) -> Option<Offset>| self.shared.write_text(name, &lines, keep);
         write(names::RECOVERY_POINTS, &|line| Some(line.recovery_point))?;
-        write(names::LOG_STARTS, &|line| (line.log_start > line.first_base).then_some(line.log_start))?;
+        write(names::LOG_STARTS, &|line| line.log_start)?;
         write(names::HIGH_WATERMARKS, &|line| (line.high_watermark >= 0).then_some(line.high_watermark))?;
         self.write_cleaned_offsets()
     }

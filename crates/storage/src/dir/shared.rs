@@ -103,8 +103,8 @@ pub(super) struct Registered {
 #[derive(Clone, Copy)]
 pub(super) struct Line {
     pub(super) recovery_point: Offset,
-    pub(super) log_start: Offset,
-    pub(super) first_base: Offset,
+    /// `None` if the name of the first segment tells it.
+    pub(super) log_start: Option<Offset>,
     pub(super) high_watermark: Offset,
     pub(super) cleaned: Offset,
 }
@@ -114,8 +114,9 @@ impl Line {
         let state = reader.state.read();
         Self {
             recovery_point: state.recovery_point,
-            log_start: state.log_start,
-            first_base: state.segments[0].base,
+            log_start: state
+                .remote_start
+                .or(Some(state.log_start).filter(|start| *start > state.segments[0].base)),
             high_watermark: reader.high_watermark.load(Ordering::Relaxed),
             cleaned: reader.cleaned.load(Ordering::Relaxed),
         }

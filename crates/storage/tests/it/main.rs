@@ -13,6 +13,7 @@ mod model;
 mod other_rocksdb;
 mod power_cut;
 mod recovery;
+mod remote;
 mod rewrite;
 #[path = "../../../xtask/tests/size/mod.rs"]
 mod size;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_config::{
-    Jvm, REVOCATION_LISTS, SaslLogin, SecurityProtocol, StoreConfig, TlsConfig, TokenSource, java_trim,
+    Jvm, KeyStoreConfig, REVOCATION_LISTS, SaslLogin, SecurityProtocol, TlsConfig, TokenSource, java_trim,
 };
 use ottla_login::SystemCredentials;
 use ottla_net::{
@@ -65,10 +65,10 @@ impl Settings {
             items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
         };
         TlsConfig {
-            key_store: StoreConfig::of_keys(whole),
+            key_store: KeyStoreConfig::of_keys(whole),
             key: self.text("ssl.keystore.key"),
             key_password: self.text("ssl.key.password"),
-            trust_store: StoreConfig::of_trust(whole),
+            trust_store: KeyStoreConfig::of_trust(whole),
             revocation_lists: list(REVOCATION_LISTS, ""),
             protocols: list("ssl.enabled.protocols", "TLSv1.2,TLSv1.3"),
             cipher_suites: list("ssl.cipher.suites", ""),

@@ -1,31 +1,10 @@
 //! The partition of a key, which is the same for all clients of Kafka.
 
+use ottla_types::murmur2;
+
 /// Returns the partition of a key.
 pub(super) fn partition_of(key: &[u8], partitions: usize) -> usize {
     (murmur2(key) & 0x7fff_ffff) as usize % partitions.max(1)
-}
-
-/// Returns the MurmurHash2 of the bytes, with the seed of Kafka's clients.
-fn murmur2(bytes: &[u8]) -> u32 {
-    const SEED: u32 = 0x9747_b28c;
-    const MIX: u32 = 0x5bd1_e995;
-    // Kafka's keys have fewer than 2^31 bytes.
-    let mut hash = SEED ^ bytes.len() as u32;
-    let (words, rest) = bytes.as_chunks::<4>();
-    for word in words {
-        let mut word = u32::from_le_bytes(*word).wrapping_mul(MIX);
-        word ^= word >> 24;
-        hash = hash.wrapping_mul(MIX) ^ word.wrapping_mul(MIX);
-    }
-    if !rest.is_empty() {
-        for (at, byte) in rest.iter().enumerate() {
-            hash ^= u32::from(*byte) << (8 * at);
-        }
-        hash = hash.wrapping_mul(MIX);
-    }
-    hash ^= hash >> 13;
-    hash = hash.wrapping_mul(MIX);
-    hash ^ (hash >> 15)
 }
 
 #[cfg(test)]

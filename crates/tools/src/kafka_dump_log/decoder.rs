@@ -25,6 +25,8 @@ pub(super) enum Decoder {
     Transactions,
     /// `__share_group_state`.
     ShareGroups,
+    /// `__remote_log_metadata`.
+    RemoteSegments,
     /// `__cluster_metadata`.
     Metadata,
 }
@@ -83,8 +85,9 @@ impl Decoder {
                 let key = key.map(|key| keys.print(key)).transpose()?;
                 return Ok((key, value.map(|value| values.print(value)).transpose()?));
             }
-            Self::Metadata => {
-                let printed = metadata(value.unwrap_or_default());
+            Self::Metadata | Self::RemoteSegments => {
+                let print = if self == Self::Metadata { metadata } else { super::remote::print };
+                let printed = print(value.unwrap_or_default());
                 return Ok((
                     None,
                     Some(printed.unwrap_or_else(|e| format!("Error at {offset}, skipping. {e}"))),

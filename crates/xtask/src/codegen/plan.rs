@@ -32,6 +32,9 @@ const CONTROL: &str = "
 ";
 const FILES: &str = "AbortedTxn ProducerSnapshot";
 
+/// Records of tiered storage that brokers write.
+const REMOTE: &str = "RemoteLogSegmentMetadataRecord RemoteLogSegmentMetadataUpdateRecord";
+
 /// Data inside the records of classic groups. Tools print this data as JSON.
 const EMBEDDED: &str = "ConsumerProtocolSubscription ConsumerProtocolAssignment";
 
@@ -67,6 +70,7 @@ pub(crate) fn generate(schemas: &Schemas, out: &mut Output) -> Result<()> {
     group(out, "control", "The records of control batches.", &control, "")?;
     let files = schemas.list(FILES)?;
     group(out, "files", "The data of the binary files next to a log.", &files, "")?;
+    group(out, "remote", "The records of `__remote_log_metadata`.", &schemas.list(REMOTE)?, "")?;
 
     for (module, topic, names) in [
         ("offsets", "__consumer_offsets", OFFSETS),
@@ -83,7 +87,7 @@ pub(crate) fn generate(schemas: &Schemas, out: &mut Output) -> Result<()> {
     shapes::generate(&requests, &responses, out)?;
     lists(schemas, &requests, out)?;
     let mut modules = String::from("pub(crate) mod api_table;\nmod errors;\npub(crate) mod lists;\n");
-    for module in ["control", "files", "messages", "metadata", "offsets", "shapes", "share", "transactions"] {
+    for module in "control files messages metadata offsets remote shapes share transactions".split(' ') {
         writeln!(modules, "pub(crate) mod {module};")?;
     }
     out.file("mod.rs", "Modules that `xtask` generates.", &modules);
@@ -99,6 +103,7 @@ fn persisted(schemas: &Schemas) -> Result<Vec<(&'static str, String)>> {
         .collect();
     all.extend(CONTROL.split_whitespace().map(|name| ("control", name.to_owned())));
     all.extend(FILES.split_whitespace().map(|name| ("snapshot", name.to_owned())));
+    all.extend(REMOTE.split_whitespace().map(|name| ("remote", name.to_owned())));
     for (module, names) in [("offsets", OFFSETS), ("transactions", TRANSACTIONS), ("share", SHARE)] {
         for name in names.split_whitespace() {
             all.extend(["Key", "Value"].map(|half| (module, format!("{name}{half}"))));

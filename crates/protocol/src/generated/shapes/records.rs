@@ -359,6 +359,84 @@ static PRODUCER_SNAPSHOT_PRODUCER_ENTRY: Shape<Label> = Shape(&[
     named("currentTxnFirstOffset", Signed, Fixed(8), 1, 1),
 ]);
 
+/// RemoteLogSegmentMetadataRecord
+pub(super) static REMOTE_LOG_SEGMENT_METADATA_RECORD: MessageShape =
+    MessageShape { min: 0, max: 0, flexible: 0, root: &REMOTE_LOG_SEGMENT_METADATA_RECORD_ROOT };
+static REMOTE_LOG_SEGMENT_METADATA_RECORD_ROOT: Shape<Label> = Shape(&[
+    named(
+        "remoteLogSegmentId",
+        Other,
+        Struct(&REMOTE_LOG_SEGMENT_METADATA_RECORD_REMOTE_LOG_SEGMENT_ID_ENTRY),
+        0,
+        0,
+    ),
+    named("startOffset", Signed, Fixed(8), 0, 0),
+    named("endOffset", Signed, Fixed(8), 0, 0),
+    named("brokerId", Signed, Fixed(4), 0, 0),
+    named("maxTimestampMs", Signed, Fixed(8), 0, 0),
+    named("eventTimestampMs", Signed, Fixed(8), 0, 0),
+    named(
+        "segmentLeaderEpochs",
+        Other,
+        Array(&Struct(&REMOTE_LOG_SEGMENT_METADATA_RECORD_SEGMENT_LEADER_EPOCH_ENTRY)),
+        0,
+        0,
+    ),
+    named("segmentSizeInBytes", Signed, Fixed(4), 0, 0),
+    named("customMetadata", Other, Bytes, 0, 0).nullable(0, 0),
+    named("remoteLogSegmentState", Signed, Fixed(1), 0, 0),
+    named("txnIndexEmpty", Bool, Fixed(1), 0, 0).tagged(0, 0),
+]);
+static REMOTE_LOG_SEGMENT_METADATA_RECORD_TOPIC_ID_PARTITION_ENTRY: Shape<Label> = Shape(&[
+    named("name", Other, String, 0, 0),
+    named("id", Id, Fixed(16), 0, 0),
+    named("partition", Signed, Fixed(4), 0, 0),
+]);
+static REMOTE_LOG_SEGMENT_METADATA_RECORD_REMOTE_LOG_SEGMENT_ID_ENTRY: Shape<Label> = Shape(&[
+    named(
+        "topicIdPartition",
+        Other,
+        Struct(&REMOTE_LOG_SEGMENT_METADATA_RECORD_TOPIC_ID_PARTITION_ENTRY),
+        0,
+        0,
+    ),
+    named("id", Id, Fixed(16), 0, 0),
+]);
+static REMOTE_LOG_SEGMENT_METADATA_RECORD_SEGMENT_LEADER_EPOCH_ENTRY: Shape<Label> =
+    Shape(&[named("leaderEpoch", Signed, Fixed(4), 0, 0), named("offset", Signed, Fixed(8), 0, 0)]);
+
+/// RemoteLogSegmentMetadataUpdateRecord
+pub(super) static REMOTE_LOG_SEGMENT_METADATA_UPDATE_RECORD: MessageShape =
+    MessageShape { min: 0, max: 0, flexible: 0, root: &REMOTE_LOG_SEGMENT_METADATA_UPDATE_RECORD_ROOT };
+static REMOTE_LOG_SEGMENT_METADATA_UPDATE_RECORD_ROOT: Shape<Label> = Shape(&[
+    named(
+        "remoteLogSegmentId",
+        Other,
+        Struct(&REMOTE_LOG_SEGMENT_METADATA_UPDATE_RECORD_REMOTE_LOG_SEGMENT_ID_ENTRY),
+        0,
+        0,
+    ),
+    named("brokerId", Signed, Fixed(4), 0, 0),
+    named("eventTimestampMs", Signed, Fixed(8), 0, 0),
+    named("customMetadata", Other, Bytes, 0, 0).nullable(0, 0),
+    named("remoteLogSegmentState", Signed, Fixed(1), 0, 0),
+]);
+static REMOTE_LOG_SEGMENT_METADATA_UPDATE_RECORD_TOPIC_ID_PARTITION_ENTRY: Shape<Label> = Shape(&[
+    named("name", Other, String, 0, 0),
+    named("id", Id, Fixed(16), 0, 0),
+    named("partition", Signed, Fixed(4), 0, 0),
+]);
+static REMOTE_LOG_SEGMENT_METADATA_UPDATE_RECORD_REMOTE_LOG_SEGMENT_ID_ENTRY: Shape<Label> = Shape(&[
+    named(
+        "topicIdPartition",
+        Other,
+        Struct(&REMOTE_LOG_SEGMENT_METADATA_UPDATE_RECORD_TOPIC_ID_PARTITION_ENTRY),
+        0,
+        0,
+    ),
+    named("id", Id, Fixed(16), 0, 0),
+]);
+
 /// LegacyOffsetCommitKey
 pub(super) static LEGACY_OFFSET_COMMIT_KEY: MessageShape =
     MessageShape { min: 0, max: 0, flexible: i16::MAX, root: &LEGACY_OFFSET_COMMIT_KEY_ROOT };
@@ -1078,6 +1156,8 @@ pub(crate) fn record(name: &str) -> Option<&'static MessageShape> {
         "VotersRecord" => Some(&VOTERS_RECORD),
         "AbortedTxn" => Some(&ABORTED_TXN),
         "ProducerSnapshot" => Some(&PRODUCER_SNAPSHOT),
+        "RemoteLogSegmentMetadataRecord" => Some(&REMOTE_LOG_SEGMENT_METADATA_RECORD),
+        "RemoteLogSegmentMetadataUpdateRecord" => Some(&REMOTE_LOG_SEGMENT_METADATA_UPDATE_RECORD),
         "LegacyOffsetCommitKey" => Some(&LEGACY_OFFSET_COMMIT_KEY),
         "LegacyOffsetCommitValue" => Some(&LEGACY_OFFSET_COMMIT_VALUE),
         "OffsetCommitKey" => Some(&OFFSET_COMMIT_KEY),

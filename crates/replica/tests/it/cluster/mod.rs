@@ -621,6 +621,13 @@ impl LeaderLink for Link {
         })
     }
 
+    fn end_of_epoch(
+        &self,
+        _: ottla_protocol::messages::OffsetForLeaderEpochRequest,
+    ) -> BoxFuture<'_, Result<ottla_protocol::messages::OffsetForLeaderEpochResponse, LinkError>> {
+        panic!("only followers of tiered partitions ask for the end of an epoch")
+    }
+
     fn close(&self) {
         self.closed.notify_waiters();
     }

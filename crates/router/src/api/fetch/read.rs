@@ -222,9 +222,19 @@ pub(super) fn bytes(found: &Found) -> usize {
     found.fetched.as_ref().map_or(0, |fetched| fetched.bytes)
 }
 
+/// True if the partition's records are being downloaded from remote storage.
+pub(super) fn is_loading(found: &Found) -> bool {
+    found.fetched.as_ref().is_ok_and(|fetched| fetched.is_loading)
+}
+
 /// True if the request must not wait any longer.
 pub(super) fn is_enough(found: &[Found], terms: &Terms) -> bool {
+    let min_bytes = terms.min_bytes.max(found.iter().any(is_loading).into());
+    // A read ends with the remote records. Waiting would not add the local ones.
+    let is_remote = |fetched: &Fetched| fetched.bytes > 0 && fetched.end <= fetched.view.local_start;
     found.iter().any(|found| found.preferred.is_some())
-        || found.iter().any(|found| found.fetched.as_ref().map_or(true, Fetched::is_final))
-        || found.iter().map(bytes).sum::<usize>() >= terms.min_bytes
+        || found
+            .iter()
+            .any(|found| found.fetched.as_ref().map_or(true, |one| one.is_final() || is_remote(one)))
+        || found.iter().map(bytes).sum::<usize>() >= min_bytes
 }

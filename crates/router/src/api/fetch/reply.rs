@@ -108,6 +108,12 @@ impl PartitionReply {
     #[must_use]
     pub(crate) fn of(index: i32, fetched: Result<Fetched, ErrorCode>) -> Self {
         match fetched {
+            // Kafka's follower takes its log start from this answer.
+            Ok(Fetched { error: error @ ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, view, .. }) => Self {
+                high_watermark: view.high_watermark,
+                log_start: view.log_start,
+                ..Self::empty(index, error)
+            },
             Ok(fetched) if !fetched.error.is_ok() => Self::empty(index, fetched.error),
             Ok(fetched) => Self {
                 index,

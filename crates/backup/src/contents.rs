@@ -1,0 +1,239 @@
+//! The entries of a backup's objects. Metadata and offsets are Kafka's records.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf as _, Bytes};
+use ottla_config::table;
+use ottla_groups::Record;
+use ottla_metadata::{Fact, Image, ResourceType, feature};
+use ottla_protocol::persisted::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord};
+use ottla_types::{MAX_TOPIC_NAME, METADATA_TOPIC, Offset, TopicId, TopicPartitionId};
+use uuid::Uuid;
+
+/// Log starts of tiered partitions.
+pub(crate) type Starts = BTreeMap<TopicPartitionId, Offset>;
+
+/// Returns the records of an image that a new cluster needs. They leave out facts that change often, such as
+/// in-sync replicas.
+pub(crate) fn lasting_records(image: &Image) -> impl Iterator<Item = MetadataRecord> + use<> {
+    image.snapshot().into_iter().filter_map(|fact| {
+        let Fact::Record(record, _) = fact else { return None };
+        match record {
+            MetadataRecord::RegisterBroker(_)
+            | MetadataRecord::RegisterController(_)
+            | MetadataRecord::DelegationToken(_) => None,
+            MetadataRecord::Config(config) => is_lasting(&config).then(|| config.into()),
+            MetadataRecord::Partition(old) => Some(MetadataRecord::from(PartitionRecord {
+                topic_id: old.topic_id,
+                partition_id: old.partition_id,
+                leader_epoch: old.leader_epoch,
+                replicas: old
+                    .replicas
+                    .iter()
+                    .copied()
+                    .filter(|id| !old.adding_replicas.contains(id))
+                    .collect(),
+                ..Default::default()
+            })),
+            MetadataRecord::ProducerIds(old) => Some(producer_ids(old.next_producer_id)),
+            other => Some(other),
+        }
+    })
+}
+
+/// Returns the record after which producer ids begin at `next_producer_id`.
+pub(crate) fn producer_ids(next_producer_id: i64) -> MetadataRecord {
+    ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id, ..Default::default() }.into()
+}
+
+/// False for the values of single brokers, and for values that may be secret.
+fn is_lasting(config: &ConfigRecord) -> bool {
+    let is_public = || table::find_broker(&config.name).is_some_and(|key| !key.kind.is_sensitive());
+    config.resource_type != ResourceType::BROKER.0 || (config.resource_name.is_empty() && is_public())
+}
+
+/// Returns the cluster id, and then one entry for each record.
+pub(crate) fn encode_metadata(cluster_id: &str, image: &Image) -> Result<Vec<Bytes>, String> {
+    let level = image.feature_level(feature::METADATA_VERSION);
+    let mut entries = vec![Bytes::copy_from_slice(cluster_id.as_bytes())];
+    for record in lasting_records(image) {
+        let encoded = record.encode(record.version_at(level));
+        entries.push(encoded.map_err(|error| format!("cannot encode a {}: {error}", record.name()))?);
+    }
+    Ok(entries)
+}
+
+/// Returns the cluster id and the metadata. Both are safe to use in files and their names.
+pub(crate) fn decode_metadata(entries: &[Bytes]) -> Result<(String, Image), String> {
+    let (cluster_id, records) = entries.split_first().ok_or("it is empty")?;
+    let cluster_id = std::str::from_utf8(cluster_id).ok();
+    let cluster_id = cluster_id.filter(|id| !id.is_empty() && !id.contains(char::is_control));
+    let cluster_id = cluster_id.ok_or("its cluster id is invalid")?;
+    let mut image = Image::new();
+    for entry in records {
+        let record = MetadataRecord::decode(entry).map_err(|error| error.to_string())?;
+        match &record {
+            MetadataRecord::Topic(topic) if !is_topic_name(&topic.name) => {
+                return Err("the name of a topic is invalid".into());
+            }
+            MetadataRecord::Partition(next) => {
+                let count = image.topic_by_id(TopicId(next.topic_id)).map(|topic| topic.partition_count());
+                if count != Some(next.partition_id) {
+                    return Err("its partitions are out of order".into());
+                }
+            }
+            _ => {}
+        }
+        image.apply(&Fact::Record(record, 0));
+    }
+    Ok((cluster_id.to_owned(), image))
+}
+
+fn is_topic_name(name: &str) -> bool {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    (1..=MAX_TOPIC_NAME).contains(&name.len()) && name.bytes().all(is_legal) && name != METADATA_TOPIC
+}
+
+/// Returns two entries for each committed offset: key and value.
+pub(crate) fn encode_offsets(offsets: &[Record]) -> Result<Vec<Bytes>, String> {
+    let mut entries = Vec::with_capacity(2 * offsets.len());
+    for offset in offsets {
+        let (key, value) = offset.encode().map_err(|error| error.0.to_owned())?;
+        entries.extend([key, value.unwrap_or_default()]);
+    }
+    Ok(entries)
+}
+
+/// Returns committed offsets. Each is a [`Record::Offset`].
+pub(crate) fn decode_offsets(entries: &[Bytes]) -> Result<Vec<Record>, String> {
+    let decode = |pair: &[Bytes]| match Record::decode(&pair[0], pair.get(1).map(|value| &value[..])) {
+        Ok(Some(offset @ Record::Offset { .. })) => Ok(offset),
+        _ => Err("a committed offset is malformed".to_owned()),
+    };
+    entries.chunks(2).map(decode).collect()
+}
+
+/// Returns one entry for each partition: topic id, partition and log start, all big-endian.
+pub(crate) fn encode_starts(starts: &Starts) -> Vec<Bytes> {
+    let encode = |(id, start): (&TopicPartitionId, &Offset)| {
+        let topic = &id.topic.0.as_bytes()[..];
+        Bytes::from([topic, &id.partition.to_be_bytes()[..], &start.to_be_bytes()[..]].concat())
+    };
+    starts.iter().map(encode).collect()
+}
+
+/// Returns log starts.
+pub(crate) fn decode_starts(entries: &[Bytes]) -> Result<Starts, String> {
+    let decode = |mut entry: &[u8]| {
+        let topic = TopicId(Uuid::from_u128(entry.try_get_u128().ok()?));
+        let (partition, start) = (entry.try_get_i32().ok()?, entry.try_get_i64().ok()?);
+        (entry.is_empty() && start >= 0).then_some((TopicPartitionId { topic, partition }, start))
+    };
+    let starts: Option<Starts> = entries.iter().map(|entry| decode(&entry[..])).collect();
+    starts.ok_or_else(|| "a log start is malformed".into())
+}
+
+/// Raises the log start of a partition to `start`, if it is lower.
+pub(crate) fn raise(starts: &mut Starts, id: TopicPartitionId, start: Offset) {
+    let known = starts.entry(id).or_default();
+    *known = start.max(*known);
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use ottla_groups::CommittedOffset;
+    use ottla_protocol::persisted::metadata::{DelegationTokenRecord, FeatureLevelRecord, TopicRecord};
+
+    use super::*;
+
+    pub(crate) fn image(records: impl IntoIterator<Item = MetadataRecord>) -> Image {
+        let name = feature::METADATA_VERSION.into();
+        let level =
+            MetadataRecord::from(FeatureLevelRecord { name, feature_level: 30, ..Default::default() });
+        let mut image = Image::new();
+        [level].into_iter().chain(records).for_each(|record| image.apply(&Fact::Record(record, 0)));
+        image
+    }
+
+    /// Returns a topic with one partition, three replicas and leader epoch 4.
+    pub(crate) fn topic(name: &'static str, id: u128, isr: &[i32]) -> [MetadataRecord; 2] {
+        let (topic_id, replicas, isr) = (Uuid::from_u128(id), vec![1, 2, 3], isr.to_vec());
+        [
+            TopicRecord { name: name.into(), topic_id, ..Default::default() }.into(),
+            PartitionRecord {
+                topic_id,
+                partition_id: 0,
+                replicas,
+                isr,
+                leader_epoch: 4,
+                ..Default::default()
+            }
+            .into(),
+        ]
+    }
+
+    pub(crate) fn config(kind: ResourceType, resource: &'static str, name: &'static str) -> MetadataRecord {
+        let (resource_name, name, value) = (resource.into(), name.into(), Some("true".into()));
+        ConfigRecord { resource_type: kind.0, resource_name, name, value, ..Default::default() }.into()
+    }
+
+    pub(crate) fn committed(topic: &str, offset: Offset, leader_epoch: i32) -> Record {
+        let value = CommittedOffset {
+            offset,
+            leader_epoch,
+            metadata: "note".into(),
+            commit_timestamp_ms: 0,
+            expire_timestamp_ms: None,
+            topic_id: TopicId::ZERO,
+        };
+        Record::Offset { group: "g".into(), topic: topic.into(), partition: 0, value }
+    }
+
+    fn encoded(records: impl IntoIterator<Item = MetadataRecord>) -> Vec<Bytes> {
+        encode_metadata("cluster", &image(records)).expect("encodes")
+    }
+
+    #[test]
+    fn leaves_out_secrets_and_values_of_single_brokers() {
+        let others = [
+            config(ResourceType::TOPIC, "t", "preallocate"),
+            config(ResourceType::BROKER, "", "log.preallocate"),
+            config(ResourceType::BROKER, "", "listener.name.a.ssl.key.password"),
+            config(ResourceType::BROKER, "", "of.a.plugin"),
+            config(ResourceType::BROKER, "1", "log.preallocate"),
+            DelegationTokenRecord::default().into(),
+        ];
+        let entries = encoded(topic("t", 9, &[1]).into_iter().chain(others));
+        let (cluster_id, image) = decode_metadata(&entries).expect("decodes");
+        let keys: Vec<&str> =
+            image.configs.iter().flat_map(|(_, values)| values.keys()).map(|key| &**key).collect();
+        assert_eq!((cluster_id.as_str(), keys), ("cluster", vec!["preallocate", "log.preallocate"]));
+        assert!(image.security.tokens.is_empty());
+        assert_eq!(image.partition("t", 0).map(|one| (one.replicas.len(), one.leader_epoch)), Some((3, 4)));
+    }
+
+    #[test]
+    fn stays_the_same_when_in_sync_replicas_change() {
+        assert_eq!(encoded(topic("t", 9, &[1])), encoded(topic("t", 9, &[1, 2])));
+    }
+
+    #[test]
+    fn refuses_topic_when_its_name_is_a_path() {
+        assert!(decode_metadata(&encoded(topic("../t", 9, &[1]))).is_err());
+    }
+
+    #[test]
+    fn reads_offsets_and_starts_back() {
+        let offsets = vec![committed("a", 5, 2), committed("b", 0, -1)];
+        let entries = encode_offsets(&offsets).expect("encodes");
+        assert_eq!(decode_offsets(&entries), Ok(offsets));
+        assert!(decode_offsets(&entries[..3]).is_err());
+
+        let id = TopicPartitionId { topic: TopicId(Uuid::from_u128(9)), partition: 2 };
+        let mut starts = Starts::new();
+        [7, 3].into_iter().for_each(|start| raise(&mut starts, id, start));
+        let entries = encode_starts(&starts);
+        assert_eq!(decode_starts(&entries), Ok(Starts::from([(id, 7)])));
+        assert!(decode_starts(&[entries[0].slice(1..)]).is_err());
+    }
+}

@@ -1,0 +1,168 @@
+//! Names and framing of a backup's objects.
+//!
+//! An object is never overwritten. The greatest name of a part counts, so a late write cannot win.
+//!
+//! An object has a version byte, entries, and a checksum. Each entry begins with its length. Lengths and the
+//! checksum have four big-endian bytes. The checksum is the CRC-32C of the name and of all bytes before it.
+
+use std::fmt;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use ottla_types::{LeaderEpoch, Millis, NodeId, TopicId};
+
+/// Maximum size of an object in bytes. A larger one is neither written nor read.
+pub(crate) const MAX_OBJECT_BYTES: u64 = 1 << 30;
+
+const VERSION: u8 = 1;
+
+/// A part of a backup. It has one writer at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Part {
+    /// The cluster's metadata, from the leader of `__remote_log_metadata-0`.
+    Metadata,
+    /// The committed offsets in a partition of `__consumer_offsets`, from its leader.
+    Offsets(i32),
+    /// The log starts that a broker has seen as a leader.
+    Starts(NodeId),
+    /// The names of a broker's objects that were still up to date in its last round.
+    Valid(NodeId),
+}
+
+/// Name of an object within its backup. Newer objects of a part have greater names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Name {
+    pub(crate) part: Part,
+    /// Leader epoch of the writer. 0 for parts that belong to one broker.
+    pub(crate) epoch: LeaderEpoch,
+    /// Wall clock before the contents were collected.
+    pub(crate) at: Millis,
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.part {
+            Part::Metadata => write!(f, "metadata"),
+            Part::Offsets(shard) => write!(f, "offsets-{shard}"),
+            Part::Starts(node) => write!(f, "starts-{node}"),
+            Part::Valid(node) => write!(f, "valid-{node}"),
+        }?;
+        write!(f, ".{}.{}", self.epoch, self.at.0)
+    }
+}
+
+impl Name {
+    /// Parses a name. `None` for other objects.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (part, rest) = text.split_once('.')?;
+        let (epoch, at) = rest.split_once('.')?;
+        let part = match part.split_once('-') {
+            None => Part::Metadata,
+            Some(("offsets", shard)) => Part::Offsets(shard.parse().ok()?),
+            Some(("starts", node)) => Part::Starts(node.parse().ok()?),
+            Some(("valid", node)) => Part::Valid(node.parse().ok()?),
+            Some(_) => return None,
+        };
+        let name = Self { part, epoch: epoch.parse().ok()?, at: Millis(at.parse().ok()?) };
+        (name.to_string() == text).then_some(name)
+    }
+
+    /// Returns the object with these entries.
+    pub(crate) fn encode(&self, entries: &[Bytes]) -> Result<Bytes, String> {
+        let size = 5 + entries.iter().map(|entry| 4 + entry.len()).sum::<usize>();
+        if size as u64 > MAX_OBJECT_BYTES {
+            return Err(format!("{self} would have {size} bytes, and the limit is {MAX_OBJECT_BYTES}"));
+        }
+        let mut object: Vec<u8> = Vec::with_capacity(size);
+        object.put_u8(VERSION);
+        for entry in entries {
+            object.put_u32(entry.len() as u32);
+            object.put_slice(entry);
+        }
+        let checksum = self.checksum(&object);
+        object.put_u32(checksum);
+        Ok(object.into())
+    }
+
+    /// Returns the entries of an object, or the reason why it cannot be used.
+    pub(crate) fn decode(&self, mut object: Bytes) -> Result<Vec<Bytes>, String> {
+        let end = object.len().checked_sub(4).filter(|end| *end > 0).ok_or("it is too short")?;
+        let checksum = object.split_off(end).get_u32();
+        if checksum != self.checksum(&object) {
+            return Err("its checksum is wrong".into());
+        }
+        let version = object.get_u8();
+        if version != VERSION {
+            return Err(format!("it has version {version}, which needs a newer release of Ottla"));
+        }
+        let mut entries = Vec::new();
+        while !object.is_empty() {
+            let length = object.try_get_u32().ok().map(|length| length as usize);
+            let length = length.filter(|length| *length <= object.len()).ok_or("an entry is cut off")?;
+            entries.push(object.split_to(length));
+        }
+        Ok(entries)
+    }
+
+    fn checksum(&self, bytes: &[u8]) -> u32 {
+        crc32c::crc32c_append(crc32c::crc32c(self.to_string().as_bytes()), bytes)
+    }
+}
+
+/// Returns the common beginning of the names of all backups, with the final slash.
+pub(crate) fn all_backups(prefix: &str) -> String {
+    format!("{prefix}ottla-backup/")
+}
+
+/// Returns the common beginning of the names of one backup's objects, with the final slash.
+pub(crate) fn one_backup(prefix: &str, life: TopicId) -> String {
+    format!("{}{life}/", all_backups(prefix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NAME: Name = Name { part: Part::Offsets(7), epoch: 3, at: Millis(1000) };
+
+    #[test]
+    fn parses_only_its_own_names() {
+        assert_eq!(NAME.to_string(), "offsets-7.3.1000");
+        for part in [Part::Metadata, Part::Offsets(7), Part::Starts(1), Part::Valid(2)] {
+            let name = Name { part, ..NAME };
+            assert_eq!(Name::parse(&name.to_string()), Some(name));
+        }
+        for other in ["notes.3.1000", "metadata.3.1000#1", "offsets-07.3.1000", "metadata.3", ""] {
+            assert_eq!(Name::parse(other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn prefers_new_leader_when_old_one_writes_later() {
+        assert!(Name { epoch: 10, ..NAME } > Name { epoch: 9, at: Millis(9000), ..NAME });
+    }
+
+    #[test]
+    fn refuses_object_when_changed_cut_or_renamed() {
+        let entries = [Bytes::from_static(b"one"), Bytes::new()];
+        let object = NAME.encode(&entries).expect("is small");
+        assert_eq!(object[..12], *b"\x01\0\0\0\x03one\0\0\0\0");
+        assert_eq!(NAME.decode(object.clone()), Ok(entries.to_vec()));
+        for at in 0..object.len() {
+            let mut changed = object.to_vec();
+            changed[at] ^= 1;
+            assert!(NAME.decode(changed.into()).is_err(), "byte {at}");
+            assert!(NAME.decode(object.slice(..at)).is_err(), "length {at}");
+        }
+        assert!(Name { epoch: 4, ..NAME }.decode(object).is_err());
+    }
+
+    #[test]
+    fn names_the_problem_when_only_the_checksum_fits() {
+        let problem = |body: &[u8]| {
+            let object = [body, &NAME.checksum(body).to_be_bytes()[..]].concat();
+            NAME.decode(object.into()).expect_err("is refused")
+        };
+        assert!(problem(b"\x02").contains("newer release"));
+        assert!(problem(b"\x01\xff\xff\xff\xff").contains("cut off"));
+    }
+}

@@ -1,0 +1,247 @@
+//! The metadata and the logs of the new cluster's first node.
+
+use std::{collections::HashMap, sync::Arc};
+
+use bytes::Bytes;
+use ottla_groups::Record;
+use ottla_metadata::{Fact, ResourceType, Topic, directory, feature};
+use ottla_partition::{Marker, RemoteHead, TransactionEnd};
+use ottla_protocol::{
+    StrBytes,
+    persisted::metadata::{MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord},
+};
+use ottla_records::{Batch, BatchBuilder};
+use ottla_remote::metadata_partition;
+use ottla_replica::marker;
+use ottla_storage::{Fault, Log, LogDir};
+use ottla_types::{
+    LeaderEpoch, Millis, NO_LEADER, NodeId, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, TopicId, TopicPartition,
+    TopicPartitionId, partition_for_key,
+};
+use uuid::Uuid;
+
+use super::{Plan, Progress, is_left_out};
+use crate::contents::{lasting_records, producer_ids};
+
+/// Broker epoch of the node in the restored metadata. Close the log dirs with it: the controller then knows
+/// that they have all records.
+pub const BROKER_EPOCH: i64 = 1;
+
+/// Number of leader epochs that are skipped. Clients may have seen later epochs than the bucket has.
+const SKIPPED_EPOCHS: LeaderEpoch = 1000;
+/// Number of producer ids that are skipped. The old cluster may have used them after its last backup.
+const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;
+/// Size in bytes at which a batch of an internal topic ends. Further records begin a new batch.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// Key and value of a record.
+type Entry = (Option<Bytes>, Option<Bytes>);
+
+/// The place of the new cluster.
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// Node id of the first node.
+    pub node: NodeId,
+    /// Node ids of further brokers, which join with empty log dirs.
+    pub others: Vec<NodeId>,
+    /// Directory ids of the first node's log dirs. There is at least one.
+    pub dirs: Vec<Uuid>,
+    /// A random id for `__remote_log_metadata`. It names the new cluster's backup.
+    pub life: TopicId,
+    /// Wall clock of the restore.
+    pub now: Millis,
+}
+
+/// A partition of the new cluster.
+struct Placed<'a> {
+    topic: &'a Topic,
+    /// The id in the backup.
+    old: TopicPartitionId,
+    /// The topic's id in the new cluster.
+    topic_id: TopicId,
+    /// Number among all partitions. It spreads them over log dirs and brokers.
+    number: usize,
+    leader_epoch: LeaderEpoch,
+}
+
+impl Target {
+    fn dir_of(&self, partition: &Placed<'_>) -> Uuid {
+        self.dirs[partition.number % self.dirs.len()]
+    }
+
+    /// Returns as many replicas as the partition had, if there are enough brokers. The first node is always
+    /// among them. Preferred leaders take turns, so that leadership spreads later.
+    fn replicas_of(&self, partition: &Placed<'_>) -> Vec<NodeId> {
+        let old = partition.topic.partition(partition.old.partition).or(partition.topic.partition(0));
+        let more = old.map_or(0, |old| old.replicas.len().saturating_sub(1)).min(self.others.len());
+        let others = (0..more).map(|step| self.others[(partition.number + step) % self.others.len()]);
+        let mut replicas: Vec<NodeId> = std::iter::once(self.node).chain(others).collect();
+        // The division keeps the turns independent of the choice above.
+        replicas.rotate_left(partition.number / self.others.len().max(1) % (more + 1));
+        replicas
+    }
+}
+
+impl Plan {
+    /// Returns the first records of the new cluster's metadata, for the bootstrap snapshot.
+    #[must_use]
+    pub fn metadata(&self, target: &Target) -> Vec<Fact> {
+        let level = self.image().feature_level(feature::METADATA_VERSION);
+        let (configs, mut records): (Vec<_>, Vec<_>) = lasting_records(self.image())
+            .filter(|record| match record {
+                MetadataRecord::Topic(_) | MetadataRecord::Partition(_) | MetadataRecord::ProducerIds(_) => {
+                    false
+                }
+                MetadataRecord::Config(config) => {
+                    config.resource_type != ResourceType::TOPIC.0 || !is_left_out(&config.resource_name)
+                }
+                _ => true,
+            })
+            .partition(|record| matches!(record, MetadataRecord::Config(_)));
+        records.push(producer_ids(self.image().next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS)));
+        records.push(MetadataRecord::from(RegisterBrokerRecord {
+            broker_id: target.node,
+            broker_epoch: BROKER_EPOCH,
+            fenced: true,
+            log_dirs: if level >= directory::LEVEL { target.dirs.clone() } else { Vec::new() },
+            ..Default::default()
+        }));
+        for partition in self.placed(target) {
+            if partition.old.partition == 0 {
+                let name = StrBytes::from_string(partition.topic.name.to_string());
+                records
+                    .push(TopicRecord { name, topic_id: partition.topic_id.0, ..Default::default() }.into());
+            }
+            records.push(self.partition_record(target, &partition, level).into());
+        }
+        records.into_iter().chain(configs).map(|record| Fact::at_level(record, level)).collect()
+    }
+
+    /// Returns a partition as it is after its last in-sync replica has shut down cleanly.
+    fn partition_record(&self, target: &Target, partition: &Placed<'_>, level: i16) -> PartitionRecord {
+        let replicas = target.replicas_of(partition);
+        let dir =
+            |id: &NodeId| if *id == target.node { target.dir_of(partition) } else { directory::UNASSIGNED };
+        let has_elr = self.image().feature_level(feature::ELIGIBLE_LEADER_REPLICAS_VERSION) > 0;
+        PartitionRecord {
+            topic_id: partition.topic_id.0,
+            partition_id: partition.old.partition,
+            directories: replicas.iter().filter(|_| level >= directory::LEVEL).map(dir).collect(),
+            replicas,
+            leader: NO_LEADER,
+            leader_epoch: partition.leader_epoch,
+            partition_epoch: 0,
+            isr: if has_elr { Vec::new() } else { vec![target.node] },
+            eligible_leader_replicas: has_elr.then(|| vec![target.node]),
+            last_known_elr: has_elr.then(|| vec![target.node]),
+            ..Default::default()
+        }
+    }
+
+    /// Creates and closes the logs in the target's log dirs, which are empty. The broker creates the logs
+    /// without contents itself. The steps of `progress` are partitions.
+    ///
+    /// # Errors
+    /// A text with the path, if a disk fails or is full.
+    ///
+    /// # Panics
+    /// If `dirs` lacks a log dir of the target.
+    pub fn write_logs(&self, target: &Target, dirs: &[LogDir], progress: Progress<'_>) -> Result<(), String> {
+        let (partitions, mut internal) = (self.placed(target), self.internal_records(target.now)?);
+        for partition in &partitions {
+            let head =
+                self.chains.get(&partition.old).map(|chain| &chain.head).filter(|head| head.local_start > 0);
+            let batches = match head {
+                Some(head) => abort_markers(head, target.now),
+                None => batches(&internal.remove(&partition.old).unwrap_or_default(), target.now),
+            };
+            if head.is_some() || !batches.is_empty() {
+                let dir = dirs.iter().find(|dir| dir.meta().directory_id == Some(target.dir_of(partition)));
+                write_log(dir.expect("the target's log dirs are open"), partition, head, &batches)
+                    .map_err(|fault| fault.to_string())?;
+            }
+            progress(partition.number + 1, partitions.len());
+        }
+        Ok(())
+    }
+
+    fn placed(&self, target: &Target) -> Vec<Placed<'_>> {
+        let mut placed = Vec::new();
+        for topic in self.topics() {
+            let topic_id = if &*topic.name == REMOTE_METADATA_TOPIC { target.life } else { topic.id };
+            for partition in 0..self.partition_count(topic) {
+                let (old, number) = (TopicPartitionId { topic: topic.id, partition }, placed.len());
+                // Clients choose the epochs of their commits, so those may be near the limit.
+                let leader_epoch = self.newest_epoch(old).min(LeaderEpoch::MAX / 2) + SKIPPED_EPOCHS;
+                placed.push(Placed { topic, old, topic_id, number, leader_epoch });
+            }
+        }
+        placed
+    }
+
+    /// Returns the records of `__remote_log_metadata` and `__consumer_offsets`, by the ids in the backup.
+    fn internal_records(&self, now: Millis) -> Result<HashMap<TopicPartitionId, Vec<Entry>>, String> {
+        let mut records: HashMap<TopicPartitionId, Vec<Entry>> = HashMap::new();
+        let topic = |name: &str| self.image().topic(name).filter(|topic| topic.partition_count() > 0);
+        if let Some(topic) = topic(REMOTE_METADATA_TOPIC) {
+            for (id, chain) in &self.chains {
+                let partition = metadata_partition(*id, topic.partition_count());
+                let entries = records.entry(TopicPartitionId { topic: topic.id, partition }).or_default();
+                entries.extend(chain.records().map(|record| (None, Some(record.encode()))));
+            }
+        }
+        let Some(topic) = topic(OFFSETS_TOPIC) else { return Ok(records) };
+        for mut record in self.backup.offsets.iter().cloned() {
+            let Record::Offset { group, value, .. } = &mut record else { continue };
+            // The retention begins again, so that no offset expires before its group is back.
+            value.commit_timestamp_ms = now.0;
+            let partition = partition_for_key(group, topic.partition_count());
+            let (key, value) = record.encode().map_err(|error| error.0.to_owned())?;
+            records
+                .entry(TopicPartitionId { topic: topic.id, partition })
+                .or_default()
+                .push((Some(key), value));
+        }
+        Ok(records)
+    }
+}
+
+/// Returns markers for the transactions that are open at the end of the restored records. No coordinator
+/// knows them any more, so they would block consumers with `read_committed` for ever.
+fn abort_markers(head: &RemoteHead, now: Millis) -> Vec<Bytes> {
+    let end = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
+    let open = head.producers.iter().filter(|(_, producer)| producer.transaction_start().is_some());
+    open.map(|(id, producer)| marker(BatchBuilder::new(0), (id, producer.epoch().max(0)), end, now.0))
+        .collect()
+}
+
+fn batches(entries: &[Entry], now: Millis) -> Vec<Bytes> {
+    let (mut batches, mut batch) = (Vec::new(), BatchBuilder::new(0));
+    for (at, (key, value)) in entries.iter().enumerate() {
+        batch.append(now.0, key.as_deref(), value.as_deref(), &[]);
+        if batch.size_in_bytes() >= BATCH_BYTES || at + 1 == entries.len() {
+            batches.push(std::mem::replace(&mut batch, BatchBuilder::new(0)).build());
+        }
+    }
+    batches
+}
+
+fn write_log(
+    dir: &LogDir,
+    placed: &Placed<'_>,
+    head: Option<&RemoteHead>,
+    batches: &[Bytes],
+) -> Result<(), Fault> {
+    let name = TopicPartition::new(Arc::clone(&placed.topic.name), placed.old.partition);
+    let mut log: Log = dir.create_log(&name, placed.topic_id, Arc::default())?;
+    if let Some(head) = head {
+        log.start_from(head)?;
+    }
+    for batch in batches {
+        let batch = Batch::parse(batch, 0).expect("the batch was just built");
+        log.append(&[batch.stamp(log.log_end(), placed.leader_epoch)])?;
+    }
+    // Below min.insync.replicas, a leader does not move the high watermark itself.
+    log.set_high_watermark(log.log_end());
+    log.close()
+}

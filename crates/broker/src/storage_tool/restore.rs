@@ -1,0 +1,149 @@
+//! `ottla storage restore`: makes the first node of a new cluster from the bucket (docs/restore.md).
+
+mod dirs;
+
+use std::{path::Path, process::ExitCode, sync::Arc};
+
+use indicatif::{ProgressBar, ProgressStyle};
+use ottla_backup::restore::{BROKER_EPOCH, Plan, Target};
+use ottla_bucket::Bucket;
+use ottla_config::BrokerConfig;
+use ottla_raft::Membership;
+use ottla_storage::{DirOptions, LogDir};
+use ottla_tools::print;
+use ottla_types::{Clock, TopicId};
+use rand::RngCore;
+use uuid::Uuid;
+
+use self::dirs::Claim;
+pub(super) use self::dirs::check_finished;
+use super::{
+    directories, format,
+    identity::{check_distinct, format_one},
+    random_id,
+};
+use crate::cli::{Quorum, RestoreArgs, load_config};
+
+/// Runs the command. The exit code is 0 after a restore or a dry run that could restore, and 1 otherwise.
+pub fn run(
+    args: &RestoreArgs,
+    environment: &[(String, String)],
+    clock: &Arc<dyn Clock>,
+    rng: &mut dyn RngCore,
+) -> ExitCode {
+    let loaded = load_config(args.config.as_deref(), environment, &[]);
+    match loaded.and_then(|loaded| restore(args, &loaded.broker, clock, rng)) {
+        Ok(summary) => print(&summary, "", 0),
+        Err(problem) => print("", &format!("error: {problem}\n"), 1),
+    }
+}
+
+/// Returns the summary.
+fn restore(
+    args: &RestoreArgs,
+    config: &BrokerConfig,
+    clock: &Arc<dyn Clock>,
+    rng: &mut dyn RngCore,
+) -> Result<String, String> {
+    let (metadata_directory_id, quorum) = quorum(config, rng)?;
+    if !args.brokers.is_empty() && !args.brokers.contains(&config.node_id) {
+        return Err(format!("--brokers does not name this node. Add {}", config.node_id));
+    }
+    let paths = directories(config);
+    check_distinct(&paths)?;
+    if !args.dry_run {
+        dirs::check(&paths)?;
+    }
+    let plan = read_plan(args, config)?;
+
+    let others = std::iter::repeat_with(|| random_id(rng));
+    let ids: Vec<Uuid> = std::iter::once(metadata_directory_id).chain(others).take(paths.len()).collect();
+    let log_dirs = paths.iter().zip(&ids).filter(|(path, _)| config.dirs.log_dirs.contains(path));
+    let target = Target {
+        node: config.node_id,
+        others: args.brokers.iter().copied().filter(|id| *id != config.node_id).collect(),
+        dirs: log_dirs.map(|(_, id)| *id).collect(),
+        life: TopicId(random_id(rng)),
+        now: clock.wall(),
+    };
+    let summary = plan.summary(&target);
+    if args.dry_run {
+        return Ok(format!("{summary}This was a dry run: nothing was written.\n"));
+    }
+    let claim = Claim::new(&paths, &ids)?;
+    write(&plan, &target, &quorum, &claim.stages(), &ids, clock)?;
+    claim.finish()?;
+    Ok(format!("{summary}Node {} is restored. Start it, then add the other nodes.\n", config.node_id))
+}
+
+/// Returns the id of the metadata directory, and a quorum in which this node is the only voter.
+fn quorum(config: &BrokerConfig, rng: &mut dyn RngCore) -> Result<(Uuid, Membership), String> {
+    if !(config.is_broker && config.is_controller) {
+        return Err("the first node needs both roles. Set process.roles=broker,controller".into());
+    }
+    match &config.quorum.voters[..] {
+        [] => format::quorum(&Quorum::Standalone, config, rng),
+        [only] if only.id == config.node_id => format::quorum(&Quorum::Unspecified, config, rng),
+        _ => Err("the first node must be the only voter, but controller.quorum.voters names others. Set \
+                  controller.quorum.bootstrap.servers instead, and add the other controllers afterwards"
+            .into()),
+    }
+}
+
+/// Reads the bucket. Refuses damage that the operator has not accepted.
+fn read_plan(args: &RestoreArgs, config: &BrokerConfig) -> Result<Plan, String> {
+    let store = config.remote.store.as_ref();
+    let store =
+        store.ok_or("no bucket is configured. Set ottla.remote.storage.url as in the lost cluster")?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
+    let plan = with_bar("Reading manifests", |progress| {
+        runtime.block_on(async {
+            let bucket = Bucket::open(store).map_err(|error| error.to_string())?;
+            Plan::read(&bucket, &config.layers, args.from, progress).await
+        })
+    })?;
+    if plan.damage().is_empty() || args.accept_damage {
+        return Ok(plan);
+    }
+    Err(format!(
+        "the bucket has damage, so nothing was restored:\n  {}\nPut intact copies of these objects back. Or \
+         restore the rest with --accept-damage",
+        plan.damage().join("\n  ")
+    ))
+}
+
+/// Writes the node into empty directories with these ids. The first one gets the metadata.
+fn write(
+    plan: &Plan,
+    target: &Target,
+    quorum: &Membership,
+    paths: &[String],
+    ids: &[Uuid],
+    clock: &Arc<dyn Clock>,
+) -> Result<(), String> {
+    let mut log_dirs = Vec::new();
+    for (path, id) in paths.iter().zip(ids) {
+        format_one(path, plan.cluster_id(), target.node, *id)?;
+        if target.dirs.contains(id) {
+            let opened = LogDir::open(Path::new(path), DirOptions::default(), Arc::clone(clock));
+            log_dirs.push(opened.map_err(|fault| fault.to_string())?);
+        }
+    }
+    with_bar("Writing partitions", |progress| plan.write_logs(target, &log_dirs, progress))?;
+    log_dirs.into_iter().try_for_each(|dir| dir.close(BROKER_EPOCH)).map_err(|fault| fault.to_string())?;
+    format::write_first_records(&paths[0], quorum, &plan.metadata(target))
+}
+
+/// Shows a progress bar on a terminal while `work` runs. `work` reports its finished steps and all steps.
+fn with_bar<T>(title: &'static str, work: impl FnOnce(&dyn Fn(usize, usize)) -> T) -> T {
+    let style = ProgressStyle::with_template("{msg} {wide_bar} {pos}/{len}, {eta} left");
+    let bar = ProgressBar::new(0).with_style(style.expect("the template is valid")).with_message(title);
+    bar.tick();
+    let outcome = work(&|done: usize, all: usize| {
+        bar.set_length(all as u64);
+        bar.set_position(done as u64);
+    });
+    bar.finish_and_clear();
+    outcome
+}

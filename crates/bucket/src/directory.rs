@@ -1,0 +1,30 @@
+//! A directory as a store. object_store writes each file under a staging name, syncs it, and renames it.
+
+use std::{
+    fs::{self, File},
+    io::{self, ErrorKind},
+    path::Path,
+    sync::Arc,
+};
+
+use object_store::{ObjectStore, local::LocalFileSystem, prefix::PrefixStore};
+
+use crate::error::Cause;
+
+/// Returns the store. The first write creates the directory.
+pub(crate) fn open(root: &Path) -> Result<Arc<dyn ObjectStore>, Cause> {
+    let root = object_store::path::Path::from_absolute_path(root).map_err(|_| Cause::Name)?;
+    Ok(Arc::new(PrefixStore::new(LocalFileSystem::new().with_fsync(true), root)))
+}
+
+/// Completes a deletion: removes the files of killed uploads and empty directories, and syncs that.
+pub(crate) fn tidy(root: &Path, name: &str) -> io::Result<()> {
+    let is_gone = |result: io::Result<()>| result.is_err_and(|error| error.kind() == ErrorKind::NotFound);
+    let mut staged = (1..).map(|number| root.join(format!("{name}#{number}")));
+    staged.find(|path| fs::remove_file(path).is_err());
+    let file = root.join(name);
+    let stays = |path: &&Path| *path == root || !is_gone(fs::remove_dir(path)) && path.exists();
+    let synced =
+        File::open(file.ancestors().skip(1).find(stays).unwrap_or(root)).and_then(|dir| dir.sync_all());
+    synced.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}

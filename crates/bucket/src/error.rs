@@ -1,0 +1,171 @@
+//! Errors of stores, as short texts without secrets.
+
+use std::{error::Error, io, time::Duration};
+
+/// Maximum number of characters of a cause. The rest is cut off.
+const MAX_CAUSE_CHARS: usize = 400;
+
+const CHECK_DIRECTORY: &str = "Check the directory, its permissions and its free space";
+
+/// A failed request. Its text names the object and the remedy, and has no secret.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{text}")]
+pub struct BucketError {
+    /// True if the store has answered that the object does not exist.
+    pub is_missing: bool,
+    /// True if the object is shorter or longer than the caller expects.
+    pub has_wrong_size: bool,
+    text: String,
+}
+
+/// Reason for a failure. Its text may have secrets.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Cause {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Store(#[from] object_store::Error),
+    #[error("no answer within {} ms", .0.as_millis())]
+    Timeout(Duration),
+    #[error("the name has an empty part, a part `.` or `..`, or a control character")]
+    Name,
+    #[error("expected {expected} bytes, but found {found}")]
+    Size { expected: u64, found: u64 },
+    #[error("it has {found} bytes, but at most {max} are possible")]
+    TooLarge { max: u64, found: u64 },
+    #[error("{0}")]
+    Wrong(String),
+    #[error("{0}")]
+    Settings(String),
+}
+
+impl Cause {
+    /// Fails unless two sizes in bytes are equal.
+    pub(crate) fn check_size(expected: u64, found: u64) -> Result<(), Self> {
+        if expected == found { Ok(()) } else { Err(Self::Size { expected, found }) }
+    }
+
+    fn remedy(&self, text: &str) -> &'static str {
+        use object_store::Error::{PermissionDenied, Unauthenticated};
+        match self {
+            _ if text.contains("No CA certificates") => {
+                "Install the system's CA certificates, or set SSL_CERT_FILE"
+            }
+            _ if lacks_bucket(text) => "Create the bucket, or correct ottla.remote.storage.url",
+            Self::Store(_) if text.to_lowercase().contains("checksum") => {
+                "If the store lacks CRC64NVME, add checksum_algorithm=none to ottla.remote.storage.options"
+            }
+            Self::Store(PermissionDenied { .. } | Unauthenticated { .. }) => {
+                "Check the credentials and their permissions"
+            }
+            Self::Store(_) if text.contains("LocalFileSystem") => CHECK_DIRECTORY,
+            Self::Store(_) | Self::Wrong(_) => {
+                "Check the store, its endpoint and region, and the credentials"
+            }
+            Self::Io(_) => CHECK_DIRECTORY,
+            Self::Timeout(_) => "Check the store and the network, or raise ottla.remote.request.timeout.ms",
+            Self::Name => "Correct the prefix in ottla.remote.storage.url",
+            Self::Size { .. } | Self::TooLarge { .. } => "Check the store for damage",
+            Self::Settings(_) => "Correct ottla.remote.storage.options or the environment",
+        }
+    }
+}
+
+impl BucketError {
+    /// Describes the failure of an action, such as `read s3://bucket/name`.
+    pub(crate) fn new(action: &str, cause: &Cause, secrets: &[String]) -> Self {
+        let text = describe(cause, secrets);
+        let is_missing = match cause {
+            Cause::Io(error) => error.kind() == io::ErrorKind::NotFound,
+            Cause::Store(object_store::Error::NotFound { .. }) => !lacks_bucket(&text),
+            _ => false,
+        };
+        let has_wrong_size = matches!(cause, Cause::Size { .. } | Cause::TooLarge { .. })
+            || ["416 Range Not Satisfiable", "Requested range was invalid"]
+                .iter()
+                .any(|words| text.contains(words));
+        let text = if is_missing {
+            format!("cannot {action}: the object does not exist")
+        } else {
+            format!("cannot {action}: {}. {}", text.trim_end_matches('.'), cause.remedy(&text))
+        };
+        Self { is_missing, has_wrong_size, text }
+    }
+}
+
+/// True if the store says that the whole bucket is missing. The status is 404, as for an object.
+fn lacks_bucket(text: &str) -> bool {
+    text.contains("NoSuchBucket") || text.contains("ContainerNotFound")
+}
+
+/// Returns an error with its causes in one line.
+pub(crate) fn describe(error: &(dyn Error + 'static), secrets: &[String]) -> String {
+    let (mut text, mut source) = (error.to_string(), error.source());
+    while let Some(cause) = source {
+        let line = cause.to_string();
+        if !text.contains(&line) {
+            text = format!("{text}: {line}");
+        }
+        source = cause.source();
+    }
+    for secret in secrets {
+        text = text.replace(secret, "[hidden]");
+    }
+    // These parts repeat the object's name, and the settings for retries.
+    if let Some(at) = text.find("Error performing ") {
+        text.replace_range(..at + "Error performing ".len(), "");
+    }
+    if let Some((before, rest)) = text.split_once(", max_retries: ")
+        && let Some((_, after)) = rest.split_once(" - ")
+    {
+        text = format!("{before} - {after}");
+    }
+    let text = without_document(&text);
+    let words: Vec<String> = text.split_whitespace().map(without_url_secrets).collect();
+    words.join(" ").chars().take(MAX_CAUSE_CHARS).collect()
+}
+
+/// Reduces the XML in an answer to its code and message. Other elements repeat the request with its token.
+fn without_document(text: &str) -> String {
+    let Some((before, document)) = text.split_once('<') else { return text.to_owned() };
+    let element = |tag: &str| document.split_once(tag).and_then(|(_, rest)| rest.split('<').next());
+    let parts: Vec<&str> = [element("<Code>"), element("<Message>")].into_iter().flatten().collect();
+    format!("{before}{}", parts.join(": "))
+}
+
+/// Removes the user, the password and the query from a word that has a URL.
+fn without_url_secrets(word: &str) -> String {
+    let Some((scheme, rest)) = word.split_once("://") else { return word.to_owned() };
+    let rest = rest.split_once('?').map_or(rest, |(before, _)| before);
+    format!("{scheme}://{}", rest.rsplit_once('@').map_or(rest, |(_, after)| after))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn not_found(answer: &str) -> BucketError {
+        let error = object_store::Error::NotFound { path: "a".to_owned(), source: answer.into() };
+        BucketError::new("read a", &Cause::Store(error), &[])
+    }
+
+    #[test]
+    fn hides_secrets_when_store_repeats_the_request() {
+        let error = io::Error::other(
+            "Generic S3 error: Error performing GET http://me:word@host/a?sig=1 in 2s, after 5 retries, \
+             max_retries: 5, retry_timeout: 60s  - 403 for hunter22: <?xml?><Error><Code>Denied</Code>\n\
+             <Message>Bad\nkey</Message><CanonicalRequest>token</CanonicalRequest></Error>",
+        );
+        assert_eq!(
+            describe(&error, &["hunter22".to_owned()]),
+            "GET http://host/a in 2s, after 5 retries - 403 for [hidden]: Denied: Bad key"
+        );
+    }
+
+    #[test]
+    fn reports_no_missing_object_when_bucket_is_missing() {
+        assert!(not_found("404: <Error><Code>NoSuchKey</Code></Error>").is_missing);
+        let error = not_found("404: <Error><Code>NoSuchBucket</Code></Error>");
+        assert!(!error.is_missing && error.to_string().contains("Create the bucket"), "{error}");
+    }
+}

@@ -1,0 +1,231 @@
+//! Settings of tiered storage (KIP-405): the store, the limits of the work, and the metadata topic.
+
+mod aiven;
+mod store;
+#[cfg(test)]
+mod tests;
+
+use std::ops::RangeInclusive;
+
+pub use store::{StoreConfig, StorePlace};
+
+use crate::{
+    fields::fields,
+    key::{Key, Scope},
+    reader::Reader,
+    rule::Rule,
+    settings::{Origin, Settings},
+    table,
+};
+
+/// The broker's switch for tiered storage.
+pub(crate) const SWITCH: &str = "remote.log.storage.system.enable";
+/// The key that names the store.
+pub(crate) const URL: &str = "ottla.remote.storage.url";
+const OPTIONS: &str = "ottla.remote.storage.options";
+const STORE_CLASS: &str = "remote.log.storage.manager.class.name";
+const STORE_PREFIX: &str = "remote.log.storage.manager.impl.prefix";
+const METADATA_CLASS: &str = "remote.log.metadata.manager.class.name";
+const METADATA_PREFIX: &str = "remote.log.metadata.manager.impl.prefix";
+
+const PARTITIONS: &str = "remote.log.metadata.topic.num.partitions";
+const REPLICATION_FACTOR: &str = "remote.log.metadata.topic.replication.factor";
+const RETENTION: &str = "remote.log.metadata.topic.retention.ms";
+const MIN_ISR: &str = "remote.log.metadata.topic.min.isr";
+
+fields! {
+    /// Settings of tiered storage. Times are in milliseconds.
+    RemoteConfig(from: Reader<'_>) {
+        /// The object store. `None` unless tiered storage is on. A controller may lack it.
+        store: Option<StoreConfig> = { store::read(from) };
+        fetch_max_wait_ms: i64 = "remote.fetch.max.wait.ms";
+        list_offsets_timeout_ms: i64 = "remote.list.offsets.request.timeout.ms";
+        /// True if an empty follower starts after the last copied offset (KIP-1023).
+        follows_last_tiered: bool = "follower.fetch.last.tiered.offset.enable";
+        task_interval_ms: i64 = "remote.log.manager.task.interval.ms";
+        retry_backoff_ms: i64 = "remote.log.manager.task.retry.backoff.ms";
+        retry_backoff_max_ms: i64 = "remote.log.manager.task.retry.backoff.max.ms";
+        retry_jitter: f64 = "remote.log.manager.task.retry.jitter";
+        copiers: usize = "remote.log.manager.copier.thread.pool.size";
+        expirers: usize = "remote.log.manager.expiration.thread.pool.size";
+        readers: usize = "remote.log.reader.threads";
+        max_pending_reads: usize = "remote.log.reader.max.pending.tasks";
+        /// Limit of all uploads. The upload limit of Aiven's plug-in lowers it.
+        copy_quota: RemoteQuota = { read_copy_quota(from) };
+        /// Limit of all remote reads.
+        fetch_quota: RemoteQuota = { RemoteQuota::read(from, "fetch") };
+        index_cache_bytes: u64 = "remote.log.index.file.cache.total.size.bytes";
+        /// -1 for no limit.
+        index_cache_ttl_ms: i64 = "remote.log.index.file.cache.ttl.ms";
+        cache_bytes: u64 = "ottla.remote.cache.bytes";
+        /// -1 for no limit.
+        copy_max_delay_ms: i64 = "ottla.remote.copy.max.delay.ms";
+        /// -1 turns backups off.
+        backup_interval_ms: i64 = "ottla.remote.backup.interval.ms";
+        /// Partitions of a new metadata topic.
+        metadata_partitions: i32 = { metadata_number(from, PARTITIONS, 1..=i32::MAX).unwrap_or(50) };
+        /// Replication factor of a new metadata topic. `None` if it is not set.
+        metadata_replication_factor: Option<i16> = {
+            metadata_number(from, REPLICATION_FACTOR, 1..=i16::MAX)
+        };
+        /// `retention.ms` of a new metadata topic. -1 for no limit.
+        metadata_retention_ms: i64 = { metadata_number(from, RETENTION, -1..=i64::MAX).unwrap_or(-1) };
+        /// `min.insync.replicas` of a new metadata topic. `None` if it is not set.
+        metadata_min_isr: Option<i16> = { metadata_number(from, MIN_ISR, 1..=i16::MAX) };
+        /// `remote.log.metadata.manager.listener.name`, in upper case.
+        metadata_listener: Option<String> = {
+            from.layers.text("remote.log.metadata.manager.listener.name").map(|name| name.to_uppercase())
+        };
+    }
+}
+
+/// A limit of the traffic between this broker and the store (KIP-956).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RemoteQuota {
+    /// The limit. `i64::MAX` for none.
+    pub bytes_per_second: i64,
+    /// Number of samples over which the traffic is averaged.
+    pub windows: i32,
+    /// Length of a sample.
+    pub window_seconds: i32,
+}
+
+impl RemoteQuota {
+    fn read(from: &Reader<'_>, direction: &str) -> Self {
+        let key = |rest| format!("remote.log.manager.{direction}.{rest}");
+        Self {
+            bytes_per_second: from.layers.number(&key("max.bytes.per.second")),
+            windows: from.layers.int(&key("quota.window.num")),
+            window_seconds: from.layers.int(&key("quota.window.size.seconds")),
+        }
+    }
+}
+
+fn read_copy_quota(from: &mut Reader<'_>) -> RemoteQuota {
+    let quota = RemoteQuota::read(from, "copy");
+    let limit = PlugIn::of_store(&from.layers.fixed).number(aiven::UPLOAD_LIMIT, 1..=i64::MAX);
+    let limit = of_tiering_broker(from, limit).unwrap_or(i64::MAX);
+    RemoteQuota { bytes_per_second: quota.bytes_per_second.min(limit), ..quota }
+}
+
+fn metadata_number<T>(from: &mut Reader<'_>, name: &str, valid: RangeInclusive<T>) -> Option<T>
+where
+    T: std::str::FromStr + std::fmt::Display + PartialOrd,
+{
+    let number = PlugIn::of_metadata(&from.layers.fixed).number(name, valid);
+    of_tiering_broker(from, number)
+}
+
+/// Returns a value of a plug-in. Kafka loads plug-ins only on brokers with tiered storage. So other nodes
+/// ignore a broken rule.
+fn of_tiering_broker<T>(from: &mut Reader<'_>, read: Result<Option<T>, Rule>) -> Option<T> {
+    read.unwrap_or_else(|rule| {
+        if from.layers.flag(SWITCH) && from.has_role("broker") {
+            from.rules.push(rule);
+        }
+        None
+    })
+}
+
+/// Turns tiered storage on if the URL is set, and the switch is not.
+pub(crate) fn imply_switch(settings: &mut Settings) {
+    if filled(settings, URL).is_some() && settings.get(SWITCH).is_none() {
+        settings.set(SWITCH, "true", Origin::Derived(URL));
+    }
+}
+
+/// The use that Ottla has for a key of a plug-in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PlugInKey {
+    /// The value has its effect.
+    Read,
+    /// The value has no effect, for this reason.
+    Ignored(&'static str),
+}
+
+/// Returns the use of a key behind the prefix of a plug-in. `None` if the key is unknown.
+pub(crate) fn plug_in_key(settings: &Settings, name: &str) -> Option<PlugInKey> {
+    let behind = |plug_in: PlugIn<'_>| name.strip_prefix(plug_in.prefix);
+    let of_store = behind(PlugIn::of_store(settings)).and_then(aiven::key);
+    let found = of_store.or_else(|| behind(PlugIn::of_metadata(settings)).and_then(metadata_key))?;
+    Some(if !filled(settings, SWITCH).is_some_and(|text| text.eq_ignore_ascii_case("true")) {
+        PlugInKey::Ignored("tiered storage is off")
+    } else if of_store.is_some() && filled(settings, STORE_CLASS).is_none() {
+        PlugInKey::Ignored("remote.log.storage.manager.class.name is not set")
+    } else {
+        found
+    })
+}
+
+fn metadata_key(name: &str) -> Option<PlugInKey> {
+    if [PARTITIONS, REPLICATION_FACTOR, RETENTION, MIN_ISR].contains(&name) {
+        return Some(PlugInKey::Read);
+    }
+    let rest = name.strip_prefix("remote.log.metadata.")?;
+    let clients = ["common.client.", "producer.", "consumer.", "admin.", "consume.", "initialization."];
+    let reason = "Ottla reaches the metadata topic with the broker's own connections";
+    clients.iter().any(|client| rest.starts_with(client)).then_some(PlugInKey::Ignored(reason))
+}
+
+/// Returns the trimmed text of a key, unless it is missing or blank.
+fn filled<'a>(settings: &'a Settings, name: &str) -> Option<&'a str> {
+    settings.text(name).map(str::trim).filter(|text| !text.is_empty())
+}
+
+fn default_text(name: &str) -> &'static str {
+    table::find(Scope::Broker, name).and_then(Key::default_text).expect("the key has a default")
+}
+
+/// The keys of one of Kafka's two plug-ins for tiered storage. Dynamic values cannot change them.
+///
+/// The table lacks these keys, so their values count as secrets. Rules never repeat them.
+#[derive(Clone, Copy)]
+struct PlugIn<'a> {
+    settings: &'a Settings,
+    /// The key that names the plug-in's class. Broken rules are reported for it.
+    class_key: &'static str,
+    prefix: &'a str,
+}
+
+impl<'a> PlugIn<'a> {
+    fn of_store(settings: &'a Settings) -> Self {
+        Self::new(settings, STORE_CLASS, STORE_PREFIX)
+    }
+
+    fn of_metadata(settings: &'a Settings) -> Self {
+        Self::new(settings, METADATA_CLASS, METADATA_PREFIX)
+    }
+
+    fn new(settings: &'a Settings, class_key: &'static str, prefix_key: &str) -> Self {
+        let prefix = filled(settings, prefix_key).unwrap_or_else(|| default_text(prefix_key));
+        Self { settings, class_key, prefix }
+    }
+
+    fn text(self, name: &str) -> Option<&'a str> {
+        filled(self.settings, &format!("{}{name}", self.prefix))
+    }
+
+    fn required(self, name: &str) -> Result<&'a str, Rule> {
+        self.text(name).ok_or_else(|| self.rule(name, "is not set", "set it"))
+    }
+
+    fn flag(self, name: &str) -> Result<Option<bool>, Rule> {
+        let flag = self.text(name).map(|text| text.to_ascii_lowercase().parse::<bool>());
+        flag.transpose().map_err(|_| self.rule(name, "is not a boolean", "write true or false"))
+    }
+
+    fn number<T>(self, name: &str, valid: RangeInclusive<T>) -> Result<Option<T>, Rule>
+    where
+        T: std::str::FromStr + std::fmt::Display + PartialOrd,
+    {
+        let Some(text) = self.text(name) else { return Ok(None) };
+        let number = text.parse::<T>().ok().filter(|number| valid.contains(number));
+        let remedy = || format!("write a whole number, {} to {}", valid.start(), valid.end());
+        number.map(Some).ok_or_else(|| self.rule(name, "is invalid", &remedy()))
+    }
+
+    /// Describes a broken rule. `problem` continues a sentence that begins with the key.
+    fn rule(self, name: &str, problem: &str, remedy: &str) -> Rule {
+        Rule::new(self.class_key, format!("{}{name} {problem}", self.prefix), remedy)
+    }
+}

@@ -1,0 +1,244 @@
+//! Settings of Aiven's plug-in for tiered storage. Ottla uses its layout of objects, so a cluster keeps its
+//! `rsm.config.*` when it moves. Names in this file lack that prefix.
+
+use super::{
+    PlugIn, PlugInKey,
+    store::{StoreConfig, StorePlace, is_prefix},
+};
+use crate::rule::Rule;
+
+/// The plug-in's class.
+pub(super) const CLASS: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
+/// Limit of uploads in bytes per second.
+pub(super) const UPLOAD_LIMIT: &str = "upload.rate.limit.bytes.per.second";
+
+const BACKEND: &str = "storage.backend.class";
+const BACKEND_PACKAGE: &str = "io.aiven.kafka.tieredstorage.storage.";
+const KEY_PREFIX: &str = "key.prefix";
+const MASK: &str = "key.prefix.mask";
+const ENCRYPTION: &str = "encryption.enabled";
+const FORMAT: &str = "segment.format";
+const ROOT: &str = "storage.root";
+const S3_BUCKET: &str = "storage.s3.bucket.name";
+const S3_ENDPOINT: &str = "storage.s3.endpoint.url";
+const S3_PATH_STYLE: &str = "storage.s3.path.style.access.enabled";
+const S3_CERTIFICATES: &str = "storage.aws.certificate.check.enabled";
+const S3_CHECKSUMS: &str = "storage.aws.checksum.check.enabled";
+const S3_PROVIDER: &str = "storage.aws.credentials.provider.class";
+const S3_CREDENTIALS_FILE: &str = "storage.aws.credentials.file";
+const GOOGLE_BUCKET: &str = "storage.gcs.bucket.name";
+const GOOGLE_DEFAULT: &str = "storage.gcs.credentials.default";
+const AZURE_CONTAINER: &str = "storage.azure.container.name";
+const AZURE_CONNECTION: &str = "storage.azure.connection.string";
+
+/// Keys that the code below reads one by one.
+const READ: &[&str] = &[
+    UPLOAD_LIMIT,
+    BACKEND,
+    KEY_PREFIX,
+    MASK,
+    ENCRYPTION,
+    FORMAT,
+    ROOT,
+    S3_BUCKET,
+    S3_ENDPOINT,
+    S3_PATH_STYLE,
+    S3_CERTIFICATES,
+    S3_CHECKSUMS,
+    S3_PROVIDER,
+    S3_CREDENTIALS_FILE,
+    GOOGLE_BUCKET,
+    GOOGLE_DEFAULT,
+    AZURE_CONTAINER,
+    AZURE_CONNECTION,
+];
+
+/// Keys whose values become options unchanged, each with the name of its option.
+type Copied = &'static [(&'static str, &'static str)];
+const S3: Copied = &[
+    ("storage.s3.region", "region"),
+    ("storage.aws.access.key.id", "access_key_id"),
+    ("storage.aws.secret.access.key", "secret_access_key"),
+    ("storage.aws.session.token", "session_token"),
+];
+const GOOGLE: Copied = &[
+    ("storage.gcs.endpoint.url", "base_url"),
+    ("storage.gcs.credentials.json", "service_account_key"),
+    ("storage.gcs.credentials.path", "application_credentials"),
+];
+const AZURE: Copied = &[
+    ("storage.azure.endpoint.url", "endpoint"),
+    ("storage.azure.account.name", "account_name"),
+    ("storage.azure.account.key", "account_key"),
+    ("storage.azure.sas.token", "sas_token"),
+];
+
+const OWN_PARTS: &str = "Ottla chooses the sizes of reads and uploads itself";
+
+/// Beginnings of the keys without an effect, each with the reason.
+const IGNORED: &[(&str, &str)] = &[
+    ("chunk.size", OWN_PARTS),
+    ("storage.s3.multipart.upload.", OWN_PARTS),
+    ("storage.gcs.resumable.upload.", OWN_PARTS),
+    ("storage.azure.upload.", OWN_PARTS),
+    ("compression.", "Ottla uploads segments as they are"),
+    ("fetch.", "Ottla has its own cache, see ottla.remote.cache.bytes"),
+    ("metrics.", "Ottla has its own metrics"),
+    ("custom.metadata.", "Ottla writes no custom metadata"),
+    ("encryption.key.", "the plug-in's encryption is off"),
+    ("iceberg.", "the format of segments is kafka"),
+    ("structure.provider.", "the format of segments is kafka"),
+    ("storage.overwrite.enabled", "each copy of a segment has a new name"),
+    ("storage.s3.api.call.", "ottla.remote.request.timeout.ms limits requests"),
+    ("storage.s3.legacy.md5.", "Ottla does not use Amazon's library"),
+    (
+        "storage.s3.storage.class",
+        "objects get the default class. A lifecycle rule of the bucket can change it",
+    ),
+];
+
+/// Amazon's providers of credentials that look where Ottla looks, too.
+const USUAL_PROVIDERS: &[&str] =
+    &["Default", "EnvironmentVariable", "WebIdentityTokenFile", "Container", "InstanceProfile"];
+
+type Options = Vec<(String, String)>;
+
+/// Returns the use of a key. `None` if the key is unknown.
+pub(super) fn key(name: &str) -> Option<PlugInKey> {
+    if READ.contains(&name) || [S3, GOOGLE, AZURE].into_iter().flatten().any(|(key, _)| *key == name) {
+        return Some(PlugInKey::Read);
+    }
+    IGNORED.iter().find(|(start, _)| name.starts_with(start)).map(|&(_, reason)| PlugInKey::Ignored(reason))
+}
+
+/// Returns the store that the plug-in would use.
+///
+/// # Errors
+/// The first key that is missing, invalid, or impossible to obey.
+pub(super) fn store(keys: PlugIn<'_>, request_timeout_ms: i64) -> Result<StoreConfig, Rule> {
+    refuse_restrictions(keys)?;
+    let name = |key| keys.required(key).map(str::to_owned);
+    let (place, options) = match keys.required(BACKEND)?.strip_prefix(BACKEND_PACKAGE) {
+        Some("filesystem.FileSystemStorage") => (StorePlace::Directory(name(ROOT)?.into()), Vec::new()),
+        Some("s3.S3Storage") => (StorePlace::S3 { bucket: name(S3_BUCKET)? }, s3(keys)?),
+        Some("gcs.GcsStorage") => (StorePlace::Google { bucket: name(GOOGLE_BUCKET)? }, google(keys)?),
+        Some("azure.AzureBlobStorage") => {
+            (StorePlace::Azure { container: name(AZURE_CONTAINER)? }, azure(keys)?)
+        }
+        _ => {
+            let remedy = "use the plug-in's FileSystemStorage, S3Storage, GcsStorage or AzureBlobStorage";
+            return Err(keys.rule(BACKEND, "names a Java class that cannot be loaded", remedy));
+        }
+    };
+    let prefix = keys.text(KEY_PREFIX).unwrap_or_default().to_owned();
+    if !is_prefix(&prefix) {
+        let problem = "begins with a slash, or has an empty part, a control character, . or .. in it";
+        return Err(keys.rule(KEY_PREFIX, problem, "move the objects to a prefix such as kafka/"));
+    }
+    Ok(StoreConfig { place, prefix, options, request_timeout_ms })
+}
+
+/// Refuses the keys that Ottla can neither obey nor ignore.
+fn refuse_restrictions(keys: PlugIn<'_>) -> Result<(), Rule> {
+    let start_over = "turn tiering off for all topics while Kafka runs, then remove this key";
+    if keys.flag(ENCRYPTION)? == Some(true) {
+        return Err(keys.rule(ENCRYPTION, "is true, but Ottla lacks the plug-in's encryption", start_over));
+    }
+    if keys.text(FORMAT).is_some_and(|format| !format.eq_ignore_ascii_case("kafka")) {
+        return Err(keys.rule(FORMAT, "is not kafka, the only format that Ottla reads", start_over));
+    }
+    if keys.flag(MASK)? == Some(true) {
+        return Err(keys.rule(
+            MASK,
+            "is true, but Ottla's log has whole names of objects",
+            "remove this key",
+        ));
+    }
+    let names = keys.settings.iter().filter_map(|(name, _)| name.strip_prefix(keys.prefix));
+    for name in names.filter(|name| name.starts_with("storage.") && keys.text(name).is_some()) {
+        let option = if name.starts_with("storage.proxy.") {
+            "proxy_url"
+        } else if name.split('.').any(|word| matches!(word, "sse" | "kms" | "encryption")) {
+            "server_side_encryption"
+        } else {
+            continue;
+        };
+        let remedy = format!("replace it by the option {option} in ottla.remote.storage.options");
+        return Err(keys.rule(name, "is not supported", &remedy));
+    }
+    Ok(())
+}
+
+fn option(name: &str, value: &str) -> (String, String) {
+    (name.to_owned(), value.to_owned())
+}
+
+fn copy(keys: PlugIn<'_>, copied: Copied) -> Options {
+    copied.iter().filter_map(|(key, name)| Some(option(name, keys.text(key)?))).collect()
+}
+
+fn s3(keys: PlugIn<'_>) -> Result<Options, Rule> {
+    let is_usual = |class: &str| {
+        let short = class.strip_prefix("software.amazon.awssdk.auth.credentials.");
+        let short = short.and_then(|short| short.strip_suffix("CredentialsProvider"));
+        short.is_some_and(|short| USUAL_PROVIDERS.contains(&short))
+    };
+    let remedy = "remove it, and give credentials in the environment, by a role, or as access keys";
+    if keys.text(S3_PROVIDER).is_some_and(|class| !is_usual(class)) {
+        return Err(keys.rule(S3_PROVIDER, "names a Java class that cannot be loaded", remedy));
+    }
+    if keys.text(S3_CREDENTIALS_FILE).is_some() {
+        return Err(keys.rule(S3_CREDENTIALS_FILE, "is not supported", remedy));
+    }
+    let mut options = copy(keys, S3);
+    let is_virtual = keys.flag(S3_PATH_STYLE)? == Some(false);
+    if let Some(endpoint) = keys.text(S3_ENDPOINT) {
+        // With virtual hosts, `object_store` expects the bucket in the endpoint.
+        let start = if is_virtual { format!("://{}.", keys.required(S3_BUCKET)?) } else { "://".to_owned() };
+        options.push(option("endpoint", &endpoint.trim_end_matches('/').replacen("://", &start, 1)));
+    }
+    if is_virtual {
+        options.push(option("virtual_hosted_style_request", "true"));
+    }
+    if keys.flag(S3_CERTIFICATES)? == Some(false) {
+        options.push(option("allow_invalid_certificates", "true"));
+    }
+    if keys.flag(S3_CHECKSUMS)? == Some(true) {
+        options.push(option("checksum_algorithm", "sha256"));
+    }
+    Ok(options)
+}
+
+fn google(keys: PlugIn<'_>) -> Result<Options, Rule> {
+    let mut options = copy(keys, GOOGLE);
+    let has_credentials = options.iter().any(|(name, _)| name != "base_url");
+    if keys.flag(GOOGLE_DEFAULT)? == Some(false) && !has_credentials {
+        options.push(option("skip_signature", "true"));
+    }
+    Ok(options)
+}
+
+fn azure(keys: PlugIn<'_>) -> Result<Options, Rule> {
+    let mut options = copy(keys, AZURE);
+    let Some(connection) = keys.text(AZURE_CONNECTION) else { return Ok(options) };
+    let part = |wanted: &str| {
+        let mut parts = connection.split(';').filter_map(|part| part.trim().split_once('='));
+        parts.find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value)
+    };
+    if part("AccountName").or_else(|| part("UseDevelopmentStorage")).is_none() {
+        return Err(keys.rule(AZURE_CONNECTION, "has no AccountName", "add ;AccountName= and the name"));
+    }
+    let copied = [
+        ("AccountName", "account_name"),
+        ("AccountKey", "account_key"),
+        ("SharedAccessSignature", "sas_token"),
+        ("UseDevelopmentStorage", "use_emulator"),
+    ];
+    options.extend(copied.into_iter().filter_map(|(key, name)| Some(option(name, part(key)?))));
+    let endpoint = part("BlobEndpoint").map(str::to_owned).or_else(|| {
+        let scheme = part("DefaultEndpointsProtocol").unwrap_or("https");
+        Some(format!("{scheme}://{}.blob.{}", part("AccountName")?, part("EndpointSuffix")?))
+    });
+    options.extend(endpoint.map(|endpoint| option("endpoint", &endpoint)));
+    Ok(options)
+}

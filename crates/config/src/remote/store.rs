@@ -1,0 +1,183 @@
+//! The object store of tiered storage. Its URL names it, or the settings of Aiven's plug-in do.
+
+use std::{fmt, path::PathBuf};
+
+use super::{
+    METADATA_CLASS, OPTIONS, PlugIn, STORE_CLASS, SWITCH, URL, aiven, default_text, filled, of_tiering_broker,
+};
+use crate::{reader::Reader, refused::foreign_class, rule::Rule, settings::Settings};
+
+const FORMS: &str =
+    "write s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or file:///directory";
+
+/// The kind and the name of an object store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StorePlace {
+    /// A directory that all brokers share.
+    Directory(PathBuf),
+    /// Amazon S3, or a compatible server.
+    S3 {
+        /// Name of the bucket.
+        bucket: String,
+    },
+    /// Google Cloud Storage.
+    Google {
+        /// Name of the bucket.
+        bucket: String,
+    },
+    /// Azure Blob Storage.
+    Azure {
+        /// Name of the container.
+        container: String,
+    },
+}
+
+/// An object store. `Display` shows its URL, which has no secret.
+#[derive(Clone, PartialEq, Eq)]
+pub struct StoreConfig {
+    /// The bucket.
+    pub place: StorePlace,
+    /// Beginning of the names of this cluster's objects. It may be empty, and need not end with a slash.
+    pub prefix: String,
+    /// Names and values of settings of the `object_store` crate. Later ones win. `Debug` hides the values.
+    pub options: Vec<(String, String)>,
+    /// `ottla.remote.request.timeout.ms`.
+    pub request_timeout_ms: i64,
+}
+
+impl fmt::Display for StoreConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let prefix = &self.prefix;
+        match &self.place {
+            StorePlace::Directory(path) => {
+                write!(f, "file://{}/{prefix}", path.to_string_lossy().trim_end_matches('/'))
+            }
+            StorePlace::S3 { bucket } => write!(f, "s3://{bucket}/{prefix}"),
+            StorePlace::Google { bucket } => write!(f, "gs://{bucket}/{prefix}"),
+            StorePlace::Azure { container } => write!(f, "az://{container}/{prefix}"),
+        }
+    }
+}
+
+impl fmt::Debug for StoreConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<&String> = self.options.iter().map(|(name, _)| name).collect();
+        f.debug_struct("StoreConfig")
+            .field("place", &self.place)
+            .field("prefix", &self.prefix)
+            .field("options", &names)
+            .field("request_timeout_ms", &self.request_timeout_ms)
+            .finish()
+    }
+}
+
+/// Returns the store, if tiered storage is on and the settings are valid.
+pub(super) fn read(from: &mut Reader<'_>) -> Option<StoreConfig> {
+    let layers = from.layers;
+    let timeout_ms = layers.number("ottla.remote.request.timeout.ms");
+    // Every node checks the URL. DescribeConfigs would show a password in it.
+    let named = filled(&layers.fixed, URL).map(|url| parse_url(url, timeout_ms));
+    let named = named.transpose().map_err(|rule| from.rules.push(rule)).ok()?;
+    if !layers.flag(SWITCH) {
+        return None;
+    }
+    of_tiering_broker(from, choose(&layers.fixed, named, timeout_ms).map(Some))
+}
+
+/// Combines the store that the URL has `named` with the plug-ins and the options.
+fn choose(settings: &Settings, named: Option<StoreConfig>, timeout_ms: i64) -> Result<StoreConfig, Rule> {
+    if let Some(class) = filled(settings, METADATA_CLASS).filter(|set| *set != default_text(METADATA_CLASS)) {
+        let remedy =
+            "remove it if no topic is tiered: Ottla finds remote segments only in __remote_log_metadata";
+        return Err(foreign_class(METADATA_CLASS, class, remedy.into()));
+    }
+    let plugged = match filled(settings, STORE_CLASS) {
+        None => None,
+        Some(aiven::CLASS) => Some(aiven::store(PlugIn::of_store(settings), timeout_ms)?),
+        Some(class) => {
+            let remedy = format!(
+                "Ottla reads only the objects of {}. Turn tiering off for all topics while Kafka runs, \
+                 then replace this key by {URL}",
+                aiven::CLASS
+            );
+            return Err(foreign_class(STORE_CLASS, class, remedy));
+        }
+    };
+    let mut store = match (named, plugged) {
+        (Some(named), Some(plugged)) if named.to_string() != plugged.to_string() => {
+            let problem = format!("The settings of the plug-in name another store, {plugged}");
+            return Err(Rule::new(URL, problem, format!("remove {URL} or {STORE_CLASS}")));
+        }
+        (_, Some(store)) | (Some(store), None) => store,
+        (None, None) => {
+            let remedy = format!("set {URL}, for example to s3://bucket/prefix, or remove {SWITCH}");
+            return Err(Rule::new(SWITCH, "Tiered storage is on, but has no store", remedy));
+        }
+    };
+    store.options.extend(parse_options(filled(settings, OPTIONS).unwrap_or_default())?);
+    // Errors of requests repeat the endpoint.
+    let is_endpoint = |name: &str| name.contains("endpoint") || name.ends_with("base_url");
+    if store.options.iter().any(|(name, value)| is_endpoint(name) && value.contains(['@', '?'])) {
+        let problem = "The endpoint of the store has a user, a password or a query";
+        return Err(Rule::new(OPTIONS, problem, "give credentials as options of their own"));
+    }
+    Ok(store)
+}
+
+/// Parses the URL of a store. Its characters are taken as they are: `%20` is no space.
+fn parse_url(url: &str, request_timeout_ms: i64) -> Result<StoreConfig, Rule> {
+    let refuse = |problem: &str| Rule::new(URL, problem, FORMS);
+    if url.contains('?') || url.contains('@') && !url.starts_with("file:///") {
+        let remedy = format!("put credentials into {OPTIONS}, or into the environment");
+        return Err(Rule::new(URL, "The URL must not have a user, a password or a query", remedy));
+    }
+    let (scheme, rest) = url.split_once("://").ok_or_else(|| refuse("The URL has no scheme"))?;
+    let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
+    let path = path.trim_end_matches('/');
+    let prefix = if path.is_empty() { String::new() } else { format!("{path}/") };
+    let (place, prefix) = match scheme {
+        "file" if name.is_empty() && !path.is_empty() => {
+            (StorePlace::Directory(format!("/{path}").into()), String::new())
+        }
+        "file" => return Err(refuse("The URL has no absolute path of a directory")),
+        "s3" => (StorePlace::S3 { bucket: name.into() }, prefix),
+        "gs" => (StorePlace::Google { bucket: name.into() }, prefix),
+        "az" => (StorePlace::Azure { container: name.into() }, prefix),
+        _ => return Err(refuse("The URL has an unknown scheme")),
+    };
+    if scheme != "file" && !is_bucket_name(name) {
+        let remedy = format!("{FORMS}. The address of a server is the option endpoint in {OPTIONS}");
+        return Err(Rule::new(URL, "The URL has no valid name of a bucket", remedy));
+    }
+    if !is_prefix(&prefix) {
+        return Err(refuse("The URL's prefix has an empty part, a control character, . or .. in it"));
+    }
+    Ok(StoreConfig { place, prefix, options: Vec::new(), request_timeout_ms })
+}
+
+fn is_bucket_name(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+}
+
+/// True if the `object_store` crate can address names that begin with `prefix`.
+pub(super) fn is_prefix(prefix: &str) -> bool {
+    // The text after the last slash is only the beginning of a part.
+    let mut parts = prefix.rsplit('/').skip(1);
+    !prefix.contains(char::is_control) && parts.all(|part| !matches!(part, "" | "." | ".."))
+}
+
+/// Parses `name=value,name=value`. An error has only the number of the entry, which may be a secret.
+fn parse_options(text: &str) -> Result<Vec<(String, String)>, Rule> {
+    let is_name = |name: &str| {
+        !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+    };
+    let option = |(index, entry): (usize, &str)| match entry.split_once('=') {
+        Some((name, value)) if is_name(name.trim()) => Ok((name.trim().to_owned(), value.trim().to_owned())),
+        _ => Err(Rule::new(
+            OPTIONS,
+            format!("Entry {} is not name=value with a name in lower case", index + 1),
+            "write for example endpoint=https://s3.example.com,region=eu-west-1. Values cannot have commas",
+        )),
+    };
+    text.split(',').enumerate().filter(|(_, entry)| !entry.trim().is_empty()).map(option).collect()
+}

@@ -1,0 +1,104 @@
+//! Tiered storage: copies, remote reads, deletions, and their lag.
+
+use ottla_metrics::{Labels, Text};
+use ottla_tiered::{Counts, Progress, Tiering};
+
+use crate::Detail;
+
+/// Kafka's names and the help texts, in the order of `TopicCounts::all`.
+const COUNTERS: [(&str, &str); 10] = [
+    ("remotefetchrequests", "Reads of remote records"),
+    ("remotefetchbytes", "Bytes of remote reads"),
+    ("remotefetcherrors", "Failed reads of remote records"),
+    ("remotecopyrequests", "Attempts to copy a segment to the bucket"),
+    ("remotecopybytes", "Bytes of copied segments"),
+    ("remotecopyerrors", "Failed attempts to copy a segment"),
+    ("remotedeleterequests", "Attempts to delete a remote segment"),
+    ("remotedeleteerrors", "Failed attempts to delete remote segments"),
+    ("buildremotelogauxstaterequests", "Attempts of followers to start from the bucket"),
+    ("buildremotelogauxstateerrors", "Failed attempts of followers to start from the bucket"),
+];
+
+/// Name, help text and value of a gauge.
+type Measure = (&'static str, &'static str, fn(&Progress) -> u64);
+
+const MEASURES: [Measure; 8] = [
+    (
+        "kafka_server_brokertopicmetrics_remotecopylagbytes",
+        "Bytes of sealed segments that are not copied",
+        |of| of.copy_lag.bytes,
+    ),
+    ("kafka_server_brokertopicmetrics_remotecopylagsegments", "Sealed segments that are not copied", |of| {
+        of.copy_lag.segments
+    }),
+    ("kafka_server_brokertopicmetrics_remotedeletelagbytes", "Remote bytes that must be deleted", |of| {
+        of.delete_lag.bytes
+    }),
+    (
+        "kafka_server_brokertopicmetrics_remotedeletelagsegments",
+        "Remote segments that must be deleted",
+        |of| of.delete_lag.segments,
+    ),
+    ("kafka_server_brokertopicmetrics_remotelogsizebytes", "Bytes of remote segments", |of| of.remote.bytes),
+    ("kafka_server_brokertopicmetrics_remotelogmetadatacount", "Remote segments", |of| of.remote.segments),
+    (
+        "ottla_remote_oldest_uncopied_record_age_seconds",
+        "Time for which the oldest uncopied record has waited",
+        |of| of.uncopied_ms.unsigned_abs() / 1000,
+    ),
+    ("ottla_remote_copy_behind_seconds", "Time for which a copy has been due without a break", |of| {
+        of.behind_ms.unsigned_abs() / 1000
+    }),
+];
+
+/// Writes all metrics of tiered storage. Samples without a topic cover the whole broker.
+pub(crate) fn write(text: &mut Text, tiering: &Tiering, detail: Detail) {
+    let (counts, has_topics) = (tiering.counts(), detail >= Detail::Topic);
+    let (total, topics) = (counts.total(), counts.topics());
+    for (at, (name, help)) in COUNTERS.into_iter().enumerate() {
+        let name = format!("kafka_server_brokertopicmetrics_{name}_total");
+        let mut family = text.counter(&name, help);
+        family.value(total.all()[at].get());
+        for (topic, counts) in topics.iter().filter(|_| has_topics) {
+            family.sample(&Labels::new(&[("topic", topic)]), counts.all()[at].get());
+        }
+    }
+    let topics = tiering.progress();
+    let total = topics.values().copied().fold(Progress::default(), Progress::and);
+    for (name, help, value) in MEASURES {
+        let mut family = text.gauge(name, help);
+        family.value(value(&total));
+        for (topic, progress) in topics.iter().filter(|_| has_topics) {
+            family.sample(&Labels::new(&[("topic", topic)]), value(progress));
+        }
+    }
+    write_reader(text, counts);
+}
+
+fn write_reader(text: &mut Text, counts: &Counts) {
+    let queue = "kafka_log_remote_remotestoragethreadpool_remotelogreadertaskqueuesize";
+    for (name, help, gauge) in [
+        (queue, "Downloads that wait for their turn", &counts.pending_reads),
+        ("ottla_remote_running_reads", "Downloads that run", &counts.running_reads),
+        ("ottla_remote_cache_bytes", "Bytes of remote records in the cache", &counts.cache_bytes),
+        (
+            "ottla_remote_unready_partitions",
+            "Replicas whose remote segments are unknown",
+            &counts.unready_partitions,
+        ),
+    ] {
+        text.gauge(name, help).value(gauge.get());
+    }
+    for (name, help, counter) in [
+        ("ottla_remote_cache_hits_total", "Remote reads from the cache", &counts.cache_hits),
+        ("ottla_remote_cache_misses_total", "Remote reads that needed a download", &counts.cache_misses),
+        ("ottla_remote_damaged_objects_total", "Objects found missing or damaged", &counts.damaged),
+        (
+            "ottla_remote_throttled_fetches_total",
+            "Remote reads above the fetch quota",
+            &counts.fetch_throttled,
+        ),
+    ] {
+        text.counter(name, help).value(counter.get());
+    }
+}

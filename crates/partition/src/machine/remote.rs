@@ -1,0 +1,115 @@
+//! A replica whose older records are in remote storage (KIP-405, docs/adr/0032).
+//!
+//! A follower only gets a log start that a leader has had. Once elected, it would delete the remote records
+//! before its log start.
+
+use ottla_types::Offset;
+
+use super::{Effects, Partition};
+use crate::{Lineage, RemoteHead};
+
+impl Partition {
+    /// Notes that the log has remote records from `start` on, before its local ones.
+    #[must_use]
+    pub fn with_remote_start(mut self, start: Option<Offset>) -> Self {
+        self.log_start = start.map_or(self.log_start, |start| start.min(self.local_start));
+        self
+    }
+
+    /// Returns the first offset on disk. It is the log start, unless the log has remote records.
+    pub fn local_start(&self) -> Offset {
+        self.local_start
+    }
+
+    /// Returns the offsets and epochs of the log.
+    pub fn lineage(&self) -> Lineage {
+        let Self { log_start, local_start, log_end, .. } = *self;
+        Lineage { epochs: self.epochs.clone(), log_start, local_start, log_end }
+    }
+
+    /// Removes the records from `end` on. The producers at a remote offset are unknown. So the replica then
+    /// starts over at its log start, and gets a new head from remote storage.
+    pub(super) fn truncate(&self, end: Offset, out: &mut Effects) {
+        if self.log_start < self.local_start && end < self.local_start {
+            out.start_over_at = Some(self.log_start.min(end));
+        } else {
+            out.truncate_to = Some(end);
+        }
+    }
+
+    pub(super) fn moved_to_remote(&self, mut head: Box<RemoteHead>, out: &mut Effects) {
+        // An earlier leader has copied the segment, and had deleted the records before its first epoch.
+        head.log_start =
+            head.epochs.entries().first().map_or(head.log_start, |(_, first)| head.log_start.max(*first));
+        if self.leader().is_none() && head.local_start > self.complete_end().max(head.log_start) {
+            head.epochs.truncate_to(head.local_start);
+            head.epochs.advance_start(head.log_start);
+            out.start_from = Some(head);
+        }
+    }
+
+    pub(super) fn started_from(&mut self, head: RemoteHead, out: &mut Effects) {
+        self.started_over(head.local_start, out);
+        (self.log_start, self.epochs) = (head.log_start, head.epochs);
+        self.set_producers(head.producers);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::Millis;
+
+    use super::*;
+    use crate::{AbortedTransaction, EpochEnd, Event, LeaderEpochs, ProducerTable, Rules};
+
+    /// Returns a follower with the remote offsets 5 to 20, and the local ones up to 30.
+    fn tiered() -> Partition {
+        let epochs = LeaderEpochs::new([(1, 5), (3, 25)]);
+        Partition::new(1, Rules::default(), (20, 30), 30, epochs, Default::default())
+            .with_remote_start(Some(5))
+    }
+
+    fn on(partition: &mut Partition, event: Event) -> Effects {
+        let mut effects = Effects::default();
+        partition.on(Millis(0), event, &mut effects);
+        effects
+    }
+
+    #[test]
+    fn keeps_log_start_and_epochs_when_offloaded() {
+        let mut partition = tiered();
+        on(&mut partition, Event::Offloaded { to: 27 });
+        assert_eq!((partition.log_start(), partition.local_start()), (5, 27));
+        assert_eq!(partition.epochs().entries(), [(1, 5), (3, 25)]);
+        on(&mut partition, Event::LogStartMoved { to: 9 });
+        assert_eq!((partition.log_start(), partition.local_start()), (9, 27));
+        on(&mut partition, Event::LogStartMoved { to: 28 });
+        assert_eq!((partition.log_start(), partition.local_start()), (28, 28));
+    }
+
+    #[test]
+    fn starts_over_at_log_start_when_remote_records_diverge() {
+        let diverged = |end_offset| on(&mut tiered(), Event::Diverged(EpochEnd { epoch: 1, end_offset }));
+        assert_eq!((diverged(20).truncate_to, diverged(20).start_over_at), (Some(20), None));
+        assert_eq!((diverged(19).truncate_to, diverged(19).start_over_at), (None, Some(5)));
+        assert_eq!(diverged(2).start_over_at, Some(2));
+    }
+
+    #[test]
+    fn continues_after_the_head_only_when_it_is_ahead() {
+        let aborted =
+            AbortedTransaction { producer_id: 7, first_offset: 33, last_offset: 44, last_stable_offset: 45 };
+        let head = |local_start| {
+            let epochs = LeaderEpochs::new([(0, 0), (1, 4), (3, 25), (4, 40)]);
+            let producers = ProducerTable::default().at_local_start(local_start, &[aborted]);
+            Event::MovedToRemote(Box::new(RemoteHead { log_start: 6, local_start, epochs, producers }))
+        };
+        let mut partition = tiered();
+        assert_eq!(on(&mut partition, head(30)).start_from, None);
+        let head = on(&mut partition, head(40)).start_from.expect("the follower lacks remote records");
+        on(&mut partition, Event::StartedFrom(head));
+        let epochs = LeaderEpochs::new([(1, 6), (3, 25)]);
+        assert_eq!(partition.lineage(), Lineage { epochs, log_start: 6, local_start: 40, log_end: 40 });
+        assert_eq!(partition.last_stable_offset(), 33);
+    }
+}

@@ -1,0 +1,150 @@
+//! The indexes of a remote segment in Kafka's formats: offsets, times, producers, leader epochs and
+//! transactions.
+//!
+//! Our objects have a sixth part, which Aiven's plug-in never requests. It has digests of the batch headers,
+//! because a batch's checksum does not cover its offset and leader epoch.
+
+mod builder;
+mod chunk;
+mod parts;
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+use ottla_partition::{AbortedTransaction, ProducerTable};
+use ottla_types::{LeaderEpoch, Offset};
+use serde::{Deserialize, Serialize};
+
+use crate::{FormatError, RemoteSegment, manifest::Manifest, require};
+pub use builder::IndexBuilder;
+pub use chunk::Chunk;
+
+/// The object with the indexes of a segment.
+#[derive(Clone, Debug)]
+pub struct EncodedIndexes {
+    /// The object.
+    pub bytes: Bytes,
+    pub(crate) layout: Layout,
+}
+
+/// Sizes of the parts of the object in bytes. The parts follow each other in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Layout {
+    pub(crate) offsets: u32,
+    pub(crate) times: u32,
+    pub(crate) producers: u32,
+    pub(crate) epochs: u32,
+    pub(crate) aborted: u32,
+    /// `None` if the plug-in has written the object.
+    pub(crate) seal: Option<Seal>,
+}
+
+/// The checks that Ottla adds to the object. The manifest has these fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Seal {
+    /// CRC-32C of the whole object.
+    pub(crate) indexes_crc32c: u32,
+    /// Size of the last part in bytes. It has a digest of all headers before each offset entry, and before
+    /// the end.
+    pub(crate) digests_size: u32,
+}
+
+impl Layout {
+    /// Returns the sizes of Kafka's five parts.
+    pub(crate) fn sizes(&self) -> [u32; 5] {
+        [self.offsets, self.times, self.producers, self.epochs, self.aborted]
+    }
+
+    /// Returns the size of the object in bytes.
+    pub(crate) fn total(&self) -> u64 {
+        self.sizes().into_iter().chain(self.seal.map(|seal| seal.digests_size)).map(u64::from).sum()
+    }
+}
+
+/// The parsed indexes of a remote segment. Offsets and times keep only what [`Chunk`]s need.
+#[derive(Clone, Debug)]
+pub struct Indexes {
+    /// All chunks in order, without gaps. Each has about `chunk_bytes`, or one larger batch. An empty segment
+    /// has none.
+    pub chunks: Vec<Chunk>,
+    /// Aborted transactions whose markers are in the segment, ordered by them.
+    pub aborted: Vec<AbortedTransaction>,
+    /// Leader epochs from the log start at the time of the copy to the segment's end.
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// Producers at the segment's end. Their open transactions include all that were aborted later.
+    pub producers: ProducerTable,
+    /// For each chunk from the second on, a timestamp that no earlier chunk reaches. Ascending. The last
+    /// chunks may lack one.
+    times: Vec<i64>,
+}
+
+impl Indexes {
+    /// Parses the object with the indexes. Checks its checksum if the manifest has one.
+    ///
+    /// # Errors
+    /// If it does not fit the manifest or the segment, or a part is malformed.
+    pub fn decode(
+        segment: &RemoteSegment,
+        manifest: &Manifest,
+        object: &[u8],
+        chunk_bytes: u64,
+    ) -> Result<Self, FormatError> {
+        let layout = manifest.layout;
+        require(manifest.describes(segment), "the manifest describes another segment")?;
+        require(
+            object.len() as u64 == layout.total(),
+            "the indexes have another size than the manifest states",
+        )?;
+        let is_intact = layout.seal.is_none_or(|seal| seal.indexes_crc32c == crc32c::crc32c(object));
+        require(is_intact, "the checksum of the indexes is wrong")?;
+        let mut rest = object;
+        let [offsets, times, producers, epochs, aborted] = layout.sizes().map(|size| {
+            let (part, later) = rest.split_at(size as usize);
+            rest = later;
+            part
+        });
+        let entries = parts::read_offsets(offsets, segment)?;
+        let digests = layout.seal.map(|_| parts::read_digests(rest, entries.len())).transpose()?;
+        let chunks = Chunk::split(segment, &entries, digests.as_deref(), chunk_bytes);
+        let times = parts::read_times(times, segment)?;
+        let time_of = |chunk: &Chunk| {
+            let at = times.partition_point(|(_, offset)| Some(*offset) < chunk.indexed);
+            times.get(at).map(|(timestamp, _)| *timestamp)
+        };
+        Ok(Self {
+            times: chunks.iter().skip(1).map_while(time_of).collect(),
+            chunks,
+            aborted: parts::read_aborted(aborted, segment)?,
+            epochs: parts::read_epochs(epochs)?,
+            producers: parts::read_producers(producers)?,
+        })
+    }
+
+    /// Returns the number of the first chunk that may have a record at or after `offset`. A later one may be
+    /// the first that really has one.
+    pub fn chunk_of_offset(&self, offset: Offset) -> usize {
+        self.chunks.partition_point(|chunk| chunk.indexed <= Some(offset)).saturating_sub(1)
+    }
+
+    /// Returns the number of the first chunk that may have a record with this timestamp or a later one.
+    pub fn chunk_of_time(&self, timestamp: i64) -> usize {
+        self.times.partition_point(|unreached| *unreached <= timestamp)
+    }
+
+    /// Returns the memory of this value in bytes, roughly.
+    pub fn memory(&self) -> usize {
+        size_of::<Self>()
+            + size_of_val(&self.chunks[..])
+            + size_of_val(&self.aborted[..])
+            + size_of_val(&self.epochs[..])
+            + size_of_val(&self.times[..])
+            + self.producers.snapshot_size()
+    }
+
+    /// Returns the producers before `offset`, for a replica whose local log begins there. `offset` is at most
+    /// the segment's end. See `ProducerTable::at_local_start`.
+    pub fn producers_before(&self, offset: Offset) -> ProducerTable {
+        self.producers.at_local_start(offset, &self.aborted)
+    }
+}

@@ -1,0 +1,100 @@
+//! Builds the object with the indexes from the headers of a segment's batches.
+
+use bytes::BufMut;
+use ottla_partition::{AbortedTransaction, ProducerTable};
+use ottla_records::{BatchHeader, NO_TIMESTAMP};
+use ottla_types::{LeaderEpoch, Offset};
+
+use super::{EncodedIndexes, Layout, Seal, chunk::digest, parts};
+
+/// Minimum number of bytes of batches between two index entries.
+const INTERVAL_BYTES: u64 = 64 << 10;
+
+/// Builds the indexes while a segment is read.
+#[derive(Debug)]
+pub struct IndexBuilder {
+    base: Offset,
+    /// Position of the next batch.
+    position: u64,
+    /// Position in the last offset entry.
+    indexed_position: u64,
+    /// The greatest timestamp so far.
+    max_timestamp: i64,
+    /// Relative last offset of the first batch with `max_timestamp`. `None` once the time index has it.
+    unindexed_max: Option<i32>,
+    /// Digest of all headers so far.
+    digest: u32,
+    offsets: Vec<u8>,
+    times: Vec<u8>,
+    digests: Vec<u8>,
+}
+
+impl IndexBuilder {
+    /// Begins the indexes of the segment with this base offset. They get an entry per 64 KiB.
+    pub fn new(base: Offset) -> Self {
+        Self {
+            base,
+            position: 0,
+            indexed_position: 0,
+            max_timestamp: NO_TIMESTAMP,
+            unindexed_max: None,
+            digest: 0,
+            offsets: Vec::new(),
+            times: Vec::new(),
+            digests: Vec::new(),
+        }
+    }
+
+    /// Adds the next batch.
+    pub fn add(&mut self, header: &BatchHeader) {
+        // Entries have 31 bits for each number. Readers find batches beyond that from the last entry.
+        let relative = i32::try_from(header.last_offset().saturating_sub(self.base));
+        if let (Ok(offset), Ok(position)) = (relative, i32::try_from(self.position)) {
+            if header.max_timestamp > self.max_timestamp {
+                (self.max_timestamp, self.unindexed_max) = (header.max_timestamp, Some(offset));
+            }
+            if self.position - self.indexed_position >= INTERVAL_BYTES {
+                self.indexed_position = self.position;
+                self.offsets.put_i32(offset);
+                self.offsets.put_i32(position);
+                self.digests.put_u32(self.digest);
+                self.index_time();
+            }
+        }
+        self.digest = digest(self.digest, &header.to_bytes());
+        self.position += header.size_in_bytes() as u64;
+    }
+
+    /// Adds a time entry if the greatest timestamp has grown since the last one.
+    fn index_time(&mut self) {
+        if let Some(offset) = self.unindexed_max.take() {
+            self.times.put_i64(self.max_timestamp);
+            self.times.put_i32(offset);
+        }
+    }
+
+    /// Returns the object. `epochs` reach from the log start to the segment's end, and `producers` are those
+    /// at its end. `aborted` has the transactions whose markers are in the segment, ordered by them.
+    pub fn finish(
+        mut self,
+        epochs: &[(LeaderEpoch, Offset)],
+        producers: &ProducerTable,
+        aborted: &[AbortedTransaction],
+    ) -> EncodedIndexes {
+        // Kafka takes the last time entry for the segment's greatest timestamp.
+        self.index_time();
+        self.digests.put_u32(self.digest);
+        let (snapshot, epochs) = (producers.kafka_snapshot(), parts::write_epochs(epochs));
+        let aborted = parts::write_aborted(aborted);
+        let all: [&[u8]; 6] =
+            [&self.offsets, &self.times, &snapshot, epochs.as_bytes(), &aborted, &self.digests];
+        let bytes = all.concat();
+        let [offsets, times, producers, epochs, aborted, digests_size] =
+            all.map(|part| u32::try_from(part.len()).unwrap_or(u32::MAX));
+        let seal = Some(Seal { indexes_crc32c: crc32c::crc32c(&bytes), digests_size });
+        EncodedIndexes {
+            bytes: bytes.into(),
+            layout: Layout { offsets, times, producers, epochs, aborted, seal },
+        }
+    }
+}

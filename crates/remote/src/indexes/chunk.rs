@@ -1,0 +1,148 @@
+//! Cuts a remote segment into chunks, and checks their bytes after a download.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use ottla_records::{Batch, BatchHeader};
+use ottla_types::Offset;
+
+use super::parts::Entry;
+use crate::{FormatError, RemoteSegment, require};
+
+/// A range of whole batches of a segment. It is the unit of downloads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Chunk {
+    /// Its bytes in the segment.
+    pub bytes: Range<u64>,
+    /// Offset in the index entry at its start. All earlier chunks end below it. `None` for the first chunk.
+    pub(super) indexed: Option<Offset>,
+    /// Bounds of its offsets. Those of neighbours overlap, because entries have no base offsets.
+    offsets: Range<Offset>,
+    /// Digests of the segment's headers before its start and before its end. Only our segments have them.
+    digests: Option<(u32, u32)>,
+}
+
+/// Adds a batch to the digest of earlier ones. The digest covers the batch's checksum and all fields before
+/// it.
+pub(super) fn digest(earlier: u32, batch: &[u8]) -> u32 {
+    crc32c::crc32c_append(earlier, &batch[..BatchHeader::CRC_FROM])
+}
+
+impl Chunk {
+    /// Cuts a segment at the first entry at or after each multiple of `chunk_bytes`. `digests` has one more
+    /// element than `entries`.
+    pub(super) fn split(
+        segment: &RemoteSegment,
+        entries: &[Entry],
+        digests: Option<&[u32]>,
+        chunk_bytes: u64,
+    ) -> Vec<Self> {
+        if segment.size == 0 {
+            return Vec::new();
+        }
+        let step = chunk_bytes.max(1);
+        let mut open = Self {
+            bytes: 0..u64::from(segment.size),
+            indexed: None,
+            offsets: segment.offsets.clone(),
+            digests: digests.map(|all| (0, all[entries.len()])),
+        };
+        let mut chunks = Vec::new();
+        for (at, entry) in entries.iter().enumerate() {
+            if entry.position / step > open.bytes.start / step {
+                let lowest = entries[..at].last().map_or(segment.offsets.start, |earlier| earlier.offset + 1);
+                chunks.push(open.cut_before(*entry, lowest, digests.map(|all| all[at])));
+            }
+        }
+        chunks.push(open);
+        chunks
+    }
+
+    /// Removes the batches before `entry`, and returns them. The others have no offset below `lowest`.
+    fn cut_before(&mut self, entry: Entry, lowest: Offset, digest: Option<u32>) -> Self {
+        let head = Self {
+            bytes: self.bytes.start..entry.position,
+            indexed: self.indexed,
+            offsets: self.offsets.start..entry.offset,
+            digests: self.digests.map(|(start, _)| start).zip(digest),
+        };
+        self.bytes.start = entry.position;
+        self.indexed = Some(entry.offset);
+        self.offsets.start = lowest;
+        self.digests = digest.zip(self.digests.map(|(_, end)| end));
+        head
+    }
+
+    /// Checks the downloaded bytes: whole batches, their checksums, and offsets and epochs that fit the
+    /// segment and the index. Calls `each` with the position in `bytes` and the header of each batch. Only
+    /// `Ok` proves these headers.
+    ///
+    /// Digests make the check exact for our segments. Those of the plug-in have none, and compaction may have
+    /// left gaps in them. So a batch at the edge of their chunks may move into a gap, or seem to leave one.
+    ///
+    /// # Errors
+    /// The position and the kind of the first damage.
+    pub fn verify(
+        &self,
+        segment: &RemoteSegment,
+        bytes: &Bytes,
+        mut each: impl FnMut(usize, &BatchHeader),
+    ) -> Result<(), FormatError> {
+        let Range { start, end } = self.bytes;
+        if bytes.len() as u64 != end - start {
+            return Err(FormatError(format!("the range {start}..{end} has come with {} bytes", bytes.len())));
+        }
+        let (mut at, mut lowest, mut has_indexed) = (0, self.offsets.start, self.indexed.is_none());
+        let mut headers = self.digests.map(|(before, _)| before);
+        while at < bytes.len() {
+            let header = self.check_batch(segment, bytes, at, lowest).map_err(|fault| {
+                FormatError(format!("the batch at position {} is damaged: {fault}", start + at as u64))
+            })?;
+            headers = headers.map(|earlier| digest(earlier, &bytes[at..]));
+            has_indexed |= self.indexed.is_some_and(|offset| ends_at(&header, offset));
+            each(at, &header);
+            at += header.size_in_bytes();
+            lowest = header.next_offset();
+        }
+        if !has_indexed || headers != self.digests.map(|(_, after)| after) {
+            return Err(FormatError(format!("the batches at {start}..{end} are not those of the index")));
+        }
+        Ok(())
+    }
+
+    /// Checks the batch at byte `at`, which may have no offset below `lowest`.
+    fn check_batch(
+        &self,
+        segment: &RemoteSegment,
+        bytes: &Bytes,
+        at: usize,
+        lowest: Offset,
+    ) -> Result<BatchHeader, FormatError> {
+        let batch = Batch::parse(bytes, at).and_then(|batch| batch.verify_crc().map(|()| batch));
+        let header = batch.map_err(|fault| FormatError(fault.to_string()))?.header;
+        let is_in_order = header.base_offset >= lowest && header.last_offset_delta >= 0;
+        require(is_in_order && header.last_offset() < self.offsets.end, "its offsets are out of order")?;
+        require(self.digests.is_some() || has_known_epoch(segment, &header), "its leader epoch is wrong")?;
+        Ok(header)
+    }
+}
+
+/// True if an index entry with `offset` can stand for the batch. After compaction, Kafka may index the last
+/// record that is left.
+fn ends_at(header: &BatchHeader, offset: Offset) -> bool {
+    let is_compacted = header.records_count <= header.last_offset_delta;
+    header.last_offset() == offset
+        || (is_compacted && (header.base_offset..header.last_offset()).contains(&offset))
+}
+
+/// True if the batch's leader epoch fits the epochs of the segment.
+fn has_known_epoch(segment: &RemoteSegment, header: &BatchHeader) -> bool {
+    let epoch = header.partition_leader_epoch;
+    let begun = segment.epochs.partition_point(|(_, start)| *start <= header.last_offset());
+    match segment.epochs[..begun].last() {
+        // Batches that were converted from older formats have no epoch.
+        Some((known, _)) => epoch == *known || epoch == -1,
+        // The epochs begin at the log start, which was inside the segment.
+        None => segment.epochs.first().is_none_or(|(first, _)| (-1..=*first).contains(&epoch)),
+    }
+}

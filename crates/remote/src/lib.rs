@@ -1,0 +1,32 @@
+//! Rules and formats of tiered storage (KIP-405, docs/adr/0032).
+//!
+//! The topic `__remote_log_metadata` has the facts: a [`Record`] for each change of a remote segment. Each
+//! broker applies them to its [`Catalog`]. The [`Segments`] of a partition then decide what is copied, what
+//! expires, and which segment has an offset. The objects have the layout of Aiven's plug-in for Kafka.
+//!
+//! This crate has no files, no clock and no tasks. `ottla-tiered` is its driver.
+
+mod catalog;
+pub mod indexes;
+pub mod manifest;
+pub mod names;
+mod plan;
+mod record;
+#[cfg(test)]
+mod samples;
+mod segment;
+
+pub use catalog::{Catalog, Found, Segments};
+pub use plan::{CopyLag, LocalLog};
+pub use record::{Change, Record, metadata_partition};
+pub use segment::{RemoteSegment, SegmentId, SegmentState};
+
+/// Reason why bytes of a record or an object cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct FormatError(pub String);
+
+/// Returns an error with `fault` as its text, unless `holds` is true.
+fn require(holds: bool, fault: &str) -> Result<(), FormatError> {
+    if holds { Ok(()) } else { Err(FormatError(fault.to_owned())) }
+}

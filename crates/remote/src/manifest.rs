@@ -1,0 +1,137 @@
+//! The manifest of a remote segment: JSON that describes its other two objects.
+
+mod blocks;
+mod json;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::{
+    FormatError, RemoteSegment,
+    indexes::{EncodedIndexes, Layout},
+    require,
+};
+use blocks::Blocks;
+use json::{ChunkIndex, Document, Metadata, SegmentIndexes};
+
+/// Maximum size of a manifest in bytes. A larger object is damaged.
+pub const MAX_MANIFEST_BYTES: u64 = 4 << 20;
+/// Maximum size of the object with the indexes, in bytes. A manifest that states more is refused. A segment
+/// of 2 GiB with nothing but aborted transactions stays below it.
+pub const MAX_INDEXES_BYTES: u64 = 512 << 20;
+/// Bytes that the plug-in downloads at a time from our segments.
+const PLUG_IN_CHUNK_BYTES: u32 = 4 << 20;
+
+/// A manifest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Manifest {
+    log_bytes: u32,
+    /// `None` unless the segment is compressed.
+    blocks: Option<Blocks>,
+    pub(crate) layout: Layout,
+    /// Early versions of the plug-in did not write these facts.
+    segment: Option<RemoteSegment>,
+}
+
+impl Manifest {
+    /// Returns the JSON for a segment whose batches are stored unchanged. `indexes` is its second object.
+    pub fn encode(segment: &RemoteSegment, indexes: &EncodedIndexes) -> Bytes {
+        let document = Document {
+            version: "1".to_owned(),
+            chunk_index: ChunkIndex::fixed(segment.size, PLUG_IN_CHUNK_BYTES),
+            segment_indexes: SegmentIndexes::of(&indexes.layout),
+            compression: false,
+            encryption: None,
+            remote_log_segment_metadata: Some(Metadata::of(segment, indexes.layout.seal)),
+        };
+        serde_json::to_vec(&document).expect("all keys are texts or numbers").into()
+    }
+
+    /// Parses a manifest.
+    ///
+    /// # Errors
+    /// If it is malformed, or the segment is encrypted.
+    pub fn decode(json: &[u8]) -> Result<Self, FormatError> {
+        require(json.len() as u64 <= MAX_MANIFEST_BYTES, "the manifest is too large")?;
+        let document: Document = serde_json::from_slice(json)
+            .map_err(|fault| FormatError(format!("the manifest is malformed: {fault}")))?;
+        require(document.version == "1", "the manifest has an unknown version")?;
+        require(
+            document.encryption.is_none(),
+            "the plug-in has encrypted the segment, and Ottla cannot decrypt it. Read it with Kafka",
+        )?;
+        let metadata = document.remote_log_segment_metadata;
+        let layout = document.segment_indexes.layout(metadata.as_ref().and_then(|facts| facts.ottla))?;
+        require(layout.total() <= MAX_INDEXES_BYTES, "the manifest states indexes that are too large")?;
+        let log_bytes = document.chunk_index.original_file_size;
+        Ok(Self {
+            log_bytes,
+            blocks: document.chunk_index.blocks(document.compression)?,
+            layout,
+            segment: metadata.map(|facts| facts.segment(log_bytes, layout.aborted == 0)).transpose()?,
+        })
+    }
+
+    /// Returns the facts about the segment, for a restore. `has_no_aborts` follows from the indexes.
+    ///
+    /// # Errors
+    /// If the manifest lacks them.
+    pub fn segment(&self) -> Result<RemoteSegment, FormatError> {
+        self.segment
+            .clone()
+            .ok_or_else(|| FormatError("the manifest lacks the segment's metadata".to_owned()))
+    }
+
+    /// True if nothing in the manifest belongs to another segment.
+    pub(crate) fn describes(&self, segment: &RemoteSegment) -> bool {
+        let is_same = |own: &RemoteSegment| {
+            own.id == segment.id && own.partition == segment.partition && own.offsets == segment.offsets
+        };
+        self.log_bytes == segment.size && self.segment.as_ref().is_none_or(is_same)
+    }
+
+    /// Returns the size of the batches in bytes, before any compression.
+    pub fn log_bytes(&self) -> u64 {
+        u64::from(self.log_bytes)
+    }
+
+    /// Returns the size of the object with the indexes, in bytes.
+    pub fn indexes_bytes(&self) -> u64 {
+        self.layout.total()
+    }
+
+    /// Returns the range of the log object that holds the bytes `plain` of the segment. It is `plain` itself,
+    /// unless the segment is compressed.
+    pub fn stored_range(&self, plain: Range<u64>) -> Range<u64> {
+        match &self.blocks {
+            Some(blocks) => blocks.stored_range(&plain),
+            None => plain,
+        }
+    }
+
+    /// Returns the bytes `plain` of the segment. `stored` has the bytes of
+    /// [`stored_range`](Self::stored_range). Copies nothing unless the segment is compressed.
+    ///
+    /// # Errors
+    /// If `stored` has another length, or cannot be decompressed to the expected one.
+    pub fn unpack(&self, plain: Range<u64>, stored: Bytes) -> Result<Bytes, FormatError> {
+        require(
+            plain.start <= plain.end && plain.end <= self.log_bytes(),
+            "the range is outside of the segment",
+        )?;
+        let Range { start, end } = self.stored_range(plain.clone());
+        if stored.len() as u64 != end - start {
+            return Err(FormatError(format!(
+                "the range {start}..{end} has come with {} bytes",
+                stored.len()
+            )));
+        }
+        match &self.blocks {
+            Some(blocks) => blocks.unpack(&plain, &stored),
+            None => Ok(stored),
+        }
+    }
+}

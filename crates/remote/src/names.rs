@@ -1,0 +1,193 @@
+//! Names of a segment's three objects.
+
+use ottla_types::{Offset, TopicId, show_id};
+
+use crate::{FormatError, RemoteSegment, SegmentId, require};
+
+/// End of a manifest's name.
+const MANIFEST: &str = ".rsm-manifest";
+/// Number of digits of the base offset in a name.
+const OFFSET_DIGITS: usize = 20;
+/// Tag of the key prefix in the plug-in's custom bytes.
+const PREFIX_TAG: usize = 1;
+/// Tag of the name between prefix and suffix in the plug-in's custom bytes.
+const KEY_TAG: usize = 2;
+
+/// Names of the objects of a segment, below the bucket's prefix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ObjectNames {
+    /// The batches.
+    pub log: String,
+    /// The indexes.
+    pub indexes: String,
+    /// The manifest, which is written last and deleted first.
+    pub manifest: String,
+}
+
+impl ObjectNames {
+    /// Returns the names of a segment's objects. They include `prefix`, unless [`RemoteSegment::custom`] has
+    /// another.
+    ///
+    /// # Errors
+    /// If the custom bytes are malformed, or name an object outside of the bucket.
+    pub fn of(prefix: &str, segment: &RemoteSegment) -> Result<Self, FormatError> {
+        let custom = CustomNames::parse(segment.custom.as_deref().unwrap_or_default()).ok_or_else(|| {
+            FormatError("the segment's custom metadata is not from Aiven's plug-in".to_owned())
+        })?;
+        let key = custom.key.map_or_else(|| usual_key(segment), str::to_owned);
+        let stem = format!("{}{key}", custom.prefix.unwrap_or(prefix));
+        // The configured prefix is trusted.
+        let foreign = if custom.prefix.is_some() { &stem } else { &key };
+        let is_inside = foreign.split('/').all(|part| !matches!(part, "" | "." | ".."));
+        require(
+            is_inside && !foreign.contains(char::is_control),
+            "the segment's metadata names an object outside of the bucket",
+        )?;
+        Ok(Self {
+            log: format!("{stem}.log"),
+            indexes: format!("{stem}.indexes"),
+            manifest: format!("{stem}{MANIFEST}"),
+        })
+    }
+}
+
+/// Returns the common beginning of the names of a topic's objects, with the final slash.
+pub fn topic_prefix(prefix: &str, topic: &str, id: TopicId) -> String {
+    format!("{prefix}{topic}-{id}/")
+}
+
+/// Returns the partition, base offset and id of the segment with this manifest. `None` for other objects.
+pub fn parse_manifest_name(name: &str) -> Option<(i32, Offset, SegmentId)> {
+    let mut parts = name.strip_suffix(MANIFEST)?.rsplit('/');
+    let (base, id) = parts.next()?.split_once('-')?;
+    let partition = parts.next()?;
+    let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    if base.len() != OFFSET_DIGITS || !is_number(base) || !is_number(partition) {
+        return None;
+    }
+    Some((partition.parse().ok()?, base.parse().ok()?, parse_segment_id(id)?))
+}
+
+/// Parses a segment id. It has the same text form as a topic id.
+pub(crate) fn parse_segment_id(text: &str) -> Option<SegmentId> {
+    text.parse::<TopicId>().ok().map(|id| SegmentId(id.0))
+}
+
+/// Returns the part of a segment's names between the prefix and the suffix.
+fn usual_key(segment: &RemoteSegment) -> String {
+    let topic = topic_prefix("", &segment.topic, segment.partition.topic);
+    let (partition, base, id) = (segment.partition.partition, segment.offsets.start, show_id(segment.id.0));
+    format!("{topic}{partition}/{base:0OFFSET_DIGITS$}-{id}")
+}
+
+/// The names in the plug-in's custom bytes (`custom.metadata.fields.include`).
+#[derive(Default)]
+struct CustomNames<'a> {
+    prefix: Option<&'a str>,
+    key: Option<&'a str>,
+}
+
+impl<'a> CustomNames<'a> {
+    /// Parses a section of tagged fields (KIP-482), or no bytes at all. `None` if they are malformed.
+    fn parse(mut bytes: &'a [u8]) -> Option<Self> {
+        let mut names = Self::default();
+        let count = if bytes.is_empty() { 0 } else { varint(&mut bytes)? };
+        for _ in 0..count {
+            let (tag, size) = (varint(&mut bytes)?, varint(&mut bytes)?);
+            let field = bytes.split_off(..size)?;
+            match tag {
+                PREFIX_TAG => names.prefix = Some(compact_string(field)?),
+                KEY_TAG => names.key = Some(compact_string(field)?),
+                _ => {}
+            }
+        }
+        bytes.is_empty().then_some(names)
+    }
+}
+
+fn compact_string(mut field: &[u8]) -> Option<&str> {
+    let length = varint(&mut field)?.checked_sub(1)?;
+    str::from_utf8(field).ok().filter(|text| text.len() == length)
+}
+
+/// Reads an unsigned varint of at most four bytes. Custom bytes are far shorter than that allows.
+fn varint(bytes: &mut &[u8]) -> Option<usize> {
+    let mut value = 0;
+    for shift in [0, 7, 14, 21] {
+        let byte = *bytes.split_off_first()?;
+        value |= usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(value);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::samples;
+
+    /// The plug-in 1.0.0 returned this name.
+    const NAME: &str =
+        "pre/orders-ASNFZ4mrze_-3LqYdlQyEQ/7/00000000000000000100--_AAAAAAAAGAAAAAAAAA_w.rsm-manifest";
+
+    fn log_name(custom: &[u8]) -> Result<String, FormatError> {
+        let segment = RemoteSegment { custom: Some(Bytes::copy_from_slice(custom)), ..samples::segment() };
+        ObjectNames::of("pre/", &segment).map(|names| names.log)
+    }
+
+    fn field(tag: u8, text: &str) -> Vec<u8> {
+        let length = text.len() as u8 + 1;
+        [&[1, tag, length, length], text.as_bytes()].concat()
+    }
+
+    #[test]
+    fn names_objects_as_the_plug_in() {
+        let segment = samples::segment();
+        let names = ObjectNames::of("pre/", &segment).expect("no custom bytes");
+        assert_eq!(names.manifest, NAME);
+        assert_eq!(names.log, NAME.replace("rsm-manifest", "log"));
+        assert_eq!(names.indexes, NAME.replace("rsm-manifest", "indexes"));
+        assert_eq!(topic_prefix("pre/", "orders", segment.partition.topic), NAME[..34]);
+    }
+
+    #[test]
+    fn parses_only_names_of_manifests() {
+        assert_eq!(parse_manifest_name(NAME), Some((7, 100, samples::segment().id)));
+        for (from, to) in [("rsm-manifest", "log"), ("/7/", "/+7/"), ("/000", "/00"), ("_w.", ".")] {
+            assert_eq!(parse_manifest_name(&NAME.replace(from, to)), None, "{to}");
+        }
+    }
+
+    #[test]
+    fn takes_names_from_custom_bytes() {
+        assert_eq!(log_name(samples::CUSTOM), Ok("old/x/y.log".to_owned()));
+        assert_eq!(log_name(&field(2, "x")), Ok("pre/x.log".to_owned()));
+        let usual = NAME.replace("rsm-manifest", "log");
+        assert_eq!(log_name(&field(1, "")), Ok(usual.replace("pre/", "")));
+        assert_eq!(log_name(&[]), Ok(usual));
+    }
+
+    #[test]
+    fn refuses_names_when_they_leave_the_bucket() {
+        for (tag, text) in [(1, "../"), (1, "/etc/"), (2, "a/../../b"), (2, ""), (2, "a\0")] {
+            assert!(log_name(&field(tag, text)).is_err(), "{text}");
+        }
+        assert!(log_name(&samples::CUSTOM[..10]).is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn stays_in_the_bucket_with_any_custom_bytes(at in 0..samples::CUSTOM.len(), byte: u8) {
+            let mut custom = samples::CUSTOM.to_vec();
+            custom[at] = byte;
+            if let Ok(name) = log_name(&custom) {
+                prop_assert!(!name.starts_with('/') && !name.contains("/./") && !name.contains("//"));
+            }
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Decisions of a partition's leader: the next copy, the log start, and the segments to delete.
+//!
+//! A replaced leader may still decide, and its writes may arrive late. So each rule is safe for every leader that
+//! there ever was, and for every outdated catalog.
+
+use std::{ops::Range, sync::Arc};
+
+use ottla_partition::{
+    Lineage,
+    retention::{RetentionLimits, StoredLog, StoredSegment},
+};
+use ottla_types::{LeaderEpoch, Millis, Offset};
+
+use crate::{RemoteSegment, SegmentState, Segments};
+
+/// The leader's log.
+#[derive(Clone, Copy, Debug)]
+pub struct LocalLog<'a> {
+    /// Its offsets and epochs.
+    pub lineage: &'a Lineage,
+    /// Its segments on disk, in ascending order. The last one is active.
+    pub segments: &'a [StoredSegment],
+    /// Only records before this offset are copied.
+    pub last_stable_offset: Offset,
+}
+
+/// Delay of a copy (KIP-1241). A sealed segment is copied when it reaches one of the limits. A negative limit does
+/// not apply. Without any limit, the segment is copied at once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CopyLag {
+    /// Age of the segment's newest record, in ms.
+    pub ms: i64,
+    /// Size of the later segments, in bytes.
+    pub bytes: i64,
+}
+
+impl LocalLog<'_> {
+    /// Returns the segments from the one that contains `offset`.
+    pub fn segments_from(&self, offset: Offset) -> &[StoredSegment] {
+        let after = self.segments.partition_point(|segment| segment.base <= offset);
+        &self.segments[after.saturating_sub(1)..]
+    }
+
+    /// Returns the size of the records from `offset` on, roughly.
+    fn bytes_from(&self, offset: Offset) -> u64 {
+        let Some((first, later)) = self.segments_from(offset).split_first() else { return 0 };
+        let end = later.first().map_or(self.lineage.log_end, |next| next.base);
+        let rest = share_of(first.size, &(first.base..end), offset.max(first.base)..end);
+        rest + later.iter().map(|segment| segment.size).sum::<u64>()
+    }
+}
+
+/// Estimates the size of a part of a segment. Segments of different leaders overlap, and no record may count twice.
+fn share_of(size: u64, whole: &Range<Offset>, part: Range<Offset>) -> u64 {
+    let [whole, part] = [whole, &part].map(|range| u128::try_from(range.end - range.start).unwrap_or(0));
+    (u128::from(size) * part).checked_div(whole).map_or(size, |share| share as u64)
+}
+
+impl CopyLag {
+    fn is_over(self, segment: &StoredSegment, later: &[StoredSegment], now: Millis) -> bool {
+        // A timestamp in the future must not hold back the copy.
+        let age = now.0.saturating_sub(segment.newest.0);
+        let is_old = self.ms >= 0 && !(0..self.ms).contains(&age);
+        let is_far = |limit| later.iter().map(|segment| segment.size).sum::<u64>() >= limit;
+        is_old || u64::try_from(self.bytes).map_or(self.ms < 0, is_far)
+    }
+}
+
+impl Segments {
+    /// Returns the base offset of the local segment to copy next, at the wall clock `now`.
+    pub fn next_copy(&self, log: &LocalLog<'_>, lag: CopyLag, now: Millis) -> Option<Offset> {
+        let (segment, later) = log.segments_from(self.copied_end(log.lineage)).split_first()?;
+        let is_stable = later.first()?.base <= log.last_stable_offset;
+        (is_stable && lag.is_over(segment, later, now)).then_some(segment.base)
+    }
+
+    /// Returns the log start after retention, at the wall clock `now`. Only copied records expire. The limit in
+    /// bytes counts remote segments, and local ones that are not copied yet.
+    pub fn retained_start(&self, log: &LocalLog<'_>, limits: RetentionLimits, now: Millis) -> Offset {
+        let (log_start, log_end) = (self.start_after_deleted(log.lineage), log.lineage.log_end);
+        let (mut segments, mut end) = (Vec::new(), log_start);
+        let copied_end = self.copied_end(log.lineage);
+        for found in self.chain(log.lineage, log_start).take_while(|found| found.offsets.start < copied_end) {
+            let RemoteSegment { size, max_timestamp, ref offsets, .. } = *found.segment;
+            let base = if segments.is_empty() { offsets.start } else { found.offsets.start };
+            end = found.offsets.end.min(copied_end);
+            let size = share_of(size.into(), offsets, base..end);
+            segments.push(StoredSegment { base, size, newest: Millis(max_timestamp) });
+        }
+        let size = log.bytes_from(end);
+        segments.push(StoredSegment { base: end, size, newest: Millis(i64::MAX) });
+        let high_watermark = end.min(log.last_stable_offset);
+        let whole = StoredLog { segments: &segments, log_start, log_end, high_watermark };
+        whole.expired(limits, now).map_or(log_start, |expired| expired.log_start)
+    }
+
+    /// Returns the first offset after the segments that an earlier leader has deleted. This replica may not have
+    /// heard of that leader's log start. Its own records stay.
+    fn start_after_deleted(&self, log: &Lineage) -> Offset {
+        let limit = self.deleted_end.min(log.local_start);
+        let (mut start, mut end) = (log.log_start, log.log_start);
+        for found in self.chain(log, start).take_while(|found| found.offsets.start < limit) {
+            if found.offsets.start > end {
+                start = found.offsets.start;
+            }
+            end = found.offsets.end;
+        }
+        if end < limit { limit } else { start }
+    }
+
+    /// Returns the segments that the leader of `leader_epoch` deletes, oldest first. The log start must be on disk.
+    ///
+    /// A copy that began before `abandoned_before` counts as failed. It may still finish, and replicas may then rely
+    /// on it. So it is deleted only if other segments have its records.
+    pub fn obsolete(
+        &self,
+        log: &Lineage,
+        leader_epoch: LeaderEpoch,
+        abandoned_before: Millis,
+    ) -> Vec<(Arc<RemoteSegment>, SegmentState)> {
+        let expired = self.finished.values().take_while(|segment| segment.offsets.end <= log.log_start);
+        let expired = expired.map(|segment| (Arc::clone(segment), SegmentState::CopyFinished));
+        let is_replaced = |segment: &RemoteSegment| {
+            let mut end = segment.offsets.start.max(log.log_start);
+            while end < segment.offsets.end
+                && let Some(found) = self.find(log, end)
+            {
+                end = found.offsets.end;
+            }
+            let is_same = segment.offsets.end <= log.log_start.max(segment.shared_end(log));
+            is_same && end >= segment.offsets.end
+        };
+        let left = self.unfinished.values().filter(|(segment, state)| {
+            *state == SegmentState::DeleteStarted
+                || segment.started < abandoned_before && is_replaced(segment)
+        });
+        // A later leader may have other records at the same offsets.
+        let is_known =
+            |segment: &RemoteSegment| segment.epochs.iter().all(|(epoch, _)| *epoch <= leader_epoch);
+        expired.chain(left.cloned()).filter(|(segment, _)| is_known(segment)).collect()
+    }
+}

@@ -1,0 +1,79 @@
+//! A copy of a log segment in the bucket.
+
+use std::{ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use ottla_partition::Lineage;
+use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
+use uuid::Uuid;
+
+/// Random id of one attempt to copy a segment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SegmentId(pub Uuid);
+
+/// State of a remote segment, with Kafka's numbers. It only moves on to later states.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SegmentState {
+    /// Some of its objects may exist.
+    CopyStarted = 0,
+    /// All its objects exist. Only this state is readable.
+    CopyFinished = 1,
+    /// Some of its objects may be gone.
+    DeleteStarted = 2,
+    /// All its objects are gone.
+    DeleteFinished = 3,
+}
+
+/// Facts about a remote segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemoteSegment {
+    /// The id.
+    pub id: SegmentId,
+    /// Name of the topic.
+    pub topic: Arc<str>,
+    /// The partition.
+    pub partition: TopicPartitionId,
+    /// From the segment's base offset to the base offset of the next one. Never empty.
+    pub offsets: Range<Offset>,
+    /// Greatest timestamp of its records, in ms. Without timestamps, the time of the last write.
+    pub max_timestamp: i64,
+    /// Size of its batches in bytes.
+    pub size: u32,
+    /// The leader epochs of its records, each with its first offset in the segment. Both ascend.
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// True if it is known to have no marker of an aborted transaction.
+    pub has_no_aborts: bool,
+    /// Bytes of the plug-in that has copied the segment. They can hold other names for its objects.
+    pub custom: Option<Bytes>,
+    /// The broker that has copied it.
+    pub broker: NodeId,
+    /// Wall clock at which the copy began.
+    pub started: Millis,
+}
+
+impl RemoteSegment {
+    /// Returns the epochs with the offsets of their records.
+    fn epoch_ranges(&self) -> impl Iterator<Item = (LeaderEpoch, Range<Offset>)> {
+        let ends = self.epochs.iter().skip(1).map(|(_, start)| *start).chain([self.offsets.end]);
+        self.epochs.iter().zip(ends).map(|((epoch, start), end)| (*epoch, *start..end))
+    }
+
+    /// Returns the epoch of the record at `offset`. `None` if the segment does not know it.
+    pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.epoch_ranges().find(|(_, offsets)| offsets.contains(&offset)).map(|(epoch, _)| epoch)
+    }
+
+    /// Returns the offset up to which the segment has the same records as a log. That is the segment's base
+    /// offset if they share none.
+    ///
+    /// One leader has written all records of an epoch. So two logs are equal up to any offset that has the same
+    /// epoch in both. After an unclean election, only the beginning of a segment may be left.
+    pub fn shared_end(&self, log: &Lineage) -> Offset {
+        let shared = self.epoch_ranges().filter_map(|(epoch, own)| {
+            let other = log.offsets_of(epoch)?;
+            let end = own.end.min(other.end);
+            (own.start.max(other.start) < end).then_some(end)
+        });
+        shared.fold(self.offsets.start, Offset::max).min(self.offsets.end)
+    }
+}

@@ -1,0 +1,160 @@
+//! The records of a tiered partition before its local log (KIP-405). `ottla-tiered` reads and copies them.
+//!
+//! No call waits for the bucket. A call that needs a download starts it, and returns [`Poll::Pending`]. The end of
+//! the download wakes the replica's long polls, and the caller asks again.
+
+mod copy;
+
+use std::{ops::Range, sync::Arc, task::Poll};
+
+use bytes::Bytes;
+use ottla_config::TopicTiering;
+use ottla_net::Part;
+use ottla_partition::{AbortedTransaction, FetchPosition, LeaderEpochs, Lineage, RemoteHead, View};
+use ottla_types::{ErrorCode, LeaderEpoch, Offset, REMOTE_METADATA_TOPIC, is_internal_topic};
+use smallvec::SmallVec;
+
+pub use self::copy::{LeaderLog, SegmentCopy};
+use crate::{Fetched, FoundOffset, ReadAs, ReadRequest, Replica};
+
+/// Remote storage, as the replicas see it. Callers may be workers, and may hold a partition's lock.
+pub trait RemoteLogs: Send + Sync + 'static {
+    /// Returns the offset up to which the bucket has all local records of the log. `None` while the remote segments of
+    /// the partition are not known yet.
+    fn copied_end(&self, replica: &Replica, log: &Lineage) -> Option<Offset>;
+
+    /// Reads verified batches, from the one that contains the first offset.
+    ///
+    /// # Errors
+    /// `KAFKA_STORAGE_ERROR` if the records are missing or damaged, or if the bucket fails.
+    fn read(
+        &self,
+        replica: &Replica,
+        log: &Lineage,
+        read: &RemoteRead,
+    ) -> Poll<Result<RemoteRecords, ErrorCode>>;
+
+    /// Finds the first record before the local log start with this timestamp or a later one.
+    ///
+    /// # Errors
+    /// As for [`read`](Self::read).
+    fn find_timestamp(
+        &self,
+        replica: &Replica,
+        log: &Lineage,
+        timestamp: i64,
+    ) -> Poll<Result<Option<FoundOffset>, ErrorCode>>;
+
+    /// Returns the epochs and producers before `end`, for a follower whose local log will begin there. `epoch` is the
+    /// leader's epoch of the record before `end`. The head's `log_start` is left to the caller.
+    ///
+    /// # Errors
+    /// As for [`read`](Self::read).
+    fn head(&self, replica: &Replica, end: Offset, epoch: LeaderEpoch)
+    -> Poll<Result<RemoteHead, ErrorCode>>;
+}
+
+/// A read of remote records.
+#[derive(Clone, Debug)]
+pub struct RemoteRead {
+    /// Only batches with records in this range are returned. It is not empty, and ends at or before the local start.
+    pub offsets: Range<Offset>,
+    /// Maximum number of bytes to return. With 0, downloads still start.
+    pub max_bytes: usize,
+    /// True if the first batch is returned even if it is larger than `max_bytes`.
+    pub at_least_one_batch: bool,
+    /// True if the reader has `read_committed`.
+    pub wants_aborted: bool,
+}
+
+/// Remote records.
+#[derive(Clone, Debug, Default)]
+pub struct RemoteRecords {
+    /// Runs of whole batches, in order.
+    pub parts: SmallVec<[Bytes; 2]>,
+    /// All records in `parts` are before this offset. Without parts, it is the end of the requested offsets if the
+    /// bucket's segments have no record among them, as after compaction. Otherwise it is 0 then.
+    pub end: Offset,
+    /// The aborted transactions among the records whose markers are before the local log start, ordered by them. Empty
+    /// unless they were wanted.
+    pub aborted: Vec<AbortedTransaction>,
+}
+
+impl Replica {
+    /// Returns the settings for tiered storage. `None` if the partition is not tiered. As in Kafka, internal topics
+    /// never are.
+    #[must_use]
+    pub fn tiering(&self) -> Option<TopicTiering> {
+        let topic = &*self.name.topic;
+        let is_internal = || is_internal_topic(topic) || topic == REMOTE_METADATA_TOPIC;
+        self.settings.load().tiering.filter(|_| !is_internal())
+    }
+
+    pub(crate) fn remote(&self) -> Option<Arc<dyn RemoteLogs>> {
+        self.place().dir.remote.get()?.upgrade()
+    }
+
+    /// Gives up the remote records if the topic is not tiered (any more).
+    pub(crate) fn drop_remote_unless_tiered(&self) {
+        let view = self.view();
+        if view.log_start < view.local_start && self.tiering().is_none() {
+            self.wake(self.with(|owned| self.advance_log_start(owned, view.local_start)));
+        }
+    }
+
+    /// True if the local log has lost `offset` since the view `seen`.
+    pub(crate) fn is_offloaded(&self, offset: Offset, seen: &View) -> bool {
+        // The log changes before the view. The lock is held in between.
+        let on_disk = self.place().reader.log_start();
+        let published = || self.with(|owned| owned.partition.local_start());
+        (seen.local_start..on_disk).contains(&offset) && published() > offset
+    }
+
+    /// Reads from an offset before the local log start.
+    pub(crate) fn read_remote(&self, view: View, request: &ReadRequest) -> Fetched {
+        let ReadRequest { position, max_bytes, at_least_one_batch, reader } = *request;
+        if matches!(reader, ReadAs::Follower(_)) {
+            return Fetched::empty(view, ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
+        }
+        let (from, wants_aborted) = (position.from, reader == ReadAs::Committed);
+        let offsets = from..view.local_start.min(reader.bound(&view));
+        let read = RemoteRead { offsets, max_bytes, at_least_one_batch, wants_aborted };
+        let nothing =
+            Fetched { aborted: wants_aborted.then(Vec::new), ..Fetched::empty(view, ErrorCode::NONE) };
+        let records = self.remote().map(|remote| remote.read(self, &self.lineage_of(&view), &read));
+        let RemoteRecords { parts, end, mut aborted } = match records {
+            Some(Poll::Ready(Ok(records))) => records,
+            None | Some(Poll::Pending) => return Fetched { is_loading: true, ..nothing },
+            Some(Poll::Ready(Err(_))) if self.view().log_start > from => return self.read(request),
+            Some(Poll::Ready(Err(code))) => return Fetched::empty(view, code),
+        };
+        if parts.is_empty() {
+            let position = FetchPosition { from: end, ..position };
+            return if end > from { self.read(&ReadRequest { position, ..*request }) } else { nothing };
+        }
+        if wants_aborted {
+            let Some(later) = self.aborted(from..end) else {
+                return Fetched::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
+            };
+            if self.is_offloaded(view.local_start, &view) {
+                return self.read(request);
+            }
+            aborted.extend(later.into_iter().filter(|one| one.last_offset >= view.local_start));
+        }
+        let bytes = parts.iter().map(Bytes::len).sum();
+        let records = parts.into_iter().map(Part::Bytes).collect();
+        Fetched { records, bytes, end, aborted: wants_aborted.then_some(aborted), ..nothing }
+    }
+
+    /// Returns the offsets and epochs of the log, without the partition's lock.
+    #[must_use]
+    pub fn lineage(&self) -> Lineage {
+        self.lineage_of(&self.view())
+    }
+
+    pub(crate) fn lineage_of(&self, view: &View) -> Lineage {
+        let View { log_start, local_start, log_end, .. } = *view;
+        let epochs = LeaderEpochs::new(self.place().reader.epochs());
+        Lineage { epochs, log_start, local_start, log_end }
+    }
+}

@@ -1,0 +1,156 @@
+//! The leader's part in tiered storage: segments to copy, and the log start.
+
+use std::{
+    ops::{ControlFlow, Range},
+    sync::Arc,
+};
+
+use ottla_partition::{
+    AbortedTransaction, Lineage, ProducerTable, Role,
+    retention::{RetentionLimits, StoredSegment},
+};
+use ottla_records::BatchHeader;
+use ottla_storage::{Fault, Piece, SealedSegment, Transfers};
+use ottla_types::{ErrorCode, LeaderEpoch, Offset};
+
+use crate::{DiskState, Replica, replica::Owned, retention};
+
+/// Bytes of a segment that are read at a time. They stay in the processor's cache for the checksums and the copy.
+const STEP_BYTES: usize = 512 << 10;
+
+/// The state of a leader's log at one moment.
+#[derive(Clone, Debug)]
+pub struct LeaderLog {
+    /// The epoch in which this broker leads.
+    pub leader_epoch: LeaderEpoch,
+    /// Offsets and epochs.
+    pub lineage: Lineage,
+    /// Segments on disk, in ascending order. The last one is active.
+    pub segments: Vec<StoredSegment>,
+    /// The last stable offset.
+    pub last_stable_offset: Offset,
+    /// The limits of the whole log, remote and local.
+    pub retention: RetentionLimits,
+}
+
+/// A sealed segment, with all that its copy needs.
+#[derive(Debug)]
+pub struct SegmentCopy {
+    /// From its base offset to the base offset of the next segment.
+    pub offsets: Range<Offset>,
+    /// Size in bytes.
+    pub size: u64,
+    /// Leader epochs from the log start to the segment's end.
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// Producers at the segment's end.
+    pub producers: ProducerTable,
+    /// Aborted transactions whose markers are in the segment, ordered by them.
+    pub aborted: Vec<AbortedTransaction>,
+    replica: Arc<Replica>,
+    sealed: SealedSegment,
+}
+
+fn leads(owned: &Owned, epoch: LeaderEpoch) -> bool {
+    owned.partition.role() == Role::Leader(epoch)
+}
+
+impl Replica {
+    /// Returns the state of the log. `None` if this broker does not lead, or its disk does not answer.
+    #[must_use]
+    pub fn leader_log(&self) -> Option<LeaderLog> {
+        let (now, retention) = (self.clock.wall(), retention::limits(&self.settings.load()));
+        self.with_unless(DiskState::Stalls, |owned| {
+            let Role::Leader(leader_epoch) = owned.partition.role() else { return None };
+            Some(LeaderLog {
+                leader_epoch,
+                segments: self.stored_segments(owned, now)?,
+                lineage: owned.partition.lineage(),
+                last_stable_offset: owned.partition.last_stable_offset(),
+                retention,
+            })
+        })?
+    }
+
+    /// Prepares the copy of the sealed segment at `base`. May wait for the disk. `None` if this broker does not lead in
+    /// `epoch`, the segment is gone, or a repair must restore the producers first.
+    #[must_use]
+    pub fn segment_copy(self: &Arc<Self>, epoch: LeaderEpoch, base: Offset) -> Option<SegmentCopy> {
+        let sealed =
+            self.place().reader.sealed_segments(base + 1).pop().filter(|one| one.base_offset() == base)?;
+        let offsets = base..sealed.end();
+        self.with(|owned| {
+            if !leads(owned, epoch) || owned.lacks_producers || owned.partition.local_start() >= offsets.end {
+                return None;
+            }
+            let mut aborted = self.aborted_in(owned, offsets.clone())?;
+            let producers = owned.partition.producers().at_local_start(offsets.end, &aborted);
+            aborted.retain(|one| one.last_offset < offsets.end);
+            let mut epochs = owned.partition.epochs().entries().to_vec();
+            epochs.retain(|(_, start)| *start < offsets.end);
+            let (size, replica) = (sealed.size(), Arc::clone(self));
+            Some(SegmentCopy { offsets, size, epochs, producers, aborted, replica, sealed })
+        })
+    }
+
+    /// Seals the active segment if it begins at `base`, and this broker leads in `epoch`. May wait for the disk.
+    pub fn roll_for_copy(&self, epoch: LeaderEpoch, base: Offset) {
+        self.with(|owned| {
+            let is_due = leads(owned, epoch) && self.place().reader.sealed_end() == base;
+            if let Some(log) = owned.log.as_mut().filter(|_| is_due) {
+                self.on_disk(|| log.roll());
+            }
+        });
+    }
+
+    /// Moves the log start to `to` if it is lower, and syncs it. May wait for the disk. False if this broker does not
+    /// lead in `epoch`, or the disk fails.
+    #[must_use]
+    pub fn expire_remote(&self, epoch: LeaderEpoch, to: Offset) -> bool {
+        let advance = |owned: &mut Owned| leads(owned, epoch).then(|| self.advance_log_start(owned, to));
+        let Some(wakeup) = self.with(advance) else { return false };
+        self.wake(wakeup);
+        self.view().log_start >= to && self.sync_log_start()
+    }
+}
+
+/// Reads without pauses. The receiver of the bytes sets the pace.
+struct Steps;
+
+impl Transfers for Steps {
+    type End = Fault;
+
+    fn next_bytes(&self) -> usize {
+        STEP_BYTES
+    }
+
+    fn transferred(&self, _: usize) -> Result<(), Fault> {
+        Ok(())
+    }
+}
+
+impl SegmentCopy {
+    /// Reads the segment, and waits for the disk. Passes runs of whole batches to `each`, with their headers. Returns
+    /// false if `each` has ended the reading. Offsets and epochs are verified last, so only `Ok(true)` proves the bytes.
+    ///
+    /// # Errors
+    /// `KAFKA_STORAGE_ERROR` after damage, whose repair then begins. `NOT_LEADER_OR_FOLLOWER` if the segment is gone.
+    pub fn read(
+        &self,
+        mut each: impl FnMut(&[u8], &[BatchHeader]) -> ControlFlow<()>,
+    ) -> Result<bool, ErrorCode> {
+        let (mut buffer, mut headers) = (Vec::new(), Vec::new());
+        let read = self.sealed.read(&Steps, &mut buffer, |piece: Piece<'_>| {
+            piece.verify()?;
+            headers.clear();
+            headers.extend(piece.batches().map(|(_, header, _)| header));
+            Ok(each(piece.bytes, &headers))
+        });
+        if SealedSegment::are_outdated(std::slice::from_ref(&self.sealed)) {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        read.map_err(|fault| {
+            self.replica.fail(&fault);
+            ErrorCode::KAFKA_STORAGE_ERROR
+        })
+    }
+}

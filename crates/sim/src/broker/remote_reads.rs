@@ -1,0 +1,110 @@
+//! Reads from the bucket: records for consumers, and the head of a log for followers.
+//!
+//! Simulates `reader.rs` of `ottla-tiered`, without a cache.
+
+use std::{ops::Range, sync::Arc};
+
+use ottla_partition::{AbortedTransaction, Event, Lineage, Partition, RemoteHead};
+use ottla_remote::{Found, SegmentState, Segments};
+use ottla_types::{ErrorCode, Offset};
+
+use super::Broker;
+use crate::{
+    Fault,
+    disk::Disk,
+    env::{Env, Note},
+    message::{FetchedPartition, Reader},
+    tiering::{LocalStart, TierEvent},
+};
+
+impl Broker {
+    /// Adds the batches to a consumer's response, if `from` is before the local log. Adds nothing while the
+    /// download runs.
+    pub(super) fn read_remote(
+        &self,
+        env: &mut Env<'_>,
+        disk: &Disk,
+        (reader, mut from): (Reader, Offset),
+        response: &mut FetchedPartition,
+    ) -> Result<(), ErrorCode> {
+        let (tp, partition) = (response.tp, &self.replicas[&response.tp].partition);
+        let is_due = from < partition.local_start() && env.rng.permille(600);
+        let Some(segments) = self.tiers.segments(tp).filter(|_| is_due) else { return Ok(()) };
+        let lineage = partition.lineage();
+        let mut bound = partition.high_watermark();
+        if reader == Reader::Committed {
+            bound = partition.last_stable_offset();
+            response.aborted = aborted(env, segments, partition, from..bound)?;
+        }
+        // The log of an unclean leader can have gaps, and so can its copies.
+        while from < lineage.local_start {
+            let Some(found) = find(env, segments, &lineage, from) else {
+                env.note(Note::Tiers { tp, event: TierEvent::Missing(from) });
+                return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+            };
+            let object = env.remote.get(env.rng, found.segment.id)?;
+            let end = found.offsets.end.min(lineage.local_start);
+            let wanted = from..end.min(bound);
+            let batches = object.batches.iter().filter(|batch| wanted.contains(&batch.facts.last_offset));
+            response.batches = batches.take(4).cloned().collect();
+            if !response.batches.is_empty() {
+                env.note(Note::Tiers { tp, event: TierEvent::Served(response.batches.clone()) });
+                return Ok(());
+            }
+            from = end;
+        }
+        response.batches = disk.logs[&tp].read(from, bound, 4);
+        Ok(())
+    }
+
+    /// Lets a follower continue at its leader's local start. `None` if the head cannot be read yet.
+    pub(super) fn start_from_bucket(
+        &mut self,
+        env: &mut Env<'_>,
+        disk: &mut Disk,
+        log_start: Offset,
+        LocalStart { tp, offset, epoch, earlier }: LocalStart,
+    ) -> Option<()> {
+        let segment = self.tiers.segments(tp)?.find_in_epoch(epoch, offset - 1)?;
+        let object = env.remote.get(env.rng, segment.id).ok()?;
+        let producers = object.producers.at_local_start(offset, &object.aborted);
+        let head = RemoteHead { log_start, local_start: offset, epochs: object.epochs.clone(), producers };
+        self.with_replica(env, disk, tp, |replica, env, log, done| {
+            let proposal = replica.on(env, log, Event::MovedToRemote(Box::new(head)), done);
+            if log.local_start() == offset {
+                log.stand_for(earlier);
+                env.note(Note::Tiers { tp, event: TierEvent::StartedFromBucket });
+            }
+            proposal
+        });
+        Some(())
+    }
+}
+
+fn find(env: &Env<'_>, segments: &Segments, lineage: &Lineage, offset: Offset) -> Option<Found> {
+    if !env.has(Fault::IgnoreLineage) {
+        return segments.find(lineage, offset);
+    }
+    let mut finished = segments.all().filter(|(_, state)| *state == SegmentState::CopyFinished);
+    let (segment, _) = finished.find(|(segment, _)| segment.offsets.contains(&offset))?;
+    Some(Found { segment: Arc::clone(segment), offsets: offset..segment.offsets.end })
+}
+
+/// Returns the aborted transactions that end in or after `offsets`. Later segments have their markers.
+fn aborted(
+    env: &mut Env<'_>,
+    segments: &Segments,
+    partition: &Partition,
+    offsets: Range<Offset>,
+) -> Result<Vec<AbortedTransaction>, ErrorCode> {
+    let (lineage, mut all) = (partition.lineage(), Vec::new());
+    let chain = segments.chain(&lineage, offsets.start);
+    for found in chain.take_while(|found| found.offsets.start < lineage.local_start) {
+        if !found.segment.has_no_aborts {
+            let object = env.remote.get(env.rng, found.segment.id)?;
+            all.extend(object.aborted.iter().copied().filter(|one| found.offsets.contains(&one.last_offset)));
+        }
+    }
+    all.extend(partition.producers().aborted(offsets.start, offsets.end));
+    Ok(all)
+}

@@ -1,0 +1,235 @@
+//! Tiered storage with the real rules: leaders copy, expire and sweep, and all replicas offload.
+//!
+//! Simulates the driver of `ottla-tiered`, and the local retention of `ottla-replica`. The work has no
+//! timers: it advances after each event. A job goes on after its broker has lost the leadership.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use ottla_partition::{
+    Event, Partition,
+    retention::{RetentionLimits, StoredLog},
+};
+use ottla_remote::{Catalog, CopyLag, LocalLog, Record, RemoteSegment, SegmentId, SegmentState, Segments};
+use ottla_types::{Millis, Offset, TopicPartitionId, is_internal_topic};
+use uuid::Uuid;
+
+use super::{Broker, deletion::retention_bytes};
+use crate::{
+    Fault,
+    disk::Disk,
+    env::{Env, Note},
+    log::Log,
+    replica::{Done, Replica},
+    tiering::{GRACE_MS, Object, Reply, Request, TierEvent},
+};
+
+/// A broker's knowledge of remote segments, and its work on them. A crash loses all of it.
+#[derive(Default)]
+pub(super) struct Tiers {
+    catalog: Catalog,
+    /// Number of records in the catalog. `None` until the broker has read all records once.
+    read: Option<usize>,
+    next_read: Option<Millis>,
+    next_plan: Millis,
+    copies: BTreeMap<TopicPartitionId, Job>,
+    deletions: BTreeMap<TopicPartitionId, Job>,
+}
+
+/// Requests that are sent one after the other, until one fails.
+#[derive(Default)]
+struct Job {
+    requests: VecDeque<Request>,
+    reply: Option<Reply>,
+    /// Number of records at the end of the job. The next job waits until the catalog has them.
+    written: Option<usize>,
+}
+
+impl Job {
+    fn of(requests: Vec<Request>) -> Self {
+        Self { requests: requests.into(), ..Self::default() }
+    }
+
+    /// Sends the next request if the last one has ended. False if the job is over.
+    fn advance(&mut self, env: &mut Env<'_>, read: usize) -> bool {
+        match self.reply {
+            Some(reply) if reply.at > env.remote.now => return true,
+            Some(reply) if !reply.is_ok => return false,
+            _ => {}
+        }
+        let Some(request) = self.requests.pop_front() else {
+            return *self.written.get_or_insert(env.remote.records.len()) > read;
+        };
+        self.reply = Some(env.remote.request(env.rng, request));
+        true
+    }
+}
+
+impl Tiers {
+    /// Returns the remote segments of a partition. `None` while they are not known yet.
+    pub(super) fn segments(&self, tp: TopicPartitionId) -> Option<&Segments> {
+        self.read.map(|_| self.catalog.of(tp))
+    }
+
+    /// Applies new records to the catalog. Sometimes it then lags for longer than the grace time.
+    fn follow_records(&mut self, env: &mut Env<'_>) {
+        if *self.next_read.get_or_insert_with(|| env.now.plus(env.rng.between(0, 300))) > env.now {
+            return;
+        }
+        for record in &env.remote.records[self.read.unwrap_or(0)..] {
+            self.catalog.apply(record.clone());
+            if let Record::Added(segment) = record
+                && env.has(Fault::TrustStartedCopy)
+            {
+                self.catalog.apply(change(env, segment, SegmentState::CopyFinished));
+            }
+        }
+        self.read = Some(env.remote.records.len());
+        let stalls = !env.remote.is_calm && env.rng.permille(15);
+        let pause = if stalls { env.rng.between(200, 2_000) } else { env.rng.between(5, 50) };
+        self.next_read = Some(env.now.plus(pause));
+    }
+}
+
+impl Broker {
+    /// Advances the catalog and the jobs. Less often, decides about the segments of each tiered replica.
+    pub(super) fn run_tiers(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        let tiers = &mut self.tiers;
+        tiers.follow_records(env);
+        let Some(read) = tiers.read else { return };
+        tiers.copies.retain(|_, job| job.advance(env, read));
+        tiers.deletions.retain(|_, job| job.advance(env, read));
+        if env.hangs || tiers.next_plan > env.now {
+            return;
+        }
+        tiers.next_plan = env.now.plus(env.rng.between(30, 120));
+        for (&tp, replica) in &mut self.replicas {
+            let topic = self.image.topic_by_id(tp.topic).filter(|topic| !is_internal_topic(&topic.name));
+            let (Some(topic), Some(log)) = (topic, disk.logs.get_mut(&tp)) else { continue };
+            let segments = tiers.catalog.of(tp);
+            offload(env, segments, replica, log, &mut self.done);
+            if replica.leads().is_none() {
+                continue;
+            }
+            let (lineage, files) = (replica.partition.lineage(), log.stored_files());
+            let last_stable_offset = replica.partition.last_stable_offset();
+            let local = LocalLog { lineage: &lineage, segments: &files, last_stable_offset };
+            if let Some(base) = segments.next_copy(&local, CopyLag::default(), env.wall) {
+                let end = local.segments_from(base)[1].base;
+                let copy = || copy_job(env, (&topic.name, tp), &replica.partition, log, (base, end));
+                tiers.copies.entry(tp).or_insert_with(copy);
+            }
+            let limits =
+                RetentionLimits { ms: -1, bytes: retention_bytes(&self.image, tp.topic).unwrap_or(-1) };
+            let start = segments.retained_start(&local, limits, env.wall);
+            if start > lineage.log_start {
+                replica.delete_before(env, log, start, &mut self.done);
+            }
+            let requests = deletions(env, segments, replica);
+            if !requests.is_empty() {
+                tiers.deletions.entry(tp).or_insert_with(|| Job::of(requests));
+            }
+        }
+    }
+}
+
+/// Deletes the local segments that are copied and synced. `local.retention.bytes` changes all the time.
+fn offload(
+    env: &mut Env<'_>,
+    segments: &Segments,
+    replica: &mut Replica,
+    log: &mut Log,
+    done: &mut Vec<Done>,
+) {
+    if env.rng.permille(300) {
+        log.sync_rolled();
+    }
+    let lineage = replica.partition.lineage();
+    let copied_end = if env.has(Fault::IgnoreLineage) {
+        let finished = segments.all().filter(|(_, state)| *state == SegmentState::CopyFinished);
+        finished.map(|(segment, _)| segment.offsets.end).fold(lineage.local_start, Offset::max)
+    } else {
+        segments.copied_end(&lineage)
+    };
+    let files = log.stored_files();
+    let stored = StoredLog {
+        segments: &files,
+        log_start: lineage.local_start,
+        log_end: lineage.log_end,
+        high_watermark: replica.partition.high_watermark(),
+    };
+    let limits = RetentionLimits { ms: -1, bytes: env.rng.between(0, 16) };
+    let Some(expired) = stored.offloaded(limits, env.wall, copied_end.min(log.recovery_point())) else {
+        return;
+    };
+    if expired.roll {
+        log.roll();
+    }
+    if expired.log_start > lineage.local_start {
+        log.offload(expired.log_start);
+        replica.on(env, log, Event::Offloaded { to: expired.log_start }, done);
+        env.note(Note::Tiers { tp: replica.tp, event: TierEvent::Offloaded });
+    }
+}
+
+/// Returns the job that copies the segment from `base` to `end`.
+fn copy_job(
+    env: &mut Env<'_>,
+    (topic, tp): (&Arc<str>, TopicPartitionId),
+    partition: &Partition,
+    log: &Log,
+    (base, end): (Offset, Offset),
+) -> Job {
+    let mut epochs = partition.epochs().clone();
+    epochs.truncate_to(end);
+    let mut own_epochs = epochs.clone();
+    own_epochs.advance_start(base);
+    let mut aborted: Vec<_> = partition.producers().aborted(base, end).collect();
+    let producers = partition.producers().at_local_start(end, &aborted);
+    aborted.retain(|one| one.last_offset < end);
+    let segment = RemoteSegment {
+        id: SegmentId(Uuid::from_u64_pair(env.rng.next(), env.id())),
+        topic: Arc::clone(topic),
+        partition: tp,
+        offsets: base..end,
+        max_timestamp: env.wall.0,
+        size: u32::try_from(end - base).expect("few"),
+        epochs: own_epochs.entries().to_vec(),
+        has_no_aborts: aborted.is_empty(),
+        custom: None,
+        broker: env.node,
+        // The wall clocks differ by more than the grace time of a run.
+        started: env.remote.now,
+    };
+    let (added, finished) =
+        (Record::Added(segment.clone()), change(env, &segment, SegmentState::CopyFinished));
+    let object = Object { segment, batches: log.read(base, end, usize::MAX), epochs, producers, aborted };
+    Job::of(vec![Request::Write(added), Request::Put(Arc::new(object)), Request::Write(finished)])
+}
+
+/// Returns the requests that delete a leader's expired segments and failed copies.
+fn deletions(env: &Env<'_>, segments: &Segments, replica: &Replica) -> Vec<Request> {
+    let abandoned_before =
+        if env.has(Fault::NeverSweep) { Millis(0) } else { env.remote.now.plus(-GRACE_MS) };
+    let mut obsolete = segments.obsolete(&replica.partition.lineage(), replica.epoch(), abandoned_before);
+    if env.has(Fault::SweepUncovered) {
+        let started = segments.all().filter(|(_, state)| *state == SegmentState::CopyStarted);
+        let old = started.filter(|(segment, _)| segment.started < abandoned_before);
+        obsolete.extend(old.map(|(segment, state)| (Arc::clone(segment), state)));
+    }
+    let mut requests = Vec::new();
+    for (segment, state) in obsolete {
+        if state != SegmentState::DeleteStarted {
+            requests.push(Request::Write(change(env, &segment, SegmentState::DeleteStarted)));
+        }
+        requests.push(Request::Delete(replica.tp, segment.id));
+        requests.push(Request::Write(change(env, &segment, SegmentState::DeleteFinished)));
+    }
+    requests
+}
+
+fn change(env: &Env<'_>, segment: &RemoteSegment, state: SegmentState) -> Record {
+    Record::change(segment, state, env.node, env.wall)
+}

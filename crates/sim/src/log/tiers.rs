@@ -1,0 +1,60 @@
+//! A log whose older records are in remote storage.
+//!
+//! The log remembers its remote batches, so that the oracle knows which records the replica stands for. The
+//! broker reads them only from the bucket. `oracle/tiers.rs` checks that the bucket has them.
+
+use ottla_partition::{RemoteHead, retention::StoredSegment};
+use ottla_types::{Millis, Offset};
+
+use super::{Batch, File, Log};
+
+impl Log {
+    /// Returns the log start, if it is before the local one.
+    pub(crate) fn remote_start(&self) -> Option<Offset> {
+        self.remote_start
+    }
+
+    /// Returns the first offset on disk.
+    pub(crate) fn local_start(&self) -> Offset {
+        if self.remote_start.is_some() { self.start } else { self.first_offset() }
+    }
+
+    /// Returns the files as segments, with one byte for each offset. The last one is active.
+    pub(crate) fn stored_files(&self) -> Vec<StoredSegment> {
+        let stored = |base: Offset, end: Offset| StoredSegment {
+            base,
+            size: (end - base).unsigned_abs(),
+            newest: Millis(0),
+        };
+        if self.files.is_empty() {
+            return vec![stored(self.end, self.end)];
+        }
+        self.files.iter().map(|file| stored(file.base, file.end)).collect()
+    }
+
+    /// Begins a new file, unless the last one is empty.
+    pub(crate) fn roll(&mut self) {
+        if self.files.last().is_some_and(|file| file.base < file.end) {
+            self.files.push(File { base: self.end, end: self.end, is_torn: false });
+        }
+    }
+
+    /// Deletes the files before `offset`. The log start and the epochs stay. The change is synced.
+    pub(crate) fn offload(&mut self, offset: Offset) {
+        (self.remote_start, self.start) = (Some(self.start()), offset);
+        self.files.retain(|file| file.end > offset);
+        self.checkpoint_recovery_point();
+    }
+
+    /// Removes all local records, and continues after the remote ones of `head`. The change is synced.
+    pub(crate) fn start_from(&mut self, head: &RemoteHead) {
+        self.start_over_at(head.local_start);
+        (self.remote_start, self.epochs) = (Some(head.log_start), head.epochs.clone());
+        self.head = Some((head.local_start, head.producers.clone()));
+    }
+
+    /// Notes the leader's batches before the local log, right after [`start_from`](Self::start_from).
+    pub(crate) fn stand_for(&mut self, batches: Vec<Batch>) {
+        self.batches = batches;
+    }
+}

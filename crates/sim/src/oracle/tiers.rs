@@ -1,0 +1,208 @@
+//! Checks of tiered storage. The oracle keeps its own list of copies, and compares records instead of epochs.
+//!
+//! - Each remote record of each replica has a finished copy, unless a leader has deleted the record.
+//! - A replica finds that copy, and serves no other record in its place.
+//! - A follower's log start is never above the log starts of all leaders.
+//! - After healing, the leader can read all records from its log start on, and the bucket has no garbage.
+//!
+//! The other checks treat the remote records of a replica like its local ones (see `log/tiers.rs`).
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_metadata::Image;
+use ottla_remote::{Record, SegmentId, SegmentState};
+use ottla_types::{Millis, NodeId, Offset, TopicPartitionId};
+
+use super::{Disks, Violation, wrong};
+use crate::{
+    env::Note,
+    log::{Batch, Entry, Log},
+    tiering::{GRACE_MS, Object, Request, TierCounts, TierEvent},
+};
+
+#[derive(Default)]
+pub(crate) struct Tiers {
+    partitions: BTreeMap<TopicPartitionId, Tier>,
+    pub(crate) counts: TierCounts,
+}
+
+/// The remote part of one partition.
+#[derive(Default)]
+struct Tier {
+    /// The highest log start of all leaders. Replaced leaders count, because they can still delete objects.
+    deleted: Offset,
+    states: BTreeMap<SegmentId, SegmentState>,
+    /// The objects in the bucket. The flag is true if the upload ended after the grace time.
+    objects: BTreeMap<SegmentId, (Arc<Object>, bool)>,
+}
+
+impl Tier {
+    /// True if a finished copy has this record. A copy from an unclean leader may have a gap in its place.
+    fn has(&self, offset: Offset, entry: Entry) -> bool {
+        self.objects.iter().any(|(id, (object, _))| {
+            object.segment.offsets.contains(&offset)
+                && self.states.get(id) == Some(&SegmentState::CopyFinished)
+                && object.entry(offset).is_none_or(|copied| copied == entry)
+        })
+    }
+
+    /// Describes the first remote record of `log` from `from` on that has no copy, or the wrong epoch.
+    fn unreadable(&self, log: &Log, from: Offset) -> Option<String> {
+        (log.remote_start()?.max(from)..log.local_start()).find_map(|offset| {
+            let (entry, epoch) = (log.entry(offset)?, log.epochs().epoch_of(offset));
+            if !self.has(offset, entry) {
+                return Some(format!("no finished copy has {entry:?} at {offset}"));
+            }
+            (epoch != Some(entry.leader_epoch)).then(|| format!("{entry:?} at {offset} has epoch {epoch:?}"))
+        })
+    }
+
+    fn check_copies(&self, node: NodeId, tp: TopicPartitionId, log: &Log) -> Result<(), Violation> {
+        match self.unreadable(log, self.deleted) {
+            Some(what) => wrong("offloaded-are-copied", format!("{tp:?}: for node {node}, {what}")),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns an object that must be deleted. `log` is the leader's.
+    ///
+    /// A failed copy may stay while it has a record that no finished copy of this log has. An upload that
+    /// ends after the grace time may stay for good.
+    fn garbage(&self, log: &Log) -> Option<&Object> {
+        let is_replaced = |object: &Object| {
+            (object.segment.offsets.start.max(log.start())..object.segment.offsets.end).all(|offset| {
+                let shared = object.entry(offset).filter(|entry| log.entry(offset) == Some(*entry));
+                shared.is_some_and(|entry| self.has(offset, entry))
+            })
+        };
+        self.objects.iter().find_map(|(id, (object, is_late))| {
+            let is_garbage = match self.states.get(id) {
+                Some(SegmentState::CopyStarted) => is_replaced(object),
+                Some(SegmentState::CopyFinished) => object.segment.offsets.end <= log.start(),
+                Some(SegmentState::DeleteFinished) => !*is_late,
+                Some(SegmentState::DeleteStarted) | None => true,
+            };
+            is_garbage.then_some(&**object)
+        })
+    }
+}
+
+impl Tiers {
+    /// Checks a note of `node`.
+    pub(super) fn on(&mut self, node: NodeId, note: &Note, disks: &Disks<'_>) -> Result<(), Violation> {
+        let (Note::Led { tp, .. }
+        | Note::Deletes { tp, .. }
+        | Note::HighWatermark { tp, leads: false, .. }
+        | Note::Tiers { tp, .. }) = note
+        else {
+            return Ok(());
+        };
+        let Some(log) = disks.log(node, *tp) else { return Ok(()) };
+        let tier = self.partitions.entry(*tp).or_default();
+        match note {
+            Note::Led { .. } => tier.deleted = tier.deleted.max(log.first_offset()),
+            Note::Deletes { to, .. } => tier.deleted = tier.deleted.max(*to),
+            Note::Tiers { event, .. } => return self.happened(node, *tp, event, log),
+            _ if log.start() > tier.deleted => {
+                let (start, deleted) = (log.start(), tier.deleted);
+                let what = format!("{tp:?}: node {node} starts at {start}, and leaders at most at {deleted}");
+                return wrong("follower-keeps-log-start", what);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn happened(
+        &mut self,
+        node: NodeId,
+        tp: TopicPartitionId,
+        event: &TierEvent,
+        log: &Log,
+    ) -> Result<(), Violation> {
+        let tier = self.partitions.entry(tp).or_default();
+        match event {
+            TierEvent::Offloaded => {
+                self.counts.offloads += 1;
+                tier.check_copies(node, tp, log)
+            }
+            TierEvent::StartedFromBucket => {
+                self.counts.starts += 1;
+                tier.check_copies(node, tp, log)
+            }
+            TierEvent::Served(batches) => {
+                self.counts.reads += batches.len();
+                batches.iter().try_for_each(|batch| check_served(node, tp, batch, log))
+            }
+            TierEvent::Missing(offset) if *offset >= tier.deleted && log.entry(*offset).is_some() => {
+                wrong("offloaded-are-found", format!("{tp:?}: node {node} finds no segment for {offset}"))
+            }
+            TierEvent::Missing(_) => Ok(()),
+        }
+    }
+
+    /// Notes a request that has taken effect at the true time `at`. Checks that no replica needs a segment
+    /// that the request deletes.
+    pub(crate) fn stored(
+        &mut self,
+        at: Millis,
+        request: &Request,
+        disks: &Disks<'_>,
+    ) -> Result<(), Violation> {
+        let tp = match request {
+            Request::Write(record) => record.partition(),
+            Request::Put(object) => object.segment.partition,
+            Request::Delete(tp, _) => *tp,
+        };
+        let tier = self.partitions.entry(tp).or_default();
+        match request {
+            Request::Write(Record::Added(segment)) => {
+                tier.states.entry(segment.id).or_insert(SegmentState::CopyStarted);
+                return Ok(());
+            }
+            Request::Put(object) => {
+                let is_late = at > object.segment.started.plus(GRACE_MS);
+                tier.objects.insert(object.segment.id, (Arc::clone(object), is_late));
+                return Ok(());
+            }
+            Request::Write(Record::Changed(change)) => {
+                let state = tier.states.entry(change.id).or_insert(SegmentState::CopyStarted);
+                match (*state, change.state) {
+                    (SegmentState::CopyStarted, SegmentState::CopyFinished) => self.counts.copies += 1,
+                    (SegmentState::CopyStarted, SegmentState::DeleteStarted) => self.counts.swept += 1,
+                    (SegmentState::CopyFinished, SegmentState::DeleteStarted) => self.counts.expired += 1,
+                    _ => {}
+                }
+                *state = change.state.max(*state);
+                if change.state != SegmentState::DeleteStarted {
+                    return Ok(());
+                }
+            }
+            Request::Delete(_, id) => drop(tier.objects.remove(id)),
+        }
+        let mut logs = disks.0.keys().filter_map(|node| Some((*node, disks.log(*node, tp)?)));
+        logs.try_for_each(|(node, log)| tier.check_copies(node, tp, log))
+    }
+
+    /// Returns a record that its leader cannot read, or garbage. Called after all faults are healed.
+    pub(super) fn unfinished(&self, image: &Image, disks: &Disks<'_>) -> Option<String> {
+        self.partitions.iter().find_map(|(tp, tier)| {
+            let leader = image.partition_by_id(tp.topic, tp.partition)?.leader;
+            let log = disks.log(leader, *tp)?;
+            let garbage = || tier.garbage(log).map(|object| format!("the bucket keeps {:?}", object.segment));
+            let what = tier.unreadable(log, 0).or_else(garbage)?;
+            Some(format!("{tp:?}: leader {leader} starts at {}, and {what}", log.start()))
+        })
+    }
+}
+
+/// Checks that a batch from the bucket is the one that the replica's log had at its offsets.
+fn check_served(node: NodeId, tp: TopicPartitionId, batch: &Batch, log: &Log) -> Result<(), Violation> {
+    let offset = batch.facts.last_offset;
+    let (served, own) = (batch.entry(offset), log.entry(offset));
+    if own.is_some() && served != own {
+        let what = format!("{tp:?}: node {node} serves {served:?} at {offset}; its log had {own:?}");
+        return wrong("remote-reads-keep-lineage", what);
+    }
+    Ok(())
+}

@@ -1,0 +1,174 @@
+//! Remote storage of a run: the bucket, the log of remote segments, and the events for the oracle.
+//!
+//! Brokers reach both without the network, so a replaced leader that is cut off still writes and deletes. A
+//! request may be slow, fail, or take effect after its sender has given up. A segment is one object.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_partition::{AbortedTransaction, LeaderEpochs, ProducerTable};
+use ottla_remote::{Record, RemoteSegment, SegmentId};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
+
+use crate::{
+    log::{Batch, Entry},
+    message::short,
+    rng::Rng,
+};
+
+/// Age in ms from which an unfinished copy counts as failed. Some requests take effect later than that.
+pub(crate) const GRACE_MS: i64 = 800;
+/// Longest time in ms that a broker waits for a request. The request then counts as failed.
+const TIMEOUT_MS: i64 = 200;
+/// Longest time in ms until a request takes effect. After that, it never does.
+const LATEST_MS: i64 = 1_500;
+
+/// The copy of a segment.
+#[derive(Debug)]
+pub(crate) struct Object {
+    pub(crate) segment: RemoteSegment,
+    pub(crate) batches: Vec<Batch>,
+    /// Leader epochs from the log start to the segment's end.
+    pub(crate) epochs: LeaderEpochs,
+    /// Producers at the segment's end.
+    pub(crate) producers: ProducerTable,
+    /// Aborted transactions whose markers are in the segment.
+    pub(crate) aborted: Vec<AbortedTransaction>,
+}
+
+impl Object {
+    pub(crate) fn entry(&self, offset: Offset) -> Option<Entry> {
+        self.batches.iter().find_map(|batch| batch.entry(offset))
+    }
+}
+
+/// A request that changes remote storage.
+#[derive(Clone, Debug)]
+pub(crate) enum Request {
+    /// Appends to `__remote_log_metadata`.
+    Write(Record),
+    Put(Arc<Object>),
+    Delete(TopicPartitionId, SegmentId),
+}
+
+impl Request {
+    /// Returns a short description for the trace.
+    pub(crate) fn name(&self) -> String {
+        match self {
+            Self::Write(Record::Added(RemoteSegment { id, partition, offsets, epochs, broker, .. })) => {
+                format!("{id:?} of {}: {broker} copies {offsets:?}, epochs {epochs:?}", short(*partition))
+            }
+            Self::Write(Record::Changed(it)) => format!("{:?}: {} writes {:?}", it.id, it.broker, it.state),
+            Self::Put(object) => format!("{:?} is uploaded", object.segment.id),
+            Self::Delete(_, id) => format!("{id:?} is deleted"),
+        }
+    }
+}
+
+/// The end of a request, as its sender sees it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reply {
+    /// The true time of its arrival.
+    pub(crate) at: Millis,
+    /// True if the request has taken effect. Otherwise it still may.
+    pub(crate) is_ok: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Remote {
+    /// The true time.
+    pub(crate) now: Millis,
+    /// True once all faults are healed.
+    pub(crate) is_calm: bool,
+    /// The records of `__remote_log_metadata`.
+    pub(crate) records: Vec<Record>,
+    objects: BTreeMap<SegmentId, Arc<Object>>,
+    /// Requests with the times at which they take effect.
+    pending: Vec<(Millis, Request)>,
+    /// All requests fail before this time.
+    down_until: Millis,
+}
+
+impl Remote {
+    /// Takes a request, and draws its fate.
+    pub(crate) fn request(&mut self, rng: &mut Rng, request: Request) -> Reply {
+        let timeout = Reply { at: self.now.plus(TIMEOUT_MS), is_ok: false };
+        let delay = match if self.is_calm { u64::MAX } else { rng.below(200) } {
+            0 => {
+                self.down_until = self.now.plus(rng.between(200, 1_500));
+                return timeout;
+            }
+            1..=8 => return timeout,
+            9..=20 => rng.between(TIMEOUT_MS, LATEST_MS),
+            21..=40 => rng.between(20, TIMEOUT_MS),
+            _ => rng.between(1, 20),
+        };
+        if self.now < self.down_until {
+            return timeout;
+        }
+        let at = self.now.plus(delay);
+        self.pending.push((at, request));
+        if delay < TIMEOUT_MS { Reply { at, is_ok: true } } else { timeout }
+    }
+
+    /// Downloads an object. Fails if it is missing, and sometimes without a reason.
+    pub(crate) fn get(&self, rng: &mut Rng, id: SegmentId) -> Result<Arc<Object>, ErrorCode> {
+        let fails = self.now < self.down_until || (!self.is_calm && rng.permille(20));
+        self.objects.get(&id).filter(|_| !fails).cloned().ok_or(ErrorCode::KAFKA_STORAGE_ERROR)
+    }
+
+    /// Moves to the true time `now`. Returns the requests that have taken effect, in order.
+    pub(crate) fn advance(&mut self, now: Millis) -> Vec<(Millis, Request)> {
+        self.now = now;
+        let mut due: Vec<_> = self.pending.extract_if(.., |(at, _)| *at <= now).collect();
+        due.sort_by_key(|(at, _)| *at);
+        for (_, request) in &due {
+            match request {
+                Request::Write(record) => self.records.push(record.clone()),
+                Request::Put(object) => drop(self.objects.insert(object.segment.id, Arc::clone(object))),
+                Request::Delete(_, id) => drop(self.objects.remove(id)),
+            }
+        }
+        due
+    }
+}
+
+/// The local log start of a leader that has remote records (ListOffsets -4).
+#[derive(Clone, Debug)]
+pub(crate) struct LocalStart {
+    pub(crate) tp: TopicPartitionId,
+    pub(crate) offset: Offset,
+    /// The epoch of the record before the offset.
+    pub(crate) epoch: LeaderEpoch,
+    /// The leader's batches before the offset. Only the oracle reads them.
+    pub(crate) earlier: Vec<Batch>,
+}
+
+/// Something that a replica has done with remote records.
+#[derive(Clone, Debug)]
+pub(crate) enum TierEvent {
+    /// It has deleted local segments, and relies on the bucket for their records.
+    Offloaded,
+    /// It has started its local log after remote records.
+    StartedFromBucket,
+    /// It has read these batches from the bucket for a consumer.
+    Served(Vec<Batch>),
+    /// It has found no remote segment for this offset.
+    Missing(Offset),
+}
+
+/// Numbers of the checked events of tiered storage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TierCounts {
+    /// Finished copies.
+    pub copies: usize,
+    /// Moves of a local log start.
+    pub offloads: usize,
+    /// Batches that consumers got from the bucket.
+    pub reads: usize,
+    /// Followers that started from the bucket.
+    pub starts: usize,
+    /// Finished copies that were deleted.
+    pub expired: usize,
+    /// Unfinished copies that were deleted.
+    pub swept: usize,
+}

@@ -1,0 +1,273 @@
+//! The start of a log, which its segments do not tell, and the facts about earlier records.
+//!
+//! A tiered log has two starts (docs/adr/0032). In this crate, "log start" is the first offset on disk. Records
+//! from the remote start to the log start are only in remote storage.
+
+use std::{fs, io, path::Path};
+
+use bytes::Bytes;
+use ottla_partition::{ProducerTable, RemoteHead};
+use ottla_types::{LeaderEpoch, METADATA_TOPIC, Millis, Offset, TopicId, TopicPartition};
+
+use crate::{
+    codec::{Reader, put_count},
+    epochs,
+    fault::Fault,
+    log::Log,
+    names,
+    reader::LogReader,
+    state::State,
+    store::{Changes, Family, Store},
+    text,
+};
+
+/// Precedes the remote part of an entry. No snapshot of producers begins with this byte.
+const HAS_REMOTE: u8 = 0xff;
+
+/// The entry of a log in the store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LogStart {
+    pub(crate) offset: Offset,
+    pub(crate) remote: Option<Remote>,
+    /// Snapshot of the producers before `offset`.
+    pub(crate) producers: Bytes,
+}
+
+/// The remote records of a log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Remote {
+    start: Offset,
+    /// Their leader epochs, which no batch on disk shows.
+    epochs: Vec<(LeaderEpoch, Offset)>,
+}
+
+impl Remote {
+    pub(crate) fn start(&self) -> Offset {
+        self.start
+    }
+
+    /// Returns the records from `start` to `end`. `None` if there are none.
+    fn between(start: Offset, end: Offset, all: &[(LeaderEpoch, Offset)]) -> Option<Self> {
+        let mut epochs = all.to_vec();
+        epochs::truncate_from_start(&mut epochs, start);
+        epochs::truncate_from_end(&mut epochs, end);
+        (start < end).then_some(Self { start, epochs })
+    }
+
+    /// Returns the remote records according to Kafka's text files: those before the first segment. Both files
+    /// may be outdated. So the log's owner drops these records, unless the topic is tiered.
+    pub(crate) fn of_texts(partition: &TopicPartition, start: Offset, state: &State) -> Option<Self> {
+        let (_, first) = *state.epochs.first().filter(|_| &*partition.topic != METADATA_TOPIC)?;
+        Self::between(start.max(first), state.log_start, &state.epochs)
+    }
+}
+
+impl LogStart {
+    /// Returns the entry that describes `state`.
+    pub(crate) fn of(state: &State, producers: Bytes) -> Self {
+        let remote =
+            state.remote_start.and_then(|start| Remote::between(start, state.log_start, &state.epochs));
+        Self { offset: state.log_start, remote, producers }
+    }
+
+    /// Reads the entry. Ignores that of an earlier topic with the same name, unless `topic_id` is
+    /// [`TopicId::ZERO`] (unknown).
+    pub(crate) fn read(
+        store: &Store,
+        partition: &TopicPartition,
+        topic_id: TopicId,
+    ) -> Result<Option<Self>, Fault> {
+        let value = store.get(Family::Index, &names::log_start_key(partition))?.unwrap_or_default();
+        let mut reader = Reader(&value);
+        let id = reader.bytes(16);
+        let meant = topic_id == TopicId::ZERO || id == Some(topic_id.0.as_bytes().as_slice());
+        Ok(Self::decode(reader).filter(|_| meant))
+    }
+
+    fn decode(mut reader: Reader<'_>) -> Option<Self> {
+        let (offset, mut remote) = (reader.i64()?, None);
+        if let [HAS_REMOTE, rest @ ..] = reader.0 {
+            reader = Reader(rest);
+            let start = reader.i64()?;
+            let epochs = (0..reader.count(12)?).map(|_| Some((reader.i32()?, reader.i64()?)));
+            remote = Some(Remote { start, epochs: epochs.collect::<Option<_>>()? });
+        }
+        Some(Self { offset, remote, producers: Bytes::copy_from_slice(reader.0) })
+    }
+
+    pub(crate) fn put(&self, reader: &LogReader, changes: &mut Changes<'_>) {
+        let mut value = reader.topic_id().0.as_bytes().to_vec();
+        value.extend_from_slice(&self.offset.to_le_bytes());
+        if let Some(Remote { start, epochs }) = &self.remote {
+            value.push(HAS_REMOTE);
+            value.extend_from_slice(&start.to_le_bytes());
+            put_count(&mut value, epochs.len());
+            for (epoch, start) in epochs {
+                value.extend_from_slice(&epoch.to_le_bytes());
+                value.extend_from_slice(&start.to_le_bytes());
+            }
+        }
+        if reader.shared.has_room_for_producers(self.producers.len()) {
+            value.extend_from_slice(&self.producers);
+        } else if self.remote.is_some() {
+            // A deletion must work on a full disk. After a restart, the other producers count as new (KIP-360).
+            let mut in_transactions = self.table();
+            in_transactions.expire(Millis(i64::MAX), i64::MIN);
+            value.extend_from_slice(&in_transactions.snapshot());
+        }
+        changes.put(Family::Index, &names::log_start_key(reader.partition()), &value);
+    }
+
+    /// Writes the entry. It survives a power cut after the next sync of the store.
+    pub(crate) fn write(&self, reader: &LogReader) -> Result<(), Fault> {
+        let mut changes = reader.shared.store.changes();
+        self.put(reader, &mut changes);
+        reader.shared.commit_to_sync(changes)
+    }
+
+    fn table(&self) -> ProducerTable {
+        ProducerTable::from_snapshot(&self.producers).unwrap_or_default()
+    }
+
+    /// Writes the producers in Kafka's format. Kafka needs the open transactions to find the aborted ones, and so
+    /// does a start without the store. The file also shows that no earlier segment is missing.
+    pub(crate) fn write_kafka_snapshot(&self, reader: &LogReader) -> Result<(), Fault> {
+        let path = reader.path().join(names::kafka_snapshot(self.offset));
+        reader.shared.files.with_room(|| text::replace(&path, &self.table().kafka_snapshot(), false))
+    }
+
+    /// Gives `state` the remote records of this entry, and drops epochs before the first record.
+    pub(crate) fn apply_remote(&self, state: &mut State) {
+        let before = state.epochs.clone();
+        state.remote_start = self.remote.as_ref().map(|remote| remote.start);
+        if let Some(remote) = &self.remote {
+            state.epochs.clone_from(&remote.epochs);
+            for &(epoch, start) in
+                before.iter().filter(|(epoch, _)| remote.epochs.iter().all(|(old, _)| old < epoch))
+            {
+                epochs::assign(&mut state.epochs, epoch, start.max(self.offset));
+            }
+        }
+        epochs::truncate_from_start(&mut state.epochs, state.remote_start.unwrap_or(state.log_start));
+        state.epochs_changed |= state.epochs != before;
+    }
+}
+
+/// Reads Kafka's snapshot of the producers before `offset`, and returns it in our format. It is empty if the file is
+/// missing or damaged.
+pub(crate) fn read_kafka_snapshot(dir: &Path, offset: Offset) -> Result<Bytes, Fault> {
+    let path = dir.join(names::kafka_snapshot(offset));
+    match fs::read(&path).map(|bytes| ProducerTable::from_kafka_snapshot(&bytes)) {
+        Ok(Ok(table)) if !table.is_blank() => Ok(table.snapshot()),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Fault::io("read", &path)(e)),
+        _ => Ok(Bytes::new()),
+    }
+}
+
+impl LogReader {
+    pub(crate) fn stored_start(&self) -> Result<Option<LogStart>, Fault> {
+        LogStart::read(&self.shared.store, self.partition(), self.topic_id())
+    }
+
+    /// Returns the stored snapshot of the producers before the log start. `None` if there is none.
+    ///
+    /// # Errors
+    /// [`Fault`] if the store fails.
+    pub fn producers_at_start(&self) -> Result<Option<Bytes>, Fault> {
+        Ok(self.stored_start()?.filter(|start| start.offset == self.log_start()).map(|start| start.producers))
+    }
+}
+
+impl Log {
+    /// Returns the first offset of the records that precede this log in remote storage. `None` if there are none.
+    #[must_use]
+    pub fn remote_start(&self) -> Option<Offset> {
+        self.reader.state.read().remote_start
+    }
+
+    /// Deletes the records before `offset`, local and remote ones. Does nothing if there are none. `producers` is
+    /// the owner's snapshot of the producers before `offset`.
+    ///
+    /// The new log start survives a kill of the process, and after [`LogDir::sync_store`] also a power cut.
+    ///
+    /// [`LogDir::sync_store`]: crate::LogDir::sync_store
+    ///
+    /// # Errors
+    /// [`Fault::OutOfOrder`] if `offset` is beyond the log end; another [`Fault`] if the store fails.
+    pub fn advance_log_start(&mut self, offset: Offset, producers: &[u8]) -> Result<(), Fault> {
+        let local = self.log_start();
+        if offset <= self.remote_start().unwrap_or(local) {
+            return Ok(());
+        }
+        let producers = match offset < local {
+            true => self.reader.producers_at_start()?.unwrap_or_default(),
+            false => Bytes::copy_from_slice(producers),
+        };
+        let remote = Remote::between(offset, local, &self.reader.state.read().epochs);
+        self.set_start(&LogStart { offset: offset.max(local), remote, producers })
+    }
+
+    /// Moves the log start to `offset` as [`advance_log_start`](Self::advance_log_start) does, but keeps the
+    /// earlier records as remote ones. The batches before `offset` must be synced.
+    ///
+    /// # Errors
+    /// As for [`advance_log_start`](Self::advance_log_start).
+    pub fn offload(&mut self, offset: Offset, producers: Bytes) -> Result<(), Fault> {
+        let local = self.log_start();
+        if offset <= local {
+            return Ok(());
+        }
+        let remote = Remote::between(self.remote_start().unwrap_or(local), offset, &self.epochs());
+        self.set_start(&LogStart { offset, remote, producers })
+    }
+
+    /// Gives this copy of the log `source` the same starts, as far as it has records.
+    ///
+    /// # Errors
+    /// The inner [`Fault`] is of this log's store, the outer one of the source's.
+    pub fn follow_start(&mut self, source: &LogReader) -> Result<Result<(), Fault>, Fault> {
+        let starts = |state: &State| (state.log_start, state.remote_start);
+        let (start, remote_start) = starts(&source.state.read());
+        if remote_start.is_none() {
+            return Ok(self.advance_log_start(start.min(self.log_end()), b""));
+        }
+        if starts(&self.reader.state.read()) == (start, remote_start) {
+            return Ok(Ok(()));
+        }
+        let entry = source.stored_start()?.map(|entry| LogStart { offset: entry.offset.max(start), ..entry });
+        Ok(match entry.filter(|entry| (self.log_start()..=self.log_end()).contains(&entry.offset)) {
+            Some(entry) => self.set_start(&entry).and_then(|()| self.reader.shared.sync_store()),
+            None => Ok(()),
+        })
+    }
+
+    fn set_start(&mut self, start: &LogStart) -> Result<(), Fault> {
+        let (offset, log_end) = (start.offset, self.log_end());
+        if offset > log_end {
+            return Err(Fault::OutOfOrder { path: self.reader.path(), given: offset, log_end });
+        }
+        if start.remote.is_some() && (offset, true) != (self.log_start(), self.remote_start().is_some()) {
+            start.write_kafka_snapshot(&self.reader).or_else(Fault::unless_temporary)?;
+        }
+        start.write(&self.reader)?;
+        let mut state = self.reader.state.write();
+        state.log_start = offset;
+        state.snapshots.advance_start(offset, start.producers.clone());
+        start.apply_remote(&mut state);
+        drop(state);
+        self.reader.mark_dirty();
+        Ok(())
+    }
+
+    /// Removes all batches, and lets the log continue after remote records. A crash leaves the old log or the new one.
+    ///
+    /// # Errors
+    /// Same as [`Log::truncate_to`].
+    pub fn start_from(&mut self, head: &RemoteHead) -> Result<(), Fault> {
+        let producers = if head.producers.is_blank() { Bytes::new() } else { head.producers.snapshot() };
+        let remote = Remote::between(head.log_start, head.local_start, head.epochs.entries());
+        let start = LogStart { offset: head.local_start, remote, producers };
+        self.start_over(&start)?;
+        start.write_kafka_snapshot(&self.reader).or_else(Fault::unless_temporary)
+    }
+}

@@ -1,0 +1,188 @@
+//! Copies one segment to the bucket.
+
+use std::{
+    ops::{ControlFlow, Range},
+    sync::Arc,
+};
+
+use ottla_bucket::Upload;
+use ottla_net::blocking::block_in_place;
+use ottla_remote::{
+    CopyLag, Record, RemoteSegment, SegmentId, SegmentState,
+    indexes::{EncodedIndexes, IndexBuilder},
+    manifest::Manifest,
+    names::ObjectNames,
+};
+use ottla_replica::SegmentCopy;
+use ottla_types::{LeaderEpoch, Offset};
+use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
+use tracing::{debug, info};
+use uuid::Uuid;
+
+use crate::{
+    expiry,
+    metadata::NOT_READY,
+    shared::{NO_DISK, Shared, Term, duration, local},
+};
+
+/// Longest sleep of a copy above the quota, in ms. Then it checks the quota again, which may have changed.
+const MAX_QUOTA_SLEEP_MS: i64 = 500;
+
+/// Seals the active segment at `base`, so that it can be copied.
+///
+/// # Errors
+/// The reason with the remedy.
+pub(crate) fn roll(term: &Term, base: Offset) -> Result<(), String> {
+    block_in_place(|| {
+        term.replica.roll_for_copy(term.epoch, base);
+        let is_active = term.log()?.segments.last().is_some_and(|active| active.base == base);
+        if is_active { Err(NO_DISK.to_owned()) } else { Ok(()) }
+    })
+}
+
+/// Copies the segment at `base`, if it is still the next one.
+///
+/// # Errors
+/// The reason with the remedy.
+pub(crate) async fn copy(term: &Term, base: Offset) -> Result<(), String> {
+    let Some((source, segment)) = block_in_place(|| prepare(term, base))? else { return Ok(()) };
+    let (shared, began) = (&*term.shared, term.shared.clock.ticks());
+    let counts = shared.counts.of(&segment.topic);
+    counts.copy_requests.add(1);
+    let resets = shared.metadata.resets();
+    term.run(shared.metadata.write(&[Record::Added(segment.clone())], &|| false)).await?;
+    if let Err(reason) = upload(term, source, &segment).await {
+        discard(shared, &segment).await;
+        return Err(reason);
+    }
+    // Replicas may rely on the objects from here on, even if the write seems to fail.
+    let finished = Record::change(&segment, SegmentState::CopyFinished, segment.broker, shared.clock.wall());
+    term.run(shared.metadata.write(&[finished], &|| term.lasts())).await?;
+    let state = shared.metadata.with(segment.partition, |segments| segments.state(segment.id));
+    if state != Some(Some(SegmentState::CopyFinished)) {
+        if state.is_some() && shared.metadata.resets() == resets {
+            discard(shared, &segment).await;
+        }
+        return Err("the segment was deleted during its copy. It is copied again".to_owned());
+    }
+    counts.copy_bytes.add(segment.size.into());
+    let (name, last, ms) = (term.replica.name(), segment.offsets.end - 1, shared.clock.ticks().since(began));
+    info!("Copied offsets {base} to {last} of {name} to the bucket: {} bytes in {ms} ms", segment.size);
+    Ok(())
+}
+
+/// Returns the segment at `base` and the facts about its copy. `None` if it is not the next one. May wait for
+/// the disk.
+fn prepare(term: &Term, base: Offset) -> Result<Option<(SegmentCopy, RemoteSegment)>, String> {
+    let Term { shared, replica, epoch, .. } = term;
+    let (log, now) = (term.log()?, shared.clock.wall());
+    // The driver has checked the lag.
+    let next = shared.metadata.with(replica.id(), |all| all.next_copy(&local(&log), CopyLag::default(), now));
+    let is_next = next.ok_or(NOT_READY)? == Some(base);
+    let Some(stored) = log.segments.iter().find(|one| is_next && one.base == base) else { return Ok(None) };
+    let source = replica.segment_copy(*epoch, base).ok_or("the segment is deleted, or waits for a repair")?;
+    let segment = RemoteSegment {
+        id: SegmentId(Uuid::from_u64_pair(shared.random(), shared.random())),
+        topic: Arc::clone(&replica.name().topic),
+        partition: replica.id(),
+        offsets: source.offsets.clone(),
+        max_timestamp: stored.newest.0,
+        size: u32::try_from(source.size).map_err(|_| "the segment has more than 4 GiB")?,
+        epochs: epochs_in(&source.epochs, &source.offsets),
+        has_no_aborts: source.aborted.is_empty(),
+        custom: None,
+        broker: shared.replicas.node(),
+        started: now,
+    };
+    // Such a copy would not count, and would be repeated forever.
+    if segment.shared_end(&log.lineage) != segment.offsets.end {
+        return Err(format!("the log has no leader epoch for offset {base}. Let another replica lead"));
+    }
+    Ok(Some((source, segment)))
+}
+
+/// Returns the epochs of the records at `offsets`, each with its first offset among them.
+fn epochs_in(epochs: &[(LeaderEpoch, Offset)], offsets: &Range<Offset>) -> Vec<(LeaderEpoch, Offset)> {
+    let ends = epochs.iter().skip(1).map(|(_, start)| *start).chain([offsets.end]);
+    let cut = epochs.iter().zip(ends).map(|((epoch, start), end)| (*epoch, offsets.start.max(*start), end));
+    cut.filter(|(_, start, end)| *start < offsets.end.min(*end))
+        .map(|(epoch, start, _)| (epoch, start))
+        .collect()
+}
+
+/// Writes the three objects, the manifest last.
+async fn upload(term: &Term, source: SegmentCopy, segment: &RemoteSegment) -> Result<(), String> {
+    let bucket = &term.shared.bucket;
+    let names = ObjectNames::of(bucket.prefix(), segment).map_err(|error| error.to_string())?;
+    let (reading, log, runtime) = (term.clone(), bucket.upload(&names.log), Handle::current());
+    let read = spawn_blocking(move || read_into(&reading, &source, log, &runtime)).await;
+    let (log, indexes) = read.map_err(|error| error.to_string())??;
+    let objects = async {
+        log.finish().await?;
+        bucket.put(&names.indexes, indexes.bytes.clone()).await?;
+        bucket.put(&names.manifest, Manifest::encode(segment, &indexes)).await
+    };
+    term.run(async { Box::pin(objects).await.map_err(|error| error.to_string()) }).await
+}
+
+/// Passes the verified batches to the upload and to the indexes. Waits for the disk and for the bucket.
+fn read_into(
+    term: &Term,
+    source: &SegmentCopy,
+    mut log: Upload,
+    runtime: &Handle,
+) -> Result<(Upload, EncodedIndexes), String> {
+    let (mut indexes, mut written) = (IndexBuilder::new(source.offsets.start), Ok(()));
+    let read = source.read(|bytes, headers| {
+        headers.iter().for_each(|header| indexes.add(header));
+        written = runtime.block_on(term.run(async {
+            take_quota(&term.shared, bytes.len()).await;
+            log.write(bytes).await.map_err(|error| error.to_string())
+        }));
+        if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+    written?;
+    match read {
+        Ok(true) => Ok((log, indexes.finish(&source.epochs, &source.producers, &source.aborted))),
+        Ok(false) => Err(NO_DISK.to_owned()),
+        Err(error) => Err(format!("the segment cannot be read ({error}). Check this broker's disk")),
+    }
+}
+
+/// Waits until copies are within their quota (KIP-956), and counts `bytes`.
+async fn take_quota(shared: &Shared, bytes: usize) {
+    loop {
+        let (config, now) = (shared.replicas.config(), shared.clock.ticks());
+        match shared.copy_quota.delay_ms(&config.remote.copy_quota, now) {
+            0 => return shared.copy_quota.record(&config.remote.copy_quota, now, bytes),
+            delay => sleep(duration(delay.min(MAX_QUOTA_SLEEP_MS))).await,
+        }
+    }
+}
+
+/// Deletes the objects of a copy that no replica can rely on. The store may still complete a write that has timed
+/// out. So the segment stays in the catalog, and expiry deletes its objects again later.
+async fn discard(shared: &Shared, segment: &RemoteSegment) {
+    tokio::select! {
+        biased;
+        () = shared.stopped() => {}
+        deleted = Box::pin(expiry::delete_objects(shared, segment, "its copy was given up")) => {
+            if let Err(reason) = deleted {
+                debug!("The objects of a failed copy stay for now: {reason}");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cuts_epochs_when_they_reach_beyond_segment() {
+        let epochs = [(0, 0), (2, 5), (3, 15), (7, 20)];
+        assert_eq!(epochs_in(&epochs, &(10..20)), [(2, 10), (3, 15)]);
+        assert_eq!(epochs_in(&epochs, &(5..15)), [(2, 5)]);
+        assert_eq!(epochs_in(&epochs[2..], &(10..20)), [(3, 15)]);
+    }
+}

@@ -1,0 +1,182 @@
+//! Counters of tiered storage.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_metrics::{Counter, Gauge};
+use parking_lot::Mutex;
+
+/// Counters of tiered storage on this broker.
+#[derive(Debug, Default)]
+pub struct Counts {
+    /// Bytes of remote records in the cache.
+    pub cache_bytes: Gauge,
+    /// Reads that have found their records in the cache.
+    pub cache_hits: Counter,
+    /// Reads that have needed a download.
+    pub cache_misses: Counter,
+    /// Downloads that wait for their turn.
+    pub pending_reads: Gauge,
+    /// Downloads that run.
+    pub running_reads: Gauge,
+    /// Objects that were found missing or damaged.
+    pub damaged: Counter,
+    /// Reads that the fetch quota has left without records.
+    pub fetch_throttled: Counter,
+    /// Tiered replicas whose remote segments are not known yet.
+    pub unready_partitions: Gauge,
+    topics: Mutex<Topics>,
+}
+
+#[derive(Debug, Default)]
+struct Topics {
+    by_name: BTreeMap<Arc<str>, Arc<TopicCounts>>,
+    /// Sums of the deleted topics.
+    deleted: TopicCounts,
+}
+
+/// Counters of one topic.
+#[derive(Debug, Default)]
+pub struct TopicCounts {
+    /// Remote reads.
+    pub fetch_requests: Counter,
+    /// Bytes of remote reads.
+    pub fetch_bytes: Counter,
+    /// Failed remote reads.
+    pub fetch_errors: Counter,
+    /// Attempts to copy a segment.
+    pub copy_requests: Counter,
+    /// Bytes of copied segments.
+    pub copy_bytes: Counter,
+    /// Failed attempts to copy a segment.
+    pub copy_errors: Counter,
+    /// Attempts to delete a segment.
+    pub delete_requests: Counter,
+    /// Failed attempts to delete segments.
+    pub delete_errors: Counter,
+    /// Attempts of followers to start from the bucket.
+    pub aux_requests: Counter,
+    /// Failed attempts of followers to start from the bucket.
+    pub aux_errors: Counter,
+}
+
+impl TopicCounts {
+    /// Returns the counters in the order of the fields.
+    #[must_use]
+    pub fn all(&self) -> [&Counter; 10] {
+        [
+            &self.fetch_requests,
+            &self.fetch_bytes,
+            &self.fetch_errors,
+            &self.copy_requests,
+            &self.copy_bytes,
+            &self.copy_errors,
+            &self.delete_requests,
+            &self.delete_errors,
+            &self.aux_requests,
+            &self.aux_errors,
+        ]
+    }
+
+    fn add(&self, other: &Self) {
+        self.all().into_iter().zip(other.all()).for_each(|(sum, counter)| sum.add(counter.get()));
+    }
+}
+
+impl Counts {
+    /// Returns the counters of a topic.
+    #[must_use]
+    pub fn of(&self, topic: &Arc<str>) -> Arc<TopicCounts> {
+        Arc::clone(self.topics.lock().by_name.entry(Arc::clone(topic)).or_default())
+    }
+
+    /// Returns the counters of each topic, ordered by name.
+    #[must_use]
+    pub fn topics(&self) -> Vec<(Arc<str>, Arc<TopicCounts>)> {
+        self.topics.lock().by_name.clone().into_iter().collect()
+    }
+
+    /// Returns the sums of all topics since the start.
+    #[must_use]
+    pub fn total(&self) -> TopicCounts {
+        let (topics, total) = (self.topics.lock(), TopicCounts::default());
+        total.add(&topics.deleted);
+        topics.by_name.values().for_each(|counts| total.add(counts));
+        total
+    }
+
+    /// Removes the unused counters of topics that do not exist. The sums keep their values.
+    pub(crate) fn forget_deleted(&self, exists: impl Fn(&str) -> bool) {
+        let mut topics = self.topics.lock();
+        let Topics { by_name, deleted } = &mut *topics;
+        by_name.retain(|name, counts| {
+            let stays = Arc::strong_count(counts) > 1 || exists(name);
+            if !stays {
+                deleted.add(counts);
+            }
+            stays
+        });
+    }
+}
+
+/// State of copying and expiry, for one partition or for several that this broker leads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Sealed segments that are not copied yet.
+    pub copy_lag: Amount,
+    /// Remote segments that must be deleted.
+    pub delete_lag: Amount,
+    /// Remote segments in any state.
+    pub remote: Amount,
+    /// Time in ms for which this leader has had the oldest record that is not copied yet.
+    pub uncopied_ms: i64,
+    /// Time in ms for which a copy has been due without a break.
+    pub behind_ms: i64,
+}
+
+/// Number and size of segments.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Amount {
+    /// Number of segments.
+    pub segments: u64,
+    /// Their size in bytes.
+    pub bytes: u64,
+}
+
+impl Amount {
+    /// Counts the segments with these sizes.
+    pub(crate) fn of(sizes: impl Iterator<Item = u64>) -> Self {
+        sizes.fold(Self::default(), |sum, bytes| sum.and(Self { segments: 1, bytes }))
+    }
+
+    fn and(self, other: Self) -> Self {
+        Self { segments: self.segments + other.segments, bytes: self.bytes + other.bytes }
+    }
+}
+
+impl Progress {
+    /// Returns the sums of the amounts, and the longer times.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        Self {
+            copy_lag: self.copy_lag.and(other.copy_lag),
+            delete_lag: self.delete_lag.and(other.delete_lag),
+            remote: self.remote.and(other.remote),
+            uncopied_ms: self.uncopied_ms.max(other.uncopied_ms),
+            behind_ms: self.behind_ms.max(other.behind_ms),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_total_when_topic_is_deleted() {
+        let counts = Counts::default();
+        counts.of(&"gone".into()).copy_bytes.add(5);
+        counts.of(&"kept".into()).copy_bytes.add(2);
+        counts.forget_deleted(|name| name == "kept");
+        assert_eq!((counts.topics().len(), counts.total().copy_bytes.get()), (1, 7));
+    }
+}

@@ -1,0 +1,236 @@
+//! Looks at the tiered partitions that this broker leads, and starts their jobs.
+//!
+//! One task does this for all partitions. Each pass reads only their published views. The rules run for a
+//! partition after a roll, an election or a job, and otherwise every `remote.log.manager.task.interval.ms`.
+
+mod tracked;
+
+use std::{
+    collections::{HashMap, VecDeque},
+    panic::AssertUnwindSafe,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::FutureExt;
+use ottla_metadata::Image;
+use ottla_net::blocking::TimeSlice;
+use ottla_types::{Millis, TopicPartitionId};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+use tracing::{info, warn};
+
+pub(crate) use self::tracked::Measured;
+use self::tracked::{Kind, Stage, Tracked, Work};
+use crate::{
+    copy, expiry,
+    reader::Reader,
+    shared::{Shared, Term, duration},
+    trouble::Trouble,
+};
+
+/// Longest time between two passes, in ms. A roll is noticed within it.
+const TICK_MS: i64 = 1000;
+
+/// Shortest time between two passes. Events within it share a pass.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// Longest wait of a shutdown for jobs that use the disk. Then the logs close anyway.
+const LAST_JOBS: Duration = Duration::from_secs(2);
+
+/// Time in ms for which a copy may be due without a break. Then a warning is logged.
+const LAGGING_MS: i64 = 10 * 60_000;
+
+/// The end of a job. The error is the reason with the remedy.
+type Done = (TopicPartitionId, Kind, Result<(), String>);
+
+/// The jobs of one kind.
+#[derive(Default)]
+struct Lane {
+    /// Partitions that wait for a free place, each once. The order keeps a busy partition from starving
+    /// others.
+    queue: VecDeque<TopicPartitionId>,
+    running: usize,
+    trouble: Trouble,
+}
+
+struct Driver {
+    shared: Arc<Shared>,
+    /// The image that `tracked` was made from.
+    image: Arc<Image>,
+    /// The tiered replicas, and former ones with jobs.
+    tracked: HashMap<TopicPartitionId, Tracked>,
+    lanes: [Lane; 2],
+    jobs: JoinSet<Done>,
+    lagging: Trouble,
+}
+
+/// Runs until the broker stops. Keeps the reader alive until then.
+pub(crate) async fn run(shared: Arc<Shared>, reader: Arc<Reader>) {
+    let mut images = shared.image.watch();
+    let mut driver = Driver {
+        shared: Arc::clone(&shared),
+        image: Arc::new(Image::new()),
+        tracked: HashMap::new(),
+        lanes: Default::default(),
+        jobs: JoinSet::new(),
+        lagging: Trouble::default(),
+    };
+    let mut next_upkeep = Millis(0);
+    loop {
+        let now = shared.clock.ticks();
+        if now >= next_upkeep {
+            next_upkeep = now.plus(TICK_MS);
+            reader.upkeep();
+            driver.report(now);
+        }
+        let next = driver.pass(now).min(next_upkeep);
+        let done = tokio::select! {
+            biased;
+            () = shared.stopped() => break,
+            Some(Ok(done)) = driver.jobs.join_next() => Some(done),
+            _ = images.changed() => None,
+            () = sleep(duration(next.since(now))) => None,
+        };
+        sleep(PAUSE).await;
+        done.into_iter().for_each(|done| driver.finish(done));
+        while let Some(Ok(done)) = driver.jobs.try_join_next() {
+            driver.finish(done);
+        }
+    }
+    let _ = timeout(LAST_JOBS, async { while driver.jobs.join_next().await.is_some() {} }).await;
+}
+
+impl Driver {
+    /// Looks at the partitions that need it, and starts jobs. Returns the time of the next look.
+    fn pass(&mut self, now: Millis) -> Millis {
+        self.follow_image();
+        let Self { shared, tracked, lanes, .. } = self;
+        let (mut next, mut unready) = (now.plus(TICK_MS), 0);
+        TimeSlice::begin().for_each(tracked.iter_mut(), |(id, one)| {
+            let is_tiered = one.is_hosted && one.replica.tiering().is_some();
+            let is_ready = is_tiered && shared.metadata.with(*id, |_| ()).is_some();
+            unready += i64::from(is_tiered && !is_ready);
+            if !is_ready || !one.replica.view().is_leader {
+                return one.rest(shared);
+            }
+            for kind in one.look_if_due(shared, now) {
+                lanes[kind as usize].queue.push_back(*id);
+            }
+            next = next.min(one.next_look);
+        });
+        tracked.retain(|_, one| one.is_hosted || one.has_jobs());
+        shared.counts.unready_partitions.set(unready);
+        if unready > 0 {
+            shared.metadata.want_topic();
+        }
+        let config = shared.replicas.config();
+        self.start_jobs(Kind::Copy, config.remote.copiers);
+        self.start_jobs(Kind::Expiry, config.remote.expirers);
+        next
+    }
+
+    /// Finds the tiered replicas again if the image has changed.
+    fn follow_image(&mut self) {
+        let image = self.shared.image.get();
+        if Arc::ptr_eq(&image, &self.image) {
+            return;
+        }
+        let has_new_configs = !Arc::ptr_eq(&image.configs, &self.image.configs);
+        self.tracked.values_mut().for_each(|one| one.is_hosted = false);
+        for topic in self.shared.replicas.traffic().0 {
+            // All replicas of a topic have the same settings.
+            for replica in topic.replicas().take_while(|replica| replica.tiering().is_some()) {
+                let one =
+                    self.tracked.entry(replica.id()).or_insert_with(|| Tracked::new(Arc::clone(replica)));
+                (one.replica, one.is_hosted) = (Arc::clone(replica), true);
+                if has_new_configs {
+                    one.next_look = Millis(0);
+                }
+            }
+        }
+        self.shared.counts.forget_deleted(|name| image.topic(name).is_some());
+        self.image = image;
+    }
+
+    fn start_jobs(&mut self, kind: Kind, limit: usize) {
+        let lane = &mut self.lanes[kind as usize];
+        while lane.running < limit.max(1)
+            && let Some(id) = lane.queue.pop_front()
+        {
+            let Some(one) = self.tracked.get_mut(&id) else { continue };
+            let job = &mut one.jobs[kind as usize];
+            let Stage::Queued(epoch, work) = job.stage else { continue };
+            job.stage = Stage::Running;
+            lane.running += 1;
+            let (shared, replica) = (Arc::clone(&self.shared), Arc::clone(&one.replica));
+            let term = Term { shared, replica, epoch, needs_copies: kind == Kind::Copy };
+            self.jobs.spawn(async move {
+                // A panic must not keep the job's place for ever.
+                let result = AssertUnwindSafe(perform(&term, work)).catch_unwind().await;
+                (id, kind, result.unwrap_or_else(|_| Err("the job has panicked. Report this bug".to_owned())))
+            });
+        }
+    }
+
+    fn finish(&mut self, (id, kind, result): Done) {
+        let (lane, now) = (&mut self.lanes[kind as usize], self.shared.clock.ticks());
+        lane.running -= 1;
+        let Some(one) = self.tracked.get_mut(&id) else { return };
+        one.next_look = now;
+        let job = &mut one.jobs[kind as usize];
+        job.stage = Stage::Idle;
+        let Err(reason) = result else {
+            job.failures = 0;
+            return;
+        };
+        job.failures = job.failures.saturating_add(1);
+        job.not_before = now.plus(self.shared.backoff_ms(job.failures));
+        let name = one.replica.name();
+        let counts = self.shared.counts.of(&name.topic);
+        match kind {
+            Kind::Copy => counts.copy_errors.add(1),
+            Kind::Expiry => counts.delete_errors.add(1),
+        }
+        if lane.trouble.warns(now) {
+            warn!("{} has failed for {name}, and is tried again: {reason}", kind.name());
+        }
+    }
+
+    /// Logs a lagging copy, and the end of problems.
+    fn report(&mut self, now: Millis) {
+        for kind in [Kind::Copy, Kind::Expiry] {
+            let fails = self.tracked.values().any(|one| one.jobs[kind as usize].failures > 0);
+            if !fails && self.lanes[kind as usize].trouble.ends() {
+                info!("{} does not fail any more", kind.name());
+            }
+        }
+        let behind = self.tracked.values().filter_map(|one| Some((now.since(one.behind_since?), one)));
+        match behind.filter(|(ms, _)| *ms >= LAGGING_MS).max_by_key(|(ms, _)| *ms) {
+            Some((ms, one)) if self.lagging.warns(now) => warn!(
+                "The copy of {} to the bucket has lagged for {} minutes, so its disk may fill up. \
+                 Check the store, remote.log.manager.copier.thread.pool.size and \
+                 remote.log.manager.copy.max.bytes.per.second",
+                one.replica.name(),
+                ms / 60_000
+            ),
+            None if self.lagging.ends() => info!("No copy to the bucket lags any more"),
+            _ => {}
+        }
+    }
+}
+
+/// Does a job. The end of the term is no failure.
+async fn perform(term: &Term, work: Work) -> Result<(), String> {
+    if !term.lasts() {
+        return Ok(());
+    }
+    let result = match work {
+        Work::Roll(base) => copy::roll(term, base),
+        Work::Copy(base) => Box::pin(copy::copy(term, base)).await,
+        Work::Expire => Box::pin(expiry::expire(term)).await,
+    };
+    if term.lasts() { result } else { Ok(()) }
+}

@@ -1,0 +1,223 @@
+//! The driver's state of one tiered partition.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_config::TopicTiering;
+use ottla_partition::retention::StoredSegment;
+use ottla_remote::{CopyLag, Segments};
+use ottla_replica::{LeaderLog, Replica};
+use ottla_types::{LeaderEpoch, Millis, Offset};
+
+use super::TICK_MS;
+use crate::{
+    Amount, Progress,
+    expiry::Expiry,
+    shared::{Shared, local},
+};
+
+/// A partition has at most one job of each kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Copy,
+    Expiry,
+}
+
+impl Kind {
+    /// Returns the name for log lines.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Copy => "Copying to the bucket",
+            Self::Expiry => "Deleting from the bucket",
+        }
+    }
+}
+
+/// The task of a job. Offsets are the base offsets of segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Work {
+    Roll(Offset),
+    Copy(Offset),
+    Expire,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Stage {
+    #[default]
+    Idle,
+    Queued(LeaderEpoch, Work),
+    Running,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Job {
+    pub(super) stage: Stage,
+    /// Number of failures in a row.
+    pub(super) failures: u32,
+    /// End of the pause after a failure.
+    pub(super) not_before: Millis,
+}
+
+/// State of a partition at the last look.
+#[derive(Debug)]
+pub(crate) struct Measured {
+    pub(crate) topic: Arc<str>,
+    amounts: Progress,
+    uncopied_since: Option<Millis>,
+    behind_since: Option<Millis>,
+}
+
+impl Measured {
+    /// Returns the state with its ages at the monotonic time `now`.
+    pub(crate) fn at(&self, now: Millis) -> Progress {
+        let age = |since: Option<Millis>| since.map_or(0, |since| now.since(since).max(0));
+        Progress { uncopied_ms: age(self.uncopied_since), behind_ms: age(self.behind_since), ..self.amounts }
+    }
+}
+
+/// Leader epoch, number of segments, log start and local log start. A change may bring work.
+type Shape = (LeaderEpoch, usize, Offset, Offset);
+
+/// A tiered replica. All times are monotonic.
+pub(super) struct Tracked {
+    pub(super) replica: Arc<Replica>,
+    /// False if the replica is removed, or not tiered any more.
+    pub(super) is_hosted: bool,
+    pub(super) next_look: Millis,
+    /// By [`Kind`].
+    pub(super) jobs: [Job; 2],
+    /// Time since which a copy has been due without a break.
+    pub(super) behind_since: Option<Millis>,
+    /// `None` while this broker does not lead.
+    shape: Option<Shape>,
+    /// The last stable offset that lets the next copy begin, while the log has not reached it.
+    awaited_stable: Option<Offset>,
+    /// The log end, while the active segment is empty.
+    empty_at: Option<Offset>,
+    /// Time at which each uncopied segment was first seen with records, by base offset.
+    first_seen: BTreeMap<Offset, Millis>,
+}
+
+impl Tracked {
+    pub(super) fn new(replica: Arc<Replica>) -> Self {
+        Self {
+            replica,
+            is_hosted: true,
+            next_look: Millis(0),
+            jobs: Default::default(),
+            behind_since: None,
+            shape: None,
+            awaited_stable: None,
+            empty_at: None,
+            first_seen: BTreeMap::new(),
+        }
+    }
+
+    /// True if a job waits or runs.
+    pub(super) fn has_jobs(&self) -> bool {
+        self.jobs.iter().any(|job| job.stage != Stage::Idle)
+    }
+
+    /// Forgets the state of a leader. Jobs end by themselves.
+    pub(super) fn rest(&mut self, shared: &Shared) {
+        self.jobs.iter_mut().for_each(|job| job.failures = 0);
+        if self.shape.take().is_some() {
+            self.behind_since = None;
+            self.first_seen.clear();
+            shared.progress.lock().remove(&self.replica.id());
+        }
+    }
+
+    /// Applies the rules if the log has changed, or if it is time. Returns the kinds of the jobs that it has
+    /// queued.
+    pub(super) fn look_if_due(&mut self, shared: &Shared, now: Millis) -> Vec<Kind> {
+        let view = self.replica.view();
+        let shape = Some((view.leader_epoch, self.replica.segment_count(), view.log_start, view.local_start));
+        let is_due = now >= self.next_look
+            || shape != self.shape
+            || self.awaited_stable.is_some_and(|offset| view.last_stable_offset >= offset)
+            || self.empty_at.is_some_and(|end| view.log_end > end);
+        if !is_due {
+            return Vec::new();
+        }
+        (self.shape, self.awaited_stable, self.empty_at) = (shape, None, None);
+        self.next_look = now.plus(TICK_MS);
+        let (Some(log), Some(tiering)) = (self.replica.leader_log(), self.replica.tiering()) else {
+            return Vec::new();
+        };
+        let id = self.replica.id();
+        let works = shared.metadata.with(id, |segments| self.look(shared, segments, &log, tiering, now));
+        let works = [Kind::Copy, Kind::Expiry].into_iter().zip(works.unwrap_or_default());
+        works
+            .filter(|(kind, work)| self.queue(*kind, log.leader_epoch, *work, now))
+            .map(|(kind, _)| kind)
+            .collect()
+    }
+
+    /// Returns the due work by [`Kind`], and publishes the measures.
+    fn look(
+        &mut self,
+        shared: &Shared,
+        segments: &Segments,
+        log: &LeaderLog,
+        tiering: TopicTiering,
+        now: Millis,
+    ) -> [Option<Work>; 2] {
+        let (config, wall, local) = (shared.replicas.config(), shared.clock.wall(), local(log));
+        self.next_look = now.plus(config.remote.task_interval_ms);
+        let uncopied: &[StoredSegment] =
+            if tiering.copies { local.segments_from(segments.copied_end(&log.lineage)) } else { &[] };
+        self.note(uncopied, log, now);
+        let oldest = self.first_seen.first_key_value().map(|(base, seen)| (*base, *seen));
+        let max_delay_ms = config.remote.copy_max_delay_ms;
+        let deadline = oldest.filter(|_| max_delay_ms >= 0).map(|(_, seen)| seen.plus(max_delay_ms));
+        let is_overdue = deadline.is_some_and(|deadline| deadline <= now);
+        self.next_look = deadline.filter(|_| !is_overdue).map_or(self.next_look, |at| at.min(self.next_look));
+        let lag = CopyLag { ms: tiering.copy_lag_ms, bytes: tiering.copy_lag_bytes };
+        let copy = match uncopied {
+            [] => None,
+            // A roll waits for earlier copies. Otherwise a failing store would cause many small segments.
+            [active] => is_overdue.then_some(Work::Roll(active.base)),
+            _ => segments
+                .next_copy(&local, if is_overdue { CopyLag::default() } else { lag }, wall)
+                .map(Work::Copy),
+        };
+        self.behind_since = matches!(copy, Some(Work::Copy(_))).then(|| self.behind_since.unwrap_or(now));
+        let Expiry { log_start, obsolete } = Expiry::plan(shared, segments, log, wall);
+        let amounts = Progress {
+            copy_lag: Amount::of(uncopied.iter().rev().skip(1).map(|sealed| sealed.size)),
+            delete_lag: Amount::of(obsolete.iter().map(|segment| u64::from(segment.size))),
+            remote: Amount::of(segments.all().map(|(segment, _)| u64::from(segment.size))),
+            ..Progress::default()
+        };
+        let (topic, uncopied_since) = (Arc::clone(&self.replica.name().topic), oldest.map(|(_, seen)| seen));
+        let measured = Measured { topic, amounts, uncopied_since, behind_since: self.behind_since };
+        shared.progress.lock().insert(self.replica.id(), measured);
+        [copy, (log_start > log.lineage.log_start || !obsolete.is_empty()).then_some(Work::Expire)]
+    }
+
+    /// Notes the waiting times of the uncopied segments, and the offsets at which they need another look.
+    fn note(&mut self, uncopied: &[StoredSegment], log: &LeaderLog, now: Millis) {
+        let log_end = log.lineage.log_end;
+        let filled = uncopied.iter().map(|segment| segment.base).filter(|base| *base < log_end);
+        self.first_seen =
+            filled.map(|base| (base, self.first_seen.get(&base).copied().unwrap_or(now))).collect();
+        self.empty_at = uncopied.last().filter(|active| active.base >= log_end).map(|_| log_end);
+        self.awaited_stable =
+            uncopied.get(1).map(|next| next.base).filter(|end| *end > log.last_stable_offset);
+    }
+
+    /// Queues work, unless a job of its kind waits, runs or pauses. True if it has queued the work.
+    fn queue(&mut self, kind: Kind, epoch: LeaderEpoch, work: Option<Work>, now: Millis) -> bool {
+        let job = &mut self.jobs[kind as usize];
+        match work {
+            _ if job.stage != Stage::Idle => {}
+            None => job.failures = 0,
+            Some(_) if now < job.not_before => self.next_look = self.next_look.min(job.not_before),
+            Some(work) => {
+                job.stage = Stage::Queued(epoch, work);
+                return true;
+            }
+        }
+        false
+    }
+}

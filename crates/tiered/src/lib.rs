@@ -1,0 +1,148 @@
+//! Tiered storage (KIP-405): copies segments to a bucket, reads them, and deletes them.
+//!
+//! The rules and formats are in `ottla-remote`. This crate waits for the bucket, the disks and other brokers.
+//!
+//! | Part | Task |
+//! |---|---|
+//! | `metadata` | follows and writes `__remote_log_metadata` |
+//! | `driver` | looks at the tiered partitions that this broker leads, and starts their jobs |
+//! | `copy` | copies one segment |
+//! | `expiry` | moves the log start, and deletes remote segments |
+//! | `sweep` | deletes the segments of topics that are deleted, or not tiered any more |
+//! | `reader` | reads remote records |
+
+mod copy;
+mod counts;
+mod driver;
+mod expiry;
+mod metadata;
+mod quota;
+mod reader;
+mod shared;
+mod sweep;
+mod trouble;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
+
+use ottla_bucket::{Bucket, BucketError};
+use ottla_cluster::controller::ActiveController;
+use ottla_config::StoreConfig;
+use ottla_metadata::ImageCell;
+use ottla_net::peer::PeerOptions;
+use ottla_replica::{RemoteLogs, ReplicaManager};
+use ottla_types::Clock;
+use parking_lot::Mutex;
+use tokio::{sync::watch, task::JoinSet};
+use tracing::info;
+
+pub use self::counts::{Amount, Counts, Progress, TopicCounts};
+use self::{metadata::MetadataLog, quota::Quota, reader::Reader, shared::Shared};
+
+/// Parts of the broker that tiered storage needs.
+pub struct TieringParts {
+    /// This broker's replicas. They must not have an image yet.
+    pub replicas: Arc<ReplicaManager>,
+    /// The metadata that the replicas have applied.
+    pub image: Arc<ImageCell>,
+    /// The way to the active controller.
+    pub controller: ActiveController,
+    /// Name of the listener at which other brokers serve `__remote_log_metadata`.
+    pub listener: String,
+    /// Settings for connections to that listener.
+    pub peers: PeerOptions,
+    /// Source of time.
+    pub clock: Arc<dyn Clock>,
+    /// Source of segment ids and of jitter.
+    pub random: Box<dyn FnMut() -> u64 + Send>,
+}
+
+/// Tiered storage on this broker. Dropping it ends its tasks.
+pub struct Tiering {
+    shared: Arc<Shared>,
+    tasks: Mutex<JoinSet<()>>,
+}
+
+impl Tiering {
+    /// Starts the tasks, and gives the replicas their remote logs. Makes no request to the store yet.
+    ///
+    /// # Errors
+    /// If the settings of the store are invalid.
+    pub fn start(store: &StoreConfig, parts: TieringParts) -> Result<Arc<Self>, BucketError> {
+        let TieringParts { replicas, image, controller, listener, peers, clock, random } = parts;
+        let (bucket, counts) = (Arc::new(Bucket::open(store)?), Arc::new(Counts::default()));
+        info!("Tiered storage uses {bucket}");
+        let metadata = Arc::new(MetadataLog::new(replicas.clone(), listener, peers, clock.clone()));
+        let reader =
+            Reader::new(bucket.clone(), metadata.clone(), replicas.clone(), counts.clone(), clock.clone());
+        let remote: Weak<Reader> = Arc::downgrade(&reader);
+        replicas.use_remote(remote as Weak<dyn RemoteLogs>);
+        let shared = Arc::new(Shared {
+            bucket,
+            metadata,
+            replicas,
+            image,
+            controller,
+            counts,
+            clock,
+            request_timeout_ms: store.request_timeout_ms,
+            random: Mutex::new(random),
+            copy_quota: Quota::default(),
+            progress: Mutex::default(),
+            stop: watch::Sender::new(false),
+        });
+        let mut tasks = JoinSet::new();
+        tasks.spawn(driver::run(shared.clone(), reader));
+        tasks.spawn(run_beside_driver(shared.clone()));
+        Ok(Arc::new(Self { shared, tasks: Mutex::new(tasks) }))
+    }
+
+    /// Returns the store.
+    #[must_use]
+    pub fn bucket(&self) -> &Arc<Bucket> {
+        &self.shared.bucket
+    }
+
+    /// Returns the counters.
+    #[must_use]
+    pub fn counts(&self) -> &Counts {
+        &self.shared.counts
+    }
+
+    /// Returns the state of the tiered partitions that this broker leads, by topic.
+    #[must_use]
+    pub fn progress(&self) -> BTreeMap<Arc<str>, Progress> {
+        let (now, mut topics) = (self.shared.clock.ticks(), BTreeMap::<Arc<str>, Progress>::new());
+        for measured in self.shared.progress.lock().values() {
+            let sum = topics.entry(measured.topic.clone()).or_default();
+            *sum = sum.and(measured.at(now));
+        }
+        topics
+    }
+
+    /// Gives up all copies and deletions. Call it before the logs close. Never waits for the bucket.
+    pub async fn stop(&self) {
+        self.shared.stop.send_replace(true);
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
+        while tasks.join_next().await.is_some() {}
+    }
+}
+
+impl Drop for Tiering {
+    fn drop(&mut self) {
+        // Copies on blocking threads do not end with their tasks.
+        self.shared.stop.send_replace(true);
+    }
+}
+
+/// Follows the metadata topic, creates it, and sweeps, until the broker stops.
+async fn run_beside_driver(shared: Arc<Shared>) {
+    tokio::select! {
+        () = shared.stopped() => {}
+        () = shared.metadata.follow(&shared.image) => {}
+        () = shared.metadata.create_topic(&shared.controller) => {}
+        () = sweep::run(&shared) => {}
+    }
+}

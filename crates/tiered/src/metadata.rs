@@ -1,0 +1,282 @@
+//! This broker's copy of `__remote_log_metadata`, and its writes to that topic.
+//!
+//! Each partition of the topic has a catalog of its own. So one partition can be read again after a
+//! truncation.
+
+mod follow;
+mod sources;
+mod topic;
+
+use std::{
+    collections::HashSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use ottla_cluster::producer::Producer;
+use ottla_net::peer::PeerOptions;
+use ottla_records::BatchBuilder;
+use ottla_remote::{Catalog, Record, SegmentId, SegmentState, Segments, metadata_partition};
+use ottla_replica::ReplicaManager;
+use ottla_types::{
+    Clock, ErrorCode, LeaderEpoch, NO_LEADER, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId,
+    TopicPartitionId,
+};
+use parking_lot::{Mutex, RwLock};
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep, timeout},
+};
+
+use crate::trouble::Trouble;
+
+/// Longest wait in ms for the in-sync replicas, for retries, or for the catalog. Afterwards a write fails.
+const TIMEOUT_MS: u16 = 15_000;
+
+/// Pause before a change is sent again.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// Reason of a failure while a partition's remote segments are unknown.
+pub(crate) const NOT_READY: &str =
+    "this broker has not read __remote_log_metadata yet. Check the leaders of that topic";
+
+/// The facts about all remote segments.
+pub(crate) struct MetadataLog {
+    replicas: Arc<ReplicaManager>,
+    listener: String,
+    peers: PeerOptions,
+    producer: Producer,
+    clock: Arc<dyn Clock>,
+    followed: RwLock<Arc<Followed>>,
+    /// Changes with the catalogs.
+    applied: watch::Sender<()>,
+    /// Number of times that facts were dropped.
+    resets: AtomicU64,
+    wants_topic: Notify,
+    skipped: Mutex<Trouble>,
+}
+
+/// One incarnation of the topic. It has no partitions while the topic is missing.
+#[derive(Debug, Default)]
+struct Followed {
+    topic: TopicId,
+    parts: Vec<RwLock<Part>>,
+}
+
+/// One partition of the topic.
+#[derive(Debug, Default)]
+struct Part {
+    catalog: Catalog,
+    position: Position,
+    /// True if the partition was read to its end once.
+    is_ready: bool,
+    /// Segments that the catalog treats as being deleted, though the topic does not say so yet.
+    unconfirmed: HashSet<SegmentId>,
+}
+
+/// End of the applied records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Position {
+    next: Offset,
+    /// Leader epoch of the last batch, or -1. The leader finds truncations with it.
+    epoch: LeaderEpoch,
+}
+
+impl Default for Position {
+    fn default() -> Self {
+        Self { next: 0, epoch: -1 }
+    }
+}
+
+impl Followed {
+    fn count(&self) -> i32 {
+        i32::try_from(self.parts.len()).unwrap_or(i32::MAX)
+    }
+
+    /// Returns the number of the partition with the facts about `partition`.
+    fn index_of(&self, partition: TopicPartitionId) -> Option<i32> {
+        (!self.parts.is_empty()).then(|| metadata_partition(partition, self.count()))
+    }
+
+    fn part(&self, index: i32) -> &RwLock<Part> {
+        &self.parts[index as usize]
+    }
+}
+
+impl Part {
+    fn apply(&mut self, record: Record) {
+        if let Record::Changed(change) = &record
+            && change.state >= SegmentState::DeleteStarted
+        {
+            self.unconfirmed.remove(&change.id);
+        }
+        self.catalog.apply(record);
+    }
+
+    /// True if the topic has this record, or a later one about its segment.
+    fn has(&self, record: &Record) -> bool {
+        let segments = self.catalog.of(record.partition());
+        match record {
+            Record::Added(segment) => segments.state(segment.id).is_some(),
+            Record::Changed(change) => {
+                !self.unconfirmed.contains(&change.id)
+                    && segments.state(change.id).is_none_or(|state| state >= change.state)
+            }
+        }
+    }
+}
+
+impl MetadataLog {
+    /// Creates a log that knows nothing. Other brokers are reached at `listener`, with the settings `peers`.
+    pub(crate) fn new(
+        replicas: Arc<ReplicaManager>,
+        listener: String,
+        peers: PeerOptions,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            producer: Producer::new(replicas.clone(), peers.clone()),
+            replicas,
+            listener,
+            peers,
+            clock,
+            followed: RwLock::default(),
+            applied: watch::Sender::new(()),
+            resets: AtomicU64::new(0),
+            wants_topic: Notify::new(),
+            skipped: Mutex::default(),
+        }
+    }
+
+    fn followed(&self) -> Arc<Followed> {
+        Arc::clone(&self.followed.read())
+    }
+
+    fn with_part<T>(&self, partition: TopicPartitionId, f: impl FnOnce(&Part) -> T) -> Option<T> {
+        let followed = self.followed();
+        let part = followed.part(followed.index_of(partition)?).read();
+        part.is_ready.then(|| f(&part))
+    }
+
+    /// Calls `f` with the remote segments of a partition. `None` while they are not known. `f` runs under a
+    /// lock, so it must not wait.
+    pub(crate) fn with<T>(&self, partition: TopicPartitionId, f: impl FnOnce(&Segments) -> T) -> Option<T> {
+        self.with_part(partition, |part| f(part.catalog.of(partition)))
+    }
+
+    /// Returns the known partitions that have had remote segments.
+    pub(crate) fn partitions(&self) -> Vec<TopicPartitionId> {
+        let (followed, mut all) = (self.followed(), Vec::new());
+        for part in followed.parts.iter().map(RwLock::read).filter(|part| part.is_ready) {
+            all.extend(part.catalog.partitions().map(|(id, _)| id));
+        }
+        all
+    }
+
+    /// Forgets a partition of a deleted topic, if no segment is left.
+    pub(crate) fn forget(&self, partition: TopicPartitionId) {
+        let followed = self.followed();
+        if let Some(index) = followed.index_of(partition) {
+            followed.part(index).write().catalog.forget(partition);
+        }
+    }
+
+    /// Watches the catalogs for changes.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.applied.subscribe()
+    }
+
+    /// Returns a number that changes when facts are dropped. A missing segment then need not be deleted.
+    pub(crate) fn resets(&self) -> u64 {
+        self.resets.load(Ordering::SeqCst)
+    }
+
+    /// Returns the partition of the topic that has the facts about `partition`, and its leader.
+    pub(crate) fn home_of(&self, partition: TopicPartitionId) -> Option<(TopicPartitionId, NodeId)> {
+        let followed = self.followed();
+        let home = TopicPartitionId { topic: followed.topic, partition: followed.index_of(partition)? };
+        let leader = self.replicas.image().partition_by_id(home.topic, home.partition)?.leader;
+        (leader != NO_LEADER).then_some((home, leader))
+    }
+
+    /// True if the topic is known to have this record, or a later one about its segment.
+    pub(crate) fn has(&self, record: &Record) -> bool {
+        self.with_part(record.partition(), |part| part.has(record)) == Some(true)
+    }
+
+    /// Applies the starts of deletions before they are written. A write can succeed long after its timeout,
+    /// so this broker must not rely on these segments again.
+    pub(crate) fn anticipate(&self, records: &[Record]) {
+        let followed = self.followed();
+        for record in records {
+            let (Record::Changed(change), Some(index)) = (record, followed.index_of(record.partition()))
+            else {
+                continue;
+            };
+            let mut part = followed.part(index).write();
+            if !part.has(record) {
+                part.unconfirmed.insert(change.id);
+                part.catalog.apply(record.clone());
+            }
+        }
+    }
+
+    /// Writes records about one partition in one batch, and waits until the catalog has them. Changes are
+    /// sent again after an error, while `may_resend` returns true. A new segment is sent once: a late
+    /// duplicate would bring it back after its deletion.
+    ///
+    /// # Errors
+    /// The reason with the remedy. The records may still arrive.
+    pub(crate) async fn write(
+        &self,
+        records: &[Record],
+        may_resend: &(dyn Fn() -> bool + Sync),
+    ) -> Result<(), String> {
+        let Some(first) = records.first() else { return Ok(()) };
+        let limit = Duration::from_millis(TIMEOUT_MS.into());
+        let deadline = Instant::now() + limit;
+        while let Err(reason) = self.send(first.partition(), records).await {
+            sleep(RETRY).await;
+            if matches!(first, Record::Added(_)) || Instant::now() >= deadline || !may_resend() {
+                return Err(format!("a write to {REMOTE_METADATA_TOPIC} has failed: {reason}"));
+            }
+        }
+        let mut changes = self.changes();
+        let applied = async {
+            while !records.iter().all(|record| self.has(record)) && changes.changed().await.is_ok() {}
+        };
+        timeout(limit, applied).await.map_err(|_| {
+            format!("this broker cannot read its writes to {REMOTE_METADATA_TOPIC}. Check its leaders")
+        })
+    }
+
+    async fn send(&self, partition: TopicPartitionId, records: &[Record]) -> Result<(), String> {
+        let (home, leader) =
+            self.home_of(partition).ok_or("a partition has no leader. Start the brokers of its replicas")?;
+        let batch = {
+            let (mut batch, now) = (BatchBuilder::new(0), self.clock.wall());
+            for record in records {
+                batch.append(now.0, None, Some(&record.encode()[..]), &[]);
+            }
+            batch.build()
+        };
+        match self.producer.write(home, leader, &self.listener, &batch, TIMEOUT_MS).await? {
+            ErrorCode::NONE => Ok(()),
+            error => Err(explain(leader, home.partition, error)),
+        }
+    }
+}
+
+/// Returns the reason for an error of a partition's leader, with the remedy.
+fn explain(leader: NodeId, index: i32, error: ErrorCode) -> String {
+    let remedy = match error {
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
+            "Allow Read and Write on the topic for the brokers' principal"
+        }
+        _ => "Check the leader and the in-sync replicas of the partition",
+    };
+    format!("broker {leader} answered {error} for partition {index}. {remedy}")
+}

@@ -1,0 +1,281 @@
+//! Applies the records of `__remote_log_metadata`. One task reads all partitions of one leader.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use ottla_metadata::{Image, ImageCell};
+use ottla_net::blocking::block_in_place_if;
+use ottla_records::Batch;
+use ottla_remote::{Record, metadata_partition};
+use ottla_types::{NO_LEADER, NodeId, REMOTE_METADATA_TOPIC, TopicId};
+use parking_lot::RwLock;
+use tokio::{task::JoinSet, time::sleep};
+use tracing::{error, info, warn};
+
+use super::{
+    Followed, MetadataLog, Part, Position,
+    sources::{Read, Source, Wanted},
+};
+use crate::trouble::Trouble;
+
+/// Pause after the first failed read. It grows with each failure.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Number of failed reads in a row that are logged. Fewer are usual after an election. The pause stops
+/// growing here.
+const MANY_FAILURES: u32 = 15;
+
+/// Bytes of batches above which decoding leaves the worker.
+const LONG_DECODING: usize = 16 << 10;
+
+/// The facts in some batches.
+#[derive(Debug)]
+struct Decoded {
+    records: Vec<Record>,
+    end: Position,
+    /// Offset and fault of the first record that cannot be used.
+    skipped: Option<String>,
+}
+
+impl MetadataLog {
+    /// Follows the topic and its leaders. Never returns.
+    pub(crate) async fn follow(self: &Arc<Self>, image: &Arc<ImageCell>) {
+        let (mut images, mut known, mut tasks) = (image.watch(), (TopicId::ZERO, Vec::new()), JoinSet::new());
+        let mut image = images.get();
+        loop {
+            let current = leaders(&image);
+            if current != known {
+                tasks.shutdown().await;
+                let followed = self.adopt(current.0, current.1.len());
+                let mut by_leader = BTreeMap::<NodeId, Vec<i32>>::new();
+                for (index, leader) in (0..).zip(&current.1).filter(|(_, leader)| **leader != NO_LEADER) {
+                    by_leader.entry(*leader).or_default().push(index);
+                }
+                for (leader, indexes) in by_leader {
+                    tasks.spawn(Arc::clone(self).follow_leader(Arc::clone(&followed), leader, indexes));
+                }
+                known = current;
+            }
+            image = images.changed().await;
+        }
+    }
+
+    /// Returns the state for a topic with `count` partitions. Drops the facts of an earlier topic.
+    fn adopt(&self, topic: TopicId, count: usize) -> Arc<Followed> {
+        let before = self.followed();
+        if (before.topic, before.parts.len()) == (topic, count) {
+            return before;
+        }
+        if !before.parts.is_empty() {
+            error!(
+                "{REMOTE_METADATA_TOPIC} was deleted, or has got more partitions. Earlier remote segments \
+                 cannot be found any more. Their objects stay in the bucket"
+            );
+        }
+        let followed = Arc::new(Followed { topic, parts: (0..count).map(|_| RwLock::default()).collect() });
+        self.resets.fetch_add(1, Ordering::SeqCst);
+        *self.followed.write() = Arc::clone(&followed);
+        followed
+    }
+
+    async fn follow_leader(self: Arc<Self>, followed: Arc<Followed>, leader: NodeId, indexes: Vec<i32>) {
+        let source = Source::new(&self, followed.topic, leader);
+        let (mut failures, mut trouble) = (0, Trouble::default());
+        let positions = || -> Vec<Wanted> {
+            indexes
+                .iter()
+                .map(|&index| Wanted { index, from: followed.part(index).read().position })
+                .collect()
+        };
+        let unready = || indexes.iter().filter(|&&index| !followed.part(index).read().is_ready).count();
+        loop {
+            let (wanted, was_unready) = (positions(), unready());
+            let result = match source.read(&wanted, was_unready == 0).await {
+                Ok(reads) => self.apply_all(&followed, reads),
+                Err(reason) => Err(reason),
+            };
+            let (has_moved, got_ready) = (positions() != wanted, unready() < was_unready);
+            if has_moved || got_ready {
+                self.applied.send_replace(());
+            }
+            if got_ready {
+                self.wake_replicas();
+            }
+            let Err(reason) = result else {
+                failures = 0;
+                if trouble.ends() {
+                    info!("{REMOTE_METADATA_TOPIC} is read from broker {leader} again");
+                }
+                // Until all partitions are ready, reads do not wait.
+                if was_unready > 0 && !has_moved && !got_ready {
+                    sleep(PAUSE).await;
+                }
+                tokio::task::yield_now().await;
+                continue;
+            };
+            failures = MANY_FAILURES.min(failures + 1);
+            if failures == MANY_FAILURES && trouble.warns(self.clock.ticks()) {
+                warn!("Tiered storage waits, because {REMOTE_METADATA_TOPIC} cannot be read: {reason}");
+            }
+            sleep(if has_moved { Duration::ZERO } else { PAUSE * failures }).await;
+        }
+    }
+
+    fn wake_replicas(&self) {
+        let (topics, _) = self.replicas.traffic();
+        let replicas = topics.iter().flat_map(|topic| topic.replicas());
+        replicas.filter(|replica| replica.tiering().is_some()).for_each(|replica| replica.downloaded());
+    }
+
+    /// Applies the reads of all partitions. Returns the first error.
+    fn apply_all(&self, followed: &Followed, reads: Vec<(Wanted, Read)>) -> Result<(), String> {
+        let bytes: usize = reads.iter().map(|(_, read)| read.bytes()).sum();
+        block_in_place_if(bytes > LONG_DECODING, || {
+            let mut result = Ok(());
+            for (wanted, read) in reads {
+                result = result.and(self.apply(followed, wanted, read));
+            }
+            result
+        })
+    }
+
+    fn apply(&self, followed: &Followed, Wanted { index, from }: Wanted, read: Read) -> Result<(), String> {
+        match read {
+            Read::Failed(reason) => return Err(reason),
+            Read::Restart(next) => {
+                let position = Position { next, epoch: -1 };
+                if position == from {
+                    return Err(format!("partition {index} refuses its first offset. Check its leader"));
+                }
+                if from.epoch >= 0 {
+                    warn!(
+                        "{REMOTE_METADATA_TOPIC}-{index} has lost records, so it is read again from its \
+                         start. Remote segments may be missing. Avoid unclean elections and retention for \
+                         this topic"
+                    );
+                }
+                self.resets.fetch_add(1, Ordering::SeqCst);
+                *followed.part(index).write() = Part { position, ..Part::default() };
+            }
+            Read::Batches { batches, high_watermark } => {
+                let Decoded { records, end, skipped } = decode(&batches, from, index, followed.count())?;
+                if let Some(fault) = skipped.filter(|_| self.skipped.lock().warns(self.clock.ticks())) {
+                    warn!("Skipping unusable records of {REMOTE_METADATA_TOPIC}-{index}, first at {fault}");
+                }
+                let mut part = followed.part(index).write();
+                records.into_iter().for_each(|record| part.apply(record));
+                part.position = end;
+                part.is_ready |= end.next >= high_watermark;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the id of the topic, and the leader of each partition.
+fn leaders(image: &Image) -> (TopicId, Vec<NodeId>) {
+    let Some(topic) = image.topic(REMOTE_METADATA_TOPIC) else { return (TopicId::ZERO, Vec::new()) };
+    (topic.id, topic.partitions.iter().map(|partition| partition.leader).collect())
+}
+
+/// Decodes the records after `from`, in the partition `index` of `count`.
+///
+/// # Errors
+/// If a batch is damaged. Another read may bring the right bytes.
+fn decode(batches: &[Batch], from: Position, index: i32, count: i32) -> Result<Decoded, String> {
+    let mut decoded = Decoded { records: Vec::new(), end: from, skipped: None };
+    for batch in batches {
+        let header = &batch.header;
+        batch.verify_crc().map_err(|error| {
+            format!(
+                "partition {index} is damaged at offset {} ({error}). Check its leader",
+                header.base_offset
+            )
+        })?;
+        if header.next_offset() <= decoded.end.next {
+            continue;
+        }
+        if !header.is_control()
+            && let Err(error) = decoded.add(batch, index, count)
+        {
+            decoded.skipped.get_or_insert_with(|| format!("offset {}: {error}", header.base_offset));
+        }
+        decoded.end = Position { next: header.next_offset(), epoch: header.partition_leader_epoch };
+    }
+    Ok(decoded)
+}
+
+impl Decoded {
+    fn add(&mut self, batch: &Batch, index: i32, count: i32) -> Result<(), ottla_records::BatchError> {
+        let mut records = batch.records()?;
+        while let Some(view) = records.try_next()? {
+            if view.offset < self.end.next {
+                continue;
+            }
+            let fault = match Record::decode(view.value.unwrap_or_default()) {
+                Ok(Some(record)) if metadata_partition(record.partition(), count) != index => {
+                    "the record is in the wrong partition, as after a change of the partition count"
+                        .to_owned()
+                }
+                Ok(record) => {
+                    self.records.extend(record);
+                    continue;
+                }
+                Err(error) => error.to_string(),
+            };
+            self.skipped.get_or_insert_with(|| format!("offset {}: {fault}", view.offset));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use ottla_records::{BatchBuilder, Codec};
+    use ottla_remote::{Change, SegmentId, SegmentState};
+    use ottla_types::{Millis, TopicPartitionId};
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn change(id: u128) -> Record {
+        Record::Changed(Change {
+            id: SegmentId(Uuid::from_u128(id)),
+            topic: "t".into(),
+            partition: TopicPartitionId { topic: TopicId(Uuid::from_u128(9)), partition: 0 },
+            state: SegmentState::CopyFinished,
+            custom: None,
+            broker: 1,
+            at: Millis(5),
+        })
+    }
+
+    /// Returns a compressed batch at offset 10: a change, an unusable record, and another change.
+    fn batch() -> Bytes {
+        let mut batch = BatchBuilder::new(10).leader_epoch(4).compression(Codec::Gzip, None);
+        for value in [change(1).encode(), Bytes::from_static(&[1]), change(2).encode()] {
+            batch.append(0, None, Some(&value[..]), &[]);
+        }
+        batch.build()
+    }
+
+    #[test]
+    fn skips_records_when_they_are_applied_or_unusable() {
+        let batches = [Batch::parse(&batch(), 0).expect("a batch")];
+        let decoded = decode(&batches, Position { next: 11, epoch: -1 }, 0, 1).expect("not damaged");
+        assert_eq!((decoded.records, decoded.end), (vec![change(2)], Position { next: 13, epoch: 4 }));
+        assert!(decoded.skipped.is_some_and(|fault| fault.starts_with("offset 11")));
+    }
+
+    #[test]
+    fn refuses_batch_when_checksum_is_wrong() {
+        let mut bytes = batch().to_vec();
+        *bytes.last_mut().expect("not empty") ^= 1;
+        let batches = [Batch::parse(&bytes.into(), 0).expect("a batch")];
+        assert!(decode(&batches, Position::default(), 0, 1).is_err());
+    }
+}

@@ -1,0 +1,228 @@
+//! Reads the partitions of `__remote_log_metadata` that one broker leads, as a consumer does.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use ottla_cluster::connections::Connections;
+use ottla_net::{blocking::block_in_place, peer::Peer};
+use ottla_protocol::{
+    StrBytes,
+    messages::{
+        BrokerId, FetchRequest, ListOffsetsRequest, TopicName,
+        fetch_request::{FetchPartition, FetchTopic},
+        fetch_response::PartitionData,
+        list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
+    },
+};
+use ottla_records::{Batch, batches_lenient};
+use ottla_replica::{FetchPosition, LongPoll, ReadAs, ReadRequest, Replica};
+use ottla_types::{ErrorCode, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId};
+use tokio::time::Instant;
+
+use super::{MetadataLog, Position, explain};
+
+/// Longest wait for new records, in ms. Then the leader is asked again.
+const WAIT_MS: u16 = 5_000;
+
+/// Longest time for an answer of another broker, with its wait. Then the read fails.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Maximum bytes of one partition in one read. The next read brings the rest.
+const PARTITION_BYTES: i32 = 256 << 10;
+
+/// Maximum bytes of one Fetch response. The next one brings the rest.
+const RESPONSE_BYTES: i32 = 4 << 20;
+
+/// The first version of Fetch that names topics by id.
+const FETCH_VERSION: i16 = 13;
+
+/// Timestamp that requests the first offset of a log.
+const EARLIEST: i64 = -2;
+
+/// A partition to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Wanted {
+    pub(super) index: i32,
+    pub(super) from: Position,
+}
+
+/// Result of reading one partition.
+pub(super) enum Read {
+    /// Committed batches, whose checksums are not verified yet.
+    Batches { batches: Vec<Batch>, high_watermark: Offset },
+    /// The leader's log does not continue the applied records. Reading begins again at this offset.
+    Restart(Offset),
+    /// The reason, with the remedy.
+    Failed(String),
+}
+
+impl Read {
+    /// Returns the size of the batches.
+    pub(super) fn bytes(&self) -> usize {
+        let Self::Batches { batches, .. } = self else { return 0 };
+        batches.iter().map(|batch| batch.bytes.len()).sum()
+    }
+}
+
+/// The leader of some partitions. It may be this broker.
+pub(super) struct Source<'a> {
+    log: &'a MetadataLog,
+    topic: TopicId,
+    leader: NodeId,
+    /// A connection for these reads only, because they wait.
+    connections: Connections<NodeId>,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn new(log: &'a MetadataLog, topic: TopicId, leader: NodeId) -> Self {
+        Self { log, topic, leader, connections: Connections::new(log.peers.clone(), 0) }
+    }
+
+    /// Reads partitions. If the caller `may_wait`, waits for records or errors.
+    ///
+    /// # Errors
+    /// The reason why the leader does not answer, with the remedy.
+    pub(super) async fn read(
+        &self,
+        wanted: &[Wanted],
+        may_wait: bool,
+    ) -> Result<Vec<(Wanted, Read)>, String> {
+        let wait_ms = if may_wait { WAIT_MS } else { 0 };
+        if self.leader == self.log.replicas.node() {
+            Ok(self.read_here(wanted, wait_ms).await)
+        } else {
+            self.fetch(wanted, wait_ms).await
+        }
+    }
+
+    async fn read_here(&self, wanted: &[Wanted], wait_ms: u16) -> Vec<(Wanted, Read)> {
+        let (poll, mut is_idle, mut reads) = (LongPoll::new(1), true, Vec::new());
+        for &one in wanted {
+            let id = TopicPartitionId { topic: self.topic, partition: one.index };
+            let read =
+                self.log.replicas.by_id(id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER).and_then(|replica| {
+                    let seen = replica.view();
+                    is_idle &= poll.watch(&replica, &seen, false);
+                    if seen.high_watermark == one.from.next {
+                        read_replica(&replica, one.from, seen.high_watermark)
+                    } else {
+                        block_in_place(|| read_replica(&replica, one.from, seen.high_watermark))
+                    }
+                });
+            let read = read.unwrap_or_else(|error| Read::Failed(explain(self.leader, one.index, error)));
+            is_idle &= matches!(&read, Read::Batches { batches, .. } if batches.is_empty());
+            reads.push((one, read));
+        }
+        if is_idle && wait_ms > 0 {
+            poll.until(Instant::now() + Duration::from_millis(wait_ms.into())).await;
+        }
+        reads
+    }
+
+    async fn fetch(&self, wanted: &[Wanted], wait_ms: u16) -> Result<Vec<(Wanted, Read)>, String> {
+        let (leader, listener) = (self.leader, &self.log.listener);
+        let peer = self.connections.to_broker(&self.log.replicas.image(), leader, listener);
+        let peer = peer.ok_or_else(|| format!("broker {leader} has no listener {listener}. Add it"))?;
+        let request = fetch_request(self.topic, wanted, wait_ms);
+        let answer =
+            peer.ask_within::<FetchRequest>(TIMEOUT, FETCH_VERSION..=FETCH_VERSION, |_| request).await;
+        let (_, response) =
+            answer.map_err(|error| format!("broker {leader} did not answer ({error}). Check that broker"))?;
+        let missing = match ErrorCode(response.error_code) {
+            ErrorCode::NONE => ErrorCode::UNKNOWN_SERVER_ERROR,
+            error => error,
+        };
+        let topics = response.responses.into_iter().filter(|topic| topic.topic_id == self.topic.0);
+        let mut answers: HashMap<i32, PartitionData> =
+            topics.flat_map(|topic| topic.partitions).map(|one| (one.partition_index, one)).collect();
+        let mut reads = Vec::new();
+        for &one in wanted {
+            let read = match answers.remove(&one.index).ok_or(missing).and_then(fetched) {
+                Err(ErrorCode::OFFSET_OUT_OF_RANGE) => log_start(&peer, one.index).await.map(Read::Restart),
+                read => read,
+            };
+            reads.push((one, read.unwrap_or_else(|error| Read::Failed(explain(leader, one.index, error)))));
+        }
+        Ok(reads)
+    }
+}
+
+/// Reads a partition that this broker leads. Waits for the disk if there are records before `high_watermark`.
+fn read_replica(replica: &Arc<Replica>, from: Position, high_watermark: Offset) -> Result<Read, ErrorCode> {
+    let position = FetchPosition {
+        from: from.next,
+        current_leader_epoch: -1,
+        last_fetched_epoch: from.epoch,
+        leader_only: true,
+    };
+    let request =
+        ReadRequest { position, max_bytes: 0, at_least_one_batch: false, reader: ReadAs::Uncommitted };
+    let checked = replica.read(&request);
+    if checked.diverging.is_some() || checked.error == ErrorCode::OFFSET_OUT_OF_RANGE {
+        return Ok(Read::Restart(checked.view.log_start));
+    }
+    if checked.error != ErrorCode::NONE {
+        return Err(checked.error);
+    }
+    let (mut batches, mut bytes) = (Vec::new(), 0);
+    if from.next < high_watermark {
+        for batch in replica.batches(from.next) {
+            let batch = batch.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+            if batch.header.next_offset() > high_watermark || bytes >= PARTITION_BYTES as usize {
+                break;
+            }
+            bytes += batch.bytes.len();
+            batches.push(batch);
+        }
+    }
+    // A follower may have replaced the records meanwhile.
+    if replica.view().leader_epoch != checked.view.leader_epoch {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+    Ok(Read::Batches { batches, high_watermark })
+}
+
+fn fetch_request(topic: TopicId, wanted: &[Wanted], wait_ms: u16) -> FetchRequest {
+    let partitions = wanted.iter().map(|Wanted { index, from }| {
+        FetchPartition::default()
+            .with_partition(*index)
+            .with_fetch_offset(from.next)
+            .with_last_fetched_epoch(from.epoch)
+            .with_partition_max_bytes(PARTITION_BYTES)
+    });
+    FetchRequest::default()
+        .with_max_wait_ms(wait_ms.into())
+        .with_min_bytes(1)
+        .with_max_bytes(RESPONSE_BYTES)
+        .with_topics(vec![FetchTopic::default().with_topic_id(topic.0).with_partitions(partitions.collect())])
+}
+
+fn fetched(answer: PartitionData) -> Result<Read, ErrorCode> {
+    if answer.error_code != 0 {
+        return Err(ErrorCode(answer.error_code));
+    }
+    if answer.diverging_epoch.epoch >= 0 {
+        return Ok(Read::Restart(answer.log_start_offset.max(0)));
+    }
+    if answer.high_watermark < 0 || answer.preferred_read_replica.0 >= 0 {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+    let batches = batches_lenient(answer.records.unwrap_or_default()).collect::<Result<_, _>>();
+    let batches = batches.map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
+    Ok(Read::Batches { batches, high_watermark: answer.high_watermark })
+}
+
+/// Requests the first offset of a partition. Kafka's Fetch does not name it after an error.
+async fn log_start(peer: &Peer, index: i32) -> Result<Offset, ErrorCode> {
+    let partition = ListOffsetsPartition::default().with_partition_index(index).with_timestamp(EARLIEST);
+    let topic = ListOffsetsTopic::default()
+        .with_name(TopicName(StrBytes::from_static_str(REMOTE_METADATA_TOPIC)))
+        .with_partitions(vec![partition]);
+    let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
+    let answer = peer.ask::<ListOffsetsRequest>(1..=7, |_| request).await;
+    let (_, response) = answer.map_err(|_| ErrorCode::REQUEST_TIMED_OUT)?;
+    match response.topics.first().and_then(|topic| topic.partitions.first()) {
+        Some(one) if one.error_code != 0 => Err(ErrorCode(one.error_code)),
+        Some(one) if one.offset >= 0 => Ok(one.offset),
+        _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
+    }
+}

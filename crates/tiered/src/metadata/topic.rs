@@ -1,0 +1,110 @@
+//! Creates `__remote_log_metadata` when the first partition is tiered.
+
+use std::time::Duration;
+
+use ottla_cluster::controller::ActiveController;
+use ottla_config::BrokerConfig;
+use ottla_protocol::{
+    StrBytes,
+    messages::{
+        CreateTopicsRequest, TopicName,
+        create_topics_request::{CreatableTopic, CreatableTopicConfig},
+    },
+};
+use ottla_types::{ErrorCode, REMOTE_METADATA_TOPIC};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::{MetadataLog, TIMEOUT_MS};
+use crate::trouble::Trouble;
+
+/// Pause after a request to create the topic.
+const PAUSE: Duration = Duration::from_secs(1);
+
+impl MetadataLog {
+    /// Reports that a tiered partition waits for its facts. The topic is then created if it is missing.
+    pub(crate) fn want_topic(&self) {
+        self.wants_topic.notify_one();
+    }
+
+    /// Creates the topic whenever it is wanted and missing. Never returns.
+    pub(crate) async fn create_topic(&self, controller: &ActiveController) {
+        let mut trouble = Trouble::default();
+        loop {
+            self.wants_topic.notified().await;
+            let image = self.replicas.image();
+            if image.topic(REMOTE_METADATA_TOPIC).is_some() {
+                continue;
+            }
+            let topic = creation(&self.replicas.config(), image.brokers.len());
+            if let Err(reason) = create(controller, topic).await
+                && trouble.warns(self.clock.ticks())
+            {
+                warn!(
+                    "Tiered storage waits, because {REMOTE_METADATA_TOPIC} cannot be created: {reason}. \
+                     Start all brokers, or lower rlmm.config.remote.log.metadata.topic.replication.factor. \
+                     With an authorizer, allow Create on the topic for the brokers' principal"
+                );
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+async fn create(controller: &ActiveController, topic: CreatableTopic) -> Result<(), String> {
+    let replicas = topic.replication_factor;
+    let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS.into());
+    let response = controller.send(request).await.map_err(|error| error.to_string())?;
+    let result = response.topics.first().ok_or("the controller's answer is empty")?;
+    match ErrorCode(result.error_code) {
+        ErrorCode::NONE => info!("Created {REMOTE_METADATA_TOPIC} with the replication factor {replicas}"),
+        ErrorCode::TOPIC_ALREADY_EXISTS => {}
+        error => {
+            return Err(format!("{error} ({})", result.error_message.as_deref().unwrap_or("no message")));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the topic with Kafka's settings, for a cluster with this number of registered brokers.
+fn creation(config: &BrokerConfig, brokers: usize) -> CreatableTopic {
+    let remote = &config.remote;
+    let replicas = remote
+        .metadata_replication_factor
+        .unwrap_or_else(|| default_replicas(config.offsets.topic_replication_factor, brokers));
+    let configs = [
+        ("cleanup.policy", "delete".to_owned()),
+        ("min.insync.replicas", remote.metadata_min_isr.unwrap_or(replicas.min(2)).to_string()),
+        ("remote.storage.enable", "false".to_owned()),
+        ("retention.ms", remote.metadata_retention_ms.to_string()),
+    ];
+    let configs = configs.map(|(key, value)| {
+        CreatableTopicConfig::default()
+            .with_name(StrBytes::from_static_str(key))
+            .with_value(Some(StrBytes::from_string(value)))
+    });
+    CreatableTopic::default()
+        .with_name(TopicName(StrBytes::from_static_str(REMOTE_METADATA_TOPIC)))
+        .with_num_partitions(remote.metadata_partitions)
+        .with_replication_factor(replicas)
+        .with_configs(configs.into())
+}
+
+/// Returns Kafka's three replicas, or fewer for a smaller cluster. The brokers alone do not show the
+/// cluster's size, because some may not have started yet. The replicas of `__consumer_offsets` show the
+/// intended size.
+fn default_replicas(of_offsets: i32, brokers: usize) -> i16 {
+    of_offsets.max(brokers.min(3) as i32).clamp(1, 3) as i16
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn has_one_replica_only_when_cluster_has_one_node() {
+        assert_eq!(default_replicas(1, 1), 1);
+        assert_eq!(default_replicas(3, 1), 3);
+        assert_eq!(default_replicas(1, 5), 3);
+    }
+}

@@ -1,0 +1,351 @@
+//! Reads remote records for the replicas.
+//!
+//! Each call answers from memory or returns [`Poll::Pending`]. [`Caches`] has the rules, and this file and
+//! `download.rs` are its driver. The catalog's lock is taken before the lock of the caches.
+
+mod aborted;
+mod cache;
+mod caches;
+mod chain;
+mod download;
+mod memo;
+mod objects;
+mod streams;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::BTreeSet,
+    mem,
+    sync::{Arc, Weak},
+    task::{Poll, ready},
+    time::Duration,
+};
+
+use ottla_bucket::{Bucket, Buffers};
+use ottla_config::RemoteConfig;
+use ottla_partition::{LeaderEpochs, Lineage, RemoteHead};
+use ottla_records::Batch;
+use ottla_remote::{SegmentId, Segments};
+use ottla_replica::{FoundOffset, RemoteLogs, RemoteRead, RemoteRecords, Replica, ReplicaManager};
+use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+use self::{
+    cache::Limits,
+    caches::{Answer, Caches, Unreadable, version},
+    chain::next_segment,
+    memo::Memo,
+};
+use crate::{counts::Counts, metadata::MetadataLog, quota::Quota};
+
+/// Size of a download in bytes, roughly. It ends with a whole batch.
+const CHUNK_BYTES: u64 = 2 << 20;
+
+/// Number of parallel downloads for each of `remote.log.reader.threads`. Further ones are queued. Kafka's
+/// threads read much more than a chunk with one request.
+const DOWNLOADS_PER_READER: usize = 3;
+
+/// Time in ms after which an unused chunk is freed.
+const IDLE_MS: i64 = 30_000;
+
+/// Maximum number of bytes in free buffers for chunks. More are freed.
+const FREE_BUFFER_BYTES: usize = 16 << 20;
+
+/// Time in ms for which a problem must not occur before it is logged again.
+const QUIET_MS: i64 = 300_000;
+
+/// A problem that is logged once.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Subject {
+    Store,
+    Segment(SegmentId),
+    /// Offsets before this one that no segment has.
+    Gap(TopicPartitionId, Offset),
+}
+
+/// The broker's reader of remote records.
+pub(crate) struct Reader {
+    this: Weak<Self>,
+    runtime: Handle,
+    bucket: Arc<Bucket>,
+    metadata: Arc<MetadataLog>,
+    replicas: Arc<ReplicaManager>,
+    counts: Arc<Counts>,
+    clock: Arc<dyn Clock>,
+    caches: Mutex<Caches>,
+    buffers: Arc<Buffers>,
+    quota: Quota,
+    /// Partitions that wait for the quota. A task sleeps for them unless there are none.
+    throttled: Mutex<BTreeSet<TopicPartitionId>>,
+    logged: Mutex<Memo<Subject, ()>>,
+}
+
+/// Returns the limits for layouts and for chunks.
+fn limits(config: &RemoteConfig) -> (Limits, Limits) {
+    let chunks = Limits {
+        bytes: config.cache_bytes,
+        // One consumer then uses the same few buffers again, and does not touch the whole cache.
+        spent_bytes: config.cache_bytes / 8,
+        running: config.readers.max(1).saturating_mul(DOWNLOADS_PER_READER),
+        queued: config.max_pending_reads,
+        idle_ms: IDLE_MS,
+    };
+    let idle_ms = if config.index_cache_ttl_ms < 0 { i64::MAX } else { config.index_cache_ttl_ms };
+    (Limits { bytes: config.index_cache_bytes, spent_bytes: u64::MAX, idle_ms, ..chunks }, chunks)
+}
+
+impl Reader {
+    /// Creates a reader with empty caches. Must be called inside the runtime.
+    pub(crate) fn new(
+        bucket: Arc<Bucket>,
+        metadata: Arc<MetadataLog>,
+        replicas: Arc<ReplicaManager>,
+        counts: Arc<Counts>,
+        clock: Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
+            runtime: Handle::current(),
+            bucket,
+            metadata,
+            replicas,
+            counts,
+            clock,
+            caches: Mutex::default(),
+            buffers: Buffers::new(FREE_BUFFER_BYTES),
+            quota: Quota::default(),
+            throttled: Mutex::default(),
+            logged: Mutex::default(),
+        })
+    }
+
+    /// Frees idle memory, and wakes readers whose pause after a failure is over. Call it once a second.
+    pub(crate) fn upkeep(&self) {
+        let is_idle = self.with_caches(|caches, now| {
+            caches.upkeep(now);
+            caches.chunks.bytes() == 0
+        });
+        if is_idle {
+            self.buffers.clear();
+        }
+        self.logged.lock().expire(self.clock.ticks(), QUIET_MS);
+    }
+
+    /// Calls `f` under the lock. Then starts the downloads, and wakes the readers, that the caches ask for.
+    fn with_caches<T>(&self, f: impl FnOnce(&mut Caches, Millis) -> T) -> T {
+        let (limits, mut caches) = (limits(&self.replicas.config().remote), self.caches.lock());
+        (caches.layouts.limits, caches.chunks.limits) = limits;
+        let result = f(&mut caches, self.clock.ticks());
+        let (of_layouts, of_chunks) = (caches.layouts.downloads(), caches.chunks.downloads());
+        self.counts.pending_reads.set((of_layouts.0 + of_chunks.0) as i64);
+        self.counts.running_reads.set((of_layouts.1 + of_chunks.1) as i64);
+        self.counts.cache_bytes.set(caches.chunks.bytes().cast_signed());
+        let layouts = mem::take(&mut caches.layouts.effects);
+        let chunks = mem::take(&mut caches.chunks.effects);
+        drop(caches);
+
+        // The new downloads reuse the buffers of these chunks.
+        drop((layouts.evicted, chunks.evicted));
+        self.counts.cache_misses.add(chunks.misses);
+        if let Some(this) = self.this.upgrade() {
+            for (_, segment) in layouts.started {
+                self.runtime.spawn(Arc::clone(&this).download_layout(segment));
+            }
+            for ((_, number), layout) in chunks.started {
+                self.runtime.spawn(Arc::clone(&this).download_chunk(layout, number));
+            }
+        }
+        self.wake(layouts.woken.into_iter().chain(chunks.woken).collect());
+        result
+    }
+
+    /// Wakes the long polls of partitions. A task does it, because the caller may hold locks.
+    fn wake(&self, partitions: Vec<TopicPartitionId>) {
+        if !partitions.is_empty() {
+            let replicas = Arc::clone(&self.replicas);
+            self.runtime.spawn(async move {
+                partitions.into_iter().filter_map(|id| replicas.by_id(id)).for_each(|one| one.downloaded());
+            });
+        }
+    }
+
+    /// Calls `f` with the segments of a partition, once they are known.
+    fn with_segments<T>(&self, id: TopicPartitionId, f: impl FnOnce(&Segments) -> Answer<T>) -> Answer<T> {
+        self.metadata.with(id, f).unwrap_or(Poll::Pending)
+    }
+
+    /// True if the fetch quota is exceeded (KIP-956). The partition is woken when the delay is over.
+    fn is_throttled(&self, id: TopicPartitionId, config: &RemoteConfig) -> bool {
+        let delay_ms = self.quota.delay_ms(&config.fetch_quota, self.clock.ticks());
+        if delay_ms <= 0 {
+            return false;
+        }
+        self.counts.fetch_throttled.add(1);
+        let mut throttled = self.throttled.lock();
+        if throttled.is_empty() {
+            let this = Weak::clone(&self.this);
+            self.runtime.spawn(async move {
+                // The quota may be raised meanwhile.
+                tokio::time::sleep(Duration::from_millis(delay_ms.min(1000).unsigned_abs())).await;
+                if let Some(this) = this.upgrade() {
+                    let partitions = mem::take(&mut *this.throttled.lock());
+                    this.wake(partitions.into_iter().collect());
+                }
+            });
+        }
+        throttled.insert(id);
+        true
+    }
+
+    /// True if a problem was not seen lately.
+    fn is_news(&self, subject: Subject) -> bool {
+        let (now, mut logged) = (self.clock.ticks(), self.logged.lock());
+        let is_news = logged.get(subject, now).is_none();
+        logged.insert(subject, (), now);
+        is_news
+    }
+
+    /// True if the log start has passed `offset`, or the replica is gone.
+    fn starts_after(&self, id: TopicPartitionId, offset: Offset) -> bool {
+        self.replicas.by_id(id).is_none_or(|replica| replica.view().log_start > offset)
+    }
+
+    /// Turns an answer into that for the replica, and reports missing offsets.
+    fn answer<T>(&self, replica: &Replica, answer: Answer<T>) -> Poll<Result<T, ErrorCode>> {
+        if let Poll::Ready(Err(Unreadable::Gap(gap))) = &answer {
+            if self.starts_after(replica.id(), gap.start) {
+                // The caller asks again, and finds the new log start.
+                self.wake(vec![replica.id()]);
+                return Poll::Pending;
+            }
+            self.counts.of(&replica.name().topic).fetch_errors.add(1);
+            if self.is_news(Subject::Gap(replica.id(), gap.end)) {
+                self.counts.damaged.add(1);
+                tracing::error!(
+                    "No remote segment of {} has the offsets {} to {}. Restore the objects and their records \
+                     in __remote_log_metadata, or delete the records before offset {}.",
+                    replica.name(),
+                    gap.start,
+                    gap.end - 1,
+                    gap.end
+                );
+            }
+        }
+        answer.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)
+    }
+
+    /// Searches chunk by chunk from `from`, and moves it on. Records are decompressed outside of all locks.
+    fn search(
+        &self,
+        id: TopicPartitionId,
+        log: &Lineage,
+        timestamp: i64,
+        from: &mut Offset,
+    ) -> Answer<Option<FoundOffset>> {
+        loop {
+            let found = ready!(self.with_segments(id, |segments| {
+                let next = next_segment(segments, log, *from, |segment| segment.max_timestamp >= timestamp);
+                Poll::Ready(next.map_err(Unreadable::Gap))
+            }))?;
+            let Some(found) = found else { return Poll::Ready(Ok(None)) };
+            let (batch, next) =
+                ready!(self.with_caches(|caches, now| caches.search(&found, timestamp, now)))?;
+            if let Some(bytes) = batch {
+                let hit = Batch::parse(&bytes, 0).and_then(|batch| {
+                    let leader_epoch = batch.header.partition_leader_epoch;
+                    let entry = batch.first_at(timestamp, found.offsets.start)?;
+                    Ok(entry.map(|entry| FoundOffset {
+                        offset: entry.offset,
+                        timestamp: entry.timestamp,
+                        leader_epoch,
+                    }))
+                });
+                let hit = hit.map_err(|error| {
+                    self.report_damage(
+                        &found.segment,
+                        &format!("a record before offset {next} is malformed: {error}"),
+                    );
+                    Unreadable::Damaged
+                })?;
+                if let Some(hit) = hit {
+                    return Poll::Ready(Ok((hit.offset < log.local_start).then_some(hit)));
+                }
+            }
+            *from = next;
+        }
+    }
+}
+
+impl RemoteLogs for Reader {
+    fn copied_end(&self, replica: &Replica, log: &Lineage) -> Option<Offset> {
+        self.metadata.with(replica.id(), |segments| segments.copied_end(log))
+    }
+
+    fn read(
+        &self,
+        replica: &Replica,
+        log: &Lineage,
+        read: &RemoteRead,
+    ) -> Poll<Result<RemoteRecords, ErrorCode>> {
+        let (id, config) = (replica.id(), self.replicas.config());
+        if self.is_throttled(id, &config.remote) {
+            return Poll::Pending;
+        }
+        let answer = self.with_segments(id, |segments| {
+            self.with_caches(|caches, now| caches.read(segments, log, read, now))
+        });
+        let answer = ready!(self.answer(replica, answer));
+        let counts = self.counts.of(&replica.name().topic);
+        counts.fetch_requests.add(1);
+        let bytes: usize = answer.iter().flat_map(|records| &records.parts).map(|part| part.len()).sum();
+        if bytes > 0 {
+            counts.fetch_bytes.add(bytes as u64);
+            self.counts.cache_hits.add(1);
+            self.quota.record(&config.remote.fetch_quota, self.clock.ticks(), bytes);
+        }
+        Poll::Ready(answer)
+    }
+
+    fn find_timestamp(
+        &self,
+        replica: &Replica,
+        log: &Lineage,
+        timestamp: i64,
+    ) -> Poll<Result<Option<FoundOffset>, ErrorCode>> {
+        let key = (replica.id(), version(log), timestamp);
+        let reached = self.with_caches(|caches, now| caches.searches.get(key, now).copied());
+        let mut from = reached.unwrap_or(0).max(log.log_start);
+        let answer = self.search(replica.id(), log, timestamp, &mut from);
+        self.with_caches(|caches, now| match answer {
+            Poll::Pending => caches.searches.insert(key, from, now),
+            Poll::Ready(_) => caches.searches.remove(key),
+        });
+        self.answer(replica, answer)
+    }
+
+    fn head(
+        &self,
+        replica: &Replica,
+        end: Offset,
+        epoch: LeaderEpoch,
+    ) -> Poll<Result<RemoteHead, ErrorCode>> {
+        let find = |segments: &Segments| segments.find_in_epoch(epoch, end.saturating_sub(1)).cloned();
+        // This broker's catalog may be behind the leader's.
+        let Some(segment) = self.metadata.with(replica.id(), find).flatten() else { return Poll::Pending };
+        let layout = self.with_caches(|caches, now| caches.layout(&segment, now));
+        let layout = ready!(self.answer(replica, layout));
+        let counts = self.counts.of(&replica.name().topic);
+        counts.aux_requests.add(1);
+        counts.aux_errors.add(u64::from(layout.is_err()));
+        Poll::Ready(layout.map(|layout| RemoteHead {
+            local_start: end,
+            epochs: LeaderEpochs::new(
+                layout.indexes.epochs.iter().copied().filter(|(_, start)| *start < end),
+            ),
+            producers: layout.indexes.producers_before(end),
+            ..RemoteHead::default()
+        }))
+    }
+}

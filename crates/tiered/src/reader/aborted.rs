@@ -1,0 +1,94 @@
+//! Finds the aborted transactions among remote records. Their markers may be in later segments.
+
+use std::{
+    ops::Range,
+    task::{Poll, ready},
+};
+
+use ottla_partition::{AbortedTransaction, Lineage};
+use ottla_remote::Segments;
+use ottla_types::{Millis, Offset};
+
+use super::{
+    caches::{Answer, Caches, Gathered, version},
+    chain::next_segment,
+    objects::Layout,
+};
+
+/// A search through later segments for the transactions that began before some offset.
+#[derive(Clone)]
+pub(super) struct Walk {
+    /// The aborted ones so far, ordered by their markers.
+    aborted: Vec<AbortedTransaction>,
+    /// The offset from which markers are still unknown. `Offset::MAX` if none can follow.
+    next: Offset,
+}
+
+/// Returns the transactions of a segment whose markers are in `offsets`.
+fn ending_in<'a>(layout: &'a Layout, offsets: &Range<Offset>) -> &'a [AbortedTransaction] {
+    let all = &layout.indexes.aborted;
+    let later = &all[all.partition_point(|one| one.last_offset < offsets.start)..];
+    &later[..later.partition_point(|one| one.last_offset < offsets.end)]
+}
+
+/// Adds the transactions that begin before `end`, and whose markers are in `offsets` of a segment. True if no
+/// later marker of the log can abort a record before `end`.
+fn collect(layout: &Layout, offsets: &Range<Offset>, end: Offset, out: &mut Vec<AbortedTransaction>) -> bool {
+    for one in ending_in(layout, offsets) {
+        if one.first_offset < end {
+            out.push(*one);
+        }
+        if one.last_stable_offset >= end {
+            return true;
+        }
+    }
+    // The producers are those at the segment's end. They tell nothing if the log has left it earlier.
+    let mut open = layout.indexes.producers.iter().filter_map(|(_, producer)| producer.transaction_start());
+    offsets.end == layout.segment.offsets.end && offsets.end >= end && open.all(|start| start >= end)
+}
+
+impl Caches {
+    /// Returns the aborted transactions among the batches whose markers are before the local log start.
+    pub(super) fn aborted(
+        &mut self,
+        segments: &Segments,
+        log: &Lineage,
+        read: &Gathered,
+        now: Millis,
+    ) -> Answer<Vec<AbortedTransaction>> {
+        let (end, mut aborted) = (read.records.end, Vec::new());
+        let is_complete =
+            read.segments.iter().any(|(layout, offsets)| collect(layout, offsets, end, &mut aborted));
+        if !is_complete && let Some((layout, offsets)) = read.segments.last() {
+            // All reads of the segment share one walk.
+            let key = (layout.segment.id, version(log), offsets.end);
+            let known = self.walks.get(key, now).cloned();
+            let mut walk = known.unwrap_or(Walk { aborted: Vec::new(), next: offsets.end });
+            let walked = self.walk(segments, log, &mut walk, offsets.end, now);
+            aborted.extend(walk.aborted.iter().filter(|one| one.first_offset < end));
+            self.walks.insert(key, walk, now);
+            ready!(walked)?;
+        }
+        aborted.retain(|one| one.last_offset < log.local_start);
+        Poll::Ready(Ok(aborted))
+    }
+
+    /// Continues a walk for the transactions that began before `end`, at most to the local log start.
+    fn walk(
+        &mut self,
+        segments: &Segments,
+        log: &Lineage,
+        walk: &mut Walk,
+        end: Offset,
+        now: Millis,
+    ) -> Answer<()> {
+        while let Some(found) = next_segment(segments, log, walk.next, |segment| !segment.has_no_aborts)? {
+            walk.next = found.offsets.start;
+            let layout = ready!(self.layout(&found.segment, now))?;
+            let is_complete = collect(&layout, &found.offsets, end, &mut walk.aborted);
+            walk.next = if is_complete { Offset::MAX } else { found.offsets.end };
+        }
+        walk.next = walk.next.max(log.local_start);
+        Poll::Ready(Ok(()))
+    }
+}

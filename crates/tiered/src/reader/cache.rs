@@ -1,0 +1,424 @@
+//! Decides which downloads run, and which results stay in memory. Chunks and indexes each have such a cache.
+//!
+//! A *demand* comes from a reader that waits. It is queued until there is room. *Read-ahead* starts at once
+//! or not at all. A value is *spent* when its reader needs it no more.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeSet, HashMap, VecDeque, hash_map},
+    hash::Hash,
+    task::Poll,
+};
+
+use ottla_types::{Millis, TopicPartitionId};
+
+/// Time in ms for which a new value is evicted only if it is spent. Demands wait meanwhile.
+pub(super) const PROTECTED_MS: i64 = 5000;
+
+/// Pause in ms after the first failure of a download. It doubles with each further failure.
+const BACKOFF_MS: i64 = 500;
+
+/// Maximum number of times that the pause doubles. Then it stays at 8 s.
+const MAX_DOUBLINGS: u32 = 4;
+
+/// Time in ms after which a failure is forgotten, unless readers still ask for its download.
+const FAILURE_IDLE_MS: i64 = 30_000;
+
+/// Minimum number of bytes that an entry counts for. This limits the number of entries.
+pub(super) const MIN_ENTRY_BYTES: u64 = 64 << 10;
+
+/// Limits of a cache.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Limits {
+    /// Bytes of all values and running downloads. An empty cache accepts one larger download.
+    pub(super) bytes: u64,
+    /// Bytes of spent values. Beyond them, a new download takes over their memory.
+    pub(super) spent_bytes: u64,
+    /// Number of running downloads.
+    pub(super) running: usize,
+    /// Number of queued demands. Further readers are woken when the queue has room.
+    pub(super) queued: usize,
+    /// Time in ms after which an unused value is freed.
+    pub(super) idle_ms: i64,
+}
+
+/// Kind of a failed download.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// The object is missing, short or wrong. Readers get an error.
+    Damage,
+    /// The store is slow or down, or refuses the request. Readers wait.
+    Store,
+}
+
+/// The last download has found damage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Damaged;
+
+/// Work for the driver.
+pub(super) struct Effects<K, V, J> {
+    /// Downloads to start. Each must end with [`Cache::finish`].
+    pub(super) started: Vec<(K, J)>,
+    /// Partitions whose readers must ask again.
+    pub(super) woken: Vec<TopicPartitionId>,
+    /// Values to drop outside of the lock.
+    pub(super) evicted: Vec<V>,
+    /// Number of demands that need a new download.
+    pub(super) misses: u64,
+}
+
+impl<K, V, J> Default for Effects<K, V, J> {
+    fn default() -> Self {
+        Self { started: Vec::new(), woken: Vec::new(), evicted: Vec::new(), misses: 0 }
+    }
+}
+
+enum State<V> {
+    Loading,
+    Ready { value: V, since: Millis, is_spent: bool },
+    Failed { failure: Failure, until: Millis },
+}
+
+struct Entry<V> {
+    state: State<V>,
+    /// Its share of the cache's bytes. It is 0 in the queue and after a failure.
+    bytes: u64,
+    used: Millis,
+    waiter: Option<TopicPartitionId>,
+    failures: u32,
+}
+
+/// Values `V` by keys `K`. A job `J` tells the driver how to download one.
+pub(super) struct Cache<K, V, J> {
+    pub(super) limits: Limits,
+    pub(super) effects: Effects<K, V, J>,
+    entries: HashMap<K, Entry<V>>,
+    /// Demands with their expected bytes, oldest first.
+    queue: VecDeque<(K, u64, J)>,
+    /// Partitions that have found the queue full.
+    refused: BTreeSet<TopicPartitionId>,
+    bytes: u64,
+    spent_bytes: u64,
+    running: usize,
+}
+
+impl<K, V, J> Default for Cache<K, V, J> {
+    fn default() -> Self {
+        let (limits, effects) = (Limits::default(), Effects::default());
+        let (entries, queue, refused) = (HashMap::new(), VecDeque::new(), BTreeSet::new());
+        Self { limits, effects, entries, queue, refused, bytes: 0, spent_bytes: 0, running: 0 }
+    }
+}
+
+impl<K: Copy + Ord + Hash, V: Clone, J: Clone> Cache<K, V, J> {
+    /// Returns the bytes of all values and running downloads.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the numbers of queued and of running downloads.
+    pub(super) fn downloads(&self) -> (usize, usize) {
+        (self.queue.len(), self.running)
+    }
+
+    /// Returns a value if it is there. Starts nothing.
+    pub(super) fn peek(&mut self, key: K, now: Millis) -> Option<V> {
+        let entry = self.entries.get_mut(&key)?;
+        let State::Ready { value, .. } = &entry.state else { return None };
+        entry.used = now;
+        Some(value.clone())
+    }
+
+    /// Returns a value, or arranges its download of about `bytes`. Then `waiter` is woken later.
+    pub(super) fn demand(
+        &mut self,
+        key: K,
+        (job, bytes): (&J, u64),
+        waiter: TopicPartitionId,
+        now: Millis,
+    ) -> Poll<Result<V, Damaged>> {
+        if let Some(entry) = self.entries.get_mut(&key) {
+            entry.used = now;
+            match &entry.state {
+                State::Ready { value, .. } => return Poll::Ready(Ok(value.clone())),
+                State::Failed { until, .. } if *until <= now => {}
+                State::Failed { failure: Failure::Damage, .. } => return Poll::Ready(Err(Damaged)),
+                State::Failed { .. } | State::Loading => {
+                    entry.waiter = Some(waiter);
+                    return Poll::Pending;
+                }
+            }
+        }
+        if self.queue.len() >= self.limits.queued.max(1) {
+            self.refused.insert(waiter);
+            return Poll::Pending;
+        }
+        self.loading(key, now).waiter = Some(waiter);
+        self.queue.push_back((key, bytes.max(MIN_ENTRY_BYTES), job.clone()));
+        self.effects.misses += 1;
+        self.dispatch(now);
+        Poll::Pending
+    }
+
+    /// Starts a download before it is needed. True if the value is there or on its way. A quarter of the
+    /// memory and of the downloads is left to demands.
+    pub(super) fn read_ahead(&mut self, key: K, (job, bytes): (&J, u64), now: Millis) -> bool {
+        if let Some(entry) = self.entries.get_mut(&key) {
+            entry.used = now;
+            match entry.state {
+                State::Loading | State::Ready { .. } => return true,
+                State::Failed { failure: Failure::Store, until } if until <= now => {}
+                State::Failed { .. } => return false,
+            }
+        }
+        let bytes = bytes.max(MIN_ENTRY_BYTES);
+        let may_start = self.queue.is_empty()
+            && self.running < self.limits.running - self.limits.running / 4
+            && self.bytes - self.spent_bytes + bytes <= self.limits.bytes / 4 * 3
+            && self.make_room(bytes, now);
+        if may_start {
+            self.start(key, bytes, job.clone(), now);
+        }
+        may_start
+    }
+
+    /// Notes whether the last reader of a value is done with it.
+    pub(super) fn set_spent(&mut self, key: K, spent: bool, now: Millis) {
+        if let Some(Entry { state: State::Ready { is_spent, .. }, bytes, .. }) = self.entries.get_mut(&key)
+            && *is_spent != spent
+        {
+            *is_spent = spent;
+            self.spent_bytes = if spent { self.spent_bytes + *bytes } else { self.spent_bytes - *bytes };
+            self.dispatch(now);
+        }
+    }
+
+    /// Ends a download with its value and the bytes of that value.
+    pub(super) fn finish(&mut self, key: K, result: Result<(V, u64), Failure>, now: Millis) {
+        let Some(entry) = self.entries.get_mut(&key) else { return };
+        self.running -= 1;
+        self.bytes -= entry.bytes;
+        (entry.state, entry.bytes) = match result {
+            Ok((value, bytes)) => {
+                (State::Ready { value, since: now, is_spent: false }, bytes.max(MIN_ENTRY_BYTES))
+            }
+            Err(failure) => {
+                let until = now.plus(BACKOFF_MS << entry.failures);
+                entry.failures = MAX_DOUBLINGS.min(entry.failures + 1);
+                (State::Failed { failure, until }, 0)
+            }
+        };
+        entry.used = now;
+        self.bytes += entry.bytes;
+        self.effects.woken.extend(entry.waiter.take());
+        self.dispatch(now);
+    }
+
+    /// Frees idle values, and wakes readers whose pause is over. Also starts demands that now find room.
+    pub(super) fn upkeep(&mut self, now: Millis) {
+        let mut idle = Vec::new();
+        for (key, entry) in &mut self.entries {
+            let idle_ms = match entry.state {
+                State::Loading => continue,
+                State::Ready { .. } => self.limits.idle_ms.max(PROTECTED_MS),
+                State::Failed { until, .. } => {
+                    self.effects.woken.extend(entry.waiter.take_if(|_| until <= now));
+                    FAILURE_IDLE_MS
+                }
+            };
+            if now.since(entry.used) >= idle_ms {
+                idle.push(*key);
+            }
+        }
+        idle.into_iter().for_each(|key| self.evict(key));
+        self.entries.shrink_to(2 * self.entries.len());
+        // The limit may have been lowered.
+        self.make_room(0, now);
+        self.dispatch(now);
+    }
+
+    /// Starts demands in their order, while there is room.
+    fn dispatch(&mut self, now: Millis) {
+        while self.running < self.limits.running
+            && let Some(bytes) = self.queue.front().map(|(_, bytes, _)| *bytes)
+            && self.make_room(bytes, now)
+            && let Some((key, _, job)) = self.queue.pop_front()
+        {
+            self.start(key, bytes, job, now);
+        }
+        if self.queue.len() <= self.limits.queued / 2 {
+            self.effects.woken.extend(std::mem::take(&mut self.refused));
+        }
+    }
+
+    fn loading(&mut self, key: K, now: Millis) -> &mut Entry<V> {
+        let entry = match self.entries.entry(key) {
+            hash_map::Entry::Occupied(known) => known.into_mut(),
+            hash_map::Entry::Vacant(new) => {
+                new.insert(Entry { state: State::Loading, bytes: 0, used: now, waiter: None, failures: 0 })
+            }
+        };
+        entry.state = State::Loading;
+        entry
+    }
+
+    fn start(&mut self, key: K, bytes: u64, job: J, now: Millis) {
+        self.loading(key, now).bytes = bytes;
+        self.bytes += bytes;
+        self.running += 1;
+        self.effects.started.push((key, job));
+    }
+
+    /// Evicts values until `bytes` more fit. False if they do not.
+    fn make_room(&mut self, bytes: u64, now: Millis) -> bool {
+        let fits = |cache: &Self| cache.bytes == 0 || cache.bytes + bytes <= cache.limits.bytes;
+        while (!fits(self) || self.spent_bytes > self.limits.spent_bytes)
+            && let Some(key) = self.victim(now)
+        {
+            self.evict(key);
+        }
+        fits(self)
+    }
+
+    /// Chooses spent values first, then the least recently used. Of one read-ahead, the farthest goes first.
+    fn victim(&self, now: Millis) -> Option<K> {
+        let ranks = self.entries.iter().filter_map(|(key, entry)| match entry.state {
+            State::Ready { since, is_spent, .. } if is_spent || now.since(since) >= PROTECTED_MS => {
+                Some((!is_spent, entry.used, Reverse(*key)))
+            }
+            _ => None,
+        });
+        ranks.min().map(|(_, _, Reverse(key))| key)
+    }
+
+    fn evict(&mut self, key: K) {
+        if let Some(Entry { state: State::Ready { value, is_spent, .. }, bytes, .. }) =
+            self.entries.remove(&key)
+        {
+            self.bytes -= bytes;
+            self.spent_bytes -= if is_spent { bytes } else { 0 };
+            self.effects.evicted.push(value);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::TopicId;
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+    const START: Millis = Millis(0);
+
+    /// The value of a key is the key, and it has 1 MiB.
+    type Numbers = Cache<i32, i32, ()>;
+
+    fn cache(values: u64) -> Numbers {
+        let bytes = values * MIB;
+        let limits = Limits { bytes, spent_bytes: bytes, running: 8, queued: 2, idle_ms: 30_000 };
+        Numbers { limits, ..Numbers::default() }
+    }
+
+    /// Demands a key for the partition with the same number.
+    fn demand(cache: &mut Numbers, key: i32, now: Millis) -> Poll<Result<i32, Damaged>> {
+        cache.demand(key, (&(), MIB), TopicPartitionId { topic: TopicId::default(), partition: key }, now)
+    }
+
+    fn load(cache: &mut Numbers, key: i32) {
+        assert!(demand(cache, key, START).is_pending());
+        cache.finish(key, Ok((key, MIB)), START);
+        assert_eq!((started(cache), woken(cache)), (vec![key], vec![key]));
+    }
+
+    fn started(cache: &mut Numbers) -> Vec<i32> {
+        cache.effects.started.drain(..).map(|(key, ())| key).collect()
+    }
+
+    fn woken(cache: &mut Numbers) -> Vec<i32> {
+        cache.effects.woken.drain(..).map(|id| id.partition).collect()
+    }
+
+    #[test]
+    fn shares_download_and_wakes_only_when_reader_waits() {
+        let mut cache = cache(8);
+        assert!(cache.read_ahead(1, (&(), MIB), START) && cache.read_ahead(2, (&(), MIB), START));
+        assert!(demand(&mut cache, 1, START).is_pending() && demand(&mut cache, 1, START).is_pending());
+        assert_eq!(started(&mut cache), [1, 2]);
+        (1..=2).for_each(|key| cache.finish(key, Ok((key, MIB)), START));
+        assert_eq!(woken(&mut cache), [1]);
+        assert_eq!(demand(&mut cache, 2, START), Poll::Ready(Ok(2)));
+    }
+
+    #[test]
+    fn keeps_unread_value_when_others_wait() {
+        let mut cache = cache(2);
+        (1..=2).for_each(|key| load(&mut cache, key));
+        assert!(demand(&mut cache, 3, START).is_pending() && demand(&mut cache, 4, START).is_pending());
+        assert!(started(&mut cache).is_empty());
+        cache.set_spent(2, true, START);
+        assert_eq!((started(&mut cache), &cache.effects.evicted), (vec![3], &vec![2]));
+
+        // A slow reader does not renew the protection.
+        assert_eq!(cache.peek(1, Millis(PROTECTED_MS - 1)), Some(1));
+        cache.upkeep(Millis(PROTECTED_MS - 1));
+        assert!(started(&mut cache).is_empty());
+        cache.upkeep(Millis(PROTECTED_MS));
+        assert_eq!((started(&mut cache), cache.bytes()), (vec![4], 2 * MIB));
+    }
+
+    #[test]
+    fn wakes_refused_reader_when_queue_has_room() {
+        let mut cache = cache(0);
+        load(&mut cache, 1);
+        (2..=4).for_each(|key| assert!(demand(&mut cache, key, START).is_pending()));
+        assert_eq!(cache.downloads(), (2, 0));
+        cache.set_spent(1, true, START);
+        assert_eq!((started(&mut cache), woken(&mut cache)), (vec![2], vec![4]));
+    }
+
+    #[test]
+    fn leaves_room_for_demands_when_reading_ahead() {
+        for (values, ahead) in [(4, 3), (100, 6)] {
+            let mut cache = cache(values);
+            assert_eq!((0..50).filter(|key| cache.read_ahead(*key, (&(), MIB), START)).count(), ahead);
+            assert!(demand(&mut cache, 99, START).is_pending());
+            assert_eq!(started(&mut cache).last(), Some(&99));
+        }
+    }
+
+    #[test]
+    fn pauses_longer_when_damage_stays() {
+        let (mut cache, mut now) = (cache(2), START);
+        for pause in [500, 1000, 2000, 4000, 8000, 8000] {
+            assert!(demand(&mut cache, 1, now).is_pending());
+            cache.finish(1, Err(Failure::Damage), now);
+            assert_eq!(demand(&mut cache, 1, now.plus(pause - 1)), Poll::Ready(Err(Damaged)));
+            assert_eq!((started(&mut cache), woken(&mut cache)), (vec![1], vec![1]));
+            now = now.plus(pause);
+        }
+    }
+
+    #[test]
+    fn wakes_reader_after_pause_when_store_is_down() {
+        let mut cache = cache(2);
+        assert!(cache.read_ahead(1, (&(), MIB), START));
+        cache.finish(1, Err(Failure::Store), START);
+        assert!(demand(&mut cache, 1, START).is_pending());
+        cache.upkeep(Millis(BACKOFF_MS - 1));
+        assert_eq!((started(&mut cache), woken(&mut cache)), (vec![1], vec![]));
+        cache.upkeep(Millis(BACKOFF_MS));
+        assert_eq!(woken(&mut cache), [1]);
+    }
+
+    #[test]
+    fn frees_everything_when_idle() {
+        let mut cache = cache(4);
+        (1..=2).for_each(|key| load(&mut cache, key));
+        cache.set_spent(1, true, START);
+        cache.upkeep(Millis(29_999));
+        assert_eq!(cache.bytes(), 2 * MIB);
+        cache.upkeep(Millis(30_000));
+        assert_eq!((cache.bytes(), cache.spent_bytes, cache.entries.capacity()), (0, 0, 0));
+    }
+}

@@ -1,0 +1,291 @@
+//! Answers reads from the caches, and asks them for downloads. It has no clock and no tasks.
+
+use std::{
+    ops::Range,
+    sync::Arc,
+    task::{Poll, ready},
+};
+
+use bytes::Bytes;
+use ottla_partition::Lineage;
+use ottla_remote::{Found, RemoteSegment, SegmentId, Segments};
+use ottla_replica::{RemoteRead, RemoteRecords};
+use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
+
+use super::{
+    IDLE_MS,
+    aborted::Walk,
+    cache::{Cache, Damaged, Failure, MIN_ENTRY_BYTES},
+    chain::{Chain, weight},
+    memo::Memo,
+    objects::{Batches, Layout},
+    streams::Streams,
+};
+
+/// A segment and the number of one of its chunks.
+pub(super) type ChunkId = (SegmentId, usize);
+
+/// Stands for the last chunk of a segment, while the number of its chunks is unknown.
+const LAST_CHUNK: usize = usize::MAX;
+
+/// Reason why a request fails.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Unreadable {
+    /// An object is missing or damaged. Its download has reported that.
+    Damaged,
+    /// No segment has these offsets.
+    Gap(Range<Offset>),
+}
+
+impl From<Damaged> for Unreadable {
+    fn from(_: Damaged) -> Self {
+        Self::Damaged
+    }
+}
+
+impl From<Range<Offset>> for Unreadable {
+    fn from(offsets: Range<Offset>) -> Self {
+        Self::Gap(offsets)
+    }
+}
+
+/// The answer to a request, unless it waits for a download.
+pub(super) type Answer<T> = Poll<Result<T, Unreadable>>;
+
+/// Returns the log's latest epoch. Memos have it in their keys, as a new leader may have other records.
+pub(super) fn version(log: &Lineage) -> LeaderEpoch {
+    log.epochs.latest().map_or(-1, |(epoch, _)| epoch)
+}
+
+/// The batches for one read.
+#[derive(Default)]
+pub(super) struct Gathered {
+    pub(super) records: RemoteRecords,
+    pub(super) bytes: usize,
+    pub(super) is_transactional: bool,
+    /// The segments that the read has passed, each with the offsets that the log shares with it.
+    pub(super) segments: Vec<(Arc<Layout>, Range<Offset>)>,
+    /// The chunks of the batches, each with true if it is spent.
+    chunks: Vec<(ChunkId, bool)>,
+}
+
+/// All that the reader keeps between calls.
+///
+/// A request may need more downloads than fit into a cache together. The memos let it go on where it was.
+#[derive(Default)]
+pub(super) struct Caches {
+    pub(super) layouts: Cache<SegmentId, Arc<Layout>, Arc<RemoteSegment>>,
+    pub(super) chunks: Cache<ChunkId, Arc<Batches>, Arc<Layout>>,
+    /// The offset after each recent chunk. An index is too sparse to tell it.
+    ends: Memo<ChunkId, Offset>,
+    /// The offset that each unfinished search for a timestamp has reached.
+    pub(super) searches: Memo<(TopicPartitionId, LeaderEpoch, i64), Offset>,
+    /// Searches for the markers of transactions that are open where the log leaves a segment.
+    pub(super) walks: Memo<(SegmentId, LeaderEpoch, Offset), Walk>,
+    streams: Streams,
+}
+
+/// Returns the job for a segment's layout, with a guess at its memory.
+fn layout_job(segment: &Arc<RemoteSegment>) -> (&Arc<RemoteSegment>, u64) {
+    (segment, u64::from(segment.size) / 1000)
+}
+
+impl Caches {
+    /// Returns the layout of a segment, or demands it.
+    pub(super) fn layout(&mut self, segment: &Arc<RemoteSegment>, now: Millis) -> Answer<Arc<Layout>> {
+        let layout = ready!(self.layouts.demand(segment.id, layout_job(segment), segment.partition, now))?;
+        self.layouts.set_spent(segment.id, true, now);
+        Poll::Ready(Ok(layout))
+    }
+
+    fn chunk(&mut self, layout: &Arc<Layout>, number: usize, now: Millis) -> Answer<Arc<Batches>> {
+        let (segment, job) = (&layout.segment, (layout, layout.chunk_bytes(number)));
+        self.chunks.demand((segment.id, number), job, segment.partition, now).map_err(Unreadable::from)
+    }
+
+    /// Ends the download of a chunk.
+    pub(super) fn finish_chunk(
+        &mut self,
+        layout: &Layout,
+        number: usize,
+        result: Result<Batches, Failure>,
+        now: Millis,
+    ) {
+        let id = layout.segment.id;
+        if let Ok(batches) = &result {
+            self.ends.insert((id, number), batches.end(), now);
+            if number + 1 == layout.indexes.chunks.len() {
+                self.ends.insert((id, LAST_CHUNK), batches.end(), now);
+            }
+        }
+        let result = result.map(|batches| (batches.memory(), batches));
+        self.chunks.finish((id, number), result.map(|(bytes, batches)| (Arc::new(batches), bytes)), now);
+    }
+
+    /// True if the chunk is known to have no record at or after `offset`.
+    fn is_before(&mut self, chunk: ChunkId, offset: Offset, now: Millis) -> bool {
+        self.ends.get(chunk, now).is_some_and(|end| *end <= offset)
+    }
+
+    /// Returns the numbers of the chunks that may have records at or after `offset`.
+    fn chunks_from(&mut self, layout: &Layout, offset: Offset, now: Millis) -> Range<usize> {
+        let (mut first, count) = (layout.indexes.chunk_of_offset(offset), layout.indexes.chunks.len());
+        while first < count && self.is_before((layout.segment.id, first), offset, now) {
+            first += 1;
+        }
+        first..count
+    }
+
+    /// Answers a read if its first batch is in memory, and reads ahead.
+    pub(super) fn read(
+        &mut self,
+        segments: &Segments,
+        log: &Lineage,
+        read: &RemoteRead,
+        now: Millis,
+    ) -> Answer<RemoteRecords> {
+        let chain = Chain::new(segments, log, read.offsets.start);
+        let Poll::Ready(mut gathered) = self.gather(&chain, read, now)? else {
+            self.read_ahead(&chain, read.offsets.start, None, now);
+            return Poll::Pending;
+        };
+        if read.wants_aborted && gathered.is_transactional {
+            gathered.records.aborted = ready!(self.aborted(segments, log, &gathered, now))?;
+        }
+        self.read_ahead(&chain, read.offsets.start, Some(&gathered), now);
+        Poll::Ready(Ok(gathered.records))
+    }
+
+    /// Collects the consecutive batches that are in memory. Demands the first one if it is not.
+    fn gather(&mut self, chain: &Chain, read: &RemoteRead, now: Millis) -> Answer<Gathered> {
+        let mut out = Gathered::default();
+        for Found { segment, offsets } in &chain.found {
+            if offsets.start >= read.offsets.end {
+                break;
+            }
+            if self.is_before((segment.id, LAST_CHUNK), offsets.start, now) {
+                continue;
+            }
+            if out.bytes > 0 && self.layouts.peek(segment.id, now).is_none() {
+                return Poll::Ready(Ok(out));
+            }
+            let layout = ready!(self.layout(segment, now))?;
+            let is_passed = ready!(self.gather_in(&layout, offsets, read, &mut out, now))?;
+            out.segments.push((layout, offsets.clone()));
+            if !is_passed {
+                return Poll::Ready(Ok(out));
+            }
+        }
+        if out.bytes == 0 && chain.end >= read.offsets.end {
+            out.records.end = read.offsets.end;
+        } else if let Some(gap) = chain.gap.clone().filter(|_| out.bytes == 0) {
+            return Poll::Ready(Err(Unreadable::Gap(gap)));
+        }
+        Poll::Ready(Ok(out))
+    }
+
+    /// Adds the batches of one segment. True if it has added all that are wanted.
+    fn gather_in(
+        &mut self,
+        layout: &Arc<Layout>,
+        offsets: &Range<Offset>,
+        read: &RemoteRead,
+        out: &mut Gathered,
+        now: Millis,
+    ) -> Answer<bool> {
+        for number in self.chunks_from(layout, offsets.start, now) {
+            let (id, is_first) = ((layout.segment.id, number), out.bytes == 0);
+            if !is_first && self.chunks.peek(id, now).is_none() {
+                return Poll::Ready(Ok(false));
+            }
+            let batches = ready!(self.chunk(layout, number, now))?;
+            let room = read.max_bytes.saturating_sub(out.bytes);
+            let run = batches.run(offsets, read.offsets.end, room, is_first && read.at_least_one_batch);
+            if !run.bytes.is_empty() {
+                out.bytes += run.bytes.len();
+                out.is_transactional |= run.is_transactional;
+                out.records.end = run.end;
+                out.records.parts.push(run.bytes);
+                out.chunks.push((id, run.end >= batches.end().min(offsets.end)));
+            } else if batches.end() <= offsets.start {
+                self.chunks.set_spent(id, true, now);
+            }
+            if run.is_cut || batches.end() >= offsets.end.min(read.offsets.end) {
+                return Poll::Ready(Ok(!run.is_cut));
+            }
+        }
+        Poll::Ready(Ok(true))
+    }
+
+    /// Notes that a read from `from` was answered with `served`, or still waits. Starts the next downloads.
+    fn read_ahead(&mut self, chain: &Chain, from: Offset, served: Option<&Gathered>, now: Millis) {
+        let Some(first) = chain.found.first() else { return };
+        for (id, is_spent) in served.into_iter().flat_map(|served| &served.chunks) {
+            self.chunks.set_spent(*id, *is_spent, now);
+        }
+        let (next, bytes) =
+            served.map_or((from, 0), |served| (served.records.end.max(from), served.bytes as u64));
+        let window =
+            self.streams.note(first.segment.partition, (from, next), bytes, self.chunks.limits.bytes, now);
+        let (mut distance, mut may_start) = (0, true);
+        // Chunks can only be requested when their layout is there, so layouts are read twice as far ahead.
+        for Found { segment, offsets } in chain.found.iter().filter(|found| found.offsets.end > next) {
+            if distance > 2 * window || !self.layouts.read_ahead(segment.id, layout_job(segment), now) {
+                return;
+            }
+            let Some(layout) = self.layouts.peek(segment.id, now) else {
+                distance += weight(segment);
+                continue;
+            };
+            let numbers = self.chunks_from(&layout, offsets.start.max(next), now);
+            let last = layout.indexes.chunk_of_offset(offsets.end - 1).saturating_add(1);
+            for number in numbers.take_while(|number| *number <= last) {
+                let bytes = layout.chunk_bytes(number);
+                may_start = may_start
+                    && (distance == 0 || distance < window)
+                    && self.chunks.read_ahead((segment.id, number), (&layout, bytes), now);
+                distance += bytes.max(MIN_ENTRY_BYTES);
+                if distance > 2 * window {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Searches one chunk for a batch with this timestamp or a later one. Returns the batch if there is one,
+    /// and the offset at which the search goes on. That is after the start of `found`.
+    pub(super) fn search(
+        &mut self,
+        found: &Found,
+        timestamp: i64,
+        now: Millis,
+    ) -> Answer<(Option<Bytes>, Offset)> {
+        let Found { segment, offsets } = found;
+        let layout = ready!(self.layout(segment, now))?;
+        let numbers = self.chunks_from(&layout, offsets.start, now);
+        for number in numbers.start.max(layout.indexes.chunk_of_time(timestamp))..numbers.end {
+            let batches = ready!(self.chunk(&layout, number, now))?;
+            self.chunks.set_spent((segment.id, number), true, now);
+            if let Some((batch, next)) = batches.first_at(offsets, timestamp) {
+                return Poll::Ready(Ok((Some(batch), next)));
+            }
+            if batches.end() > offsets.start {
+                return Poll::Ready(Ok((None, batches.end().min(offsets.end))));
+            }
+        }
+        Poll::Ready(Ok((None, offsets.end)))
+    }
+
+    /// Frees idle memory, and starts downloads that have waited for time to pass.
+    pub(super) fn upkeep(&mut self, now: Millis) {
+        self.layouts.upkeep(now);
+        self.chunks.upkeep(now);
+        // A waiting reader may ask again only after a long queue has emptied.
+        let is_busy = self.layouts.downloads() != (0, 0) || self.chunks.downloads() != (0, 0);
+        let idle_ms = if is_busy { 10 * IDLE_MS } else { IDLE_MS };
+        self.ends.expire(now, idle_ms);
+        self.searches.expire(now, idle_ms);
+        self.walks.expire(now, idle_ms);
+        self.streams.expire(now);
+    }
+}

@@ -1,0 +1,128 @@
+//! Downloads and verifies indexes and chunks. Each download is a task, which outlives the request for it.
+
+use std::sync::Arc;
+
+use ottla_bucket::BucketError;
+use ottla_remote::{
+    FormatError, RemoteSegment, SegmentState,
+    indexes::Indexes,
+    manifest::{MAX_INDEXES_BYTES, MAX_MANIFEST_BYTES, Manifest},
+    names::ObjectNames,
+};
+
+use super::{
+    CHUNK_BYTES, Reader, Subject,
+    cache::Failure,
+    objects::{Batches, Layout},
+};
+
+/// A failed download, with its text for the log.
+struct Failed(Failure, String);
+
+impl From<BucketError> for Failed {
+    fn from(error: BucketError) -> Self {
+        let is_damage = error.is_missing || error.has_wrong_size;
+        Self(if is_damage { Failure::Damage } else { Failure::Store }, error.to_string())
+    }
+}
+
+fn damaged(name: &str, error: &FormatError) -> Failed {
+    Failed(Failure::Damage, format!("the object {name} cannot be used: {error}"))
+}
+
+/// Runs a check beside the workers.
+async fn checking<T: Send + 'static>(
+    check: impl FnOnce() -> Result<T, Failed> + Send + 'static,
+) -> Result<T, Failed> {
+    let checked = tokio::task::spawn_blocking(check).await;
+    checked.unwrap_or_else(|error| Err(Failed(Failure::Store, format!("the check has not ended: {error}"))))
+}
+
+impl Reader {
+    /// Loads the manifest and the indexes of a segment into the cache.
+    pub(super) async fn download_layout(self: Arc<Self>, segment: Arc<RemoteSegment>) {
+        let result = self.load_layout(&segment).await.map_err(|failed| self.report(&segment, failed));
+        let result = result.map(|layout| (layout.indexes.memory() as u64, layout));
+        let result = result.map(|(bytes, layout)| (Arc::new(layout), bytes));
+        self.with_caches(|caches, now| caches.layouts.finish(segment.id, result, now));
+    }
+
+    /// Loads a chunk into the cache.
+    pub(super) async fn download_chunk(self: Arc<Self>, layout: Arc<Layout>, number: usize) {
+        let result =
+            self.load_chunk(&layout, number).await.map_err(|failed| self.report(&layout.segment, failed));
+        self.with_caches(|caches, now| caches.finish_chunk(&layout, number, result, now));
+    }
+
+    fn names(&self, segment: &RemoteSegment) -> Result<ObjectNames, Failed> {
+        ObjectNames::of(self.bucket.prefix(), segment)
+            .map_err(|error| Failed(Failure::Damage, format!("its objects have no valid names: {error}")))
+    }
+
+    async fn load_layout(&self, segment: &Arc<RemoteSegment>) -> Result<Layout, Failed> {
+        let (names, segment) = (self.names(segment)?, Arc::clone(segment));
+        let (manifest, indexes) = tokio::try_join!(
+            self.bucket.get(&names.manifest, MAX_MANIFEST_BYTES),
+            self.bucket.get(&names.indexes, MAX_INDEXES_BYTES)
+        )?;
+        checking(move || {
+            let manifest = Manifest::decode(&manifest).map_err(|error| damaged(&names.manifest, &error))?;
+            let indexes = Indexes::decode(&segment, &manifest, &indexes, CHUNK_BYTES)
+                .map_err(|error| damaged(&names.indexes, &error))?;
+            Ok(Layout { segment, manifest, indexes })
+        })
+        .await
+    }
+
+    async fn load_chunk(&self, layout: &Arc<Layout>, number: usize) -> Result<Batches, Failed> {
+        let (name, layout) = (self.names(&layout.segment)?.log, Arc::clone(layout));
+        let range = layout.manifest.stored_range(layout.indexes.chunks[number].bytes.clone());
+        let bytes = range.end.saturating_sub(range.start);
+        // Compression never makes a segment much larger.
+        if bytes > 2 * u64::from(layout.segment.size) + CHUNK_BYTES {
+            return Err(damaged(&name, &FormatError(format!("its manifest has a chunk of {bytes} bytes"))));
+        }
+        let buffer = self.buffers.take(bytes as usize);
+        let buffer = self.bucket.read(&name, range, buffer).await?;
+        let stored = self.buffers.lend(buffer);
+        checking(move || Batches::verify(&layout, number, stored).map_err(|error| damaged(&name, &error)))
+            .await
+    }
+
+    /// True if no reader can want the segment any more. Its objects may be gone then.
+    fn has_expired(&self, segment: &RemoteSegment) -> bool {
+        let state = self.metadata.with(segment.partition, |segments| segments.state(segment.id));
+        state.is_some_and(|state| state != Some(SegmentState::CopyFinished))
+            || self.starts_after(segment.partition, segment.offsets.end - 1)
+    }
+
+    /// Counts and logs a failed download.
+    fn report(&self, segment: &RemoteSegment, Failed(failure, text): Failed) -> Failure {
+        if self.has_expired(segment) {
+            // The reader asks again, and learns the new log start.
+            return Failure::Store;
+        }
+        self.counts.of(&segment.topic).fetch_errors.add(1);
+        if failure == Failure::Damage {
+            self.report_damage(segment, &text);
+        } else if self.is_news(Subject::Store) {
+            tracing::warn!("Consumers of remote records wait, and the broker keeps trying: {text}.");
+        }
+        failure
+    }
+
+    /// Counts and logs a damaged segment, once.
+    pub(super) fn report_damage(&self, segment: &RemoteSegment, text: &str) {
+        if self.is_news(Subject::Segment(segment.id)) {
+            self.counts.damaged.add(1);
+            tracing::error!(
+                "The remote segment of {}-{} at offset {} is damaged: {text}. Restore its objects, or delete \
+                 the records before offset {}.",
+                segment.topic,
+                segment.partition.partition,
+                segment.offsets.start,
+                segment.offsets.end
+            );
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Recognises consumers that read in order, and decides how far to read ahead for each.
+
+use std::{collections::HashMap, ops::RangeInclusive};
+
+use ottla_types::{Millis, Offset, TopicPartitionId};
+
+use super::CHUNK_BYTES;
+
+/// Maximum number of bytes that are held or downloaded for one consumer. Later chunks wait.
+const MAX_WINDOW_BYTES: u64 = 64 << 20;
+
+/// Number of bytes by which each byte read widens the window.
+const GROWTH: u64 = 8;
+
+/// Maximum number of streams in a partition. A further one replaces the one that has rested longest.
+const MAX_STREAMS: usize = 8;
+
+/// Time in ms after which a stream without reads is forgotten.
+const IDLE_MS: i64 = 10_000;
+
+/// Reads that follow each other.
+struct Stream {
+    /// From the start of its last read to the end of the answer. A client may repeat a part of that answer.
+    next: RangeInclusive<Offset>,
+    bytes: u64,
+    used: Millis,
+}
+
+/// The streams of all partitions.
+#[derive(Default)]
+pub(super) struct Streams {
+    partitions: HashMap<TopicPartitionId, Vec<Stream>>,
+    count: u64,
+}
+
+impl Streams {
+    /// Notes a read from `from`, whose answer has `bytes` and ends at `end`. Returns the window: the number
+    /// of bytes to have ready from there on. All streams together get half of `cache_bytes`.
+    pub(super) fn note(
+        &mut self,
+        partition: TopicPartitionId,
+        (from, end): (Offset, Offset),
+        bytes: u64,
+        cache_bytes: u64,
+        now: Millis,
+    ) -> u64 {
+        let streams = self.partitions.entry(partition).or_default();
+        let mut stream = Stream { next: from..=end, bytes, used: now };
+        let known = streams.iter().position(|stream| stream.next.contains(&from));
+        if let Some(earlier) = known.map(|at| streams.remove(at)) {
+            stream.bytes = earlier.bytes + if end > *earlier.next.end() { bytes } else { 0 };
+        } else if streams.len() >= MAX_STREAMS {
+            streams.remove(0);
+        } else {
+            self.count += 1;
+        }
+        let window = stream.bytes.saturating_mul(GROWTH).saturating_add(2 * CHUNK_BYTES);
+        streams.push(stream);
+        window.min(MAX_WINDOW_BYTES).min(cache_bytes / 2 / self.count)
+    }
+
+    /// Forgets idle streams.
+    pub(super) fn expire(&mut self, now: Millis) {
+        self.partitions.retain(|_, streams| {
+            streams.retain(|stream| now.since(stream.used) < IDLE_MS);
+            !streams.is_empty()
+        });
+        self.partitions.shrink_to(2 * self.partitions.len());
+        self.count = self.partitions.values().map(|streams| streams.len() as u64).sum();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::TopicId;
+
+    use super::*;
+
+    /// Reads 1 MiB with ten records, and returns the window in MiB.
+    fn read(streams: &mut Streams, partition: i32, from: Offset, now: i64) -> u64 {
+        let partition = TopicPartitionId { topic: TopicId::default(), partition };
+        streams.note(partition, (from, from + 10), 1 << 20, 256 << 20, Millis(now)) >> 20
+    }
+
+    #[test]
+    fn widens_window_only_when_reads_follow_each_other() {
+        let mut streams = Streams::default();
+        assert_eq!(
+            [0, 10, 10, 20, 500, 30].map(|from| read(&mut streams, 0, from, 0)),
+            [12, 20, 20, 28, 12, 36]
+        );
+    }
+
+    #[test]
+    fn shares_cache_when_many_partitions_are_read() {
+        let mut streams = Streams::default();
+        assert_eq!((0..32).map(|partition| read(&mut streams, partition, 0, 0)).min(), Some(4));
+        assert_eq!(read(&mut streams, 0, 10, IDLE_MS), 4);
+        streams.expire(Millis(IDLE_MS));
+        assert_eq!(read(&mut streams, 0, 20, IDLE_MS), 28);
+    }
+}

@@ -1,0 +1,121 @@
+//! Parts that the driver and its jobs share.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use ottla_bucket::Bucket;
+use ottla_cluster::controller::ActiveController;
+use ottla_config::RemoteConfig;
+use ottla_metadata::ImageCell;
+use ottla_remote::LocalLog;
+use ottla_replica::{LeaderLog, Replica, ReplicaManager};
+use ottla_types::{Clock, LeaderEpoch, TopicPartitionId};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::{Counts, driver::Measured, metadata::MetadataLog, quota::Quota};
+
+/// Parts that the driver and its jobs share.
+pub(crate) struct Shared {
+    pub(crate) bucket: Arc<Bucket>,
+    pub(crate) metadata: Arc<MetadataLog>,
+    pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) image: Arc<ImageCell>,
+    pub(crate) controller: ActiveController,
+    pub(crate) counts: Arc<Counts>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) request_timeout_ms: i64,
+    pub(crate) random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
+    pub(crate) copy_quota: Quota,
+    /// The tiered partitions that this broker leads.
+    pub(crate) progress: Mutex<HashMap<TopicPartitionId, Measured>>,
+    pub(crate) stop: watch::Sender<bool>,
+}
+
+impl Shared {
+    /// Waits until the broker stops.
+    pub(crate) async fn stopped(&self) {
+        let mut stop = self.stop.subscribe();
+        // The sender lives as long as `self`.
+        let _ = stop.wait_for(|stops| *stops).await;
+    }
+
+    /// Returns a random number.
+    pub(crate) fn random(&self) -> u64 {
+        (*self.random.lock())()
+    }
+
+    /// Returns the pause in ms after this number of failures in a row. It doubles, up to a limit.
+    pub(crate) fn backoff_ms(&self, failures: u32) -> i64 {
+        let config = self.replicas.config();
+        let RemoteConfig { retry_backoff_ms, retry_backoff_max_ms, retry_jitter, .. } = config.remote;
+        let plain = retry_backoff_ms.saturating_mul(1 << failures.saturating_sub(1).min(30));
+        let spread = self.random() as f64 / u64::MAX as f64 * 2.0 - 1.0;
+        (plain.min(retry_backoff_max_ms) as f64 * (1.0 + retry_jitter * spread)) as i64
+    }
+}
+
+/// The time in which this broker leads a partition in one epoch. A job ends with it.
+#[derive(Clone)]
+pub(crate) struct Term {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) epoch: LeaderEpoch,
+    /// True if the term also ends when copying is disabled.
+    pub(crate) needs_copies: bool,
+}
+
+impl Term {
+    /// True if the broker runs and still leads, and the partition is still tiered.
+    pub(crate) fn lasts(&self) -> bool {
+        let (view, hosted) = (self.replica.view(), self.shared.replicas.by_id(self.replica.id()));
+        let stops = *self.shared.stop.borrow();
+        !stops
+            && view.is_leader
+            && view.leader_epoch == self.epoch
+            && hosted.is_some_and(|hosted| Arc::ptr_eq(&hosted, &self.replica))
+            && self.replica.tiering().is_some_and(|tiering| tiering.copies || !self.needs_copies)
+    }
+
+    /// Runs `work`, and drops it at the end of the term.
+    ///
+    /// # Errors
+    /// The error of `work`, or a text about the end of the term.
+    pub(crate) async fn run<T>(&self, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+        let ended = async {
+            let mut images = self.shared.image.watch();
+            while self.lasts() {
+                tokio::select! {
+                    _ = images.changed() => {}
+                    () = self.shared.stopped() => {}
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = ended => Err("the leader or the topic has changed".to_owned()),
+            result = work => result,
+        }
+    }
+
+    /// Returns the state of the log. May wait for the partition's lock.
+    ///
+    /// # Errors
+    /// If the term is over, or the disk does not answer.
+    pub(crate) fn log(&self) -> Result<LeaderLog, String> {
+        let log = self.replica.leader_log().filter(|log| log.leader_epoch == self.epoch);
+        log.ok_or_else(|| NO_DISK.to_owned())
+    }
+}
+
+/// Reason of a failure of the local log.
+pub(crate) const NO_DISK: &str = "the local log is not available. Check this broker's disk";
+
+/// Returns the log as the rules see it.
+pub(crate) fn local(log: &LeaderLog) -> LocalLog<'_> {
+    LocalLog { lineage: &log.lineage, segments: &log.segments, last_stable_offset: log.last_stable_offset }
+}
+
+/// Converts milliseconds. A negative time counts as 0.
+pub(crate) fn duration(ms: i64) -> Duration {
+    Duration::from_millis(ms.max(0).unsigned_abs())
+}
