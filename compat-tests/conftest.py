@@ -13,7 +13,12 @@ from harness import settings
 from harness.clients.jvm import Jvm
 from harness.clients.member import Member
 from harness.nodes.broker import Broker
+from harness.stores.proxy import Proxy
+from harness.stores.s3 import S3
+from harness.stores.server import NoStore
+from harness.wire.groups import Client
 from harness.wire.relay import Relay
+from harness.wire.share import ShareGroup
 
 _brokers: list[Broker] = []
 _names = itertools.count(1)
@@ -89,6 +94,20 @@ def topic(broker, unique):
 
 
 @pytest.fixture
+def shares(broker, unique):
+    """A new share group id on the shared broker. The group reads from the start of the log."""
+    client = Client(broker)
+    yield ShareGroup(client, unique("shares"))
+    client.connection.close()
+
+
+@pytest.fixture
+def jobs(shares, unique):
+    """An empty topic with one partition. The empty group `shares` has state for it, without a start offset."""
+    return shares.prepare(shares.client.create(unique("jobs"), 1))
+
+
+@pytest.fixture
 def new_member():
     """Starts group members, with the arguments of `Member`. Those that still run at the end are killed."""
     members: list[Member] = []
@@ -100,6 +119,27 @@ def new_member():
     yield start
     for member in members:
         member.kill()
+
+
+# ---- object stores
+
+
+@pytest.fixture(scope="session")
+def bucket(tmp_path_factory):
+    """An S3-compatible server. Its start takes seconds, so its short tests have the xdist_group `s3`."""
+    try:
+        server = S3(tmp_path_factory.mktemp("s3"))
+    except NoStore as reason:
+        pytest.skip(f"{NOT_APPLICABLE}{reason}")
+    with server:
+        yield server
+
+
+@pytest.fixture
+def proxy(bucket):
+    """The way from a test's brokers to `bucket`."""
+    with Proxy(bucket.port) as made:
+        yield made
 
 
 # ---- Java

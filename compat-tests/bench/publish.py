@@ -7,6 +7,7 @@ import subprocess
 from pathlib import Path
 
 from bench import chart, system
+from bench.rows import KAFKA_VERSIONS
 from bench.run import KAFKA_VERSION
 from bench.table import Values
 from harness import settings
@@ -40,7 +41,8 @@ def replace(page: Path, mark: str, text: str) -> None:
 def write(suite: str, origin: str, text: str, seen: Values) -> None:
     """Replaces the text between the suite's marks on the page. Draws the chart if the suite has its rows."""
     rounds = max(number for by in seen.values() for values in by.values() for number, _ in values)
-    replace(PAGE, f"scripts/bench {suite}", f"Kafka {KAFKA_VERSION}, rounds: {rounds}. {text}")
+    version = KAFKA_VERSIONS.get(suite, KAFKA_VERSION)
+    replace(PAGE, f"scripts/bench {suite}", f"Kafka {version}, rounds: {rounds}. {text}")
     if chart.ROWS.keys() <= seen.keys():
         medians = {row: {name: statistics.median(of.values()) for name, of in seen[row].items()} for row in chart.ROWS}
         PAGE.with_suffix(".svg").write_text(chart.svg(medians, f"Kafka {KAFKA_VERSION}. {origin}"))

@@ -150,10 +150,12 @@ class Run:
             self.record(f"{name} acknowledged {quantile}, ms", result[f"ack_{quantile}"])
 
     @contextmanager
-    def single(self, properties: dict[str, str] | None = None, tls=False, start=True) -> Iterator[Single]:
+    def single(
+        self, properties: dict[str, str] | None = None, tls=False, start=True, version=KAFKA_VERSION
+    ) -> Iterator[Single]:
         """Yields one node with a new directory."""
         with tempfile.TemporaryDirectory(prefix="bench-", dir=system.DIRECTORY) as directory:
-            broker = Broker(directory, self.target.properties | (properties or {}), self.target.kind, KAFKA_VERSION)
+            broker = Broker(directory, self.target.properties | (properties or {}), self.target.kind, version)
             broker.properties = {k: v for k, v in broker.properties.items() if not k.startswith(_FOR_TESTS)}
             node = Single(broker)
             if tls:
@@ -166,10 +168,12 @@ class Run:
                 yield node
 
     @contextmanager
-    def three(self) -> Iterator[tuple[Brokers, Cluster]]:
+    def three(
+        self, properties: dict[str, str] | None = None, version=KAFKA_VERSION
+    ) -> Iterator[tuple[Brokers, Cluster]]:
         """Yields three combined nodes with new directories. Topics have RF 3 and min.insync.replicas 2."""
         with tempfile.TemporaryDirectory(prefix="bench-", dir=system.DIRECTORY) as directory:
-            cluster = Cluster(directory, "3", self.target.kind, KAFKA_VERSION, self.target.properties)
+            cluster = Cluster(directory, "3", self.target.kind, version, self.target.properties | (properties or {}))
             with self._owning(cluster.brokers):
                 cluster.start()
                 yield Brokers(cluster.brokers), cluster

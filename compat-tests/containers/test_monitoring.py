@@ -28,6 +28,8 @@ PROGRAM = settings.CACHE / "containers/prometheus/usr/bin/prometheus"
 @pytest.fixture(scope="module")
 def monitored(tmp_path_factory):
     broker = Broker(tmp_path_factory.mktemp("monitored"))
+    # The dashboard and the alerts also ask for the metrics of tiered storage. Kafka ignores the key.
+    broker.properties["ottla.remote.storage.url"] = tmp_path_factory.mktemp("bucket").as_uri()
     yield Monitored(broker, java=None)
     broker.kill()
 

@@ -1,6 +1,6 @@
 """The groups of rows. Each is a function that gets a `Run`, starts brokers and records values."""
 
-from bench.rows import cluster, compaction, groups, node, partitions, queues, security, transactions
+from bench.rows import cluster, compaction, groups, node, partitions, queues, security, tiered, transactions
 
 GROUPS = {
     "start": node.start,
@@ -16,6 +16,8 @@ GROUPS = {
     "large-group": groups.large_group,
     "share-consumers": queues.share_consumers,
     "compaction": compaction.compaction,
+    "tiered": tiered.copies_and_reads,
+    "tiered-replica": tiered.new_replica,
     "cluster": cluster.three_nodes,
     "replication": cluster.replication,
     "cluster-partitions": cluster.many_partitions,
@@ -34,5 +36,8 @@ SUITES = {
     "groups": ["rebalances", "large-group"],
     "queues": ["share-consumers"],
     "compaction": ["compaction"],
+    "tiered": ["tiered", "tiered-replica"],
     "security": ["tls", "idle-tls", "acls", "hostile"],
 }
+#: The suites that need a certain version of Kafka.
+KAFKA_VERSIONS = {"tiered": tiered.KAFKA_VERSION}

@@ -72,6 +72,8 @@ class Plan:
     fsync: str = "alone"
     #: The faults in turn. By default, they come from the shuffled deck.
     faults: tuple[str, ...] = ()
+    #: True if the topics are tiered, except the compacted ones.
+    tiered: bool = False
 
 
 @dataclass
@@ -93,7 +95,7 @@ class Outcome:
 def run(plan: Plan, directory: Path, say: Callable[[str], None] = print) -> Outcome:
     """Runs rounds until the planned number of cuts, or the first anomaly. Then `directory` has the evidence."""
     overrides = BUSY | {"ottla.acks.all.fsync": plan.fsync, "ottla.log.dir.hang.timeout.ms": "2000"}
-    with Machines(directory, str(plan.nodes), plan.file_system, overrides) as machines:
+    with Machines(directory, str(plan.nodes), plan.file_system, overrides, tiered=plan.tiered) as machines:
         campaign = Campaign(plan, machines, say)
         try:
             campaign.run()

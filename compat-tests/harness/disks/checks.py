@@ -10,6 +10,7 @@ from harness.disks.load import Load, Producer
 from harness.disks.logs import Partition
 from harness.disks.machines import Machines
 from harness.disks.queue import text
+from harness.tiering import EARLIEST_LOCAL, METADATA_TOPIC
 from harness.wire.share import STATE_TOPIC
 
 INTERNAL = {"__consumer_offsets", "__transaction_state", STATE_TOPIC}
@@ -40,7 +41,7 @@ def until_in_sync(machines: Machines, client: Client, topics: set[str]) -> list[
             view = client.partitions(node)
             if view is None:
                 return f"{node} does not answer"
-            if (known := {topic for topic, _ in view} - INTERNAL) != topics:
+            if (known := {topic for topic, _ in view} - INTERNAL - {METADATA_TOPIC}) != topics:
                 return f"{node} lacks the topics {sorted(topics - known)}, and should not have {sorted(known - topics)}"
             for partition, state in view.items():
                 if state["LeaderId"] < 0 or set(state["IsrNodes"]) != set(state["ReplicaNodes"]):
@@ -91,6 +92,9 @@ def anomalies(machines: Machines, client: Client, load: Load, lossy: bool, figur
         if partition in ledger.sent:
             reading = read_to(machines, client, partition, end, committed)
             found += ledger.anomalies(partition, reading)
+            if machines.is_tiered:
+                local_start = client.list_offset(partition, EARLIEST_LOCAL)
+                figures["remote records"] += sum(record.offset < local_start for record in reading.records)
             if lossy:
                 figures["records gone that no disk had"] += len(ledger.missing(partition, reading))
     if not errors:

@@ -11,6 +11,8 @@ from typing import NamedTuple
 from harness import settings
 from harness.disks.logs import CONTROL, TRANSACTIONAL, Partition, Record, records
 from harness.nodes.cluster import Cluster, Node
+from harness.tiering import EARLIEST, EARLIEST_LOCAL
+from harness.wire import requests
 from harness.wire.connection import Connection
 from harness.wire.raw import batches
 
@@ -129,14 +131,17 @@ class Client:
         answer = self.insist(partition, "Produce", version, produce_body({partition: batch}, transactional_id))
         return answer["Responses"][0]["PartitionResponses"][0]["BaseOffset"]
 
+    def list_offset(self, partition: Partition, timestamp: int) -> int:
+        """Returns the offset for a time or a special timestamp."""
+        listed = self.insist(partition, *requests.list_offsets(8, partition[0], timestamp, partition[1]))
+        return listed["Topics"][0]["Partitions"][0]["Offset"]
+
     def read(self, partition: Partition, committed: bool = False) -> Reading | None:
         """Returns all records up to the high watermark. None if retention overtakes the reader, or if a reader of
         `committed` records meets an open transaction."""
         topic, index = partition
-        earliest = {"Topics": [{"Name": topic, "Partitions": [{"PartitionIndex": index, "Timestamp": -2}]}]}
-        listed = self.insist(partition, "ListOffsets", 2, {"ReplicaId": -1} | earliest)
-        start = offset = listed["Topics"][0]["Partitions"][0]["Offset"]
-        found, aborted = [], set()
+        start = offset = self.list_offset(partition, EARLIEST)
+        found, aborted, deadline = [], set(), time.monotonic() + settings.PATIENCE
         while True:
             wanted = {"Partition": index, "FetchOffset": offset, "PartitionMaxBytes": 1 << 20}
             body = {"IsolationLevel": int(committed), "Topics": [{"Topic": topic, "Partitions": [wanted]}]}
@@ -144,6 +149,10 @@ class Client:
             if answer["ErrorCode"] or (committed and answer["LastStableOffset"] < answer["HighWatermark"]):
                 return None
             fetched = batches(answer["Records"] or b"")
+            # A Fetch of remote records may end before their download.
+            if not fetched and offset < self.list_offset(partition, EARLIEST_LOCAL):
+                assert time.monotonic() < deadline, f"the remote offset {offset} of {partition} is not served"
+                continue
             new = [record for batch in fetched for record in records(batch) if record.offset >= offset]
             aborted |= _aborted(new, answer["AbortedTransactions"] or [])
             found += [record for record in new if not record.flags & CONTROL]

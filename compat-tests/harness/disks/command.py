@@ -32,13 +32,14 @@ def _plan(arguments: list[str]) -> campaign.Plan:
     add("--fs", choices=list(FILE_SYSTEMS), default="ext4", help="default: ext4")
     add("--cuts", type=int, default=30, help="number of power cuts; a cut of all nodes counts once (default: 30)")
     add("--fsync", choices=["alone", "always", "never"], default="alone", help="ottla.acks.all.fsync (default: alone)")
+    add("--tiered", action="store_true", help="tiers the topics to a directory, which loses power with all nodes")
     add("--seed", type=int, default=int(time.time()) % 1_000_000, help="default: from the clock")
     add("--faults", help=f"faults to use in turn, instead of a seeded mix of all: {','.join(campaign.DECKS[3])}")
     args = parser.parse_args(arguments)
     faults = tuple(fault.strip() for fault in args.faults.split(",")) if args.faults else ()
     if not set(faults) <= set(campaign.DECKS[args.nodes]):
         parser.error(f"--faults: with --nodes {args.nodes}, use some of: {','.join(campaign.DECKS[args.nodes])}")
-    return campaign.Plan(args.nodes, args.fs, args.cuts, args.seed, args.fsync, faults)
+    return campaign.Plan(args.nodes, args.fs, args.cuts, args.seed, args.fsync, faults, args.tiered)
 
 
 def main(arguments: list[str], build: Callable[[], None]) -> int | str:

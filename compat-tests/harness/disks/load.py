@@ -22,6 +22,8 @@ from harness.wire.raw import build_batch
 SMALL = {"internal.segment.bytes": "4096"}
 COMPACTED = SMALL | {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"}
 RETAINED = SMALL | {"retention.bytes": "8192"}
+#: Only the active segment of such a topic stays on the nodes.
+TIERED = {"remote.storage.enable": "true", "local.retention.bytes": "1"}
 #: The size of a value in bytes. A batch has up to four.
 VALUE = 200
 #: Commits use this many groups in turn, so that a later commit does not hide the loss of an earlier one.
@@ -87,10 +89,11 @@ class Load:
 
     def start(self, client: Client) -> None:
         """Creates the topics and the threads. These wait for `flow`."""
-        plain = self._topic(client, "plain", 2, SMALL)
+        tiered = TIERED if self.machines.is_tiered else {}
+        plain = self._topic(client, "plain", 2, SMALL | tiered)
         compacted = self._topic(client, "compacted", 1, COMPACTED)
-        retained = self._topic(client, "retained", 1, RETAINED)
-        self.transactional = self._topic(client, "transactional", 2, SMALL)
+        retained = self._topic(client, "retained", 1, RETAINED | tiered)
+        self.transactional = self._topic(client, "transactional", 2, SMALL | tiered)
         self.ledger.compacted, self.ledger.retained = set(compacted), set(retained)
         #: Groups commit their offsets for this partition.
         self.consumed = plain[0]

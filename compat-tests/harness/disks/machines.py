@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from pathlib import Path
 
+from harness import tiering
 from harness.disks.disk import Disk, private_mounts
 from harness.nodes.broker import STARTED
 from harness.nodes.cluster import Cluster, Node
@@ -35,7 +36,8 @@ CHANCE = 2.5
 
 class Machines(Cluster):
     """Ottla's nodes, each with its log dir on a `file_system`. Without one, the log dirs are plain directories, which
-    need no root. Use it in a `with` statement, on one thread."""
+    need no root. With `tiered`, the nodes share a store in a directory. It has a disk of its own, which loses power
+    when all nodes do. Use it in a `with` statement, on one thread."""
 
     def __init__(
         self,
@@ -44,18 +46,26 @@ class Machines(Cluster):
         file_system: str | None = None,
         overrides: dict[str, str] | None = None,
         quorum: str = "static",
+        tiered: bool = False,
     ):
-        super().__init__(directory, layout, "ottla", overrides=QUICK | (overrides or {}), quorum=quorum)
+        self.store = Disk(directory / "store", file_system) if tiered else None
+        tiers = tiering.QUICK | {"ottla.remote.storage.url": f"file://{self.store.place}"} if tiered else {}
+        super().__init__(directory, layout, "ottla", overrides=QUICK | tiers | (overrides or {}), quorum=quorum)
         self.disks = {node: Disk(node.data, file_system) for node in self.nodes.values() if file_system}
         #: Nodes that may end by themselves, because their disk has failed a write since the last boot.
         self._failed: set[Node] = set()
         self._running: set[Node] = set()
 
+    @property
+    def is_tiered(self) -> bool:
+        """True if the nodes have a store, also one from `overrides`."""
+        return "ottla.remote.storage.url" in self.overrides
+
     def __enter__(self) -> "Machines":
         with ExitStack() as stack:
             if self.disks:
                 stack.enter_context(private_mounts())
-            for disk in self.disks.values():
+            for disk in filter(None, [*self.disks.values(), self.store]):
                 stack.callback(disk.close)
                 disk.create()
             stack.callback(self.close)
@@ -129,10 +139,14 @@ class Machines(Cluster):
         for node in nodes:
             last_writes(node)
             self.disks[node].cut()
+        if cuts_store := self.store and len(nodes) == len(self.nodes):
+            self.store.cut()
         for node in nodes:
             node.kill()
             self.disks[node].remount()
             self._failed.discard(node)
+        if cuts_store:
+            self.store.remount()
 
     def _freeze(self, nodes: Iterable[Node]) -> None:
         """Stops all threads of the nodes, so that they acknowledge nothing more."""

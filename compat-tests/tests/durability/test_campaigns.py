@@ -46,3 +46,10 @@ def test_keeps_the_promise_in_a_mix_of_all_faults(run_campaign, nodes, fsync, cu
 def test_keeps_the_promise_when_disks_hang_and_fill(run_campaign, nodes, file_system):
     outcome = run_campaign(Plan(nodes, file_system, cuts=8, seed=3, faults=("hung disk", "full disk")))
     assert not outcome.found, outcome.report()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("nodes, file_system, fsync", [(1, "ext4", "alone"), (1, "xfs", "alone"), (3, "xfs", "always")])
+def test_keeps_the_promise_when_topics_are_tiered(run_campaign, nodes, file_system, fsync):
+    outcome = run_campaign(Plan(nodes, file_system, cuts=20, seed=4, fsync=fsync, tiered=True))
+    assert not outcome.found and outcome.figures["remote records"], outcome.report()

@@ -31,6 +31,8 @@ NOT_OF_KAFKA = ("kafka_topic_", "kafka_consumergroup_", "kafka_broker", "kafka_s
 @pytest.fixture(scope="module")
 def monitored(tmp_path_factory, java):
     broker = Broker(tmp_path_factory.mktemp("monitored"))
+    # The dashboard and the alerts also ask for the metrics of tiered storage. Kafka ignores the key.
+    broker.properties["ottla.remote.storage.url"] = tmp_path_factory.mktemp("bucket").as_uri()
     yield Monitored(broker, java)
     broker.kill()
 

@@ -42,7 +42,7 @@ def test_refuses_start_when_revocation_has_no_lists(new_broker, variable):
     [
         ("listener.name.plaintext.principal.builder.class", "a.B", "class a.B cannot be loaded"),
         ("create.topic.policy.class.name", "a.B", "class a.B cannot be loaded"),
-        ("remote.log.storage.system.enable", "true", "no tiered storage"),
+        ("remote.log.storage.system.enable", "true", "has no store"),
     ],
     ids=["builder", "policy", "tiering"],
 )
@@ -123,7 +123,7 @@ def test_trusts_javas_store_when_no_other_is_set(new_broker, tmp_path):
 
 @OWN
 @pytest.mark.long
-def test_refuses_start_when_metadata_has_a_tiered_topic(new_broker):
+def test_refuses_start_when_a_tiered_topic_has_no_store(new_broker):
     """Kafka's controller accepts tiered topics without a plug-in for remote storage."""
     controller = new_broker({"process.roles": "controller", "remote.log.storage.system.enable": "true"}, target="kafka")
     controller.properties["listeners"] = f"CONTROLLER://127.0.0.1:{controller.controller_port}"
@@ -136,7 +136,7 @@ def test_refuses_start_when_metadata_has_a_tiered_topic(new_broker):
     broker.write_config()
     controller.start()
     create_topic(broker.start().bootstrap, "tiered", config={"remote.storage.enable": "true"})
-    until("the error of the running broker", lambda: "Topic tiered uses tiered storage" in broker.log)
+    until("the error of the running broker", lambda: "tiered storage is off on this broker" in broker.log)
     assert broker.terminate() == 0
     broker.spawn()
     until("the end of the second start", lambda: not broker.alive() or broker.log.count(STARTED) > 1)

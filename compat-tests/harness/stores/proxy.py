@@ -1,0 +1,142 @@
+"""An HTTP proxy in front of S3. It notes all requests, and adds faults to chosen ones."""
+
+import enum
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import unquote
+
+from harness.ports import free_port
+from harness.stores.server import exchange
+
+_SLOW_DOWN = b"<Error><Code>SlowDown</Code><Message>Too many requests.</Message></Error>"
+
+
+class Fault(enum.Enum):
+    """The treatment of a request."""
+
+    #: The request waits for the end of the fault. Then the store gets it, also if the client has given up.
+    HANG = enum.auto()
+    #: The store gets the request at once. The response waits for the end of the fault.
+    HOLD_RESPONSE = enum.auto()
+    #: The connection is closed, and the store gets nothing.
+    REFUSE = enum.auto()
+    #: The response is 503 SlowDown.
+    THROTTLE = enum.auto()
+    #: The connection is closed in the middle of the response's body.
+    CUT = enum.auto()
+    #: A bit in the last byte of the response's body is inverted.
+    DAMAGE = enum.auto()
+
+
+@dataclass(frozen=True)
+class Request:
+    """A request to the store. `name` is the object, or empty for the whole bucket."""
+
+    method: str
+    name: str
+    query: str
+    range: str | None
+
+    @property
+    def reads_records(self) -> bool:
+        """True for a download from a segment."""
+        return self.method == "GET" and self.name.endswith(".log")
+
+
+@dataclass
+class Trouble:
+    """A fault that lasts. `hit` has the requests that got it."""
+
+    fault: Fault
+    applies: Callable[[Request], bool]
+    hit: list[Request] = field(default_factory=list)
+    ended: threading.Event = field(default_factory=threading.Event)
+
+
+class Proxy(ThreadingHTTPServer):
+    """Passes requests unchanged to a port on loopback, so their signatures stay valid."""
+
+    request_queue_size = 256
+
+    def __init__(self, store_port: int):
+        super().__init__(("127.0.0.1", free_port()), _Handler)
+        self.store_port, self.endpoint = store_port, f"http://127.0.0.1:{self.server_port}"
+        #: The seconds that each request waits.
+        self.delay = 0.0
+        #: The number of accepted connections.
+        self.connections = 0
+        #: All requests in the order of their arrival, and those that the store has answered.
+        self.requests: list[Request] = []
+        self.answered: list[Request] = []
+        self.trouble: Trouble | None = None
+        threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
+
+    @contextmanager
+    def faulty(self, fault: Fault, applies: Callable[[Request], bool] = lambda _: True) -> Iterator[list[Request]]:
+        """Adds a fault to the chosen requests. Yields the growing list of those that got it."""
+        trouble = self.trouble = Trouble(fault, applies)
+        try:
+            yield trouble.hit
+        finally:
+            self.trouble = None
+            trouble.ended.set()
+
+    def verify_request(self, *_) -> bool:
+        self.connections += 1
+        return True
+
+    def __exit__(self, *_) -> None:
+        self.shutdown()
+        self.server_close()
+
+
+class _Handler(BaseHTTPRequestHandler):
+    protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
+    server: Proxy
+
+    def handle(self) -> None:
+        with suppress(ConnectionError):  # the broker has given up, or was killed
+            super().handle()
+
+    def _serve(self) -> None:
+        proxy, (path, _, query) = self.server, self.path.partition("?")
+        size = int(self.headers.get("Content-Length", 0))
+        if len(body := self.rfile.read(size)) < size:
+            raise ConnectionAbortedError
+        request = Request(self.command, unquote(path)[1:].partition("/")[2], query, self.headers.get("Range"))
+        proxy.requests.append(request)
+        trouble, fault = proxy.trouble, None
+        if trouble and trouble.applies(request):
+            fault = trouble.fault
+            trouble.hit.append(request)
+        time.sleep(proxy.delay)
+        if fault is Fault.REFUSE:
+            raise ConnectionAbortedError
+        if fault is Fault.THROTTLE:
+            return self._respond(503, [], _SLOW_DOWN, fault)
+        if fault is Fault.HANG:
+            trouble.ended.wait()
+        response = exchange(proxy.store_port, self.command, self.path, dict(self.headers), body)
+        proxy.answered.append(request)
+        if fault is Fault.HOLD_RESPONSE:
+            trouble.ended.wait()
+        self._respond(*response, fault)
+
+    do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = _serve
+
+    def _respond(self, status: int, headers: list[tuple[str, str]], body: bytes, fault: Fault | None) -> None:
+        kept = {key.lower(): value for key, value in headers if key.lower() != "transfer-encoding"}
+        self.send_response_only(status)
+        for key, value in ({"content-length": str(len(body))} | kept).items():
+            self.send_header(key, value)
+        self.end_headers()
+        if fault is Fault.CUT:
+            body, self.close_connection = body[: len(body) // 2], True
+        if fault is Fault.DAMAGE and body:
+            body = body[:-1] + bytes([body[-1] ^ 1])
+        if self.command != "HEAD":
+            self.wfile.write(body)

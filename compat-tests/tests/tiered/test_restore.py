@@ -1,0 +1,243 @@
+"""`ottla storage restore`: all disks are lost, and the store is left."""
+
+import shutil
+import subprocess
+import time
+
+import pytest
+from confluent_kafka import TopicPartition
+
+from harness import settings, tiering
+from harness.checks import metrics
+from harness.clients import rdkafka
+from harness.nodes import acls, sasl, view, voters
+from harness.nodes.broker import Broker
+from harness.ports import free_port
+from harness.waiting import until
+from harness.wire.markers import UNVERIFIED
+
+pytestmark = pytest.mark.only("ottla", reason="Kafka has no restore")
+
+BACKUPS = {"ottla.remote.backup.interval.ms": "100", "offsets.topic.num.partitions": "2"}
+
+
+def with_metrics() -> dict[str, str]:
+    return {"ottla.http.address": f"127.0.0.1:{free_port()}"}
+
+
+@pytest.fixture
+def node(new_broker, store) -> Broker:
+    """A broker with backups, not started."""
+    return new_broker(tiering.properties(store) | BACKUPS | UNVERIFIED | with_metrics())
+
+
+def metric(broker: Broker, name: str) -> float:
+    port = int(broker.properties["ottla.http.address"].rpartition(":")[2])
+    return metrics.parse(metrics.get(port, "/metrics")[1])[metrics.sample(name)]
+
+
+def lose(*brokers: Broker) -> None:
+    """Waits for a backup of the present state. Then kills the brokers and deletes their disks."""
+    now = time.time()
+    until("a new backup", lambda: all(metric(one, "ottla_backup_timestamp_seconds") > now for one in brokers))
+    for broker in brokers:
+        broker.kill()
+        shutil.rmtree(broker.data)
+        broker.log_file.rename(broker.log_file.with_suffix(f".{broker.starts}"))
+
+
+def restore(broker: Broker, *options: str) -> str:
+    """Returns the summary."""
+    done = broker.storage("restore", "-c", str(broker.config), *options)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def refusal(broker: Broker, *options: str) -> str:
+    done = broker.storage("restore", "-c", str(broker.config), *options)
+    assert (done.returncode, done.stdout) == (1, "") and done.stderr.startswith("error: "), done
+    return done.stderr
+
+
+def contents(directory) -> dict:
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def committed(bootstrap: str, group: str, topic: str) -> int:
+    client = rdkafka.consumer(bootstrap, group)
+    [found] = rdkafka.once_coordinated(lambda: client.committed([TopicPartition(topic, 0)], settings.PATIENCE))
+    client.close()
+    return found.offset
+
+
+def records(*ranges: range) -> list[tuple[int, bytes]]:
+    return [(at, tiering.value(at)) for offsets in ranges for at in offsets]
+
+
+def test_restores_records_and_offsets_twice(node, store):
+    node.start()
+    history = tiering.History(node, tiering.create(node, "orders"))
+    history.fill(20)
+    history.write(7)
+    history.fill(10)
+    # The marker is in the active segment, which the store does not get.
+    history.end(7, commit=False)
+    tiering.until_remote(node, "orders", 30)
+    tiering.delete_records(node, "orders", 15)
+    tiering.until_segments(store, "orders", [10, 20])
+    tiering.fill(node, rdkafka.create_topic(node.bootstrap, "plain"), 5)
+    rdkafka.commit(node.bootstrap, "slow", TopicPartition("orders", 0, 17), TopicPartition("plain", 0, 3))
+    rdkafka.commit(node.bootstrap, "fast", TopicPartition("orders", 0, 35))
+    lose(node)
+
+    before = contents(store)
+    assert "orders-0: offsets 15 to 29" in restore(node, "--dry-run") and not node.data.exists()
+    summary = restore(node)
+    assert "2 groups, 2 offsets" in summary and "which start empty: plain" in summary, summary
+    assert contents(store) == before
+    assert f"cluster.id={node.cluster_id}" in (node.data / "meta.properties").read_text()
+    node.start()
+    assert tiering.consume(node, "orders") == records(range(15, 20), range(25, 30))
+    assert tiering.consume(node, "orders", isolation="read_uncommitted") == records(range(15, 30))
+    assert [committed(node.bootstrap, group, "orders") for group in ("slow", "fast")] == [17, 30]
+    assert committed(node.bootstrap, "slow", "plain") < 0 and tiering.fill(node, "plain", 5) == 5
+    assert "has lost records" not in node.log
+
+    # Offset 30 has the marker that the restore has written.
+    assert tiering.fill(node, "orders", 35) == 66
+    tiering.until_remote(node, "orders", 45)
+    lose(node)
+    restore(node)
+    node.start()
+    end = tiering.offset(node, "orders", tiering.LATEST)
+    assert end >= 45 and tiering.consume(node, "orders") == records(range(15, 20), range(25, 30), range(31, end))
+    assert committed(node.bootstrap, "slow", "orders") == 17
+
+
+def test_restores_configs_acls_and_users(node):
+    secure = f"{node.host}:{free_port()}"
+    for key in ("listeners", "advertised.listeners"):
+        node.properties[key] += f",SASL://{secure}"
+    node.properties["listener.security.protocol.map"] += ",SASL:SASL_PLAINTEXT"
+    node.properties |= acls.PROPERTIES | sasl.listener("SASL", ("", ""), {}, sasl.SCRAM)
+    node.write_config()
+    node.start()
+    tiering.offloaded(node, "orders", {"max.message.bytes": "4321"})
+    view.configure(node, view.BROKER_CONFIGS, "", {"min.insync.replicas": "2"})
+    sasl.add_scram(rdkafka.admin(node.bootstrap), "ann", "secret")
+    acls.protect(node)
+    lose(node)
+
+    assert f"{len(acls.KINDS)} ACLs, 1 users" in restore(node)
+    node.start()
+    assert view.config_by(node, view.TOPIC_CONFIGS, "orders", "max.message.bytes") == "4321"
+    assert view.config_by(node, view.TOPIC_CONFIGS, "orders", "min.insync.replicas") == "2"
+    with acls.stranger(node) as stranger:
+        assert acls.denials(stranger.ask("DescribeLogDirs", 4, {}))
+    ann = rdkafka.admin(secure, sasl.librdkafka("SCRAM-SHA-512", "ann", "secret"))
+    assert ann.list_topics(timeout=settings.PATIENCE).cluster_id == node.cluster_id
+
+
+def test_restores_quiet_partition_when_delay_is_bounded(node):
+    node.properties["ottla.remote.copy.max.delay.ms"] = "200"
+    node.write_config()
+    node.start()
+    tiering.fill(node, tiering.create(node, "quiet"), 5)
+    tiering.until_offset(node, "quiet", tiering.LAST_TIERED, 4)
+    lose(node)
+    restore(node)
+    tiering.check(node.start(), "quiet", 0, 5)
+
+
+def test_starts_over_when_the_restore_was_killed(node):
+    tiering.offloaded(node.start(), "orders")
+    lose(node)
+    marker, stage = node.data / "restore-in-progress", node.data / ".restore"
+
+    def killed_halfway() -> bool:
+        shutil.rmtree(node.data, ignore_errors=True)
+        command = [*node.binary, "storage", "restore", "-c", str(node.config)]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+            while process.poll() is None and not (stage / "orders-0").exists():
+                time.sleep(0.0005)
+            process.kill()
+        return marker.exists()
+
+    until("a kill during the restore", killed_halfway)
+    command = [*node.command(), "--auto-format"]
+    started = subprocess.run(command, capture_output=True, text=True, timeout=settings.PATIENCE)
+    assert started.returncode == 1 and "unfinished restore" in started.stdout + started.stderr
+    restore(node)
+    tiering.check(node.start(), "orders", 0, 30)
+
+
+def test_names_damage_and_needs_consent(node, store):
+    tiering.offloaded(node.start(), "orders")
+    tiering.offloaded(node, "short")
+    lose(node)
+    manifest = [file for file in tiering.objects(store, "orders") if file.suffix == ".rsm-manifest"][1]
+    manifest.write_text("{")
+    log = [file for file in tiering.objects(store, "short") if file.suffix == ".log"][-1]
+    log.write_bytes(log.read_bytes()[:-1])
+
+    problem = refusal(node)
+    assert manifest.name in problem and "orders-0 has no segment for offsets 10 to 19" in problem, problem
+    assert f"{log.name} has {tiering.SEGMENT_BYTES - 1} bytes" in problem and not node.data.exists()
+    assert restore(node, "--accept-damage").count("DAMAGE") == 3
+    tiering.check(node.start(), "short", 0, 20)
+    tiering.delete_records(node, "orders", 20)
+    tiering.check(node, "orders", 20, 30)
+
+
+def test_refuses_when_a_restore_could_do_harm(node, store):
+    assert "has no backup" in refusal(node)
+    tiering.offloaded(node.start(), "orders")
+    assert "in use" in refusal(node)
+    lose(node)
+    [backup] = (store / "ottla-backup").iterdir()
+    assert "does not name this node" in refusal(node, "--brokers", "2,3")
+
+    # An empty cluster with the same id starts by mistake. It neither replaces the backup nor wins.
+    tiering.offloaded(node.start(), "mistake")
+    lose(node)
+    assert f"--from {backup.name}" in refusal(node)
+    assert "does not list as tiered: mistake-" in restore(node, "--from", backup.name)
+    assert "already formatted" in refusal(node, "--from", backup.name)
+    tiering.check(node.start(), "orders", 0, 30)
+
+    node.properties["controller.quorum.voters"] += ",2@127.0.0.1:1"
+    node.write_config()
+    assert "only voter" in refusal(node)
+
+
+@pytest.mark.long
+def test_restores_three_nodes_with_all_replicas(new_cluster, store):
+    cluster = new_cluster("3", quorum="dynamic", overrides=tiering.properties(store, 3) | BACKUPS)
+    first, *others = cluster.brokers
+    for one in cluster.brokers:
+        one.overrides |= with_metrics()
+        one.configure()
+    cluster.start()
+    tiering.offloaded(first, "orders", replicas=[[1, 2, 3]])
+    rdkafka.commit(cluster.bootstrap, "group", TopicPartition("orders", 0, 17))
+    lose(*cluster.brokers)
+
+    restore(first, "--brokers", "1,2,3")
+    tiering.check(first.start(), "orders", 0, 30)
+    cluster.initial = []
+    cluster.start()
+    for one in others:
+        identity = (one.data / "meta.properties").read_text()
+        one.directory_id = identity.partition("directory.id=")[2].split()[0]
+        voters.add(cluster, one)
+    for topic, count in [("orders", 1), ("__consumer_offsets", 2), (tiering.METADATA_TOPIC, 3)]:
+        view.until_whole(cluster, topic, count)
+
+    first.kill()
+
+    def new_leader():
+        return next((one for one in others if tiering.offset(one, "orders", tiering.LATEST) is not None), None)
+
+    leader = until("another leader", new_leader)
+    tiering.check(leader, "orders", 0, tiering.fill(leader, "orders", 5))
+    assert committed(leader.bootstrap, "group", "orders") == 17
