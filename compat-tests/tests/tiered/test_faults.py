@@ -1,6 +1,7 @@
 """A store that is slow, down, throttling or wrong. `test_kills.py` and `tests/durability` have kills under load."""
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,7 @@ from harness.stores.proxy import Fault
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection
+from harness.wire.markers import UNVERIFIED
 from harness.wire.raw import batches
 
 pytestmark = [
@@ -22,7 +24,7 @@ pytestmark = [
     pytest.mark.xdist_group("s3"),
 ]
 
-KAFKA_STORAGE_ERROR = 56
+REQUEST_TIMED_OUT, KAFKA_STORAGE_ERROR = 7, 56
 TIMEOUT, REMOTE_WAIT = "ottla.remote.request.timeout.ms", "remote.fetch.max.wait.ms"
 #: A time in ms that no test outlasts.
 FOREVER = 3_600_000
@@ -130,6 +132,28 @@ def test_keeps_the_cache_within_its_limit(start, proxy):
     assert 0 < max(sizes) <= limit
 
 
+@pytest.mark.long
+def test_ends_a_search_by_time_when_store_hangs(start, proxy):
+    broker = start({TIMEOUT: str(FOREVER), "remote.list.offsets.request.timeout.ms": "200"})
+    tiering.offloaded(broker, "orders")
+    with proxy.faulty(Fault.HANG), Connection(broker) as connection:
+        # Version 10 has a timeout of its own.
+        for version, own in ((9, {}), (10, {"TimeoutMs": 100})):
+            request = requests.list_offsets(version, "orders", 1)
+            response = connection.ask(request.api, version, request.body | own)
+            assert requests.only_partition(response, "orders")["ErrorCode"] == REQUEST_TIMED_OUT
+    tiering.until_offset(broker, "orders", 1, 0)
+
+
+@pytest.mark.long
+def test_serves_all_consumers_when_limits_are_tiny(start):
+    tiny = ("index.file.cache.total.size.bytes", "reader.max.pending.tasks", "reader.threads")
+    broker = start({f"remote.log.{key}": "1" for key in tiny} | UNVERIFIED)
+    histories = [tiering.History(broker, tiering.create(broker, f"orders{n}")).mix() for n in range(6)]
+    with ThreadPoolExecutor(len(histories)) as consumers:
+        list(consumers.map(tiering.History.check, histories))
+
+
 # ---- a failing store
 
 
@@ -149,6 +173,18 @@ def test_keeps_local_segments_until_the_store_is_back(start, proxy, fault):
     tiering.until_remote(broker, "orders", 30)
     until("the end of the lag", lambda: metric(broker, "remotecopylagsegments") == 0)
     tiering.check(broker, "orders", 0, 35)
+
+
+def test_adds_no_segments_while_the_store_is_down(start, bucket, proxy, prefix):
+    broker = start({TIMEOUT: "1000"})
+    with proxy.faulty(Fault.REFUSE):
+        tiering.fill(broker, tiering.create(broker, "orders"), 15)
+        until("a refused probe", lambda: any("ottla-probe" in request.name for request in proxy.requests))
+        failed = metric(broker, "remotecopyerrors_total")
+        until("another failure", lambda: metric(broker, "remotecopyerrors_total") > failed)
+        assert metric(broker, "remotelogmetadatacount") == 1
+    tiering.until_remote(broker, "orders", 10)
+    assert not bucket.names(f"{prefix}/ottla-probe")
 
 
 @pytest.mark.long

@@ -1,6 +1,6 @@
 //! The entries of a backup's objects. Metadata and offsets are Kafka's records.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use bytes::{Buf as _, Bytes};
 use ottla_config::table;
@@ -10,8 +10,8 @@ use ottla_protocol::persisted::metadata::{ConfigRecord, MetadataRecord, Partitio
 use ottla_types::{MAX_TOPIC_NAME, METADATA_TOPIC, Offset, TopicId, TopicPartitionId};
 use uuid::Uuid;
 
-/// Log starts of tiered partitions.
-pub(crate) type Starts = BTreeMap<TopicPartitionId, Offset>;
+/// The offsets of tiered partitions from the log start to the local start. The bucket must have them.
+pub(crate) type Starts = BTreeMap<TopicPartitionId, Range<Offset>>;
 
 /// Returns the records of an image that a new cluster needs. They leave out facts that change often, such as
 /// in-sync replicas.
@@ -94,6 +94,17 @@ fn is_topic_name(name: &str) -> bool {
     (1..=MAX_TOPIC_NAME).contains(&name.len()) && name.bytes().all(is_legal) && name != METADATA_TOPIC
 }
 
+/// Gives committed offsets the ids of their topics. The images are from before and after their collection.
+/// Drops the offsets of a name that does not mean the same topic in both.
+pub(crate) fn add_topic_ids(offsets: &mut Vec<Record>, before: &Image, after: &Image) {
+    offsets.retain_mut(|record| {
+        let Record::Offset { topic, value, .. } = record else { return false };
+        let Some(topic) = before.topic(topic) else { return false };
+        value.topic_id = topic.id;
+        after.topic_by_id(topic.id).is_some()
+    });
+}
+
 /// Returns two entries for each committed offset: key and value.
 pub(crate) fn encode_offsets(offsets: &[Record]) -> Result<Vec<Bytes>, String> {
     let mut entries = Vec::with_capacity(2 * offsets.len());
@@ -113,30 +124,32 @@ pub(crate) fn decode_offsets(entries: &[Bytes]) -> Result<Vec<Record>, String> {
     entries.chunks(2).map(decode).collect()
 }
 
-/// Returns one entry for each partition: topic id, partition and log start, all big-endian.
+/// Returns one entry for each partition: topic id, partition, log start and local start, all big-endian.
 pub(crate) fn encode_starts(starts: &Starts) -> Vec<Bytes> {
-    let encode = |(id, start): (&TopicPartitionId, &Offset)| {
+    let encode = |(id, remote): (&TopicPartitionId, &Range<Offset>)| {
         let topic = &id.topic.0.as_bytes()[..];
-        Bytes::from([topic, &id.partition.to_be_bytes()[..], &start.to_be_bytes()[..]].concat())
+        let (start, end) = (remote.start.to_be_bytes(), remote.end.to_be_bytes());
+        Bytes::from([topic, &id.partition.to_be_bytes()[..], &start[..], &end[..]].concat())
     };
     starts.iter().map(encode).collect()
 }
 
-/// Returns log starts.
+/// Returns log starts and local starts.
 pub(crate) fn decode_starts(entries: &[Bytes]) -> Result<Starts, String> {
     let decode = |mut entry: &[u8]| {
         let topic = TopicId(Uuid::from_u128(entry.try_get_u128().ok()?));
         let (partition, start) = (entry.try_get_i32().ok()?, entry.try_get_i64().ok()?);
-        (entry.is_empty() && start >= 0).then_some((TopicPartitionId { topic, partition }, start))
+        let remote = start..entry.try_get_i64().ok()?;
+        (entry.is_empty() && start >= 0).then_some((TopicPartitionId { topic, partition }, remote))
     };
     let starts: Option<Starts> = entries.iter().map(|entry| decode(&entry[..])).collect();
     starts.ok_or_else(|| "a log start is malformed".into())
 }
 
-/// Raises the log start of a partition to `start`, if it is lower.
-pub(crate) fn raise(starts: &mut Starts, id: TopicPartitionId, start: Offset) {
+/// Raises the log start and the local start of a partition, each if it is lower.
+pub(crate) fn raise(starts: &mut Starts, id: TopicPartitionId, remote: Range<Offset>) {
     let known = starts.entry(id).or_default();
-    *known = start.max(*known);
+    *known = remote.start.max(known.start)..remote.end.max(known.end);
 }
 
 #[cfg(test)]
@@ -177,6 +190,7 @@ pub(crate) mod tests {
         ConfigRecord { resource_type: kind.0, resource_name, name, value, ..Default::default() }.into()
     }
 
+    /// Returns a committed offset with the topic id 9.
     pub(crate) fn committed(topic: &str, offset: Offset, leader_epoch: i32) -> Record {
         let value = CommittedOffset {
             offset,
@@ -184,7 +198,7 @@ pub(crate) mod tests {
             metadata: "note".into(),
             commit_timestamp_ms: 0,
             expire_timestamp_ms: None,
-            topic_id: TopicId::ZERO,
+            topic_id: TopicId(Uuid::from_u128(9)),
         };
         Record::Offset { group: "g".into(), topic: topic.into(), partition: 0, value }
     }
@@ -223,6 +237,14 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn keeps_offset_only_when_its_topic_stays_the_same() {
+        let topics = |id| image(topic("a", 5, &[1]).into_iter().chain(topic("b", id, &[1])));
+        let mut offsets = vec![committed("a", 1, 1), committed("b", 1, 1), committed("c", 1, 1)];
+        add_topic_ids(&mut offsets, &topics(6), &topics(7));
+        assert!(matches!(&offsets[..], [Record::Offset { value, .. }] if value.topic_id.0.as_u128() == 5));
+    }
+
+    #[test]
     fn reads_offsets_and_starts_back() {
         let offsets = vec![committed("a", 5, 2), committed("b", 0, -1)];
         let entries = encode_offsets(&offsets).expect("encodes");
@@ -231,9 +253,9 @@ pub(crate) mod tests {
 
         let id = TopicPartitionId { topic: TopicId(Uuid::from_u128(9)), partition: 2 };
         let mut starts = Starts::new();
-        [7, 3].into_iter().for_each(|start| raise(&mut starts, id, start));
+        [7..8, 3..9].into_iter().for_each(|remote| raise(&mut starts, id, remote));
         let entries = encode_starts(&starts);
-        assert_eq!(decode_starts(&entries), Ok(Starts::from([(id, 7)])));
+        assert_eq!(decode_starts(&entries), Ok(Starts::from([(id, 7..9)])));
         assert!(decode_starts(&[entries[0].slice(1..)]).is_err());
     }
 }

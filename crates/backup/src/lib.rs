@@ -7,6 +7,7 @@
 //! new after each format and each restore. So an empty cluster never overwrites the backup of a lost one.
 
 mod contents;
+mod health;
 mod object;
 pub mod restore;
 mod writer;

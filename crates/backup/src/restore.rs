@@ -39,6 +39,8 @@ pub struct Plan {
     /// Directories with segments that belong to no tiered topic of the backup.
     unknown: Vec<String>,
     damage: Vec<String>,
+    /// One line for each partition whose first records are missing, and may have expired.
+    expired: Vec<String>,
     /// Number of committed offsets that were beyond the end of their partition.
     lowered: usize,
     /// Number of committed offsets whose partitions are not restored.
@@ -81,7 +83,11 @@ impl Plan {
             }
         }
         let chains = segments::read_chains(bucket, found, &backup.starts, &mut damage).await?;
-        let mut plan = Self { backup, chains, unknown, damage, lowered: 0, dropped: 0 };
+        let mut plan = Self { backup, chains, unknown, damage, expired: Vec::new(), lowered: 0, dropped: 0 };
+        plan.report_absent(|image, topic| {
+            let config = TopicConfig::resolve(image.topic_config(topic), layers);
+            config.cleanup_delete && (config.retention_ms >= 0 || config.retention_bytes >= 0)
+        });
         plan.fit_offsets();
         Ok(plan)
     }
@@ -98,15 +104,34 @@ impl Plan {
         &self.damage
     }
 
-    /// Drops the committed offsets of partitions that start empty. Lowers those beyond the end of a
-    /// partition, because their groups would skip new records.
+    /// Reports missing records at the beginning of partitions. They are damage unless the topic `expires`.
+    fn report_absent(&mut self, expires: impl Fn(&Image, &str) -> bool) {
+        for (id, chain) in self.chains.iter().filter(|(_, chain)| !chain.absent.is_empty()) {
+            let Some(topic) = self.backup.image.topic_by_id(id.topic) else { continue };
+            let (first, last) = (chain.absent.start, chain.absent.end - 1);
+            let offsets = format!("offsets {first} to {last}");
+            let name = format!("{}-{}", topic.name, id.partition);
+            if expires(&self.backup.image, &topic.name) {
+                self.expired.push(format!("{offsets} of {name}, which may have expired since the backup"));
+            } else {
+                self.damage.push(format!(
+                    "{name} has no segment for {offsets}, and its records never expire. They are lost, \
+                     unless a client has deleted them since the backup"
+                ));
+            }
+        }
+    }
+
+    /// Drops the committed offsets of partitions that start empty, and of other topics with the same name.
+    /// Lowers those beyond the end of a partition, because their groups would skip new records.
     fn fit_offsets(&mut self) {
         let Self { backup: Backup { image, offsets, .. }, chains, lowered, dropped, .. } = self;
         let before = offsets.len();
         offsets.retain_mut(|record| {
             let Record::Offset { topic, partition, value, .. } = record else { return false };
             let partition = *partition;
-            let id = image.topic(topic).map(|topic| TopicPartitionId { topic: topic.id, partition });
+            let topic = image.topic(topic).filter(|topic| topic.id == value.topic_id);
+            let id = topic.map(|topic| TopicPartitionId { topic: topic.id, partition });
             let Some(chain) = id.and_then(|id| chains.get_mut(&id)) else { return false };
             chain.newest_epoch = chain.newest_epoch.max(value.leader_epoch);
             let end = chain.head.local_start;

@@ -18,10 +18,11 @@ use ottla_net::blocking::{block_in_place, block_in_place_if};
 use ottla_replica::ReplicaManager;
 use ottla_types::{Clock, LeaderEpoch, Millis, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, TopicId};
 use tokio::{task::JoinHandle, time::timeout};
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::{
     contents::{self, Starts},
+    health::{Health, Outcome},
     object::{MAX_OBJECT_BYTES, Name, Part, one_backup},
 };
 
@@ -31,7 +32,7 @@ const PARALLEL_SHARDS: usize = 8;
 const SHARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of entries that a worker encodes itself. With more, another thread takes over its tasks.
 const MANY_ENTRIES: usize = 500;
-/// Longest pause after a round that has left a partition out.
+/// Longest pause after a round that has left a partition out, and while the backup has no metadata.
 const RETRY: Duration = Duration::from_secs(5);
 
 /// The parts of a broker that backups need.
@@ -71,30 +72,23 @@ impl Drop for Backups {
 async fn run(parts: BackupParts) {
     let Ok(interval_ms) = u64::try_from(parts.replicas.config().remote.backup_interval_ms) else { return };
     let (interval, counts) = (Duration::from_millis(interval_ms), &parts.metrics.backups);
-    let (mut memory, mut is_failing) = (Memory::default(), false);
+    let (mut memory, mut health) = (Memory::default(), Health::default());
     loop {
-        let (mut pause, at) = (interval, parts.clock.wall());
+        let (mut pause, at) = (interval.min(RETRY), parts.clock.wall());
         let life = parts.replicas.image().topic(REMOTE_METADATA_TOPIC).map(|topic| topic.id);
         if let Some(life) = life {
             if memory.life != life {
                 memory = Memory { life, ..Memory::default() };
             }
-            match round(&parts, &mut memory, at).await {
-                Ok(true) => {
-                    counts.complete_at.set(at.0);
-                    if std::mem::take(&mut is_failing) {
-                        info!("Backups to {} work again", parts.bucket);
-                    }
-                }
-                Ok(false) => pause = interval.min(RETRY),
-                Err(why) => {
-                    counts.errors.add(1);
-                    if !std::mem::replace(&mut is_failing, true) {
-                        warn!(
-                            "Cannot back up the cluster's state, so a restore would get an older one: {why}"
-                        );
-                    }
-                }
+            let outcome = round(&parts, &mut memory, at).await.unwrap_or_else(Outcome::Failed);
+            if memory.has_metadata && !matches!(outcome, Outcome::Incomplete(_)) {
+                pause = interval;
+            }
+            if matches!(outcome, Outcome::Complete) {
+                counts.complete_at.set(at.0);
+            }
+            if health.note(outcome, parts.clock.ticks()) {
+                counts.errors.add(1);
             }
         }
         tokio::time::sleep(pause).await;
@@ -110,16 +104,20 @@ struct Memory {
     /// Log starts, also of partitions that this broker has led earlier. Their next leaders may not have
     /// written them yet. `None` until those of the previous process are read.
     starts: Option<Starts>,
+    /// True if the backup has metadata, from any broker. A restore needs it.
+    has_metadata: bool,
 }
 
-/// Writes the parts that have changed, and deletes their older objects. False if a part was left out.
-async fn round(parts: &BackupParts, memory: &mut Memory, at: Millis) -> Result<bool, String> {
+/// Writes the parts that have changed, and deletes their older objects.
+async fn round(parts: &BackupParts, memory: &mut Memory, at: Millis) -> Result<Outcome, String> {
     let dir = one_backup(parts.bucket.prefix(), memory.life);
     let objects = parts.bucket.list(&dir).await.map_err(|error| error.to_string())?;
     let listed: Vec<Name> =
         objects.iter().filter_map(|object| Name::parse(object.name.strip_prefix(dir.as_str())?)).collect();
     let round = Round { parts, dir, listed, at, before: std::mem::take(&mut memory.written) };
     let outcome = round.write_all(memory).await;
+    memory.has_metadata =
+        round.newest(Part::Metadata).is_some() || memory.written.contains_key(&Part::Metadata);
     // Also after a failure, because a part that always fails must not let the others pile up.
     let mut replaced = Vec::new();
     for old in &round.listed {
@@ -129,7 +127,13 @@ async fn round(parts: &BackupParts, memory: &mut Memory, at: Millis) -> Result<b
     }
     let replaced: Vec<&str> = replaced.iter().map(String::as_str).collect();
     let deleted = parts.bucket.delete(&replaced).await;
-    outcome.and_then(|is_complete| deleted.map(|()| is_complete).map_err(|error| error.to_string()))
+    let outcome = outcome?;
+    deleted.map_err(|error| error.to_string())?;
+    if !memory.has_metadata {
+        let why = format!("the backup has no metadata. Check the leader of {REMOTE_METADATA_TOPIC}-0");
+        return Ok(Outcome::Incomplete(why));
+    }
+    Ok(outcome)
 }
 
 struct Round<'a> {
@@ -144,22 +148,27 @@ struct Round<'a> {
 
 impl Round<'_> {
     /// Writes the metadata after the other parts, because it makes a new backup visible to a restore.
-    async fn write_all(&self, memory: &mut Memory) -> Result<bool, String> {
+    async fn write_all(&self, memory: &mut Memory) -> Result<Outcome, String> {
         let (image, node) = (self.parts.replicas.image(), self.parts.replicas.node());
         let starts = self.starts(&image, &mut memory.starts).await?;
         memory.written.insert(Part::Starts(node), self.store(Part::Starts(node), 0, starts).await?);
 
-        let mut is_complete = true;
+        let mut outcome = Outcome::Complete;
         let shards = self.led(&image, OFFSETS_TOPIC);
         for some in shards.chunks(PARALLEL_SHARDS) {
             let mut running = Vec::new();
             for (shard, epoch) in some {
-                running.push(self.store_offsets(*shard, *epoch));
+                running.push(self.store_offsets(&image, *shard, *epoch));
             }
-            for outcome in join_all(running).await {
-                match outcome? {
+            let results = join_all(running).await;
+            for ((shard, _), result) in some.iter().zip(results) {
+                match result? {
                     Some(stored) => _ = memory.written.insert(stored.0.part, stored),
-                    None => is_complete = false,
+                    None => {
+                        outcome = Outcome::Incomplete(format!(
+                            "the groups of {OFFSETS_TOPIC}-{shard} do not answer. Check its replicas"
+                        ));
+                    }
                 }
             }
         }
@@ -172,7 +181,7 @@ impl Round<'_> {
 
         let names: Vec<Bytes> = memory.written.values().map(|(name, _)| name.to_string().into()).collect();
         memory.written.insert(Part::Valid(node), (self.put(Part::Valid(node), 0, &names).await?, 0));
-        Ok(is_complete)
+        Ok(outcome)
     }
 
     /// Returns the partitions of a topic that this broker leads, in order, with their leader epochs.
@@ -192,8 +201,8 @@ impl Round<'_> {
             starts.retain(|id, _| image.topic_by_id(id.topic).is_some());
             self.parts.replicas.each(|replica| {
                 let view = replica.view();
-                if view.is_leader && view.log_start > 0 && replica.settings().tiering.is_some() {
-                    contents::raise(&mut starts, replica.id(), view.log_start);
+                if view.is_leader && view.local_start > 0 && replica.settings().tiering.is_some() {
+                    contents::raise(&mut starts, replica.id(), view.log_start..view.local_start);
                 }
             });
             contents::encode_starts(known.insert(starts))
@@ -213,11 +222,19 @@ impl Round<'_> {
     }
 
     /// Stores the offsets in a partition of `__consumer_offsets`. `None` if its coordinator does not answer.
-    async fn store_offsets(&self, shard: i32, epoch: LeaderEpoch) -> Result<Option<(Name, u64)>, String> {
-        let Ok(Some(offsets)) = timeout(SHARD_TIMEOUT, committed(&self.parts.groups, shard)).await else {
+    async fn store_offsets(
+        &self,
+        image: &Image,
+        shard: i32,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<(Name, u64)>, String> {
+        let Ok(Some(mut offsets)) = timeout(SHARD_TIMEOUT, committed(&self.parts.groups, shard)).await else {
             return Ok(None);
         };
-        let entries = block_in_place_if(offsets.len() > MANY_ENTRIES, || contents::encode_offsets(&offsets))?;
+        let entries = block_in_place_if(offsets.len() > MANY_ENTRIES, || {
+            contents::add_topic_ids(&mut offsets, image, &self.parts.replicas.image());
+            contents::encode_offsets(&offsets)
+        })?;
         self.store(Part::Offsets(shard), epoch, entries).await.map(Some)
     }
 

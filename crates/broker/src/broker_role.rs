@@ -269,6 +269,12 @@ fn start_tiering(shared: &Shared, replicas: &Arc<ReplicaManager>) -> Result<Opti
     let between = config.listeners.inter_broker.as_deref().unwrap_or("PLAINTEXT");
     let fits = |name: &&str| config.listeners.protocol(name) == config.listeners.protocol(between);
     let listener = config.remote.metadata_listener.as_deref().filter(fits).unwrap_or(between);
+    if let Some(ignored) = config.remote.metadata_listener.as_deref().filter(|name| *name != listener) {
+        tracing::warn!(
+            "remote.log.metadata.manager.listener.name={ignored} is ignored, and {between} is used. \
+             Remove the key, or name a listener with the security protocol of {between}"
+        );
+    }
     let parts = TieringParts {
         replicas: replicas.clone(),
         image: image.clone(),

@@ -11,10 +11,16 @@ use object_store::{ObjectStore, local::LocalFileSystem, prefix::PrefixStore};
 
 use crate::error::Cause;
 
-/// Returns the store. The first write creates the directory.
+/// Returns the store. Its writes create missing directories, so call [`check_root`] before each.
 pub(crate) fn open(root: &Path) -> Result<Arc<dyn ObjectStore>, Cause> {
     let root = object_store::path::Path::from_absolute_path(root).map_err(|_| Cause::Name)?;
     Ok(Arc::new(PrefixStore::new(LocalFileSystem::new().with_fsync(true), root)))
+}
+
+/// Fails if the root is missing. Without its mount, a broker would write objects that no other one sees.
+pub(crate) async fn check_root(root: Arc<Path>) -> Result<(), Cause> {
+    let exists = tokio::task::spawn_blocking(move || root.try_exists()).await.map_err(io::Error::other)??;
+    if exists { Ok(()) } else { Err(Cause::NoRoot) }
 }
 
 /// Completes a deletion: removes the files of killed uploads and empty directories, and syncs that.

@@ -29,6 +29,8 @@ pub(crate) enum Cause {
     Timeout(Duration),
     #[error("the name has an empty part, a part `.` or `..`, or a control character")]
     Name,
+    #[error("the store's directory does not exist")]
+    NoRoot,
     #[error("expected {expected} bytes, but found {found}")]
     Size { expected: u64, found: u64 },
     #[error("it has {found} bytes, but at most {max} are possible")]
@@ -63,6 +65,7 @@ impl Cause {
                 "Check the store, its endpoint and region, and the credentials"
             }
             Self::Io(_) => CHECK_DIRECTORY,
+            Self::NoRoot => "Mount its file system, or create it with mkdir if the store is new",
             Self::Timeout(_) => "Check the store and the network, or raise ottla.remote.request.timeout.ms",
             Self::Name => "Correct the prefix in ottla.remote.storage.url",
             Self::Size { .. } | Self::TooLarge { .. } => "Check the store for damage",

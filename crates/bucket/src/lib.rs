@@ -72,6 +72,22 @@ impl Store {
         result.map_err(|cause| self.error(verb, name, &cause))
     }
 
+    /// Runs a request that creates or deletes an object. `work` must do nothing before it is polled.
+    async fn change<T>(
+        &self,
+        verb: &str,
+        name: &str,
+        work: impl Future<Output = Result<T, Cause>>,
+    ) -> Result<T, BucketError> {
+        let checked = async move {
+            if let Some(root) = &self.root {
+                directory::check_root(Arc::clone(root)).await?;
+            }
+            work.await
+        };
+        self.request(verb, name, checked).await
+    }
+
     async fn in_time<T>(&self, work: impl Future<Output = Result<T, Cause>>) -> Result<T, Cause> {
         let result = tokio::time::timeout(self.timeout, Box::pin(work)).await;
         result.unwrap_or(Err(Cause::Timeout(self.timeout)))
@@ -151,7 +167,7 @@ impl Bucket {
     /// # Errors
     /// If the store fails or is too slow. The object may exist all the same.
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), BucketError> {
-        self.store.request("write", name, self.store.client.put(name, bytes)).await
+        self.store.change("write", name, self.store.client.put(name, bytes)).await
     }
 
     /// Begins a large object. Makes no request yet.
@@ -189,7 +205,7 @@ impl Bucket {
     /// The first failure of the store. Later objects stay.
     pub async fn delete(&self, names: &[&str]) -> Result<(), BucketError> {
         for name in names {
-            let deleted = self.store.request("delete", name, self.store.client.delete(name)).await;
+            let deleted = self.store.change("delete", name, self.store.client.delete(name)).await;
             deleted.or_else(|error| if error.is_missing { Ok(()) } else { Err(error) })?;
             if let Some(root) = self.store.root.clone() {
                 let own = (*name).to_owned();

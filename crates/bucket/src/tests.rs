@@ -12,10 +12,11 @@ fn config(place: StorePlace, options: &[(&str, &str)]) -> StoreConfig {
     StoreConfig { place, prefix: "cluster/".to_owned(), options, request_timeout_ms: 600_000 }
 }
 
-/// Returns a bucket whose root does not exist yet.
+/// Returns a bucket in an empty directory.
 fn directory() -> (TempDir, std::path::PathBuf, Bucket) {
     let parent = tempfile::tempdir().expect("a directory");
-    let root = parent.path().join("new/root");
+    let root = parent.path().join("root");
+    fs::create_dir(&root).expect("created");
     let bucket = Bucket::open(&config(StorePlace::Directory(root.clone()), &[])).expect("valid settings");
     (parent, root, bucket)
 }
@@ -42,14 +43,31 @@ async fn keeps_names_when_they_have_unusual_characters() {
 
 #[tokio::test]
 async fn refuses_name_when_it_leaves_the_directory() {
-    let (parent, _, bucket) = directory();
+    let (parent, root, bucket) = directory();
     let absolute = parent.path().join("file").display().to_string();
     for name in ["../file", "a/../../file", "a//b", "", absolute.as_str()] {
         assert!(bucket.put(name, Bytes::new()).await.is_err(), "{name}");
         assert!(bucket.delete(&[name]).await.is_err(), "{name}");
     }
     assert!(bucket.list("../").await.is_err());
+    fs::remove_dir(root).expect("is empty");
     assert!(is_empty(parent.path()));
+}
+
+#[tokio::test]
+async fn refuses_changes_when_the_root_is_missing() {
+    let (_parent, root, bucket) = directory();
+    fs::remove_dir(&root).expect("removed");
+    let errors = [
+        bucket.put("a/b", Bytes::new()).await,
+        bucket.upload("a/b").finish().await,
+        bucket.upload("a/b").write(&vec![1; DIRECTORY_PART_BYTES]).await,
+        bucket.delete(&["a/b"]).await,
+    ];
+    for error in errors.map(|result| result.expect_err("no root")) {
+        assert!(!error.is_missing && error.to_string().contains("mkdir"), "{error}");
+    }
+    assert!(!root.exists());
 }
 
 #[tokio::test]
@@ -119,7 +137,7 @@ async fn removes_staging_file_when_upload_is_dropped() {
 #[tokio::test]
 async fn leaves_nothing_when_killed_upload_is_deleted() {
     let (_parent, root, bucket) = directory();
-    bucket.delete(&["a/b/c"]).await.expect("a missing root is no error");
+    bucket.delete(&["a/b/c"]).await.expect("a missing object is no error");
     bucket.put("a/b/c", Bytes::new()).await.expect("written");
     fs::write(root.join("a/b/d#1"), b"half").expect("written");
     bucket.delete(&["a/b/c", "a/b/d", "a/b/e"]).await.expect("deleted");

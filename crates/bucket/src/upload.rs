@@ -77,7 +77,7 @@ impl Upload {
         let size = self.sent + self.part.len() as u64;
         if self.sent == 0 {
             let bytes = self.take_part();
-            store.request("write", &name, store.client.put(&name, bytes)).await?;
+            store.change("write", &name, store.client.put(&name, bytes)).await?;
         } else {
             if !self.part.is_empty() {
                 self.send_part().await?;
@@ -101,7 +101,7 @@ impl Upload {
         let known = self.target.get_mut().take();
         let target = match known {
             Some(target) => target,
-            None => store.request("write", &name, store.client.begin(&name)).await?,
+            None => store.change("write", &name, store.client.begin(&name)).await?,
         };
         let bytes = self.take_part();
         self.sent += bytes.len() as u64;

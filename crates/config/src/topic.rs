@@ -95,8 +95,8 @@ fields! {
     TopicConfig(from: TopicValues<'_>) {
         /// True if `cleanup.policy` contains `delete`.
         cleanup_delete: bool = { from.has_policy("delete") };
-        /// True if `cleanup.policy` contains `compact`. A tiered topic can only get that from a new default of the
-        /// broker. It then stays tiered, because its remote records would be deleted otherwise.
+        /// True if `cleanup.policy` contains `compact`. A tiered topic can only get that from a new default
+        /// of the broker. It then stays tiered, because its remote records would be deleted otherwise.
         cleanup_compact: bool = { from.has_policy("compact") && !from.is_tiered() };
         /// `compression.type` and the level of that codec (KIP-390).
         compression: TargetCompression = { from.compression() };

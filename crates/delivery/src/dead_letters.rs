@@ -150,8 +150,8 @@ impl DeadLetters {
     }
 }
 
-/// Fills a batch with the records of `source`. Waits for the disk. Returns `None` if the first record is being
-/// downloaded from remote storage.
+/// Fills a batch with the records of `source`. Waits for the disk. Returns `None` if the first record is
+/// being downloaded from remote storage.
 fn fill(mut letters: LetterBatch<'_>, source: &Replica) -> Result<Option<Built>, String> {
     let unreadable =
         |error: ErrorCode| format!("the records cannot be read ({error}). See this broker's other errors");

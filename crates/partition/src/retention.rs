@@ -82,7 +82,8 @@ impl StoredLog<'_> {
     }
 
     /// Decides which segments of a tiered log leave the disk at time `now` (KIP-405). `limits` are the local
-    /// ones, and both log starts stand for the local one. Only segments that end at or before `copied_end` go.
+    /// ones, and both log starts stand for the local one. Only segments that end at or before `copied_end`
+    /// go.
     ///
     /// An old active segment is rolled once all others can go, so that it can be copied.
     pub fn offloaded(&self, limits: RetentionLimits, now: Millis, copied_end: Offset) -> Option<Expired> {

@@ -130,13 +130,14 @@ impl Segments {
         })
     }
 
-    /// Finds a segment that has a record of `epoch` at `offset`, for a follower that lacks the leader's epochs.
+    /// Finds a segment that has a record of `epoch` at `offset`, for a follower that lacks the leader's
+    /// epochs.
     pub fn find_in_epoch(&self, epoch: LeaderEpoch, offset: Offset) -> Option<&Arc<RemoteSegment>> {
         self.ending_after(offset).find(|segment| segment.epoch_of(offset) == Some(epoch))
     }
 
-    /// Returns the log's segments from `from` on, without overlaps. Offsets that no segment has are skipped, so
-    /// readers must compare each start with the previous end.
+    /// Returns the log's segments from `from` on, without overlaps. Offsets that no segment has are skipped,
+    /// so readers must compare each start with the previous end.
     pub fn chain<'a>(&'a self, log: &'a Lineage, from: Offset) -> impl Iterator<Item = Found> + 'a {
         let first_from = move |offset: Offset| {
             self.find(log, offset).or_else(|| {
@@ -149,8 +150,9 @@ impl Segments {
         std::iter::successors(first_from(from), move |found| first_from(found.offsets.end))
     }
 
-    /// Returns the offset up to which the bucket has all local records of the log. It is the local log start if
-    /// the bucket has none of them. Only segments count that have nothing but the log's records, as in Kafka.
+    /// Returns the offset up to which the bucket has all local records of the log. It is the local log start
+    /// if the bucket has none of them. Only segments count that have nothing but the log's records, as in
+    /// Kafka.
     pub fn copied_end(&self, log: &Lineage) -> Offset {
         let mut end = log.local_start;
         for segment in self.ending_after(log.local_start) {

@@ -49,6 +49,18 @@ impl ObjectNames {
             manifest: format!("{stem}{MANIFEST}"),
         })
     }
+
+    /// Returns the names that may be deleted with a segment. Clients can write the custom bytes.
+    ///
+    /// # Errors
+    /// As [`Self::of`]. Also if the names lack the topic's id, or lack both `prefix` and the segment's id.
+    pub fn for_deletion(prefix: &str, segment: &RemoteSegment) -> Result<Self, FormatError> {
+        let names = Self::of(prefix, segment)?;
+        let is_near = names.log.starts_with(prefix) || names.log.contains(&show_id(segment.id.0));
+        let is_own = is_near && names.log.contains(&segment.partition.topic.to_string());
+        require(is_own, "the segment's metadata names a foreign object")?;
+        Ok(names)
+    }
 }
 
 /// Returns the common beginning of the names of a topic's objects, with the final slash.
@@ -178,6 +190,20 @@ mod tests {
             assert!(log_name(&field(tag, text)).is_err(), "{text}");
         }
         assert!(log_name(&samples::CUSTOM[..10]).is_err());
+    }
+
+    #[test]
+    fn refuses_deletion_when_names_are_foreign() {
+        let may_delete = |prefix: &str, key: &str| {
+            let custom = [&[2][..], &field(1, prefix)[1..], &field(2, key)[1..]].concat();
+            let segment = RemoteSegment { custom: Some(Bytes::from(custom)), ..samples::segment() };
+            assert!(ObjectNames::of("pre/", &segment).is_ok());
+            ObjectNames::for_deletion("pre/", &segment).is_ok()
+        };
+        let usual = usual_key(&samples::segment());
+        let (topic, rest) = usual.split_once('/').expect("a slash");
+        assert!(may_delete("pre/", &usual) && may_delete("old/", &usual) && may_delete("pre/", topic));
+        assert!(!may_delete("pre/", rest) && !may_delete("old/", topic));
     }
 
     proptest! {

@@ -1,7 +1,7 @@
 //! Decisions of a partition's leader: the next copy, the log start, and the segments to delete.
 //!
-//! A replaced leader may still decide, and its writes may arrive late. So each rule is safe for every leader that
-//! there ever was, and for every outdated catalog.
+//! A replaced leader may still decide, and its writes may arrive late. So each rule is safe for every leader
+//! that there ever was, and for every outdated catalog.
 
 use std::{ops::Range, sync::Arc};
 
@@ -24,8 +24,8 @@ pub struct LocalLog<'a> {
     pub last_stable_offset: Offset,
 }
 
-/// Delay of a copy (KIP-1241). A sealed segment is copied when it reaches one of the limits. A negative limit does
-/// not apply. Without any limit, the segment is copied at once.
+/// Delay of a copy (KIP-1241). A sealed segment is copied when it reaches one of the limits. A negative limit
+/// does not apply. Without any limit, the segment is copied at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CopyLag {
     /// Age of the segment's newest record, in ms.
@@ -50,7 +50,8 @@ impl LocalLog<'_> {
     }
 }
 
-/// Estimates the size of a part of a segment. Segments of different leaders overlap, and no record may count twice.
+/// Estimates the size of a part of a segment. Segments of different leaders overlap, and no record may count
+/// twice.
 fn share_of(size: u64, whole: &Range<Offset>, part: Range<Offset>) -> u64 {
     let [whole, part] = [whole, &part].map(|range| u128::try_from(range.end - range.start).unwrap_or(0));
     (u128::from(size) * part).checked_div(whole).map_or(size, |share| share as u64)
@@ -74,8 +75,8 @@ impl Segments {
         (is_stable && lag.is_over(segment, later, now)).then_some(segment.base)
     }
 
-    /// Returns the log start after retention, at the wall clock `now`. Only copied records expire. The limit in
-    /// bytes counts remote segments, and local ones that are not copied yet.
+    /// Returns the log start after retention, at the wall clock `now`. Only copied records expire. The limit
+    /// in bytes counts remote segments, and local ones that are not copied yet.
     pub fn retained_start(&self, log: &LocalLog<'_>, limits: RetentionLimits, now: Millis) -> Offset {
         let (log_start, log_end) = (self.start_after_deleted(log.lineage), log.lineage.log_end);
         let (mut segments, mut end) = (Vec::new(), log_start);
@@ -94,8 +95,8 @@ impl Segments {
         whole.expired(limits, now).map_or(log_start, |expired| expired.log_start)
     }
 
-    /// Returns the first offset after the segments that an earlier leader has deleted. This replica may not have
-    /// heard of that leader's log start. Its own records stay.
+    /// Returns the first offset after the segments that an earlier leader has deleted. This replica may not
+    /// have heard of that leader's log start. Its own records stay.
     fn start_after_deleted(&self, log: &Lineage) -> Offset {
         let limit = self.deleted_end.min(log.local_start);
         let (mut start, mut end) = (log.log_start, log.log_start);
@@ -108,10 +109,11 @@ impl Segments {
         if end < limit { limit } else { start }
     }
 
-    /// Returns the segments that the leader of `leader_epoch` deletes, oldest first. The log start must be on disk.
+    /// Returns the segments that the leader of `leader_epoch` deletes, oldest first. The log start must be on
+    /// disk.
     ///
-    /// A copy that began before `abandoned_before` counts as failed. It may still finish, and replicas may then rely
-    /// on it. So it is deleted only if other segments have its records.
+    /// A copy that began before `abandoned_before` counts as failed. It may still finish, and replicas may
+    /// then rely on it. So it is deleted only if other segments have its records.
     pub fn obsolete(
         &self,
         log: &Lineage,

@@ -66,8 +66,8 @@ impl RemoteSegment {
     /// Returns the offset up to which the segment has the same records as a log. That is the segment's base
     /// offset if they share none.
     ///
-    /// One leader has written all records of an epoch. So two logs are equal up to any offset that has the same
-    /// epoch in both. After an unclean election, only the beginning of a segment may be left.
+    /// One leader has written all records of an epoch. So two logs are equal up to any offset that has the
+    /// same epoch in both. After an unclean election, only the beginning of a segment may be left.
     pub fn shared_end(&self, log: &Lineage) -> Offset {
         let shared = self.epoch_ranges().filter_map(|(epoch, own)| {
             let other = log.offsets_of(epoch)?;

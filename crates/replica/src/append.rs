@@ -158,7 +158,10 @@ impl Replica {
         if self.is_offline() {
             return Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR));
         }
-        if !self.place().dir.space().accepts(!options.origin.is_client()) {
+        // Tiered storage must note a copy, before it can free the disk.
+        let is_needed =
+            !options.origin.is_client() || &*self.name.topic == ottla_types::REMOTE_METADATA_TOPIC;
+        if !self.place().dir.space().accepts(is_needed) {
             return Err(disk_full(&self.place().dir));
         }
         let (now, bytes) = (self.clock.ticks(), validated.batch.bytes.len());

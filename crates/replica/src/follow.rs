@@ -180,7 +180,8 @@ impl Replica {
         result
     }
 
-    /// Truncates or clears the log, as the leader's response requires (`Diverged`, `OutOfRange`, `MovedToRemote`).
+    /// Truncates or clears the log, as the leader's response requires (`Diverged`, `OutOfRange`,
+    /// `MovedToRemote`).
     pub(crate) fn correct(&self, leader: LeaderRef, event: Event) -> Result<Position, FollowError> {
         if self.is_offline() {
             return Err(FollowError::Offline);

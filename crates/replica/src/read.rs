@@ -66,7 +66,8 @@ pub struct Fetched {
     pub diverging: Option<EpochEnd>,
     /// Aborted transactions among the records. `None` unless the reader has `read_committed`.
     pub aborted: Option<Vec<AbortedTransaction>>,
-    /// True if the records are being downloaded from remote storage. The end of the download ends a long poll.
+    /// True if the records are being downloaded from remote storage. The end of the download ends a long
+    /// poll.
     pub is_loading: bool,
 }
 

@@ -1,7 +1,7 @@
 //! The records of a tiered partition before its local log (KIP-405). `ottla-tiered` reads and copies them.
 //!
-//! No call waits for the bucket. A call that needs a download starts it, and returns [`Poll::Pending`]. The end of
-//! the download wakes the replica's long polls, and the caller asks again.
+//! No call waits for the bucket. A call that needs a download starts it, and returns [`Poll::Pending`]. The
+//! end of the download wakes the replica's long polls, and the caller asks again.
 
 mod copy;
 
@@ -19,8 +19,8 @@ use crate::{Fetched, FoundOffset, ReadAs, ReadRequest, Replica};
 
 /// Remote storage, as the replicas see it. Callers may be workers, and may hold a partition's lock.
 pub trait RemoteLogs: Send + Sync + 'static {
-    /// Returns the offset up to which the bucket has all local records of the log. `None` while the remote segments of
-    /// the partition are not known yet.
+    /// Returns the offset up to which the bucket has all local records of the log. `None` while the remote
+    /// segments of the partition are not known yet.
     fn copied_end(&self, replica: &Replica, log: &Lineage) -> Option<Offset>;
 
     /// Reads verified batches, from the one that contains the first offset.
@@ -45,8 +45,9 @@ pub trait RemoteLogs: Send + Sync + 'static {
         timestamp: i64,
     ) -> Poll<Result<Option<FoundOffset>, ErrorCode>>;
 
-    /// Returns the epochs and producers before `end`, for a follower whose local log will begin there. `epoch` is the
-    /// leader's epoch of the record before `end`. The head's `log_start` is left to the caller.
+    /// Returns the epochs and producers before `end`, for a follower whose local log will begin there.
+    /// `epoch` is the leader's epoch of the record before `end`. The head's `log_start` is left to the
+    /// caller.
     ///
     /// # Errors
     /// As for [`read`](Self::read).
@@ -57,7 +58,8 @@ pub trait RemoteLogs: Send + Sync + 'static {
 /// A read of remote records.
 #[derive(Clone, Debug)]
 pub struct RemoteRead {
-    /// Only batches with records in this range are returned. It is not empty, and ends at or before the local start.
+    /// Only batches with records in this range are returned. It is not empty, and ends at or before the local
+    /// start.
     pub offsets: Range<Offset>,
     /// Maximum number of bytes to return. With 0, downloads still start.
     pub max_bytes: usize,
@@ -72,17 +74,17 @@ pub struct RemoteRead {
 pub struct RemoteRecords {
     /// Runs of whole batches, in order.
     pub parts: SmallVec<[Bytes; 2]>,
-    /// All records in `parts` are before this offset. Without parts, it is the end of the requested offsets if the
-    /// bucket's segments have no record among them, as after compaction. Otherwise it is 0 then.
+    /// All records in `parts` are before this offset. Without parts, it is the end of the requested offsets
+    /// if the bucket's segments have no record among them, as after compaction. Otherwise it is 0 then.
     pub end: Offset,
-    /// The aborted transactions among the records whose markers are before the local log start, ordered by them. Empty
-    /// unless they were wanted.
+    /// The aborted transactions among the records whose markers are before the local log start, ordered by
+    /// them. Empty unless they were wanted.
     pub aborted: Vec<AbortedTransaction>,
 }
 
 impl Replica {
-    /// Returns the settings for tiered storage. `None` if the partition is not tiered. As in Kafka, internal topics
-    /// never are.
+    /// Returns the settings for tiered storage. `None` if the partition is not tiered. As in Kafka, internal
+    /// topics never are.
     #[must_use]
     pub fn tiering(&self) -> Option<TopicTiering> {
         let topic = &*self.name.topic;

@@ -1,15 +1,16 @@
 //! Deletes old segments (`cleanup.policy=delete`), on one thread for each log dir.
 //!
-//! The rules are in `ottla_partition::retention`. Leaders and followers delete their own segments. Of a tiered log,
-//! only copied segments go, and their records stay readable. A check of all logs reads only memory. Long checks are followed by long pauses, so checks take about one percent of
-//! a processor's time at most.
+//! The rules are in `ottla_partition::retention`. Leaders and followers delete their own segments. Of a
+//! tiered log, only copied segments go, and their records stay readable. A check of all logs reads only
+//! memory. Long checks are followed by long pauses, so checks take about one percent of a processor's time at
+//! most.
 //!
 //! The files of a segment are renamed to `.deleted` at once, and removed after `file.delete.delay.ms`.
 
 use std::{
     collections::{BTreeMap, HashMap},
     io,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -227,12 +228,8 @@ impl Replica {
         let mut limits = limits(&self.settings.load());
         let due = match self.tiering().filter(|tiering| tiering.copies) {
             Some(tiering) => {
-                if self.settings.load().cleanup_delete {
-                    limits = RetentionLimits {
-                        ms: tiering.local_retention_ms,
-                        bytes: tiering.local_retention_bytes,
-                    };
-                }
+                limits =
+                    RetentionLimits { ms: tiering.local_retention_ms, bytes: tiering.local_retention_bytes };
                 let copied = self.remote().and_then(|remote| remote.copied_end(self, &partition.lineage()));
                 log.offloaded(limits, now, copied.unwrap_or(0)).map(Due::Offload)
             }
@@ -285,7 +282,9 @@ impl Replica {
     fn offload(&self, owned: &mut Owned, to: Offset) -> Option<Wakeup> {
         let mut effects = Effects::default();
         let is_synced = self.place().reader.recovery_point() >= to;
-        if to > owned.partition.local_start() && is_synced && !owned.lacks_producers {
+        // A copy in another log dir has other segments, and must begin where one of them does.
+        let must_wait = owned.future.is_some() || self.may_lack_aborts.load(Ordering::Acquire);
+        if to > owned.partition.local_start() && is_synced && !must_wait {
             let aborted = self.aborted_in(owned, to..to)?;
             let producers = load::snapshot(&owned.partition.producers().at_local_start(to, &aborted));
             let log = owned.log.as_mut()?;

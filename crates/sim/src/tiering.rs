@@ -149,7 +149,7 @@ pub(crate) enum TierEvent {
     /// It has deleted local segments, and relies on the bucket for their records.
     Offloaded,
     /// It has started its local log after remote records.
-    StartedFromBucket,
+    StartedFromBucket(Offset),
     /// It has read these batches from the bucket for a consumer.
     Served(Vec<Batch>),
     /// It has found no remote segment for this offset.

@@ -161,6 +161,7 @@ impl Variant {
         Self {
             tiers: true,
             unclean: if allows_unclean { &["orders", "events"] } else { drawn.unclean },
+            deletes_records: drawn.deletes_records || drawn.transactions.is_none() && seed % 4 >= 2,
             modern_groups: false,
             deletes: false,
             loses_files: false,

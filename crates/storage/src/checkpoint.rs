@@ -330,6 +330,7 @@ pub(crate) fn write_before_replacement(reader: &LogReader, range: &Range<Offset>
 }
 
 /// Updates `leader-epoch-checkpoint`. A sync is not needed, because recovery finds the epochs in the batches.
+/// The store has those of remote records.
 pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), Fault> {
     let epochs = {
         let mut state = reader.state.write();
@@ -349,6 +350,10 @@ pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), Fault> {
 /// producers from the whole log. Without any snapshot, Kafka would assume that a cleanly closed log has no
 /// producers.
 pub(crate) fn leave_kafka_snapshot(reader: &LogReader) -> Result<(), Fault> {
+    if reader.state.read().remote_start.is_some() {
+        let is_there = reader.path().join(names::kafka_snapshot(reader.log_start())).exists();
+        return if is_there { Ok(()) } else { reader.leave_remote_snapshot() };
+    }
     let (start, none_ever) = {
         let state = reader.state.read();
         let none =

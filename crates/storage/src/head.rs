@@ -122,6 +122,10 @@ impl LogReader {
             (state.log_start, state.cuts)
         };
         self.shared.sync_store()?;
+        if self.state.read().segment_of(start) > 0 && !self.is_removed() {
+            self.leave_remote_snapshot()
+                .or_else(|fault| if self.is_removed() { Ok(()) } else { Err(fault) })?;
+        }
         let checkpointing = self.shared.checkpointing.lock();
         let _sync = self.syncing.lock();
         if self.is_removed() || self.state.read().cuts != cuts {

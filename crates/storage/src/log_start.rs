@@ -1,7 +1,7 @@
 //! The start of a log, which its segments do not tell, and the facts about earlier records.
 //!
-//! A tiered log has two starts (docs/adr/0032). In this crate, "log start" is the first offset on disk. Records
-//! from the remote start to the log start are only in remote storage.
+//! A tiered log has two starts (docs/adr/0032). In this crate, "log start" is the first offset on disk.
+//! Records from the remote start to the log start are only in remote storage.
 
 use std::{fs, io, path::Path};
 
@@ -54,11 +54,14 @@ impl Remote {
         (start < end).then_some(Self { start, epochs })
     }
 
-    /// Returns the remote records according to Kafka's text files: those before the first segment. Both files
-    /// may be outdated. So the log's owner drops these records, unless the topic is tiered.
-    pub(crate) fn of_texts(partition: &TopicPartition, start: Offset, state: &State) -> Option<Self> {
-        let (_, first) = *state.epochs.first().filter(|_| &*partition.topic != METADATA_TOPIC)?;
-        Self::between(start.max(first), state.log_start, &state.epochs)
+    /// Returns the remote records according to Kafka's text files: those before the first segment. `start` is
+    /// from `log-start-offset-checkpoint`. Each file may be outdated or lost. So the log's owner drops these
+    /// records, unless the topic is tiered.
+    pub(crate) fn of_texts(partition: &TopicPartition, start: Option<Offset>, state: &State) -> Option<Self> {
+        let first_epoch =
+            state.epochs.first().map(|(_, first)| *first).filter(|first| *first < state.log_start);
+        let start = start.max(first_epoch).filter(|_| &*partition.topic != METADATA_TOPIC)?;
+        Self::between(start, state.log_start, &state.epochs)
     }
 }
 
@@ -110,7 +113,8 @@ impl LogStart {
         if reader.shared.has_room_for_producers(self.producers.len()) {
             value.extend_from_slice(&self.producers);
         } else if self.remote.is_some() {
-            // A deletion must work on a full disk. After a restart, the other producers count as new (KIP-360).
+            // A deletion must work on a full disk. After a restart, the other producers count as new
+            // (KIP-360).
             let mut in_transactions = self.table();
             in_transactions.expire(Millis(i64::MAX), i64::MIN);
             value.extend_from_slice(&in_transactions.snapshot());
@@ -129,11 +133,12 @@ impl LogStart {
         ProducerTable::from_snapshot(&self.producers).unwrap_or_default()
     }
 
-    /// Writes the producers in Kafka's format. Kafka needs the open transactions to find the aborted ones, and so
-    /// does a start without the store. The file also shows that no earlier segment is missing.
+    /// Writes the producers in Kafka's format. Kafka needs the open transactions to find the aborted ones,
+    /// and so does a start without the store. The file also shows that no earlier segment is missing.
     pub(crate) fn write_kafka_snapshot(&self, reader: &LogReader) -> Result<(), Fault> {
         let path = reader.path().join(names::kafka_snapshot(self.offset));
-        reader.shared.files.with_room(|| text::replace(&path, &self.table().kafka_snapshot(), false))
+        let is_needed = self.remote.is_some();
+        reader.shared.files.with_room(|| text::replace(&path, &self.table().kafka_snapshot(), is_needed))
     }
 
     /// Gives `state` the remote records of this entry, and drops epochs before the first record.
@@ -153,12 +158,19 @@ impl LogStart {
     }
 }
 
-/// Reads Kafka's snapshot of the producers before `offset`, and returns it in our format. It is empty if the file is
-/// missing or damaged.
+/// Reads Kafka's snapshot of the producers before `offset`, and returns it in our format. It is empty if the
+/// file is missing or damaged.
 pub(crate) fn read_kafka_snapshot(dir: &Path, offset: Offset) -> Result<Bytes, Fault> {
     let path = dir.join(names::kafka_snapshot(offset));
     match fs::read(&path).map(|bytes| ProducerTable::from_kafka_snapshot(&bytes)) {
         Ok(Ok(table)) if !table.is_blank() => Ok(table.snapshot()),
+        Ok(Err(error)) => {
+            tracing::warn!(
+                "{}: {error}. Consumers may see aborted records before offset {offset}",
+                path.display()
+            );
+            Ok(Bytes::new())
+        }
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Fault::io("read", &path)(e)),
         _ => Ok(Bytes::new()),
     }
@@ -167,6 +179,16 @@ pub(crate) fn read_kafka_snapshot(dir: &Path, offset: Offset) -> Result<Bytes, F
 impl LogReader {
     pub(crate) fn stored_start(&self) -> Result<Option<LogStart>, Fault> {
         LogStart::read(&self.shared.store, self.partition(), self.topic_id())
+    }
+
+    /// Writes Kafka's snapshot at the start of a log with remote records. After a lack of space, the next
+    /// deletion or a clean shutdown repeats that.
+    pub(crate) fn leave_remote_snapshot(&self) -> Result<(), Fault> {
+        if self.state.read().remote_start.is_none() {
+            return Ok(());
+        }
+        let start = self.stored_start()?;
+        start.map_or(Ok(()), |start| start.write_kafka_snapshot(self)).or_else(Fault::unless_temporary)
     }
 
     /// Returns the stored snapshot of the producers before the log start. `None` if there is none.
@@ -179,14 +201,15 @@ impl LogReader {
 }
 
 impl Log {
-    /// Returns the first offset of the records that precede this log in remote storage. `None` if there are none.
+    /// Returns the first offset of the records that precede this log in remote storage. `None` if there are
+    /// none.
     #[must_use]
     pub fn remote_start(&self) -> Option<Offset> {
         self.reader.state.read().remote_start
     }
 
-    /// Deletes the records before `offset`, local and remote ones. Does nothing if there are none. `producers` is
-    /// the owner's snapshot of the producers before `offset`.
+    /// Deletes the records before `offset`, local and remote ones. Does nothing if there are none.
+    /// `producers` is the owner's snapshot of the producers before `offset`.
     ///
     /// The new log start survives a kill of the process, and after [`LogDir::sync_store`] also a power cut.
     ///
@@ -236,7 +259,10 @@ impl Log {
         }
         let entry = source.stored_start()?.map(|entry| LogStart { offset: entry.offset.max(start), ..entry });
         Ok(match entry.filter(|entry| (self.log_start()..=self.log_end()).contains(&entry.offset)) {
-            Some(entry) => self.set_start(&entry).and_then(|()| self.reader.shared.sync_store()),
+            Some(entry) => self
+                .set_start(&entry)
+                .and_then(|()| self.reader.shared.sync_store())
+                .and_then(|()| self.reader.leave_remote_snapshot()),
             None => Ok(()),
         })
     }
@@ -245,9 +271,6 @@ impl Log {
         let (offset, log_end) = (start.offset, self.log_end());
         if offset > log_end {
             return Err(Fault::OutOfOrder { path: self.reader.path(), given: offset, log_end });
-        }
-        if start.remote.is_some() && (offset, true) != (self.log_start(), self.remote_start().is_some()) {
-            start.write_kafka_snapshot(&self.reader).or_else(Fault::unless_temporary)?;
         }
         start.write(&self.reader)?;
         let mut state = self.reader.state.write();
@@ -259,7 +282,8 @@ impl Log {
         Ok(())
     }
 
-    /// Removes all batches, and lets the log continue after remote records. A crash leaves the old log or the new one.
+    /// Removes all batches, and lets the log continue after remote records. A crash leaves the old log or the
+    /// new one.
     ///
     /// # Errors
     /// Same as [`Log::truncate_to`].
@@ -268,6 +292,6 @@ impl Log {
         let remote = Remote::between(head.log_start, head.local_start, head.epochs.entries());
         let start = LogStart { offset: head.local_start, remote, producers };
         self.start_over(&start)?;
-        start.write_kafka_snapshot(&self.reader).or_else(Fault::unless_temporary)
+        self.reader.leave_remote_snapshot()
     }
 }

@@ -210,7 +210,7 @@ pub(crate) fn load_one(
     restore_log_start(shared, partition, &dir, start, &mut state)?;
     let epochs_file = listing.has_epochs.then(|| dir.join(names::EPOCHS));
     restore_epochs(shared, epochs_file.as_deref(), checkpoint.as_ref(), &last_of, &mut state)?;
-    let new_entry = restore_remote(shared, place, (start, entry), checkpoint.is_some(), &mut state)?;
+    let new_entry = restore_remote(shared, place, entry, checkpoint.is_some(), &mut state)?;
     if stored.is_some() && checkpoint.is_none() {
         // The checkpoint no longer matches the files. Delete it, or a start after a kill would use it.
         shared.forget_checkpoint(partition)?;
@@ -330,12 +330,12 @@ fn stored_log_start(
     stored.or_else(|| shared.texts.log_starts.get(partition).copied()).unwrap_or(0)
 }
 
-/// Restores the remote records of a log. `start` is the stored log start. Returns the entry that must replace the one
+/// Restores the remote records of a log. Returns the entry that must replace the one
 /// in the store.
 fn restore_remote(
     shared: &Shared,
     place: &Place,
-    (start, entry): (Offset, Option<LogStart>),
+    entry: Option<LogStart>,
     has_checkpoint: bool,
     state: &mut State,
 ) -> Result<Option<LogStart>, Fault> {
@@ -347,7 +347,9 @@ fn restore_remote(
     }
     // Kafka may have moved both starts since we wrote them, up or down.
     let remote_before = entry.as_ref().and_then(|entry| entry.remote.as_ref());
-    let start = remote_before.filter(|_| shared.start.ours()).map_or(start, Remote::start);
+    let ours = entry.as_ref().filter(|_| shared.start.ours());
+    let start = ours.map(|entry| remote_before.map_or(entry.offset, Remote::start));
+    let start = start.or_else(|| shared.texts.log_starts.get(&place.partition).copied());
     let mut new =
         LogStart { offset, remote: Remote::of_texts(&place.partition, start, state), ..Default::default() };
     new.apply_remote(state);

@@ -45,6 +45,7 @@ pub(crate) fn roll(term: &Term, base: Offset) -> Result<(), String> {
 /// # Errors
 /// The reason with the remedy.
 pub(crate) async fn copy(term: &Term, base: Offset) -> Result<(), String> {
+    term.shared.probe.pass(term).await?;
     let Some((source, segment)) = block_in_place(|| prepare(term, base))? else { return Ok(()) };
     let (shared, began) = (&*term.shared, term.shared.clock.ticks());
     let counts = shared.counts.of(&segment.topic);
@@ -52,6 +53,9 @@ pub(crate) async fn copy(term: &Term, base: Offset) -> Result<(), String> {
     let resets = shared.metadata.resets();
     term.run(shared.metadata.write(&[Record::Added(segment.clone())], &|| false)).await?;
     if let Err(reason) = upload(term, source, &segment).await {
+        if term.lasts() {
+            shared.probe.require();
+        }
         discard(shared, &segment).await;
         return Err(reason);
     }
@@ -160,8 +164,8 @@ async fn take_quota(shared: &Shared, bytes: usize) {
     }
 }
 
-/// Deletes the objects of a copy that no replica can rely on. The store may still complete a write that has timed
-/// out. So the segment stays in the catalog, and expiry deletes its objects again later.
+/// Deletes the objects of a copy that no replica can rely on. The store may still complete a write that has
+/// timed out. So the segment stays in the catalog, and expiry deletes its objects again later.
 async fn discard(shared: &Shared, segment: &RemoteSegment) {
     tokio::select! {
         biased;

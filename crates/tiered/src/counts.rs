@@ -127,7 +127,7 @@ pub struct Progress {
     pub delete_lag: Amount,
     /// Remote segments in any state.
     pub remote: Amount,
-    /// Time in ms for which this leader has had the oldest record that is not copied yet.
+    /// Time in ms for which the oldest uncopied record has waited. A new leader estimates it by timestamps.
     pub uncopied_ms: i64,
     /// Time in ms for which a copy has been due without a break.
     pub behind_ms: i64,

@@ -15,7 +15,7 @@ use std::{
 use futures::FutureExt;
 use ottla_metadata::Image;
 use ottla_net::blocking::TimeSlice;
-use ottla_types::{Millis, TopicPartitionId};
+use ottla_types::{Millis, Offset, TopicPartitionId};
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
@@ -82,7 +82,7 @@ pub(crate) async fn run(shared: Arc<Shared>, reader: Arc<Reader>) {
     loop {
         let now = shared.clock.ticks();
         if now >= next_upkeep {
-            next_upkeep = now.plus(TICK_MS);
+            next_upkeep = last_tick(now, TICK_MS).plus(TICK_MS);
             reader.upkeep();
             driver.report(now);
         }
@@ -129,7 +129,7 @@ impl Driver {
         let config = shared.replicas.config();
         self.start_jobs(Kind::Copy, config.remote.copiers);
         self.start_jobs(Kind::Expiry, config.remote.expirers);
-        next
+        next_tick(next, config.remote.task_interval_ms)
     }
 
     /// Finds the tiered replicas again if the image has changed.
@@ -210,15 +210,37 @@ impl Driver {
         let behind = self.tracked.values().filter_map(|one| Some((now.since(one.behind_since?), one)));
         match behind.filter(|(ms, _)| *ms >= LAGGING_MS).max_by_key(|(ms, _)| *ms) {
             Some((ms, one)) if self.lagging.warns(now) => warn!(
-                "The copy of {} to the bucket has lagged for {} minutes, so its disk may fill up. \
-                 Check the store, remote.log.manager.copier.thread.pool.size and \
-                 remote.log.manager.copy.max.bytes.per.second",
+                "The copy of {} to the bucket has lagged for {} minutes, so its disk may fill up. {}",
                 one.replica.name(),
-                ms / 60_000
+                ms / 60_000,
+                lag_remedy(one.unstable_from())
             ),
             None if self.lagging.ends() => info!("No copy to the bucket lags any more"),
             _ => {}
         }
+    }
+}
+
+/// Rounds a time down to a tick. All partitions share the ticks, because each pass visits them all.
+fn last_tick(at: Millis, interval_ms: i64) -> Millis {
+    at.plus(-at.0.rem_euclid(interval_ms.clamp(1, TICK_MS)))
+}
+
+/// Rounds a time up to a tick.
+fn next_tick(at: Millis, interval_ms: i64) -> Millis {
+    last_tick(at.plus(interval_ms.clamp(1, TICK_MS) - 1), interval_ms)
+}
+
+/// Returns the remedy for a lagging copy. `unstable_from` is the last stable offset, if the copy awaits it.
+fn lag_remedy(unstable_from: Option<Offset>) -> String {
+    match unstable_from {
+        Some(offset) => format!(
+            "It waits for the open transaction at offset {offset}, or for the in-sync replicas. \
+             Find the producer with kafka-transactions describe-producers, and end its transaction"
+        ),
+        None => "Check the store, remote.log.manager.copier.thread.pool.size and \
+                 remote.log.manager.copy.max.bytes.per.second"
+            .to_owned(),
     }
 }
 
@@ -233,4 +255,21 @@ async fn perform(term: &Term, work: Work) -> Result<(), String> {
         Work::Expire => Box::pin(expiry::expire(term)).await,
     };
     if term.lasts() { result } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_ticks_when_times_differ() {
+        assert_eq!([2001, 2500, 3000].map(|at| next_tick(Millis(at), 30_000)), [Millis(3000); 3]);
+        assert_eq!([200, 299].map(|at| last_tick(Millis(at), 100)), [Millis(200); 2]);
+    }
+
+    #[test]
+    fn names_transaction_when_copy_waits_for_it() {
+        assert!(lag_remedy(Some(17)).contains("transaction at offset 17"));
+        assert!(!lag_remedy(None).contains("transaction"));
+    }
 }

@@ -30,8 +30,7 @@ impl Expiry {
     pub(crate) fn plan(shared: &Shared, segments: &Segments, log: &LeaderLog, now: Millis) -> Self {
         let log_start = segments.retained_start(&local(log), log.retention, now);
         let lineage = Lineage { log_start, ..log.lineage.clone() };
-        let abandoned_before = now.plus(shared.request_timeout_ms.saturating_mul(-2));
-        let obsolete = segments.obsolete(&lineage, log.leader_epoch, abandoned_before);
+        let obsolete = segments.obsolete(&lineage, log.leader_epoch, shared.abandoned_before(now));
         Self { log_start, obsolete: obsolete.into_iter().map(|(segment, _)| segment).collect() }
     }
 }
@@ -93,7 +92,7 @@ pub(crate) async fn delete_objects(
     let RemoteSegment { topic, partition, offsets, .. } = segment;
     let name = format!("offsets {} to {} of {topic}-{}", offsets.start, offsets.end - 1, partition.partition);
     shared.counts.of(topic).delete_requests.add(1);
-    match ObjectNames::of(shared.bucket.prefix(), segment) {
+    match ObjectNames::for_deletion(shared.bucket.prefix(), segment) {
         Ok(ObjectNames { log, indexes, manifest }) => {
             // A restore takes a manifest as proof of the other objects.
             let names = [manifest.as_str(), indexes.as_str(), log.as_str()];

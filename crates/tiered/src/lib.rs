@@ -7,6 +7,7 @@
 //! | `metadata` | follows and writes `__remote_log_metadata` |
 //! | `driver` | looks at the tiered partitions that this broker leads, and starts their jobs |
 //! | `copy` | copies one segment |
+//! | `probe` | holds back copies while the store fails |
 //! | `expiry` | moves the log start, and deletes remote segments |
 //! | `sweep` | deletes the segments of topics that are deleted, or not tiered any more |
 //! | `reader` | reads remote records |
@@ -16,6 +17,7 @@ mod counts;
 mod driver;
 mod expiry;
 mod metadata;
+mod probe;
 mod quota;
 mod reader;
 mod shared;
@@ -39,7 +41,7 @@ use tokio::{sync::watch, task::JoinSet};
 use tracing::info;
 
 pub use self::counts::{Amount, Counts, Progress, TopicCounts};
-use self::{metadata::MetadataLog, quota::Quota, reader::Reader, shared::Shared};
+use self::{metadata::MetadataLog, probe::Probe, quota::Quota, reader::Reader, shared::Shared};
 
 /// Parts of the broker that tiered storage needs.
 pub struct TieringParts {
@@ -90,6 +92,7 @@ impl Tiering {
             request_timeout_ms: store.request_timeout_ms,
             random: Mutex::new(random),
             copy_quota: Quota::default(),
+            probe: Probe::new(),
             progress: Mutex::default(),
             stop: watch::Sender::new(false),
         });

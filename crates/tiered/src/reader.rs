@@ -10,6 +10,8 @@ mod chain;
 mod download;
 mod memo;
 mod objects;
+mod problems;
+mod search;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -25,8 +27,7 @@ use std::{
 use ottla_bucket::{Bucket, Buffers};
 use ottla_config::RemoteConfig;
 use ottla_partition::{LeaderEpochs, Lineage, RemoteHead};
-use ottla_records::Batch;
-use ottla_remote::{SegmentId, Segments};
+use ottla_remote::Segments;
 use ottla_replica::{FoundOffset, RemoteLogs, RemoteRead, RemoteRecords, Replica, ReplicaManager};
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
@@ -34,9 +35,8 @@ use tokio::runtime::Handle;
 
 use self::{
     cache::Limits,
-    caches::{Answer, Caches, Unreadable, version},
-    chain::next_segment,
-    memo::Memo,
+    caches::{Answer, Caches, version},
+    problems::{Problems, Subject},
 };
 use crate::{counts::Counts, metadata::MetadataLog, quota::Quota};
 
@@ -53,18 +53,6 @@ const IDLE_MS: i64 = 30_000;
 /// Maximum number of bytes in free buffers for chunks. More are freed.
 const FREE_BUFFER_BYTES: usize = 16 << 20;
 
-/// Time in ms for which a problem must not occur before it is logged again.
-const QUIET_MS: i64 = 300_000;
-
-/// A problem that is logged once.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum Subject {
-    Store,
-    Segment(SegmentId),
-    /// Offsets before this one that no segment has.
-    Gap(TopicPartitionId, Offset),
-}
-
 /// The broker's reader of remote records.
 pub(crate) struct Reader {
     this: Weak<Self>,
@@ -79,7 +67,7 @@ pub(crate) struct Reader {
     quota: Quota,
     /// Partitions that wait for the quota. A task sleeps for them unless there are none.
     throttled: Mutex<BTreeSet<TopicPartitionId>>,
-    logged: Mutex<Memo<Subject, ()>>,
+    problems: Mutex<Problems>,
 }
 
 /// Returns the limits for layouts and for chunks.
@@ -117,7 +105,7 @@ impl Reader {
             buffers: Buffers::new(FREE_BUFFER_BYTES),
             quota: Quota::default(),
             throttled: Mutex::default(),
-            logged: Mutex::default(),
+            problems: Mutex::default(),
         })
     }
 
@@ -130,7 +118,7 @@ impl Reader {
         if is_idle {
             self.buffers.clear();
         }
-        self.logged.lock().expire(self.clock.ticks(), QUIET_MS);
+        self.problems.lock().expire(self.clock.ticks());
     }
 
     /// Calls `f` under the lock. Then starts the downloads, and wakes the readers, that the caches ask for.
@@ -198,84 +186,6 @@ impl Reader {
         throttled.insert(id);
         true
     }
-
-    /// True if a problem was not seen lately.
-    fn is_news(&self, subject: Subject) -> bool {
-        let (now, mut logged) = (self.clock.ticks(), self.logged.lock());
-        let is_news = logged.get(subject, now).is_none();
-        logged.insert(subject, (), now);
-        is_news
-    }
-
-    /// True if the log start has passed `offset`, or the replica is gone.
-    fn starts_after(&self, id: TopicPartitionId, offset: Offset) -> bool {
-        self.replicas.by_id(id).is_none_or(|replica| replica.view().log_start > offset)
-    }
-
-    /// Turns an answer into that for the replica, and reports missing offsets.
-    fn answer<T>(&self, replica: &Replica, answer: Answer<T>) -> Poll<Result<T, ErrorCode>> {
-        if let Poll::Ready(Err(Unreadable::Gap(gap))) = &answer {
-            if self.starts_after(replica.id(), gap.start) {
-                // The caller asks again, and finds the new log start.
-                self.wake(vec![replica.id()]);
-                return Poll::Pending;
-            }
-            self.counts.of(&replica.name().topic).fetch_errors.add(1);
-            if self.is_news(Subject::Gap(replica.id(), gap.end)) {
-                self.counts.damaged.add(1);
-                tracing::error!(
-                    "No remote segment of {} has the offsets {} to {}. Restore the objects and their records \
-                     in __remote_log_metadata, or delete the records before offset {}.",
-                    replica.name(),
-                    gap.start,
-                    gap.end - 1,
-                    gap.end
-                );
-            }
-        }
-        answer.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)
-    }
-
-    /// Searches chunk by chunk from `from`, and moves it on. Records are decompressed outside of all locks.
-    fn search(
-        &self,
-        id: TopicPartitionId,
-        log: &Lineage,
-        timestamp: i64,
-        from: &mut Offset,
-    ) -> Answer<Option<FoundOffset>> {
-        loop {
-            let found = ready!(self.with_segments(id, |segments| {
-                let next = next_segment(segments, log, *from, |segment| segment.max_timestamp >= timestamp);
-                Poll::Ready(next.map_err(Unreadable::Gap))
-            }))?;
-            let Some(found) = found else { return Poll::Ready(Ok(None)) };
-            let (batch, next) =
-                ready!(self.with_caches(|caches, now| caches.search(&found, timestamp, now)))?;
-            if let Some(bytes) = batch {
-                let hit = Batch::parse(&bytes, 0).and_then(|batch| {
-                    let leader_epoch = batch.header.partition_leader_epoch;
-                    let entry = batch.first_at(timestamp, found.offsets.start)?;
-                    Ok(entry.map(|entry| FoundOffset {
-                        offset: entry.offset,
-                        timestamp: entry.timestamp,
-                        leader_epoch,
-                    }))
-                });
-                let hit = hit.map_err(|error| {
-                    self.report_damage(
-                        &found.segment,
-                        &format!("a record before offset {next} is malformed: {error}"),
-                    );
-                    Unreadable::Damaged
-                })?;
-                if let Some(hit) = hit {
-                    return Poll::Ready(Ok((hit.offset < log.local_start).then_some(hit)));
-                }
-            }
-            *from = next;
-        }
-    }
 }
 
 impl RemoteLogs for Reader {
@@ -331,9 +241,14 @@ impl RemoteLogs for Reader {
         end: Offset,
         epoch: LeaderEpoch,
     ) -> Poll<Result<RemoteHead, ErrorCode>> {
-        let find = |segments: &Segments| segments.find_in_epoch(epoch, end.saturating_sub(1)).cloned();
-        // This broker's catalog may be behind the leader's.
-        let Some(segment) = self.metadata.with(replica.id(), find).flatten() else { return Poll::Pending };
+        let last = end.saturating_sub(1);
+        let find = |segments: &Segments| segments.find_in_epoch(epoch, last).cloned();
+        let Some(found) = self.metadata.with(replica.id(), find) else { return Poll::Pending };
+        let Some(segment) = found else {
+            self.report_no_head(replica, last, epoch);
+            return Poll::Pending;
+        };
+        self.problems.lock().end(Subject::Head(replica.id()));
         let layout = self.with_caches(|caches, now| caches.layout(&segment, now));
         let layout = ready!(self.answer(replica, layout));
         let counts = self.counts.of(&replica.name().topic);

@@ -8,11 +8,11 @@ use ottla_config::RemoteConfig;
 use ottla_metadata::ImageCell;
 use ottla_remote::LocalLog;
 use ottla_replica::{LeaderLog, Replica, ReplicaManager};
-use ottla_types::{Clock, LeaderEpoch, TopicPartitionId};
+use ottla_types::{Clock, LeaderEpoch, Millis, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::{Counts, driver::Measured, metadata::MetadataLog, quota::Quota};
+use crate::{Counts, driver::Measured, metadata::MetadataLog, probe::Probe, quota::Quota};
 
 /// Parts that the driver and its jobs share.
 pub(crate) struct Shared {
@@ -26,6 +26,7 @@ pub(crate) struct Shared {
     pub(crate) request_timeout_ms: i64,
     pub(crate) random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
     pub(crate) copy_quota: Quota,
+    pub(crate) probe: Probe,
     /// The tiered partitions that this broker leads.
     pub(crate) progress: Mutex<HashMap<TopicPartitionId, Measured>>,
     pub(crate) stop: watch::Sender<bool>,
@@ -37,6 +38,11 @@ impl Shared {
         let mut stop = self.stop.subscribe();
         // The sender lives as long as `self`.
         let _ = stop.wait_for(|stops| *stops).await;
+    }
+
+    /// Returns the wall clock before which an unfinished copy must have begun to count as failed.
+    pub(crate) fn abandoned_before(&self, now: Millis) -> Millis {
+        now.plus(self.request_timeout_ms.saturating_mul(-2))
     }
 
     /// Returns a random number.

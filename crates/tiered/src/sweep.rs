@@ -1,14 +1,16 @@
 //! Deletes the remote segments of topics that are deleted, or not tiered any more.
 //!
 //! This broker's image may be older than a segment. Then a new topic seems deleted, or seems not tiered. So
-//! the order is: choose the segments, catch up with the controller, and look at the topic again.
+//! the order is: choose the segments, catch up with the controller, and look at the topic again. Only a topic
+//! that this broker has seen in an earlier image is deleted for certain.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
-use ottla_net::blocking::block_in_place;
+use ottla_metadata::Image;
+use ottla_net::blocking::{TimeSlice, block_in_place};
 use ottla_remote::{RemoteSegment, SegmentState};
-use ottla_types::TopicPartitionId;
+use ottla_types::{TopicId, TopicPartitionId};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -40,12 +42,23 @@ struct Doomed {
     segments: Vec<Arc<RemoteSegment>>,
 }
 
+/// Knowledge that one sweep leaves to the next.
+struct Memory {
+    /// The image of the last search.
+    image: Arc<Image>,
+    /// Topics of the catalog that are not newer than the image. If the image lacks one, it is deleted.
+    not_newer: HashSet<TopicId>,
+    /// True if the last search has skipped a copy whose writes may still arrive.
+    awaits_copy: bool,
+}
+
 /// Sweeps after changes of the image or of the catalog. Never returns.
 pub(crate) async fn run(shared: &Shared) {
     let (mut images, mut changes) = (shared.image.watch(), shared.metadata.changes());
     let (mut failures, mut trouble) = (0_u32, Trouble::default());
+    let mut memory = Memory { image: shared.image.get(), not_newer: HashSet::new(), awaits_copy: false };
     loop {
-        if let Err(reason) = sweep(shared).await {
+        if let Err(reason) = sweep(shared, &mut memory).await {
             if trouble.warns(shared.clock.ticks()) {
                 warn!("Remote segments of deleted or untiered topics stay in the bucket for now: {reason}");
             }
@@ -61,22 +74,45 @@ pub(crate) async fn run(shared: &Shared) {
         tokio::select! {
             _ = images.changed() => {}
             _ = changes.changed() => {}
+            () = sleep(duration(shared.request_timeout_ms)), if memory.awaits_copy => {}
         }
     }
 }
 
-async fn sweep(shared: &Shared) -> Result<(), String> {
-    let doomed = find(shared);
-    if doomed.is_empty() {
-        return Ok(());
+async fn sweep(shared: &Shared, memory: &mut Memory) -> Result<(), String> {
+    let (certain, doubtful): (Vec<_>, Vec<_>) = find(shared, memory)
+        .into_iter()
+        .partition(|one| one.cause == Cause::Deleted && memory.not_newer.contains(&one.id.topic));
+    let deleted = delete_all(shared, certain).await;
+    if doubtful.is_empty() {
+        return deleted;
     }
-    if !timeout(CATCH_UP, shared.controller.catch_up()).await.unwrap_or(false) {
+    if !confirm_image(shared).await {
         return Err(
             "this broker cannot confirm that its metadata is current. Check the controllers. With an \
                     authorizer, allow Describe on the cluster for the brokers' principal"
                 .to_owned(),
         );
     }
+    memory.not_newer.extend(doubtful.iter().map(|one| one.id.topic));
+    deleted.and(delete_all(shared, doubtful).await)
+}
+
+/// Waits until the image has all changes from before this call. False if no controller confirms that.
+async fn confirm_image(shared: &Shared) -> bool {
+    let config = shared.replicas.config();
+    // A replaced controller may give the first answer. It resigns within this time.
+    let resigned_ms = 2 * i64::from(config.quorum.fetch_timeout_ms.max(config.quorum.election_timeout_ms));
+    for pause_ms in [0, resigned_ms] {
+        sleep(duration(pause_ms)).await;
+        if !timeout(CATCH_UP, shared.controller.catch_up()).await.unwrap_or(false) {
+            return false;
+        }
+    }
+    true
+}
+
+async fn delete_all(shared: &Shared, doomed: Vec<Doomed>) -> Result<(), String> {
     let jobs: Vec<BoxFuture<'_, Result<(), String>>> =
         doomed.into_iter().map(|one| delete(shared, one).boxed()).collect();
     let at_once = shared.replicas.config().remote.expirers.max(1);
@@ -86,28 +122,45 @@ async fn sweep(shared: &Shared) -> Result<(), String> {
 
 /// Returns the segments that this broker must delete, if its image is current. Forgets the finished
 /// partitions.
-fn find(shared: &Shared) -> Vec<Doomed> {
+fn find(shared: &Shared, memory: &mut Memory) -> Vec<Doomed> {
     let (image, mut doomed) = (shared.image.get(), Vec::new());
-    for id in shared.metadata.partitions() {
-        if image.topic_by_id(id.topic).is_none() {
+    let before = std::mem::replace(memory, Memory { image, not_newer: HashSet::new(), awaits_copy: false });
+    let abandoned_before = shared.abandoned_before(shared.clock.wall());
+    TimeSlice::begin().for_each(shared.metadata.partitions(), |id| {
+        let exists = memory.image.topic_by_id(id.topic).is_some();
+        if exists || before.not_newer.contains(&id.topic) || before.image.topic_by_id(id.topic).is_some() {
+            memory.not_newer.insert(id.topic);
+        }
+        if !exists {
             shared.metadata.forget(id);
         }
-        let Some(cause) = cause(shared, id) else { continue };
+        let Some(cause) = cause(shared, id) else { return };
         let first = shared.metadata.with(id, |all| {
-            all.all().take(MAX_SEGMENTS).map(|(segment, _)| Arc::clone(segment)).collect::<Vec<_>>()
+            let settled = all.all().filter(|(segment, state)| {
+                // The catalog must name the objects until no write of them can arrive any more.
+                let is_open = *state == SegmentState::CopyStarted && segment.started >= abandoned_before;
+                memory.awaits_copy |= is_open;
+                !is_open
+            });
+            settled.take(MAX_SEGMENTS).map(|(segment, _)| Arc::clone(segment)).collect::<Vec<_>>()
         });
         doomed.extend(first.filter(|first| !first.is_empty()).map(|segments| Doomed { id, cause, segments }));
-    }
+    });
     doomed
 }
 
 fn cause(shared: &Shared, id: TopicPartitionId) -> Option<Cause> {
-    if shared.image.load().topic_by_id(id.topic).is_none() {
+    let (image, node) = (shared.image.load(), shared.replicas.node());
+    let Some(topic) = image.topic_by_id(id.topic) else {
         let (_, leader) = shared.metadata.home_of(id)?;
-        return (leader == shared.replicas.node()).then_some(Cause::Deleted);
-    }
-    let replica = shared.replicas.by_id(id)?;
-    (replica.view().is_leader && replica.tiering().is_none()).then_some(Cause::SwitchedOff)
+        return (leader == node).then_some(Cause::Deleted);
+    };
+    let (replica, partition) = (shared.replicas.by_id(id)?, image.partition_by_id(id.topic, id.partition)?);
+    let view = replica.view();
+    // A replica on a hung disk keeps its old role and settings. So the image must agree with both.
+    let leads = view.is_leader && partition.leader == node && partition.leader_epoch == view.leader_epoch;
+    let is_off = || shared.replicas.config().topic(image.topic_config(&topic.name)).tiering.is_none();
+    (leads && replica.tiering().is_none() && is_off()).then_some(Cause::SwitchedOff)
 }
 
 async fn delete(shared: &Shared, Doomed { id, cause: seen, segments }: Doomed) -> Result<(), String> {

@@ -105,8 +105,8 @@ impl Backup {
             Part::Offsets(_) if self.image.topic(OFFSETS_TOPIC).is_none() => {}
             Part::Offsets(_) => self.offsets.extend(contents::decode_offsets(entries)?),
             Part::Starts(_) => {
-                for (id, start) in contents::decode_starts(entries)? {
-                    contents::raise(&mut self.starts, id, start);
+                for (id, remote) in contents::decode_starts(entries)? {
+                    contents::raise(&mut self.starts, id, remote);
                 }
             }
             Part::Valid(_) => {

@@ -15,6 +15,8 @@ pub(super) struct Chain {
     pub(super) head: RemoteHead,
     /// Offsets between the log start and the end that no segment has.
     pub(super) gaps: Vec<Range<Offset>>,
+    /// Offsets at the beginning that no segment has, although the backup has not seen their deletion.
+    pub(super) absent: Range<Offset>,
     /// Bytes of the segments that have the log's records.
     pub(super) bytes: u64,
     /// Greatest timestamp in these segments. `None` if there are none.
@@ -32,18 +34,18 @@ impl Chain {
     }
 
     /// Returns the log that ends with the last of the sorted `segments`. `epochs` and `producers` are from
-    /// that segment's indexes. `log_start` is from the backup.
+    /// that segment's indexes. `remote` has the log start and the local start in the backup.
     pub(super) fn new(
         segments: Vec<RemoteSegment>,
         epochs: &[(LeaderEpoch, Offset)],
         producers: ProducerTable,
-        log_start: Offset,
+        remote: Range<Offset>,
     ) -> Self {
         // The epochs begin at the log start at the time of the copy, which may be later than the backup.
-        let log_start = epochs.first().map_or(log_start, |(_, start)| log_start.max(*start));
+        let log_start = epochs.first().map_or(remote.start, |(_, start)| remote.start.max(*start));
         let end = segments.last().map_or(0, |last| last.offsets.end).max(log_start);
         let head = RemoteHead { log_start: end, local_start: end, ..RemoteHead::default() };
-        let mut chain = Self { segments, head, ..Self::default() };
+        let mut chain = Self { segments, head, absent: log_start..remote.end, ..Self::default() };
         let Some(last) = chain.segments.last().filter(|_| log_start < end) else { return chain };
 
         let mut epochs = LeaderEpochs::new(epochs.iter().chain(&last.epochs).copied());
@@ -53,8 +55,9 @@ impl Chain {
         chain.records().for_each(|record| catalog.apply(record));
         let links: Vec<_> = catalog.of(partition).chain(&lineage, log_start).collect();
 
-        // Missing segments at the beginning have expired since the backup.
-        let log_start = links.first().map_or(log_start, |first| first.offsets.start);
+        // Missing segments at the beginning may have expired since the backup.
+        chain.absent.end = links.first().map_or(log_start, |first| first.offsets.start);
+        let log_start = chain.absent.end;
         let mut next = log_start;
         for link in &links {
             chain.gaps.extend((next < link.offsets.start).then_some(next..link.offsets.start));

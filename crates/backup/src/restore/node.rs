@@ -98,7 +98,7 @@ impl Plan {
                 _ => true,
             })
             .partition(|record| matches!(record, MetadataRecord::Config(_)));
-        records.push(producer_ids(self.image().next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS)));
+        records.push(producer_ids(self.next_producer_id().saturating_add(SKIPPED_PRODUCER_IDS)));
         records.push(MetadataRecord::from(RegisterBrokerRecord {
             broker_id: target.node,
             broker_epoch: BROKER_EPOCH,
@@ -115,6 +115,14 @@ impl Plan {
             records.push(self.partition_record(target, &partition, level).into());
         }
         records.into_iter().chain(configs).map(|record| Fact::at_level(record, level)).collect()
+    }
+
+    /// Returns the id after all known producers. The segments may be from a cluster that an earlier restore
+    /// has made from the same backup.
+    fn next_producer_id(&self) -> i64 {
+        let ids = self.chains.values().flat_map(|chain| chain.head.producers.iter()).map(|(id, _)| id);
+        // Clients can write with any id. One near the limit must not use up the ids.
+        ids.filter(|id| *id < i64::MAX / 2).map(|id| id + 1).fold(self.image().next_producer_id, i64::max)
     }
 
     /// Returns a partition as it is after its last in-sync replica has shut down cleanly.

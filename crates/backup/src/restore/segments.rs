@@ -1,6 +1,9 @@
 //! Finds the remote segments of tiered topics, and checks their objects against the listing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -107,7 +110,7 @@ pub(super) async fn read_chains(
     damage: &mut Vec<String>,
 ) -> Result<BTreeMap<TopicPartitionId, Chain>, String> {
     let reads = found.into_iter().map(|(id, segments)| async move {
-        (id, read_chain(bucket, segments, starts.get(&id).copied().unwrap_or(0)).await)
+        (id, read_chain(bucket, segments, starts.get(&id).cloned().unwrap_or_default()).await)
     });
     let mut reads = stream::iter(reads).buffered(PARALLEL_READS);
     let mut chains = BTreeMap::new();
@@ -123,14 +126,14 @@ pub(super) async fn read_chains(
 async fn read_chain(
     bucket: &Bucket,
     mut segments: Vec<RemoteSegment>,
-    log_start: Offset,
+    remote: Range<Offset>,
 ) -> Result<(Chain, Vec<String>), String> {
     Chain::sort(&mut segments);
     let newest_epoch = segments.last().and_then(|last| last.epochs.last()).map_or(0, |(epoch, _)| *epoch);
     let mut problems = Vec::new();
     let mut chain = loop {
         let Some(last) = segments.last() else {
-            break Chain::new(segments, &[], Default::default(), log_start);
+            break Chain::new(segments, &[], Default::default(), remote);
         };
         let names = ObjectNames::of(bucket.prefix(), last).map_err(|error| error.0)?;
         let json = get(bucket, &names.manifest, MAX_MANIFEST_BYTES).await?;
@@ -139,7 +142,7 @@ async fn read_chain(
         match Manifest::decode(&json).and_then(|manifest| Indexes::decode(last, &manifest, &object, whole)) {
             Ok(indexes) => {
                 let producers = indexes.producers_before(last.offsets.end);
-                break Chain::new(segments, &indexes.epochs, producers, log_start);
+                break Chain::new(segments, &indexes.epochs, producers, remote);
             }
             Err(why) => problems.push(format!("{} is damaged: {why}", names.indexes)),
         }

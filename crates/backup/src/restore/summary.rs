@@ -76,6 +76,7 @@ impl Plan {
             losses
                 .push(format!("records of topics without tiering, which start empty: {}", names.join(", ")));
         }
+        losses.extend(self.expired.iter().cloned());
         if self.dropped > 0 {
             losses
                 .push(format!("{} committed offsets of topics whose records are not restored", self.dropped));

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use ottla_metadata::ResourceType;
+use ottla_partition::{AbortedTransaction, ProducerTable};
 use ottla_remote::{RemoteSegment, SegmentId};
 use ottla_types::{NO_LEADER, Offset, REMOTE_METADATA_TOPIC};
 use uuid::Uuid;
@@ -33,7 +34,7 @@ fn segment(offsets: Range<Offset>, epoch: LeaderEpoch) -> RemoteSegment {
 
 fn chain(mut segments: Vec<RemoteSegment>, epochs: &[(LeaderEpoch, Offset)], log_start: Offset) -> Chain {
     Chain::sort(&mut segments);
-    Chain::new(segments, epochs, Default::default(), log_start)
+    Chain::new(segments, epochs, Default::default(), log_start..log_start)
 }
 
 /// Returns the offsets of a log, and the first and last offset of its gaps.
@@ -101,7 +102,8 @@ fn plan(offsets: Vec<Record>) -> Plan {
     let configs = ["t", TRANSACTIONS_TOPIC].map(|name| config(ResourceType::TOPIC, name, "preallocate"));
     let backup = Backup { image: image(records.chain(configs)), offsets, ..Backup::default() };
     let chains = BTreeMap::from([(TIERED, chain(vec![segment(0..10, 1)], &[(1, 0)], 0))]);
-    let mut plan = Plan { backup, chains, unknown: Vec::new(), damage: Vec::new(), lowered: 0, dropped: 0 };
+    let (unknown, damage, expired) = (Vec::new(), Vec::new(), Vec::new());
+    let mut plan = Plan { backup, chains, unknown, damage, expired, lowered: 0, dropped: 0 };
     plan.fit_offsets();
     plan
 }
@@ -111,6 +113,53 @@ fn lowers_offsets_when_their_records_are_lost() {
     let plan = plan(vec![committed("t", 10, 1), committed("t", 11, 7), committed("plain", 3, 1)]);
     assert_eq!(plan.backup.offsets, [committed("t", 10, 1), committed("t", 10, -1)]);
     assert_eq!((plan.lowered, plan.dropped, plan.newest_epoch(TIERED)), (1, 1, 7));
+}
+
+#[test]
+fn drops_offsets_when_topic_was_created_again() {
+    let mut old = committed("t", 5, 1);
+    if let Record::Offset { value, .. } = &mut old {
+        value.topic_id = TopicId(Uuid::from_u128(99));
+    }
+    let plan = plan(vec![old]);
+    assert_eq!((plan.backup.offsets.len(), plan.dropped), (0, 1));
+}
+
+#[test]
+fn reports_damage_when_head_is_missing_and_cannot_expire() {
+    for (segments, offsets) in [(vec![segment(10..20, 1)], "offsets 3 to 9"), (Vec::new(), "offsets 3 to 19")]
+    {
+        let mut plan = plan(Vec::new());
+        plan.report_absent(|_, _| false);
+        plan.chains.insert(TIERED, Chain::new(segments, &[], Default::default(), 3..20));
+        plan.report_absent(|_, _| true);
+        assert!(plan.damage.is_empty() && plan.expired[0].contains(offsets), "{:?}", plan.expired);
+        plan.report_absent(|_, _| false);
+        assert!(plan.expired.len() == 1 && plan.damage[0].contains(offsets), "{:?}", plan.damage);
+    }
+}
+
+#[test]
+fn skips_producer_ids_when_segments_have_later_ones() {
+    let open = |producer_id, first_offset| AbortedTransaction {
+        producer_id,
+        first_offset,
+        last_offset: 20,
+        last_stable_offset: 0,
+    };
+    let mut plan = plan(Vec::new());
+    plan.chains.get_mut(&TIERED).expect("a chain").head.producers =
+        ProducerTable::default().at_local_start(10, &[open(1_000_000_007, 1), open(i64::MAX, 2)]);
+    let target = Target {
+        node: 5,
+        others: Vec::new(),
+        dirs: vec![Uuid::from_u128(600)],
+        life: TopicId(Uuid::from_u128(500)),
+        now: Millis(0),
+    };
+    let mut image = Image::new();
+    plan.metadata(&target).iter().for_each(|fact| image.apply(fact));
+    assert_eq!(image.next_producer_id, 2_000_000_008);
 }
 
 #[test]

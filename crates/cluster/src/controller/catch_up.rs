@@ -28,24 +28,26 @@ const LAG: Duration = Duration::from_secs(1);
 impl ActiveController {
     /// Waits until this node's image has everything that is committed now. False if the controller refuses to
     /// name its high watermark. The caller must limit the time.
+    ///
+    /// A replaced controller may answer until the quorum's timeouts are over. It lacks the newest records.
     pub async fn catch_up(&self) -> bool {
-        let inner = &self.0;
-        let own = || inner.active_quorum().map(|quorum| quorum.status().borrow().high_watermark);
-        let Some(end) = inner.high_watermark().await.or_else(own) else { return false };
-        inner.access.image.watch().until(|image| image.position.offset + 1 >= end).await;
-        true
+        self.0.reach_high_watermark().await
     }
 }
 
 impl Inner {
+    /// Waits until the image has all records below the controller's high watermark. False if that is unknown.
+    async fn reach_high_watermark(&self) -> bool {
+        let own = || self.active_quorum().map(|quorum| quorum.status().borrow().high_watermark);
+        let Some(end) = self.high_watermark().await.or_else(own) else { return false };
+        self.access.image.watch().until(|image| image.position.offset + 1 >= end).await;
+        true
+    }
+
     /// Waits until this node's image has everything that is committed now. Boxed, so that all request types
     /// share the code.
     pub(super) fn catch_up(&self) -> BoxFuture<'_, ()> {
-        let caught_up = async {
-            if let Some(end) = self.high_watermark().await {
-                self.access.image.watch().until(|image| image.position.offset + 1 >= end).await;
-            }
-        };
+        let caught_up = self.reach_high_watermark().map(|_| ());
         let give_up = |_| {
             self.access.metrics.catch_up_timeouts.add(1);
             debug!("Answering a change before this node has applied it: the image lags by more than {LAG:?}");
@@ -88,6 +90,10 @@ fn request() -> DescribeQuorumRequest {
 fn high_watermark_in(answer: &DescribeQuorumResponse) -> Result<Offset, ErrorCode> {
     let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
     match (ErrorCode(answer.error_code), partition) {
+        // A new controller of Kafka does not know its high watermark yet.
+        (ErrorCode::NONE, Some(partition)) if partition.error_code == 0 && partition.high_watermark < 0 => {
+            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        }
         (ErrorCode::NONE, Some(partition)) if partition.error_code == 0 => Ok(partition.high_watermark),
         (ErrorCode::NONE, Some(partition)) => Err(ErrorCode(partition.error_code)),
         (ErrorCode::NONE, None) => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
@@ -112,6 +118,9 @@ mod tests {
         assert_eq!(high_watermark_in(&answer(0, 0)), Ok(906));
         assert_eq!(high_watermark_in(&answer(0, 6)), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         assert_eq!(high_watermark_in(&answer(31, 0)), Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+        let mut early = answer(0, 0);
+        early.topics[0].partitions[0].high_watermark = -1;
+        assert_eq!(high_watermark_in(&early), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         let none = DescribeQuorumResponse::default();
         assert_eq!(high_watermark_in(&none), Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
     }

@@ -51,11 +51,11 @@ keys! { REMOTE: Broker;
     done "remote.log.metadata.manager.impl.prefix": String = "rlmm.config.", NonEmpty, Medium, ReadOnly;
         "Tiered: prefix of remote.log.metadata.topic.num.partitions, .replication.factor, .retention.ms and .min.isr."
     done "remote.log.metadata.manager.listener.name": String = null, NonEmpty, Medium, ReadOnly;
-        "Tiered: listener through which brokers reach the topic __remote_log_metadata."
+        "Tiered: listener through which brokers reach the topic __remote_log_metadata. It is ignored unless it has the inter-broker listener's security protocol."
     done "remote.log.reader.max.pending.tasks": Int = "100", AtLeast(1), Medium, ReadOnly;
         "Tiered: maximum number of remote reads that wait for their turn."
     done "remote.log.reader.threads": Int = "10", AtLeast(1), Medium, ClusterWide;
-        "Tiered: maximum number of remote reads that run at once."
+        "Tiered: limits remote reads. Three times this number of downloads run at once."
     done "remote.log.storage.manager.class.name": String = null, NonEmpty, Medium, ReadOnly;
         "Tiered: plug-in whose settings name the store, in place of ottla.remote.storage.url. Only io.aiven.kafka.tieredstorage.RemoteStorageManager is accepted."
     needless "remote.log.storage.manager.class.path": String = null, Any, Medium, ReadOnly;

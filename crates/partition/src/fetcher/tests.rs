@@ -155,13 +155,12 @@ fn locates_the_leaders_log_when_out_of_range() {
 
 /// A follower that skipped these records would hide them as a leader.
 #[test]
-fn keeps_its_position_when_records_are_tiered() {
+fn locates_the_leaders_log_when_records_are_tiered() {
     let mut core = core(1);
     fetch(&mut core, 0);
     core.answered(Millis(0), ErrorCode::NONE, 7);
     core.check(&key(0), ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, Millis(0));
-    assert!(matches!(core.next(Millis(0)), Step::Wait(Some(_))));
-    assert_eq!(named(&fetch(&mut core, 5_000)), [(0, 10)]);
+    assert_eq!(core.next(Millis(0)), Step::Locate(vec![(key(0), 3)]));
 }
 
 #[test]

@@ -96,7 +96,8 @@ pub enum Event {
         /// The new local log start.
         to: Offset,
     },
-    /// This follower's next records are in remote storage. It may continue after them, at the head's local start.
+    /// This follower's next records are in remote storage. It may continue after them, at the head's local
+    /// start.
     MovedToRemote(Box<RemoteHead>),
     /// All local records were removed, and the log has this head now.
     StartedFrom(Box<RemoteHead>),

@@ -2,7 +2,7 @@
 
 use std::{
     ops::{ControlFlow, Range},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
 };
 
 use ottla_partition::{
@@ -15,7 +15,8 @@ use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::{DiskState, Replica, replica::Owned, retention};
 
-/// Bytes of a segment that are read at a time. They stay in the processor's cache for the checksums and the copy.
+/// Bytes of a segment that are read at a time. They stay in the processor's cache for the checksums and the
+/// copy.
 const STEP_BYTES: usize = 512 << 10;
 
 /// The state of a leader's log at one moment.
@@ -71,15 +72,18 @@ impl Replica {
         })?
     }
 
-    /// Prepares the copy of the sealed segment at `base`. May wait for the disk. `None` if this broker does not lead in
-    /// `epoch`, the segment is gone, or a repair must restore the producers first.
+    /// Prepares the copy of the sealed segment at `base`. May wait for the disk. `None` if this broker does
+    /// not lead in `epoch`, the segment is gone, or a repair must restore a marker first.
     #[must_use]
     pub fn segment_copy(self: &Arc<Self>, epoch: LeaderEpoch, base: Offset) -> Option<SegmentCopy> {
         let sealed =
             self.place().reader.sealed_segments(base + 1).pop().filter(|one| one.base_offset() == base)?;
         let offsets = base..sealed.end();
         self.with(|owned| {
-            if !leads(owned, epoch) || owned.lacks_producers || owned.partition.local_start() >= offsets.end {
+            if !leads(owned, epoch)
+                || self.may_lack_aborts.load(Ordering::Acquire)
+                || owned.partition.local_start() >= offsets.end
+            {
                 return None;
             }
             let mut aborted = self.aborted_in(owned, offsets.clone())?;
@@ -92,7 +96,8 @@ impl Replica {
         })
     }
 
-    /// Seals the active segment if it begins at `base`, and this broker leads in `epoch`. May wait for the disk.
+    /// Seals the active segment if it begins at `base`, and this broker leads in `epoch`. May wait for the
+    /// disk.
     pub fn roll_for_copy(&self, epoch: LeaderEpoch, base: Offset) {
         self.with(|owned| {
             let is_due = leads(owned, epoch) && self.place().reader.sealed_end() == base;
@@ -102,12 +107,13 @@ impl Replica {
         });
     }
 
-    /// Moves the log start to `to` if it is lower, and syncs it. May wait for the disk. False if this broker does not
-    /// lead in `epoch`, or the disk fails.
+    /// Moves the log start to `to` if it is lower, and syncs it. May wait for the disk. False if this broker
+    /// does not lead in `epoch`, or the disk fails.
     #[must_use]
     pub fn expire_remote(&self, epoch: LeaderEpoch, to: Offset) -> bool {
         let advance = |owned: &mut Owned| leads(owned, epoch).then(|| self.advance_log_start(owned, to));
-        let Some(wakeup) = self.with(advance) else { return false };
+        // A replica on a hung disk does not hear of new leaders.
+        let Some(wakeup) = (!self.is_offline()).then(|| self.with(advance)).flatten() else { return false };
         self.wake(wakeup);
         self.view().log_start >= to && self.sync_log_start()
     }
@@ -129,11 +135,13 @@ impl Transfers for Steps {
 }
 
 impl SegmentCopy {
-    /// Reads the segment, and waits for the disk. Passes runs of whole batches to `each`, with their headers. Returns
-    /// false if `each` has ended the reading. Offsets and epochs are verified last, so only `Ok(true)` proves the bytes.
+    /// Reads the segment, and waits for the disk. Passes runs of whole batches to `each`, with their headers.
+    /// Returns false if `each` has ended the reading. Offsets and epochs are verified last, so only
+    /// `Ok(true)` proves the bytes.
     ///
     /// # Errors
-    /// `KAFKA_STORAGE_ERROR` after damage, whose repair then begins. `NOT_LEADER_OR_FOLLOWER` if the segment is gone.
+    /// `KAFKA_STORAGE_ERROR` after damage, whose repair then begins. `NOT_LEADER_OR_FOLLOWER` if the segment
+    /// is gone.
     pub fn read(
         &self,
         mut each: impl FnMut(&[u8], &[BatchHeader]) -> ControlFlow<()>,

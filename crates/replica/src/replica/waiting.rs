@@ -84,8 +84,8 @@ impl Replica {
 
 impl LongPoll {
     /// Counts the bytes that become readable in `replica` after the view `seen`. Returns false if the replica
-    /// has changed since `seen`: new records, a download, another leader, its removal or a failed log dir. Then the
-    /// caller must read again instead of waiting.
+    /// has changed since `seen`: new records, a download, another leader, its removal or a failed log dir.
+    /// Then the caller must read again instead of waiting.
     #[must_use]
     pub fn watch(&self, replica: &Replica, seen: &View, follower: bool) -> bool {
         let waiters = &replica.waiters;

@@ -19,9 +19,9 @@
 //! outside its log, the follower returns OFFSET_OUT_OF_RANGE, and the consumer returns to the leader. Brokers
 //! can fetch only from the leader, and only partitions of which they have a replica.
 //!
-//! Records in remote storage come from a cache (KIP-405). Their downloads run side by side, and outlive the request.
-//! The request waits for them at least `remote.fetch.max.wait.ms`, unless other partitions have enough bytes. A
-//! follower gets OFFSET_MOVED_TO_TIERED_STORAGE instead.
+//! Records in remote storage come from a cache (KIP-405). Their downloads run side by side, and outlive the
+//! request. The request waits for them at least `remote.fetch.max.wait.ms`, unless other partitions have
+//! records. A follower gets OFFSET_MOVED_TO_TIERED_STORAGE instead.
 
 mod answer;
 #[cfg(test)]
@@ -233,20 +233,16 @@ impl Fetch {
             None => shared.read(&wanted, &terms, watched.as_ref()),
         };
         let nothing = wanted.is_empty() && watched.is_none();
-        if found.iter().any(is_loading) {
-            let remote_ms = shared.replicas.config().remote.fetch_max_wait_ms;
-            terms.max_wait = terms.max_wait.max(Duration::from_millis(remote_ms.unsigned_abs()));
-        }
-        if terms.max_wait.is_zero() || nothing || is_enough(&found, &terms) {
+        if shared.patience(&found, &terms).is_zero() || nothing || is_enough(&found, &terms) {
             return Reply::Now(shared.reply(wanted, found, &terms));
         }
-        let deadline = Instant::now() + terms.max_wait;
+        let began = Instant::now();
         let shared = Arc::clone(shared);
         let holds = wanted.capacity() * size_of::<Wanted>();
         let exceeds_request = matches!(mode, Mode::Incremental { .. }) && wanted.len() > SMALL_SESSION;
         let reply = Reply::later(async move {
             terms.has_waited = true;
-            match shared.wait(wanted, found, watched, &terms, deadline).await {
+            match shared.wait(wanted, found, watched, &terms, began).await {
                 Ok((wanted, found)) => block_in_place_if(is_large, || shared.reply(wanted, found, &terms)),
                 Err(code) => FetchReply::refused(code),
             }
@@ -262,16 +258,28 @@ impl Shared {
         lock(&self.sessions)
     }
 
-    /// Waits for enough records, at most until the deadline. Drops the records of the first read meanwhile.
+    /// Returns the longest wait of a request. One without any record also waits for downloads.
+    fn patience(&self, found: &[Found], terms: &Terms) -> Duration {
+        if !found.iter().any(is_loading) || found.iter().any(|one| bytes(one) > 0) {
+            return terms.max_wait;
+        }
+        terms
+            .max_wait
+            .max(Duration::from_millis(self.replicas.config().remote.fetch_max_wait_ms.unsigned_abs()))
+    }
+
+    /// Waits for enough records, within the request's patience. Drops the records of the first read
+    /// meanwhile.
     async fn wait(
         &self,
         mut wanted: Vec<Wanted>,
         mut found: Vec<Found>,
         mut watched: Option<Watched>,
         terms: &Terms,
-        deadline: Instant,
+        began: Instant,
     ) -> Result<(Vec<Wanted>, Vec<Found>), ErrorCode> {
         loop {
+            let deadline = began + self.patience(&found, terms);
             let have: usize = found.iter().map(bytes).sum();
             let poll = LongPoll::new(terms.min_bytes.saturating_sub(have));
             let follower = matches!(terms.reader, ReadAs::Follower(_));
@@ -288,7 +296,7 @@ impl Shared {
                 (wanted, watched) = self.sessions().again(id, epoch)?;
             }
             found = self.read(&wanted, terms, watched.as_ref());
-            if !in_time || is_enough(&found, terms) || Instant::now() >= deadline {
+            if !in_time || is_enough(&found, terms) || began.elapsed() >= self.patience(&found, terms) {
                 return Ok((wanted, found));
             }
         }

@@ -16,7 +16,8 @@
 //! Versions: 2 adds the isolation level; 4 leader epochs (KIP-320); 5 OFFSET_NOT_AVAILABLE; 6 is flexible; 7,
 //! 8, 9 and 11 add
 //! -3 to -6; 10 adds a timeout for remote storage (KIP-1075), or
-//! `remote.list.offsets.request.timeout.ms`. Partitions that still wait for the bucket then get REQUEST_TIMED_OUT.
+//! `remote.list.offsets.request.timeout.ms`. Partitions that still wait for the bucket then get
+//! REQUEST_TIMED_OUT.
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 

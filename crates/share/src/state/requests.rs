@@ -19,8 +19,9 @@ impl ShareStates {
         let old = self.states.get(&key);
         old.map_or(Ok(()), |old| check_state_epoch(old, state_epoch))?;
         self.check_exists(&key)?;
-        // A repeated request may arrive after the first deliveries. Unlike in Kafka, their outcomes stay. Kafka's
-        // group coordinator also uses one epoch for two resets, but only if no member has joined between them.
+        // A repeated request may arrive after the first deliveries. Unlike in Kafka, their outcomes stay.
+        // Kafka's group coordinator also uses one epoch for two resets, but only if no member has joined
+        // between them.
         if old.is_some_and(|old| old.state_epoch == state_epoch && (old.is_used || start == UNKNOWN_START)) {
             return Ok(None);
         }

@@ -73,7 +73,7 @@ impl Broker {
             let proposal = replica.on(env, log, Event::MovedToRemote(Box::new(head)), done);
             if log.local_start() == offset {
                 log.stand_for(earlier);
-                env.note(Note::Tiers { tp, event: TierEvent::StartedFromBucket });
+                env.note(Note::Tiers { tp, event: TierEvent::StartedFromBucket(offset) });
             }
             proposal
         });

@@ -197,6 +197,11 @@ impl Oracle {
             }
             Note::Unknown { topic, position } => self.topics.unknown(node, *topic, *position),
             Note::Served { topic, position } => self.topics.served(node, *topic, *position),
+            Note::Tiers { tp, event: crate::tiering::TierEvent::StartedFromBucket(offset) } => {
+                let history = self.partitions.entry(*tp).or_default();
+                history.skipped = history.skipped.max(*offset);
+                Ok(())
+            }
             Note::Tiers { .. } | Note::Stopped | Note::Trace(_) => Ok(()),
         }
     }

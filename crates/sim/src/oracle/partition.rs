@@ -23,6 +23,8 @@ pub(super) struct History {
     pub(super) producers: BTreeMap<i64, (Offset, i32)>,
     /// Records before this offset may be deleted.
     pub(super) deleted: Offset,
+    /// A follower has skipped the remote records before this offset.
+    pub(super) skipped: Offset,
     pub(super) unclean: Unclean,
     pub(super) durability: Durability,
 }
@@ -178,7 +180,11 @@ impl History {
         // leader if its batches were deleted before the leader could copy them.
         let first = if self.unclean.has_happened() { facts.first_sequence } else { 0 };
         let (end, next) = self.producers.entry(facts.producer_id).or_insert((Offset::MAX, first));
-        if *next != facts.first_sequence && *end > self.deleted {
+        // The snapshot in the bucket lacks producers whose five known batches are later. Only an unclean
+        // election can take all of these.
+        let forgotten =
+            if self.unclean.has_happened() { self.deleted.max(self.skipped) } else { self.deleted };
+        if *next != facts.first_sequence && *end > forgotten {
             let what = format!(
                 "{tp:?}: producer {} has sequence {} at offset {}, {next} was next",
                 facts.producer_id, facts.first_sequence, facts.base_offset

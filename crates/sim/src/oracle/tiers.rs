@@ -126,7 +126,7 @@ impl Tiers {
                 self.counts.offloads += 1;
                 tier.check_copies(node, tp, log)
             }
-            TierEvent::StartedFromBucket => {
+            TierEvent::StartedFromBucket(_) => {
                 self.counts.starts += 1;
                 tier.check_copies(node, tp, log)
             }

@@ -16,7 +16,8 @@ fn producers(offset: Offset) -> ProducerTable {
     ProducerTable::default().at_local_start(offset, &[aborted])
 }
 
-/// Creates five segments of one batch and one epoch each. The first three are offloaded after the last checkpoint.
+/// Creates five segments of one batch and one epoch each. The first three are offloaded after the last
+/// checkpoint.
 fn offloaded(files: &TestDir) -> (LogDir, Log) {
     let dir = files.open(DirOptions::default());
     let config = LogConfig { segment_bytes: 1000, ..LogConfig::default() };
@@ -50,7 +51,7 @@ fn keeps_remote_records_after_a_kill_and_a_lost_store() {
     let (files, expected) = (TestDir::new(), (Some(0), 3, vec![0, 1, 2, 3, 4], Some(1)));
     drop(offloaded(&files));
     assert_eq!(head(&reopen(&files).1), expected);
-    fs::remove_dir_all(files.path().join(".ottla-index")).expect("removes");
+    fs::remove_dir_all(files.path().join("__cluster_metadata-2147483647")).expect("removes");
     for _ in 0..2 {
         assert_eq!(head(&reopen(&files).1), expected);
     }
@@ -99,4 +100,15 @@ fn continues_after_a_remote_head_also_in_a_copy() {
     for files in [&files, &other] {
         assert_eq!(head(&reopen(files).1), (Some(1), 50, vec![1, 20], Some(1)));
     }
+}
+
+#[test]
+fn keeps_the_remote_start_when_store_and_epochs_are_lost() {
+    let files = TestDir::new();
+    let (dir, log) = offloaded(&files);
+    dir.write_kafka_checkpoints().expect("writes");
+    drop((log, dir));
+    fs::remove_dir_all(files.path().join("__cluster_metadata-2147483647")).expect("removes");
+    fs::write(files.path().join("topic-0/leader-epoch-checkpoint"), "").expect("writes");
+    assert_eq!(head(&reopen(&files).1), (Some(0), 3, vec![3, 4], Some(1)));
 }

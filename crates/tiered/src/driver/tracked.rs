@@ -4,16 +4,19 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_config::TopicTiering;
 use ottla_partition::retention::StoredSegment;
-use ottla_remote::{CopyLag, Segments};
+use ottla_remote::{CopyLag, LocalLog, Segments};
 use ottla_replica::{LeaderLog, Replica};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use super::TICK_MS;
+use super::{TICK_MS, last_tick};
 use crate::{
     Amount, Progress,
     expiry::Expiry,
     shared::{Shared, local},
 };
+
+/// Greatest age in ms that is believed of a timestamp, unless `ottla.remote.copy.max.delay.ms` is greater.
+const MAX_INHERITED_MS: i64 = 7 * 24 * 3_600_000;
 
 /// A partition has at most one job of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +88,7 @@ pub(super) struct Tracked {
     pub(super) next_look: Millis,
     /// By [`Kind`].
     pub(super) jobs: [Job; 2],
-    /// Time since which a copy has been due without a break.
+    /// Time since which a copy has been due without a break. It may wait for a transaction.
     pub(super) behind_since: Option<Millis>,
     /// `None` while this broker does not lead.
     shape: Option<Shape>,
@@ -95,6 +98,8 @@ pub(super) struct Tracked {
     empty_at: Option<Offset>,
     /// Time at which each uncopied segment was first seen with records, by base offset.
     first_seen: BTreeMap<Offset, Millis>,
+    /// True if the last look has noted the uncopied segments. Otherwise their records are inherited.
+    has_noted: bool,
 }
 
 impl Tracked {
@@ -109,6 +114,7 @@ impl Tracked {
             awaited_stable: None,
             empty_at: None,
             first_seen: BTreeMap::new(),
+            has_noted: false,
         }
     }
 
@@ -117,11 +123,16 @@ impl Tracked {
         self.jobs.iter().any(|job| job.stage != Stage::Idle)
     }
 
+    /// Returns the last stable offset, if the next copy waits for it.
+    pub(super) fn unstable_from(&self) -> Option<Offset> {
+        self.awaited_stable.map(|_| self.replica.view().last_stable_offset)
+    }
+
     /// Forgets the state of a leader. Jobs end by themselves.
     pub(super) fn rest(&mut self, shared: &Shared) {
         self.jobs.iter_mut().for_each(|job| job.failures = 0);
         if self.shape.take().is_some() {
-            self.behind_since = None;
+            (self.behind_since, self.has_noted) = (None, false);
             self.first_seen.clear();
             shared.progress.lock().remove(&self.replica.id());
         }
@@ -163,25 +174,30 @@ impl Tracked {
         now: Millis,
     ) -> [Option<Work>; 2] {
         let (config, wall, local) = (shared.replicas.config(), shared.clock.wall(), local(log));
-        self.next_look = now.plus(config.remote.task_interval_ms);
+        let (interval_ms, max_delay_ms) = (config.remote.task_interval_ms, config.remote.copy_max_delay_ms);
+        self.next_look = last_tick(now, interval_ms).plus(interval_ms);
         let uncopied: &[StoredSegment] =
             if tiering.copies { local.segments_from(segments.copied_end(&log.lineage)) } else { &[] };
+        if !std::mem::replace(&mut self.has_noted, tiering.copies) {
+            let seen = |one: &StoredSegment| (one.base, now.plus(-inherited_ms(one, wall, max_delay_ms)));
+            self.first_seen = uncopied.iter().map(seen).collect();
+        }
         self.note(uncopied, log, now);
         let oldest = self.first_seen.first_key_value().map(|(base, seen)| (*base, *seen));
-        let max_delay_ms = config.remote.copy_max_delay_ms;
         let deadline = oldest.filter(|_| max_delay_ms >= 0).map(|(_, seen)| seen.plus(max_delay_ms));
         let is_overdue = deadline.is_some_and(|deadline| deadline <= now);
         self.next_look = deadline.filter(|_| !is_overdue).map_or(self.next_look, |at| at.min(self.next_look));
         let lag = CopyLag { ms: tiering.copy_lag_ms, bytes: tiering.copy_lag_bytes };
+        let lag = if is_overdue { CopyLag::default() } else { lag };
         let copy = match uncopied {
             [] => None,
             // A roll waits for earlier copies. Otherwise a failing store would cause many small segments.
             [active] => is_overdue.then_some(Work::Roll(active.base)),
-            _ => segments
-                .next_copy(&local, if is_overdue { CopyLag::default() } else { lag }, wall)
-                .map(Work::Copy),
+            _ => segments.next_copy(&local, lag, wall).map(Work::Copy),
         };
-        self.behind_since = matches!(copy, Some(Work::Copy(_))).then(|| self.behind_since.unwrap_or(now));
+        let if_stable = LocalLog { last_stable_offset: Offset::MAX, ..local };
+        let is_behind = tiering.copies && segments.next_copy(&if_stable, lag, wall).is_some();
+        self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
         let Expiry { log_start, obsolete } = Expiry::plan(shared, segments, log, wall);
         let amounts = Progress {
             copy_lag: Amount::of(uncopied.iter().rev().skip(1).map(|sealed| sealed.size)),
@@ -219,5 +235,21 @@ impl Tracked {
             }
         }
         false
+    }
+}
+
+/// Returns the time in ms since the newest record of an inherited segment. Producers choose the timestamps.
+fn inherited_ms(segment: &StoredSegment, wall: Millis, max_delay_ms: i64) -> i64 {
+    wall.0.saturating_sub(segment.newest.0).clamp(0, MAX_INHERITED_MS.max(max_delay_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_inherited_age_when_timestamp_is_wrong() {
+        let age = |at| inherited_ms(&StoredSegment { base: 0, size: 1, newest: Millis(at) }, Millis(900), -1);
+        assert_eq!([100, i64::MAX, i64::MIN].map(age), [800, 0, MAX_INHERITED_MS]);
     }
 }

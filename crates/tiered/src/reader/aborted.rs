@@ -6,14 +6,17 @@ use std::{
 };
 
 use ottla_partition::{AbortedTransaction, Lineage};
-use ottla_remote::Segments;
-use ottla_types::{Millis, Offset};
+use ottla_remote::{SegmentId, Segments};
+use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::{
-    caches::{Answer, Caches, Gathered, version},
+    caches::{Answer, Caches, Gathered, ReadId, version},
     chain::next_segment,
     objects::Layout,
 };
+
+/// A segment, the log's version, and the offset at which the log leaves the segment.
+pub(super) type WalkId = (SegmentId, LeaderEpoch, Offset);
 
 /// A search through later segments for the transactions that began before some offset.
 #[derive(Clone)]
@@ -48,12 +51,35 @@ fn collect(layout: &Layout, offsets: &Range<Offset>, end: Offset, out: &mut Vec<
 }
 
 impl Caches {
+    /// Continues the walk that a read waits for, if there is one. The read must not demand its own layout
+    /// meanwhile, because that could evict the walk's.
+    pub(super) fn resume_walk(
+        &mut self,
+        segments: &Segments,
+        log: &Lineage,
+        id: ReadId,
+        now: Millis,
+    ) -> Poll<()> {
+        if let Some(key) = self.awaited.get(id, now).copied()
+            && let Some(mut walk) = self.walks.get(key, now).cloned()
+        {
+            let walked = self.walk(segments, log, &mut walk, key.2, now);
+            self.walks.insert(key, walk, now);
+            // After an error, the read finds it again if it still needs the walk.
+            if walked.is_pending() {
+                return Poll::Pending;
+            }
+            self.awaited.remove(id);
+        }
+        Poll::Ready(())
+    }
+
     /// Returns the aborted transactions among the batches whose markers are before the local log start.
     pub(super) fn aborted(
         &mut self,
         segments: &Segments,
         log: &Lineage,
-        read: &Gathered,
+        (id, read): (Option<ReadId>, &Gathered),
         now: Millis,
     ) -> Answer<Vec<AbortedTransaction>> {
         let (end, mut aborted) = (read.records.end, Vec::new());
@@ -67,6 +93,9 @@ impl Caches {
             let walked = self.walk(segments, log, &mut walk, offsets.end, now);
             aborted.extend(walk.aborted.iter().filter(|one| one.first_offset < end));
             self.walks.insert(key, walk, now);
+            if let Some(id) = id.filter(|_| walked.is_pending()) {
+                self.awaited.insert(id, key, now);
+            }
             ready!(walked)?;
         }
         aborted.retain(|one| one.last_offset < log.local_start);

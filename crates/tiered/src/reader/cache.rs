@@ -15,6 +15,9 @@ use ottla_types::{Millis, TopicPartitionId};
 /// Time in ms for which a new value is evicted only if it is spent. Demands wait meanwhile.
 pub(super) const PROTECTED_MS: i64 = 5000;
 
+/// Time in ms for which a partly read value stays protected. A reader of a single record never returns.
+const SERVED_MS: i64 = 200;
+
 /// Pause in ms after the first failure of a download. It doubles with each further failure.
 const BACKOFF_MS: i64 = 500;
 
@@ -75,7 +78,7 @@ impl<K, V, J> Default for Effects<K, V, J> {
 
 enum State<V> {
     Loading,
-    Ready { value: V, since: Millis, is_spent: bool },
+    Ready { value: V, protected_until: Millis, is_spent: bool },
     Failed { failure: Failure, until: Millis },
 }
 
@@ -184,9 +187,13 @@ impl<K: Copy + Ord + Hash, V: Clone, J: Clone> Cache<K, V, J> {
 
     /// Notes whether the last reader of a value is done with it.
     pub(super) fn set_spent(&mut self, key: K, spent: bool, now: Millis) {
-        if let Some(Entry { state: State::Ready { is_spent, .. }, bytes, .. }) = self.entries.get_mut(&key)
-            && *is_spent != spent
-        {
+        let Some(Entry { state: State::Ready { is_spent, protected_until, .. }, bytes, .. }) =
+            self.entries.get_mut(&key)
+        else {
+            return;
+        };
+        *protected_until = now.plus(SERVED_MS);
+        if *is_spent != spent {
             *is_spent = spent;
             self.spent_bytes = if spent { self.spent_bytes + *bytes } else { self.spent_bytes - *bytes };
             self.dispatch(now);
@@ -199,9 +206,10 @@ impl<K: Copy + Ord + Hash, V: Clone, J: Clone> Cache<K, V, J> {
         self.running -= 1;
         self.bytes -= entry.bytes;
         (entry.state, entry.bytes) = match result {
-            Ok((value, bytes)) => {
-                (State::Ready { value, since: now, is_spent: false }, bytes.max(MIN_ENTRY_BYTES))
-            }
+            Ok((value, bytes)) => (
+                State::Ready { value, protected_until: now.plus(PROTECTED_MS), is_spent: false },
+                bytes.max(MIN_ENTRY_BYTES),
+            ),
             Err(failure) => {
                 let until = now.plus(BACKOFF_MS << entry.failures);
                 entry.failures = MAX_DOUBLINGS.min(entry.failures + 1);
@@ -283,7 +291,7 @@ impl<K: Copy + Ord + Hash, V: Clone, J: Clone> Cache<K, V, J> {
     /// Chooses spent values first, then the least recently used. Of one read-ahead, the farthest goes first.
     fn victim(&self, now: Millis) -> Option<K> {
         let ranks = self.entries.iter().filter_map(|(key, entry)| match entry.state {
-            State::Ready { since, is_spent, .. } if is_spent || now.since(since) >= PROTECTED_MS => {
+            State::Ready { protected_until, is_spent, .. } if is_spent || now >= protected_until => {
                 Some((!is_spent, entry.used, Reverse(*key)))
             }
             _ => None,

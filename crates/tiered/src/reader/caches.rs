@@ -14,7 +14,7 @@ use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::{
     IDLE_MS,
-    aborted::Walk,
+    aborted::{Walk, WalkId},
     cache::{Cache, Damaged, Failure, MIN_ENTRY_BYTES},
     chain::{Chain, weight},
     memo::Memo,
@@ -24,6 +24,9 @@ use super::{
 
 /// A segment and the number of one of its chunks.
 pub(super) type ChunkId = (SegmentId, usize);
+
+/// The first segment of a read, the log's version, and the read's first offset.
+pub(super) type ReadId = (SegmentId, LeaderEpoch, Offset);
 
 /// Stands for the last chunk of a segment, while the number of its chunks is unknown.
 const LAST_CHUNK: usize = usize::MAX;
@@ -81,7 +84,9 @@ pub(super) struct Caches {
     /// The offset that each unfinished search for a timestamp has reached.
     pub(super) searches: Memo<(TopicPartitionId, LeaderEpoch, i64), Offset>,
     /// Searches for the markers of transactions that are open where the log leaves a segment.
-    pub(super) walks: Memo<(SegmentId, LeaderEpoch, Offset), Walk>,
+    pub(super) walks: Memo<WalkId, Walk>,
+    /// The unfinished walk that each read waits for.
+    pub(super) awaited: Memo<ReadId, WalkId>,
     streams: Streams,
 }
 
@@ -145,12 +150,16 @@ impl Caches {
         now: Millis,
     ) -> Answer<RemoteRecords> {
         let chain = Chain::new(segments, log, read.offsets.start);
+        let id = chain.found.first().map(|first| (first.segment.id, version(log), read.offsets.start));
+        if let Some(id) = id.filter(|_| read.wants_aborted) {
+            ready!(self.resume_walk(segments, log, id, now));
+        }
         let Poll::Ready(mut gathered) = self.gather(&chain, read, now)? else {
             self.read_ahead(&chain, read.offsets.start, None, now);
             return Poll::Pending;
         };
         if read.wants_aborted && gathered.is_transactional {
-            gathered.records.aborted = ready!(self.aborted(segments, log, &gathered, now))?;
+            gathered.records.aborted = ready!(self.aborted(segments, log, (id, &gathered), now))?;
         }
         self.read_ahead(&chain, read.offsets.start, Some(&gathered), now);
         Poll::Ready(Ok(gathered.records))
@@ -286,6 +295,7 @@ impl Caches {
         self.ends.expire(now, idle_ms);
         self.searches.expire(now, idle_ms);
         self.walks.expire(now, idle_ms);
+        self.awaited.expire(now, idle_ms);
         self.streams.expire(now);
     }
 }

@@ -28,6 +28,27 @@ pub(super) fn weight(segment: &RemoteSegment) -> u64 {
     u64::from(segment.size).max(MIN_ENTRY_BYTES)
 }
 
+/// Returns the catalog's chain from `from` to the local start. Missing offsets end it with an error.
+fn until_gap<'a>(
+    segments: &'a Segments,
+    log: &'a Lineage,
+    from: Offset,
+) -> impl Iterator<Item = Result<Found, Range<Offset>>> + 'a {
+    let (mut chain, mut next) = (segments.chain(log, from), from);
+    std::iter::from_fn(move || {
+        (next < log.local_start).then(|| match chain.next() {
+            Some(found) if found.offsets.start == next => {
+                next = found.offsets.end;
+                Ok(found)
+            }
+            later => {
+                let end = later.map_or(Offset::MAX, |found| found.offsets.start).min(log.local_start);
+                Err(std::mem::replace(&mut next, Offset::MAX)..end)
+            }
+        })
+    })
+}
+
 /// Returns the first segment from `from` on that `is_wanted`. `None` if there is none before the local start.
 ///
 /// # Errors
@@ -35,35 +56,29 @@ pub(super) fn weight(segment: &RemoteSegment) -> u64 {
 pub(super) fn next_segment(
     segments: &Segments,
     log: &Lineage,
-    mut from: Offset,
+    from: Offset,
     is_wanted: impl Fn(&RemoteSegment) -> bool,
 ) -> Result<Option<Found>, Range<Offset>> {
-    while from < log.local_start {
-        let Some(found) = segments.find(log, from) else {
-            let next = segments.chain(log, from).next().map_or(Offset::MAX, |found| found.offsets.start);
-            return Err(from..next.min(log.local_start));
-        };
-        if is_wanted(&found.segment) {
-            return Ok(Some(found));
-        }
-        from = found.offsets.end;
-    }
-    Ok(None)
+    let is_skipped = |found: &Found| !is_wanted(&found.segment);
+    until_gap(segments, log, from).find(|step| !step.as_ref().is_ok_and(is_skipped)).transpose()
 }
 
 impl Chain {
     /// Returns the chain that begins at `from`.
     pub(super) fn new(segments: &Segments, log: &Lineage, from: Offset) -> Self {
         let (mut chain, mut bytes) = (Self { found: Vec::new(), end: from, gap: None }, 0);
-        while bytes < MAX_BYTES && chain.found.len() < MAX_SEGMENTS {
-            match next_segment(segments, log, chain.end, |segment| segment.size > 0) {
-                Ok(Some(found)) => {
-                    bytes += if chain.found.len() < 2 { 0 } else { weight(&found.segment) };
-                    chain.end = found.offsets.end;
-                    chain.found.push(found);
-                }
-                Err(gap) => return Self { end: gap.start, gap: Some(gap), ..chain },
-                Ok(None) => return Self { end: chain.end.max(log.local_start), ..chain },
+        for step in until_gap(segments, log, from) {
+            let found = match step {
+                Ok(found) => found,
+                Err(gap) => return Self { gap: Some(gap), ..chain },
+            };
+            chain.end = found.offsets.end;
+            if found.segment.size > 0 {
+                bytes += if chain.found.len() < 2 { 0 } else { weight(&found.segment) };
+                chain.found.push(found);
+            }
+            if bytes >= MAX_BYTES || chain.found.len() >= MAX_SEGMENTS {
+                break;
             }
         }
         chain

@@ -4,9 +4,9 @@ use std::{collections::HashMap, ops::Range};
 
 use bytes::Bytes;
 use ottla_partition::{AbortedTransaction, ProducerTable};
-use ottla_records::{BatchBuilder, Producer, batches};
+use ottla_records::{Batch, BatchBuilder, Producer, batches};
 use ottla_remote::{
-    Catalog, Record, RemoteSegment, SegmentState,
+    Catalog, Record, RemoteSegment, SegmentId, SegmentState,
     indexes::{IndexBuilder, Indexes},
     manifest::Manifest,
 };
@@ -14,6 +14,7 @@ use ottla_types::TopicId;
 use uuid::Uuid;
 
 use super::{
+    caches::Unreadable,
     objects::{Batches, Layout},
     *,
 };

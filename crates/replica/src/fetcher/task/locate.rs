@@ -84,7 +84,8 @@ impl Task {
     }
 }
 
-/// Asks the leader for the range of each partition. A range is `None` if the leader has answered with an error.
+/// Asks the leader for the range of each partition. A range is `None` if the leader has answered with an
+/// error.
 async fn ranges(link: &dyn LeaderLink, node: NodeId, lost: &[Lost]) -> Result<Vec<Option<Range>>, LinkError> {
     let ask = async |timestamp: &(dyn Fn(&Lost) -> Option<i64> + Sync)| {
         let wanted: Vec<_> =

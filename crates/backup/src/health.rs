@@ -1,0 +1,64 @@
+//! Decides which rounds of the backup count as failures, and logs their beginning and end.
+
+use ottla_types::Millis;
+use tracing::{info, warn};
+
+/// Time in ms for which rounds may be incomplete. Elections and the loading of groups take a while.
+const PATIENCE_MS: i64 = 30_000;
+
+/// The result of a round.
+pub(crate) enum Outcome {
+    Complete,
+    /// A part is lacking, for this reason.
+    Incomplete(String),
+    /// An object could not be made or stored, for this reason.
+    Failed(String),
+}
+
+/// The results of recent rounds.
+#[derive(Default)]
+pub(crate) struct Health {
+    /// Monotonic time of the first incomplete round after the last complete one.
+    incomplete_since: Option<Millis>,
+    is_failing: bool,
+}
+
+impl Health {
+    /// Notes the end of a round. True if it counts as a failure. `now` is monotonic.
+    pub(crate) fn note(&mut self, outcome: Outcome, now: Millis) -> bool {
+        let why = match outcome {
+            Outcome::Complete => {
+                if std::mem::take(self).is_failing {
+                    info!("Backups of the cluster's state work again");
+                }
+                return false;
+            }
+            Outcome::Incomplete(why) => {
+                if now.since(*self.incomplete_since.get_or_insert(now)) < PATIENCE_MS {
+                    return false;
+                }
+                why
+            }
+            Outcome::Failed(why) => why,
+        };
+        if !std::mem::replace(&mut self.is_failing, true) {
+            warn!("Cannot back up the cluster's state, so a restore would get an older one: {why}");
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_failure_when_rounds_stay_incomplete() {
+        let (mut health, incomplete) = (Health::default(), || Outcome::Incomplete(String::new()));
+        let failed = [0, PATIENCE_MS - 1, PATIENCE_MS].map(|at| health.note(incomplete(), Millis(at)));
+        assert_eq!(failed, [false, false, true]);
+        let later = Millis(2 * PATIENCE_MS);
+        assert!(!health.note(Outcome::Complete, later) && !health.note(incomplete(), later));
+        assert!(health.note(Outcome::Failed(String::new()), later));
+    }
+}

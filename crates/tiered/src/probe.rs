@@ -1,0 +1,62 @@
+//! Holds back copies while the store fails.
+//!
+//! Each attempt to copy adds a segment to every broker's catalog. A probe adds nothing.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use tokio::sync::Semaphore;
+use tracing::debug;
+
+use crate::shared::{Shared, Term};
+
+/// Content of the probe's object.
+const TEXT: &[u8] = b"Ottla has tried this store after a failed copy. The object can be deleted.\n";
+
+/// This broker's test of the store.
+pub(crate) struct Probe {
+    /// True from a failed upload until a successful probe.
+    is_needed: AtomicBool,
+    /// Lets one probe run at a time.
+    turn: Semaphore,
+}
+
+impl Probe {
+    /// Creates a probe that trusts the store.
+    pub(crate) fn new() -> Self {
+        Self { is_needed: AtomicBool::new(false), turn: Semaphore::new(1) }
+    }
+
+    /// Notes a failed upload.
+    pub(crate) fn require(&self) {
+        self.is_needed.store(true, Ordering::Relaxed);
+    }
+
+    /// Tries the store if an upload has failed since the last successful probe.
+    ///
+    /// # Errors
+    /// The reason with the remedy.
+    pub(crate) async fn pass(&self, term: &Term) -> Result<(), String> {
+        let _turn = term.run(async { self.turn.acquire().await.map_err(|error| error.to_string()) }).await?;
+        if self.is_needed.load(Ordering::Relaxed) {
+            // The probe outlasts the term, so that its object is deleted.
+            tokio::select! {
+                () = term.shared.stopped() => return Err("the broker stops".to_owned()),
+                written = Box::pin(write_and_delete(&term.shared)) => written?,
+            }
+            self.is_needed.store(false, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+/// Writes a small object, and deletes it. The name is fixed, so each probe removes the rest of earlier ones.
+async fn write_and_delete(shared: &Shared) -> Result<(), String> {
+    let name = format!("{}ottla-probe-{}", shared.bucket.prefix(), shared.replicas.node());
+    shared.bucket.put(&name, Bytes::from_static(TEXT)).await.map_err(|error| error.to_string())?;
+    // Copies need no deletions.
+    if let Err(error) = shared.bucket.delete(&[name.as_str()]).await {
+        debug!("The object of a probe stays for now: {error}");
+    }
+    Ok(())
+}

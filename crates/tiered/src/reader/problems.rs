@@ -1,0 +1,118 @@
+//! Logs the reader's problems, each only once while it lasts.
+
+use std::task::Poll;
+
+use ottla_remote::SegmentId;
+use ottla_replica::Replica;
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
+
+use super::{
+    Reader,
+    caches::{Answer, Unreadable},
+    memo::Memo,
+};
+
+/// Time in ms for which a problem must not occur before it is logged again.
+const QUIET_MS: i64 = 300_000;
+
+/// Time in ms for which a follower waits silently for a segment. Its catalog may be behind the leader's.
+const HEAD_PATIENCE_MS: i64 = 10_000;
+
+/// A problem that is logged once.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Subject {
+    Store,
+    Segment(SegmentId),
+    /// Offsets before this one that no segment has.
+    Gap(TopicPartitionId, Offset),
+    /// A follower lacks the segment after which its log must start.
+    Head(TopicPartitionId),
+}
+
+/// The recent problems, each with the monotonic time of its beginning, and with true if it is logged.
+#[derive(Default)]
+pub(super) struct Problems(Memo<Subject, (Millis, bool)>);
+
+impl Problems {
+    /// Notes a problem. True once, when it has lasted for `patience_ms`.
+    fn note(&mut self, subject: Subject, patience_ms: i64, now: Millis) -> bool {
+        let (since, is_logged) = self.0.get(subject, now).copied().unwrap_or((now, false));
+        let is_due = now.since(since) >= patience_ms;
+        self.0.insert(subject, (since, is_logged || is_due), now);
+        is_due && !is_logged
+    }
+
+    /// Forgets a problem that is solved.
+    pub(super) fn end(&mut self, subject: Subject) {
+        self.0.remove(subject);
+    }
+
+    /// Forgets the problems that have not occurred lately.
+    pub(super) fn expire(&mut self, now: Millis) {
+        self.0.expire(now, QUIET_MS);
+    }
+}
+
+impl Reader {
+    /// True if a problem was not seen lately.
+    pub(super) fn is_news(&self, subject: Subject) -> bool {
+        self.problems.lock().note(subject, 0, self.clock.ticks())
+    }
+
+    /// True if the log start has passed `offset`, or the replica is gone.
+    pub(super) fn starts_after(&self, id: TopicPartitionId, offset: Offset) -> bool {
+        self.replicas.by_id(id).is_none_or(|replica| replica.view().log_start > offset)
+    }
+
+    /// Turns an answer into that for the replica, and reports missing offsets.
+    pub(super) fn answer<T>(&self, replica: &Replica, answer: Answer<T>) -> Poll<Result<T, ErrorCode>> {
+        if let Poll::Ready(Err(Unreadable::Gap(gap))) = &answer {
+            if self.starts_after(replica.id(), gap.start) {
+                // The caller asks again, and finds the new log start.
+                self.wake(vec![replica.id()]);
+                return Poll::Pending;
+            }
+            self.counts.of(&replica.name().topic).fetch_errors.add(1);
+            if self.is_news(Subject::Gap(replica.id(), gap.end)) {
+                self.counts.damaged.add(1);
+                tracing::error!(
+                    "No remote segment of {} has the offsets {} to {}. Restore the objects and their records \
+                     in __remote_log_metadata, or delete the records before offset {}.",
+                    replica.name(),
+                    gap.start,
+                    gap.end - 1,
+                    gap.end
+                );
+            }
+        }
+        answer.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)
+    }
+
+    /// Notes that a follower finds no segment with the record of `epoch` at `offset`. Warns if that lasts.
+    pub(super) fn report_no_head(&self, replica: &Replica, offset: Offset, epoch: LeaderEpoch) {
+        if self.problems.lock().note(Subject::Head(replica.id()), HEAD_PATIENCE_MS, self.clock.ticks()) {
+            tracing::warn!(
+                "The replica of {} cannot follow its leader: this broker knows no remote segment with offset \
+                 {offset} of leader epoch {epoch}. Check that __remote_log_metadata is online and complete. \
+                 If the segment is lost, delete the records before offset {}.",
+                replica.name(),
+                offset + 1
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logs_once_when_problem_outlasts_the_patience() {
+        let mut problems = Problems::default();
+        let logged = [0, 9, 10, 11].map(|at| problems.note(Subject::Store, 10, Millis(at)));
+        assert_eq!(logged, [false, false, true, false]);
+        problems.end(Subject::Store);
+        assert!(!problems.note(Subject::Store, 10, Millis(12)));
+        assert!(problems.note(Subject::Store, 10, Millis(22)));
+    }
+}

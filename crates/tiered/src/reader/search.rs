@@ -1,0 +1,57 @@
+//! Finds the first remote record at or after a time.
+
+use std::task::{Poll, ready};
+
+use ottla_partition::Lineage;
+use ottla_records::Batch;
+use ottla_replica::FoundOffset;
+use ottla_types::{Offset, TopicPartitionId};
+
+use super::{
+    Reader,
+    caches::{Answer, Unreadable},
+    chain::next_segment,
+};
+
+impl Reader {
+    /// Searches chunk by chunk from `from`, and moves it on. Records are decompressed outside of all locks.
+    pub(super) fn search(
+        &self,
+        id: TopicPartitionId,
+        log: &Lineage,
+        timestamp: i64,
+        from: &mut Offset,
+    ) -> Answer<Option<FoundOffset>> {
+        loop {
+            let found = ready!(self.with_segments(id, |segments| {
+                let next = next_segment(segments, log, *from, |segment| segment.max_timestamp >= timestamp);
+                Poll::Ready(next.map_err(Unreadable::Gap))
+            }))?;
+            let Some(found) = found else { return Poll::Ready(Ok(None)) };
+            let (batch, next) =
+                ready!(self.with_caches(|caches, now| caches.search(&found, timestamp, now)))?;
+            if let Some(bytes) = batch {
+                let hit = Batch::parse(&bytes, 0).and_then(|batch| {
+                    let leader_epoch = batch.header.partition_leader_epoch;
+                    let entry = batch.first_at(timestamp, found.offsets.start)?;
+                    Ok(entry.map(|entry| FoundOffset {
+                        offset: entry.offset,
+                        timestamp: entry.timestamp,
+                        leader_epoch,
+                    }))
+                });
+                let hit = hit.map_err(|error| {
+                    self.report_damage(
+                        &found.segment,
+                        &format!("a record before offset {next} is malformed: {error}"),
+                    );
+                    Unreadable::Damaged
+                })?;
+                if let Some(hit) = hit {
+                    return Poll::Ready(Ok((hit.offset < log.local_start).then_some(hit)));
+                }
+            }
+            *from = next;
+        }
+    }
+}
