@@ -40,8 +40,8 @@ pub(super) struct Unclean {
     damaged_before: Offset,
     /// True if an election did not have to compare the logs of all replicas.
     skipped_logs: bool,
-    /// Committed records that were lost: offset, batch, index in the batch.
-    lost: BTreeSet<(Offset, u64, Offset)>,
+    /// Committed records that were lost: offset, batch, index in the batch, leader epoch.
+    lost: BTreeSet<(Offset, u64, Offset, LeaderEpoch)>,
 }
 
 impl Unclean {
@@ -61,11 +61,12 @@ impl Unclean {
     }
 
     pub(super) fn note_lost(&mut self, offset: Offset, entry: Entry) {
-        self.lost.insert((offset, entry.content, entry.index));
+        self.lost.insert((offset, entry.content, entry.index, entry.leader_epoch));
     }
 
     pub(super) fn is_lost(&self, offset: Offset, content: u64, index: Offset) -> bool {
-        self.lost.contains(&(offset, content, index))
+        let in_epoch = |epoch| (offset, content, index, epoch);
+        self.lost.range(in_epoch(LeaderEpoch::MIN)..=in_epoch(LeaderEpoch::MAX)).next().is_some()
     }
 }
 
@@ -125,7 +126,8 @@ impl History {
     fn recommit(&mut self, from: Offset, elected: LeaderEpoch, log: &Log) {
         for offset in from.. {
             let Some(entry) = log.entry(offset) else { break };
-            if !self.unclean.lost.remove(&(offset, entry.content, entry.index)) {
+            // A producer may have sent one batch to two leaders, which have stored it at the same offset.
+            if !self.unclean.lost.remove(&(offset, entry.content, entry.index, entry.leader_epoch)) {
                 break;
             }
             self.committed.push((entry, elected));
