@@ -1,4 +1,4 @@
-//! Frees the memory of program code that only the start needed.
+//! Frees the memory of program code, constants and relocations that only the start needed.
 //!
 //! The kernel loads a program's code in blocks of pages, and the start uses nearly all of them: parsing,
 //! recovery, the store. These pages would stay in the process's resident memory for ever, although serving
@@ -26,10 +26,12 @@ fn free_all() -> usize {
     unchanged_code(&maps).into_iter().map(|(start, len)| if free(start, len) { len } else { 0 }).sum()
 }
 
-/// Returns start and length of the mappings that contain only unchanged code of a file. Probes and debuggers
-/// change pages, which then must stay. `smaps` has a line for each mapping, followed by lines with its
-/// figures.
+/// Returns start and length of the mappings that contain only unchanged code or constants of a program.
+/// Probes and debuggers change pages, which then must stay. `smaps` has a line for each mapping, followed by
+/// lines with its figures.
 fn unchanged_code(smaps: &str) -> Vec<(usize, usize)> {
+    let executables = smaps.lines().filter(|line| line.contains(" r-xp "));
+    let programs: Vec<&str> = executables.filter_map(|line| line.split_ascii_whitespace().nth(5)).collect();
     let mut found = Vec::new();
     let mut mapping = None;
     for line in smaps.lines() {
@@ -37,19 +39,21 @@ fn unchanged_code(smaps: &str) -> Vec<(usize, usize)> {
             Some(size) if size.trim() == "0 kB" => found.extend(mapping.take()),
             Some(_) => mapping = None,
             // Lines of figures begin with a name and a colon, lines of mappings with an address range.
-            None if line.split(' ').next().is_some_and(|first| first.contains('-')) => mapping = code(line),
+            None if line.split(' ').next().is_some_and(|first| first.contains('-')) => {
+                mapping = code(line, &programs)
+            }
             None => {}
         }
     }
     found
 }
 
-/// Returns start and length of a mapping if it contains code of a file and is not writable.
-fn code(line: &str) -> Option<(usize, usize)> {
+/// Returns start and length of a mapping if it is a part of one of the files `programs`, and is not writable.
+fn code(line: &str, programs: &[&str]) -> Option<(usize, usize)> {
     let mut fields = line.split_ascii_whitespace();
     let (range, access) = (fields.next()?, fields.next()?);
     let path = fields.nth(3)?;
-    if access != "r-xp" || !path.starts_with('/') {
+    if !matches!(access, "r-xp" | "r--p") || !path.starts_with('/') || !programs.contains(&path) {
         return None;
     }
     let (start, end) = range.split_once('-')?;
@@ -71,14 +75,18 @@ mod tests {
 
     #[test]
     fn frees_only_code_of_files() {
-        let at = |access: &str, path: &str| code(&format!("7f00-8f00 {access} 00001000 fe:00 12 {path}"));
+        let at = |access: &str, path: &str| {
+            code(&format!("7f00-8f00 {access} 00001000 fe:00 12 {path}"), &["/usr/bin/ottla", "[vdso]"])
+        };
         assert_eq!(at("r-xp", "/usr/bin/ottla"), Some((0x7f00, 0x1000)));
-        for access in ["r--p", "rw-p", "rwxp", "r-xs", "---p"] {
+        assert_eq!(at("r--p", "/usr/bin/ottla"), Some((0x7f00, 0x1000)));
+        assert_eq!(at("r--p", "/data/file"), None);
+        for access in ["rw-p", "rwxp", "r-xs", "---p"] {
             assert_eq!(at(access, "/usr/bin/ottla"), None, "{access}");
         }
         assert_eq!(at("r-xp", "[vdso]"), None);
         assert_eq!(at("r-xp", ""), None);
-        assert_eq!(code("not a mapping"), None);
+        assert_eq!(code("not a mapping", &[]), None);
     }
 
     #[test]
