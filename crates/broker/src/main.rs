@@ -63,7 +63,7 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
         let checked = cli::check_config(&loaded);
         return match cli::try_bucket(&loaded, StdRng::from_os_rng().next_u64()) {
             Ok(result) => show(&format!("{checked}\n{result}")),
-            Err(problem) => print(&format!("{checked}\n"), &format!("{problem}\n"), 1),
+            Err(problem) => print("", &format!("{problem}\n"), 1),
         };
     }
     if args.check_config {

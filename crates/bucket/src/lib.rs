@@ -102,6 +102,9 @@ impl Store {
         if !directory.is_empty() && !is_valid_name(directory) {
             return Err(Cause::Name);
         }
+        if let Some(root) = &self.root {
+            self.in_time(directory::check_root(Arc::clone(root))).await?;
+        }
         let mut objects = self.client.list(directory)?;
         // Each page is a request with its own deadline.
         let mut listed = Vec::new();

@@ -33,7 +33,10 @@ impl Plan {
         let bytes: u64 = self.chains.values().map(|chain| chain.bytes).sum();
         let newest = || self.chains.values().filter_map(|chain| chain.newest_record);
         let records = newest().min().zip(newest().max()).map_or_else(String::new, |(first, last)| {
-            format!(". They end between {} and {}", show_time(first), show_time(last))
+            match [first, last].map(show_time) {
+                [first, last] if first == last => format!(". They end at {last}"),
+                [first, last] => format!(". They end between {first} and {last}"),
+            }
         });
         let groups: BTreeSet<&str> = offsets
             .iter()

@@ -131,7 +131,9 @@ fn parse_url(url: &str, request_timeout_ms: i64) -> Result<StoreConfig, Rule> {
         let remedy = format!("put credentials into {OPTIONS}, or into the environment");
         return Err(Rule::new(URL, "The URL must not have a user, a password or a query", remedy));
     }
-    let (scheme, rest) = url.split_once("://").ok_or_else(|| refuse("The URL has no scheme"))?;
+    let (scheme, rest) = url
+        .split_once("://")
+        .ok_or_else(|| refuse("The URL does not begin with a scheme and two slashes"))?;
     let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
     let path = path.trim_end_matches('/');
     let prefix = if path.is_empty() { String::new() } else { format!("{path}/") };

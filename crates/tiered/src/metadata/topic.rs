@@ -43,7 +43,8 @@ impl MetadataLog {
                 warn!(
                     "Tiered storage waits, because {REMOTE_METADATA_TOPIC} cannot be created: {reason}. \
                      Start all brokers, or lower rlmm.config.remote.log.metadata.topic.replication.factor. \
-                     With an authorizer, allow Create on the topic for the brokers' principal"
+                     Its default is offsets.topic.replication.factor. With an authorizer, allow Create on \
+                     the topic for the brokers' principal"
                 );
             }
             sleep(PAUSE).await;
