@@ -72,6 +72,11 @@ def get(port: int, path: str) -> tuple[int, str]:
         return error.code, error.read().decode()
 
 
+def of(broker: Broker) -> dict[Sample, float]:
+    """Returns all samples of an Ottla broker that has `ottla.http.address`."""
+    return parse(get(int(broker.properties["ottla.http.address"].rpartition(":")[2]), "/metrics")[1])
+
+
 def parse(page: str) -> dict[Sample, float]:
     """Parses Prometheus's text format."""
     found = {}

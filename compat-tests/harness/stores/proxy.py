@@ -40,6 +40,8 @@ class Request:
     name: str
     query: str
     range: str | None
+    #: The names of all headers, in lower case.
+    headers: frozenset[str] = field(compare=False, repr=False)
 
     @property
     def reads_records(self) -> bool:
@@ -107,7 +109,8 @@ class _Handler(BaseHTTPRequestHandler):
         size = int(self.headers.get("Content-Length", 0))
         if len(body := self.rfile.read(size)) < size:
             raise ConnectionAbortedError
-        request = Request(self.command, unquote(path)[1:].partition("/")[2], query, self.headers.get("Range"))
+        name, headers = unquote(path)[1:].partition("/")[2], frozenset(map(str.lower, self.headers))
+        request = Request(self.command, name, query, self.headers.get("Range"), headers)
         proxy.requests.append(request)
         trouble, fault = proxy.trouble, None
         if trouble and trouble.applies(request):

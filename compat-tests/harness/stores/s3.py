@@ -51,7 +51,8 @@ class S3(Server):
 
     def create_bucket(self) -> bool:
         self._ask("PUT", "")
-        return self._ask("PUT", "ready", body=b"x" * 4096)[0] == 200
+        # The second write waits until the master has run for 15 s.
+        return all(self._ask("PUT", name, body=b"x" * 4096)[0] == 200 for name in ("first", "second/object"))
 
     def put(self, name: str, data: bytes) -> None:
         """Writes an object."""

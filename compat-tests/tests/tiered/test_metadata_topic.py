@@ -3,8 +3,10 @@
 import pytest
 
 from harness import tiering
+from harness.checks import alerts, metrics
 from harness.disks import rot
 from harness.disks.client import error_in
+from harness.nodes.mixed import rearrange
 from harness.ports import free_port
 from harness.tiering import EARLIEST, LATEST, METADATA_TOPIC
 from harness.waiting import until
@@ -73,17 +75,26 @@ def test_uses_the_listener_of_the_metadata_manager(new_cluster, store):
     first, second = cluster.nodes.values()
     add_listener(second)
     second.properties["remote.log.metadata.manager.listener.name"] = "TIERING"
+    second.properties["ottla.http.address"] = f"127.0.0.1:{free_port()}"
     second.write_config()
     cluster.start()
     assert tiering.try_create(first, METADATA_TOPIC, {"retention.ms": "-1"})["ErrorCode"] == 0
     tiering.fill(second, tiering.create(second, "orders", replicas=[[2]]), 35)
     until("a warning", lambda: rot.lines(second, "WARN", "broker 1 has no listener TIERING"))
     assert tiering.segments(store, "orders") == []
+    unready = lambda: alerts.operands("RemoteSegmentsUnknown", metrics.of(second))
+    until("a waiting replica", lambda: unready() == [1])
     first.terminate()
     add_listener(first)
     cluster.start()
     tiering.until_remote(second, "orders", 30)
     assert len(tiering.fetch_batches(second, "orders", 0, 35)) == 7
+    until("no waiting replica", lambda: unready() == [0])
+
+    starts = metrics.sample("kafka_server_brokertopicmetrics_buildremotelogauxstaterequests_total")
+    assert metrics.of(second)[starts] == 0
+    rearrange(cluster, tiering.offloaded(first, "moved"), {0: [1, 2]})
+    until("a start from the store", lambda: metrics.of(second)[starts] >= 1)
 
 
 def add_listener(node) -> None:

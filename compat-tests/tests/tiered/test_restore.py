@@ -13,7 +13,9 @@ from harness.clients import rdkafka
 from harness.nodes import acls, sasl, view, voters
 from harness.nodes.broker import Broker
 from harness.ports import free_port
+from harness.stores import s3
 from harness.waiting import until
+from harness.wire.connection import Connection
 from harness.wire.markers import UNVERIFIED
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka has no restore")
@@ -32,8 +34,7 @@ def node(new_broker, store) -> Broker:
 
 
 def metric(broker: Broker, name: str) -> float:
-    port = int(broker.properties["ottla.http.address"].rpartition(":")[2])
-    return metrics.parse(metrics.get(port, "/metrics")[1])[metrics.sample(name)]
+    return metrics.of(broker)[metrics.sample(name)]
 
 
 def lose(*brokers: Broker) -> None:
@@ -136,6 +137,56 @@ def test_restores_configs_acls_and_users(node):
         assert acls.denials(stranger.ask("DescribeLogDirs", 4, {}))
     ann = rdkafka.admin(secure, sasl.librdkafka("SCRAM-SHA-512", "ann", "secret"))
     assert ann.list_topics(timeout=settings.PATIENCE).cluster_id == node.cluster_id
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("s3")
+def test_restores_settings_from_s3_with_variables(new_broker, proxy, unique):
+    node = new_broker(tiering.QUICK | s3.properties(proxy.endpoint, unique("cluster")) | BACKUPS | with_metrics())
+    tiering.offloaded(node.start(), "orders")
+    # The resource types of groups and of client metrics.
+    configs = [(32, "group", "consumer.session.timeout.ms", "50000"), (16, "all", "interval.ms", "4321")]
+    for kind, name, key, value in configs:
+        view.configure(node, kind, name, {key: value})
+    ann, rate = [{"EntityType": "user", "EntityName": "ann"}], {"Key": "producer_byte_rate", "Value": 1234.0}
+
+    def ask(api: str, version: int, body: dict) -> dict:
+        with Connection(node) as connection:
+            return connection.ask(api, version, body)
+
+    def level() -> int:
+        features = ask("ApiVersions", 3, {"ClientSoftwareName": "test", "ClientSoftwareVersion": "1"})
+        return {one["Name"]: one["MaxVersionLevel"] for one in features["FinalizedFeatures"]}["transaction.version"]
+
+    def producer_id() -> int:
+        init = lambda: ask("InitProducerId", 1, {"TransactionalId": None})
+        return until("a producer id", lambda: (found := init())["ErrorCode"] == 0 and found)["ProducerId"]
+
+    ask("AlterClientQuotas", 1, {"Entries": [{"Entity": ann, "Ops": [rate]}]})
+    assert level() == 2
+    downgrade = {"Feature": "transaction.version", "MaxVersionLevel": 1, "UpgradeType": 2}
+    ask("UpdateFeatures", 1, {"FeatureUpdates": [downgrade]})
+    until("the lower level", lambda: level() == 1)
+    old_id = producer_id()
+    lose(node)
+
+    variables = {f"KAFKA_{key.upper().replace('.', '_')}": value for key, value in node.properties.items()}
+    command = [*node.binary, "storage", "restore"]
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=settings.PATIENCE)
+    assert done.returncode == 0, done.stderr
+    tiering.check(node.start(), "orders", 0, 30)
+    assert [view.config_by(node, *config[:3]) for config in configs] == [config[3] for config in configs]
+    [quota] = ask("DescribeClientQuotas", 1, {"Components": []})["Entries"]
+    assert (quota["Entity"], quota["Values"]) == (ann, [rate])
+    assert level() == 1 and producer_id() > old_id + 100_000
+
+
+@pytest.mark.long
+def test_prints_summary_when_the_cluster_still_runs(node):
+    tiering.offloaded(node.start(), "orders")
+    dry_run = lambda: node.storage("restore", "-c", str(node.config), "--dry-run")
+    until("a summary", lambda: (done := dry_run()).returncode == 0 and "orders-0: offsets 0 to 29" in done.stdout)
+    tiering.check(node, "orders", 0, tiering.fill(node, "orders", 5))
 
 
 def test_restores_quiet_partition_when_delay_is_bounded(node):

@@ -11,7 +11,7 @@ from harness.nodes import view
 from harness.nodes.retention import BUSY
 from harness.ports import free_port
 from harness.stores import s3
-from harness.stores.azure import Azure
+from harness.stores.azure import ACCOUNT, KEY, Azure
 from harness.stores.proxy import Fault
 from harness.waiting import until
 from harness.wire import requests
@@ -47,6 +47,42 @@ def test_tiers_to_s3_in_one_part_and_in_several(new_broker, bucket, proxy, uniqu
 def test_tiers_to_azure_in_one_part_and_in_several(new_broker, tmp_path):
     with Azure(tmp_path / "azure") as azure:
         round_trip(new_broker(tiering.QUICK | azure.properties).start(), lambda: azure.names("cluster/"))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_takes_azures_account_from_variables(new_broker, tmp_path):
+    with Azure(tmp_path / "azure") as azure:
+        broker = new_broker(azure.properties | {OPTIONS: f"endpoint=http://127.0.0.1:{azure.port}/{ACCOUNT}"})
+        broker.prefix = ("env", f"AZURE_STORAGE_ACCOUNT_NAME={ACCOUNT}", f"AZURE_STORAGE_ACCOUNT_KEY={KEY}")
+        status, output = command(broker, "--check-config", "--try-bucket")
+        assert status == 0, output
+
+
+@pytest.mark.long
+def test_prefers_options_to_variables(new_broker, proxy, unique):
+    broker = new_broker(s3.properties(proxy.endpoint, unique("cluster")))
+    wrong = ("AWS_ACCESS_KEY_ID=other", "AWS_SECRET_ACCESS_KEY=other", "AWS_ENDPOINT_URL=http://127.0.0.1:1")
+    broker.prefix = ("env", *wrong)
+    status, output = command(broker, "--check-config", "--try-bucket")
+    assert status == 0 and proxy.answered, output
+
+
+@pytest.mark.long
+def test_sends_a_checksum_unless_it_is_turned_off(new_broker, proxy, unique):
+    good = s3.properties(proxy.endpoint, unique("cluster"))
+    for option, expected in [("", {"x-amz-checksum-crc64nvme"}), (",checksum_algorithm=none", set())]:
+        proxy.requests.clear()
+        assert command(new_broker(good | {OPTIONS: good[OPTIONS] + option}), "--check-config", "--try-bucket")[0] == 0
+        [upload] = [request for request in proxy.requests if request.method == "PUT"]
+        assert {name for name in upload.headers if name.startswith("x-amz-checksum")} == expected
+
+
+@pytest.mark.long
+def test_refuses_to_start_with_aivens_encryption(new_broker, store):
+    broker = new_broker(tiering.aiven_properties(store) | {"rsm.config.encryption.enabled": "true"})
+    status, output = command(broker, "--auto-format")
+    assert status == 1 and "lacks the plug-in's encryption" in output, output
 
 
 @pytest.mark.parametrize("source", ["environment", "file", "aiven"])
