@@ -68,7 +68,8 @@ class Original:
 
 def _is_emptied(data: bytes, batch: Batch) -> bool:
     """True if `data` is the header that compaction may leave of a batch."""
-    if data[:8] + data[12:17] != batch.data[:8] + batch.data[12:17]:
+    # The file may not be repaired yet, so the length may be damaged.
+    if data[:17] != batch.data[:8] + (_HEADER - 12).to_bytes(4) + batch.data[12:17]:
         return False
     return any(empty.crc_holds and not empty.count and offsets(empty) == offsets(batch) for empty in batches(data))
 
