@@ -52,6 +52,11 @@ impl Replica {
     /// asks the transaction's coordinator, before it appends the batch.
     #[must_use]
     pub fn verify(self: &Arc<Self>, producer: ProducerId, epoch: ProducerEpoch) -> Option<Verification> {
+        // The append fails with a retriable error. A coordinator on the same hung disk would fence the
+        // producer.
+        if self.is_offline() {
+            return None;
+        }
         let number = self.with(|owned| owned.partition.verify(producer, epoch))?;
         Some(Verification { replica: Arc::clone(self), producer, epoch, number })
     }
