@@ -1,6 +1,7 @@
 """Real object stores, their credentials, and the quick start of docs/tiered-storage.md."""
 
 import re
+import ssl
 import subprocess
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 from harness import settings, tiering
 from harness.checks import metrics
 from harness.nodes import view
+from harness.nodes.certificates import CA
 from harness.nodes.retention import BUSY
 from harness.ports import free_port
 from harness.stores import s3
@@ -186,3 +188,23 @@ def test_reads_from_the_store_when_guide_is_followed(new_broker, store):
     until("the deletion of a local segment", lambda: re.fullmatch(r"events:0:[1-9]\d*\n", run(local_start)))
     assert "/0/00000000000000000000-" in run(files)
     assert run(read).split() == ["1", "2", "3"]
+
+
+@pytest.mark.long
+def test_uses_https_only_when_it_trusts_the_ca(new_broker, bucket, proxy, unique, tmp_path):
+    ca, other, prefix = CA(tmp_path / "ca"), CA(tmp_path / "other", "Other CA"), unique("https")
+    context, certificate = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ca.issue("store")
+    context.load_cert_chain(certificate.certificate, certificate.key)
+    accept = proxy.get_request
+
+    def accept_with_tls():
+        connection, address = accept()
+        return context.wrap_socket(connection, server_side=True), address
+
+    proxy.get_request = accept_with_tls
+    broker = new_broker(tiering.QUICK | s3.properties(proxy.endpoint.replace("http:", "https:"), prefix))
+    broker.prefix = ("env", "--ignore-environment", f"SSL_CERT_FILE={other.certificate}")
+    status, output = command(broker, "--try-bucket")
+    assert status == 1 and "certificate" in output and not proxy.requests, output
+    broker.prefix = ("env", "--ignore-environment", f"SSL_CERT_FILE={ca.certificate}")
+    round_trip(broker.start(), lambda: bucket.names(prefix))
