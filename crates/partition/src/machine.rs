@@ -335,8 +335,12 @@ impl Partition {
         } else {
             ours.end_offset.min(leaders.end_offset)
         };
-        // After an unclean election, this offset can be before the log start.
-        self.truncate(agreed.clamp(0, self.complete_end()), out);
+        if agreed < self.position().log_start {
+            // An unclean leader still has records that this replica has deleted. It must fetch them again.
+            out.start_over_at = Some(0);
+        } else {
+            self.truncate(agreed.min(self.complete_end()), out);
+        }
     }
 
     /// Handles a fetch offset outside the leader's log. Either the leader was elected uncleanly and has a
@@ -348,7 +352,7 @@ impl Partition {
         let Position { log_start, log_end, .. } = self.position();
         if leader_end < log_start {
             // The two logs have no records in common.
-            out.start_over_at = Some(leader_end.max(0));
+            out.start_over_at = Some(leader_start.max(0));
         } else if leader_end < log_end {
             self.truncate(leader_end, out);
         } else if leader_start > log_end {

@@ -92,7 +92,7 @@ mod tests {
         let diverged = |end_offset| on(&mut tiered(), Event::Diverged(EpochEnd { epoch: 1, end_offset }));
         assert_eq!((diverged(20).truncate_to, diverged(20).start_over_at), (Some(20), None));
         assert_eq!((diverged(19).truncate_to, diverged(19).start_over_at), (None, Some(5)));
-        assert_eq!(diverged(2).start_over_at, Some(2));
+        assert_eq!(diverged(2).start_over_at, Some(0));
     }
 
     #[test]
