@@ -329,19 +329,19 @@ pub(crate) fn write_before_replacement(reader: &LogReader, range: &Range<Offset>
     write_epochs(reader)
 }
 
-/// Updates `leader-epoch-checkpoint`. A sync is not needed, because recovery finds the epochs in the batches.
-/// The store has those of remote records.
+/// Updates `leader-epoch-checkpoint`. Recovery finds local epochs in the batches, so the file is synced only
+/// for remote records. Without the store, nothing else shows that there are any.
 pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), Fault> {
-    let epochs = {
+    let (epochs, has_remote) = {
         let mut state = reader.state.write();
         if !state.epochs_changed {
             return Ok(());
         }
         state.epochs_changed = false;
-        state.epochs.clone()
+        (state.epochs.clone(), state.remote_start.is_some())
     };
     let (path, text) = (reader.path().join(names::EPOCHS), text::epochs_text(&epochs));
-    let replaced = reader.shared.files.with_room(|| text::replace(&path, text.as_bytes(), false));
+    let replaced = reader.shared.files.with_room(|| text::replace(&path, text.as_bytes(), has_remote));
     // The next checkpoint tries again.
     replaced.inspect_err(|_| reader.state.write().epochs_changed = true)
 }

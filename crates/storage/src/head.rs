@@ -131,6 +131,9 @@ impl LogReader {
         if self.is_removed() || self.state.read().cuts != cuts {
             return Ok(());
         }
+        if self.state.read().remote_start.is_some() {
+            checkpoint::write_epochs(self).or_else(Fault::unless_temporary)?;
+        }
         let Some(last) = self.drop_head(start, head)? else { return Ok(()) };
         drop(checkpointing);
         let dir = self.path();

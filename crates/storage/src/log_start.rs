@@ -144,6 +144,8 @@ impl LogStart {
     /// Gives `state` the remote records of this entry, and drops epochs before the first record.
     pub(crate) fn apply_remote(&self, state: &mut State) {
         let before = state.epochs.clone();
+        // The file of the epochs is not synced yet.
+        state.epochs_changed |= self.remote.is_some() && state.remote_start.is_none();
         state.remote_start = self.remote.as_ref().map(|remote| remote.start);
         if let Some(remote) = &self.remote {
             state.epochs.clone_from(&remote.epochs);
