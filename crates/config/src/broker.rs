@@ -4,6 +4,7 @@ use std::{path::Path, sync::Arc};
 
 use crate::{
     authorizer::AuthorizerConfig,
+    balance::BalanceConfig,
     cleaner::CleanerConfig,
     controller::{ControllerConfig, DelegationTokens},
     cross,
@@ -49,6 +50,8 @@ fields! {
         dirs: Dirs = { Dirs::read(from) };
         /// `log.cleaner.*`.
         cleaner: CleanerConfig = { CleanerConfig::read(from) };
+        /// `ottla.balance.*`.
+        balance: BalanceConfig = { BalanceConfig::read(from) };
         /// Tiered storage.
         remote: RemoteConfig = { RemoteConfig::read(from) };
         /// `socket.*`, timeouts and memory for requests.

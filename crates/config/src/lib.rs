@@ -15,6 +15,7 @@
 
 mod authorizer;
 mod bearer;
+mod balance;
 mod broker;
 mod cleaner;
 mod client_metrics;
@@ -48,6 +49,7 @@ mod remote;
 mod rule;
 mod sasl;
 mod settings;
+mod spelling;
 mod synonyms;
 pub mod table;
 mod tls;
@@ -59,6 +61,7 @@ pub use authorizer::AuthorizerConfig;
 pub use bearer::{
     BearerLogin, BearerRules, Claim, KeySource, TokenProvider, TokenRefresh, TokenSource, WebTimeouts,
 };
+pub use balance::BalanceConfig;
 pub use broker::{
     AcksAllFsync, BrokerConfig, ConnectionLimits, Dirs, NewTopics, OffsetsConfig, Quorum, ReplicaFetch,
     ReplicationThrottle, ShareCoordinatorConfig, Sockets, Voter, WriteMode,
@@ -94,6 +97,7 @@ pub use remote::{RemoteConfig, RemoteQuota, StoreConfig, StorePlace};
 pub use rule::Rule;
 pub use sasl::{SaslConfig, SaslListener, SaslRules};
 pub use settings::{Layers, Origin, Overrides, Setting, Settings};
+pub use spelling::closest;
 pub use synonyms::{of_broker_key, of_topic_key};
 pub use tls::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
 pub use topic::{ThrottledReplicas, TopicConfig, TopicTiering};

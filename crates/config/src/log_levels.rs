@@ -89,6 +89,8 @@ const MODULES: &[(&str, &[&str])] = &[
     ("ottla_replica::fetcher", &["kafka.server.ReplicaFetcherManager", "kafka.server.ReplicaFetcherThread"]),
     ("ottla_router", &["kafka.server.ControllerApis", "kafka.server.KafkaApis"]),
     ("ottla_storage", &["kafka.log", "org.apache.kafka.storage"]),
+    // The decisions of controllers. Kafka has no such logger.
+    ("ottla.audit", &[]),
     // These modules have the names of Kafka's loggers.
     ("kafka.authorizer.logger", &[]),
     ("kafka.request.logger", &[]),

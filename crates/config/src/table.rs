@@ -115,28 +115,7 @@ pub fn listener_base(name: &str) -> Option<&str> {
 
 /// Returns the known key with the most similar name, if `name` is probably a misspelling of it.
 pub fn nearest(scope: Scope, name: &str) -> Option<&'static str> {
-    let longest = (name.len() / 4).clamp(1, 6);
-    of(scope)
-        .filter(|key| !key.internal && key.name.len().abs_diff(name.len()) <= longest)
-        .map(|key| (distance(name, key.name), key.name))
-        .filter(|(distance, _)| *distance <= longest)
-        .min()
-        .map(|(_, name)| name)
-}
-
-/// Computes the Levenshtein distance in bytes. The time grows with the product of the lengths, which
-/// `nearest` limits.
-fn distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, y) in b.bytes().enumerate() {
-            let change = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = change.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
+    crate::closest(name, of(scope).filter(|key| !key.internal).map(|key| key.name))
 }
 
 /// The definition for names that the table lacks.

@@ -4,11 +4,13 @@
 
 mod clock;
 mod error;
+mod first_few;
 mod ids;
 mod internal_topics;
 
 pub use clock::{Clock, Millis, SystemClock};
 pub use error::{ApiError, ErrorCode};
+pub use first_few::FirstFew;
 pub use ids::{
     TopicId, TopicPartition, TopicPartitionId, java_string_hash, murmur2, partition_for_key, show_id,
 };

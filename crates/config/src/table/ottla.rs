@@ -8,6 +8,18 @@ use super::keys;
 keys! { OTTLA: Broker;
     done "ottla.acks.all.fsync": String = "alone", OneOf(&["alone", "always", "never"]), High, ReadOnly;
         "Syncs records to disk before it acknowledges acks=all: always, never, or alone, which means only if no other replica is in sync."
+    done "ottla.balance.broker.timeout.ms": Long = "900000", AtLeast(1000), Medium, ClusterWide;
+        "Balancer: time after which the replicas of a broker that is down are made again on other brokers."
+    done "ottla.balance.disk.limit.percent": Int = "85", Between(1, 100), Medium, ClusterWide;
+        "Balancer: use of a disk above which replicas are moved away. No move fills a disk beyond it."
+    done "ottla.balance.enable": Boolean = "false", Any, High, ClusterWide;
+        "Balancer: spreads replicas and leaders continuously, empties cordoned brokers, and relieves full disks."
+    done "ottla.balance.interval.ms": Long = "10000", Between(100, 86_400_000), Low, ClusterWide;
+        "Balancer: time between two checks of the cluster."
+    done "ottla.balance.moves.per.broker": Int = "4", Between(1, 1000), Low, ClusterWide;
+        "Balancer: number of copies that a broker sends or receives at a time."
+    done "ottla.balance.throttle.bytes.per.second": Long = "52428800", BetweenOr(1000, i64::MAX, -1), Medium, ClusterWide;
+        "Balancer: rate at which each broker sends and receives the records of moves; -1 for no limit."
     done "ottla.http.address": String = "127.0.0.1:9404", Any, Medium, ReadOnly;
         "Host and port of the HTTP server with /metrics, /health/live and /health/ready; empty for none."
     done "ottla.log.dir.hang.timeout.ms": Long = "10000", AtLeast(1000), Medium, ReadOnly;
