@@ -1,0 +1,190 @@
+//! One move, from its start to its end.
+
+use ottla_types::{Millis, NodeId, TopicPartition};
+
+use super::End;
+use crate::{Actions, Cluster, Goals, Move, Partition, Reason, Topic, throttle};
+
+/// Time in which a survey may still show an earlier state, in milliseconds. A broker's metadata lags behind
+/// the controller's.
+const GRACE_MS: i64 = 3_000;
+
+/// A move that was started.
+#[derive(Debug)]
+pub(super) struct Running {
+    pub(super) planned: Move,
+    /// True if the last step has started it.
+    pub(super) is_new: bool,
+    /// True if a survey has shown it running.
+    was_seen: bool,
+    /// True if this mover has cancelled it.
+    is_cancelled: bool,
+    /// Time of the start, or of the last survey that showed it running.
+    since: Millis,
+}
+
+/// The state of a move in a survey.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Runs,
+    /// The survey does not show it, but may be out of date.
+    Doubtful,
+    Ended(End),
+}
+
+impl Move {
+    /// Returns the name of the partition.
+    #[must_use]
+    pub fn name(&self) -> TopicPartition {
+        TopicPartition { topic: self.topic.clone(), partition: self.index }
+    }
+
+    /// Returns the brokers that get a new replica.
+    pub fn adding(&self) -> impl Iterator<Item = NodeId> {
+        self.to.iter().copied().filter(|broker| !self.from.contains(broker))
+    }
+
+    /// Returns the replicas that stay on their broker and change their log dir, each with its new path.
+    pub fn changing_dirs(&self) -> impl Iterator<Item = (NodeId, &str)> {
+        let stays = self.dirs.iter().filter(|(broker, _)| self.from.contains(broker));
+        stays.map(|(broker, path)| (*broker, path.as_str()))
+    }
+
+    /// True if the move makes a copy of the log, even of an empty one.
+    #[must_use]
+    pub fn copies(&self) -> bool {
+        self.adding().next().is_some() || !self.dirs.is_empty()
+    }
+
+    /// Finds the partition, unless its topic was deleted.
+    pub(super) fn find<'a>(&self, cluster: &'a Cluster) -> Option<&'a Partition> {
+        let (topic, partition) = cluster.partition(&self.topic, self.index)?;
+        (topic.id == self.topic_id).then_some(partition)
+    }
+}
+
+impl Partition {
+    /// Returns the bytes that its new replicas and log dirs still lack.
+    #[must_use]
+    pub fn bytes_left(&self) -> u64 {
+        let left = self.replicas.iter().map(|replica| match replica.future {
+            Some((_, copied)) => replica.bytes.saturating_sub(copied),
+            None if replica.in_sync || !self.adding.contains(&replica.broker) => 0,
+            None => self.bytes.saturating_sub(replica.bytes),
+        });
+        left.fold(0, u64::saturating_add)
+    }
+}
+
+/// Returns the reassignment of a partition, if the balancer's throttle names it.
+pub(super) fn left_over(topic: &Topic, partition: &Partition) -> Option<Move> {
+    let [_, fetching] = &topic.throttled.0;
+    let is_own = partition.adding.iter().any(|broker| throttle::has_own(fetching, partition.index, *broker));
+    is_own.then(|| Move {
+        topic: topic.name.clone(),
+        topic_id: topic.id,
+        index: partition.index,
+        from: partition.brokers().filter(|broker| !partition.adding.contains(broker)).collect(),
+        to: partition.target().collect(),
+        dirs: Vec::new(),
+        bytes: partition.bytes_left(),
+        reason: Reason::Replicas,
+    })
+}
+
+/// Returns the path of the log dir that has a broker's replica.
+fn path_of<'a>(cluster: &'a Cluster, partition: &Partition, broker: NodeId) -> Option<&'a str> {
+    Some(&cluster.broker(broker)?.dirs.get(partition.replica(broker)?.dir?)?.path)
+}
+
+impl Running {
+    /// Returns a move that runs already.
+    pub(super) fn found(planned: Move, now: Millis) -> Self {
+        Self { planned, is_new: false, was_seen: true, is_cancelled: false, since: now }
+    }
+
+    /// Adds the requests that start a move.
+    pub(super) fn start(planned: Move, partition: &Partition, now: Millis, actions: &mut Actions) -> Self {
+        let dirs = planned.dirs.iter().map(|(broker, path)| (*broker, planned.name(), path.clone()));
+        actions.dirs.extend(dirs);
+        if !partition.brokers().eq(planned.to.iter().copied()) {
+            actions.reassignments.push((planned.name(), Some(planned.to.clone())));
+        }
+        Self { planned, is_new: true, was_seen: false, is_cancelled: false, since: now }
+    }
+
+    pub(super) fn bytes_left(&self, cluster: &Cluster) -> u64 {
+        match self.planned.find(cluster) {
+            Some(partition) if self.was_seen => partition.bytes_left(),
+            _ => self.planned.bytes,
+        }
+    }
+
+    /// Looks at the move in a new survey. Cancels it if the mover `stops`, or if it is of no use any more.
+    pub(super) fn follow(
+        &mut self,
+        cluster: &Cluster,
+        goals: &Goals,
+        stops: bool,
+        now: Millis,
+        actions: &mut Actions,
+    ) -> Verdict {
+        self.is_new = false;
+        let Some(partition) = self.planned.find(cluster) else { return Verdict::Ended(End::Done) };
+        let Move { from, to, .. } = &self.planned;
+        let has_target = partition.target().eq(to.iter().copied());
+        if partition.is_moving() && has_target {
+            (self.was_seen, self.since) = (true, now);
+            if stops || self.is_useless(cluster, goals, partition) {
+                self.cancel(cluster, partition, actions);
+            }
+            return Verdict::Runs;
+        }
+        let is_early = now < self.since.plus(GRACE_MS);
+        // The dirs of a broker that is down are unknown.
+        let has_dir = |(broker, path)| path_of(cluster, partition, broker).is_none_or(|now| now == path);
+        if has_target && self.planned.changing_dirs().all(has_dir) {
+            let preferred = partition.replicas.first().filter(|first| first.in_sync);
+            if is_early && preferred.is_some_and(|first| first.broker != partition.leader) {
+                actions.elections.push(self.planned.name());
+                return Verdict::Runs;
+            }
+            return Verdict::Ended(End::Done);
+        }
+        // A cancelled reassignment leaves the old replicas in another order.
+        let is_undone = partition.replicas.len() == from.len() && partition.brokers().all(|it| from.contains(&it));
+        match (self.is_cancelled, is_early) {
+            (false, true) => Verdict::Doubtful,
+            (false, false) if is_undone && self.planned.copies() => Verdict::Ended(End::Cancelled),
+            _ => Verdict::Ended(End::Outdated),
+        }
+    }
+
+    /// True if a new replica must leave again, or if the move waits for a broker that is given up.
+    fn is_useless(&self, cluster: &Cluster, goals: &Goals, partition: &Partition) -> bool {
+        partition.target().any(|id| {
+            let leaves = goals.leaving.contains(&id);
+            match partition.adding.contains(&id) {
+                true => leaves || cluster.broker(id).is_some_and(|broker| broker.is_cordoned()),
+                false => leaves && !cluster.runs(id),
+            }
+        })
+    }
+
+    /// Cancels the move, unless the partition needs a new replica for `min.insync.replicas`.
+    fn cancel(&mut self, cluster: &Cluster, partition: &Partition, actions: &mut Actions) {
+        let Some((topic, _)) = cluster.partition(&self.planned.topic, self.planned.index) else { return };
+        let old = partition.replicas.iter().filter(|it| it.in_sync && !partition.adding.contains(&it.broker));
+        if old.count() < topic.minimum(partition).min(partition.in_sync()) {
+            return;
+        }
+        self.is_cancelled = true;
+        if partition.is_reassigned() {
+            actions.reassignments.push((self.planned.name(), None));
+        }
+        for replica in partition.replicas.iter().filter(|replica| replica.future.is_some()) {
+            let path = path_of(cluster, partition, replica.broker);
+            actions.dirs.extend(path.map(|path| (replica.broker, self.planned.name(), path.to_owned())));
+        }
+    }
+}

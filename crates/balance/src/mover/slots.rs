@@ -1,0 +1,92 @@
+//! Decides which moves may run at the same time.
+
+use std::collections::BTreeMap;
+
+use ottla_types::NodeId;
+
+use crate::{Cluster, Dir, Goals, Move};
+
+/// Number of empty partitions that take the place of one move with bytes.
+const EMPTY_PER_MOVE: usize = 16;
+/// Maximum number of partitions that only change their leader at a time. More of them wait.
+const LEADER_CHANGES: usize = 250;
+
+/// The work that the running moves give to each broker.
+pub(super) struct Slots<'a> {
+    cluster: &'a Cluster,
+    goals: &'a Goals,
+    /// Weight that a broker can carry.
+    capacity: usize,
+    weights: BTreeMap<NodeId, usize>,
+    /// Bytes that are on their way to each log dir.
+    incoming: BTreeMap<(NodeId, &'a str), u64>,
+    leader_changes: usize,
+}
+
+impl<'a> Slots<'a> {
+    pub(super) fn new(cluster: &'a Cluster, goals: &'a Goals, moves_per_broker: usize) -> Self {
+        let capacity = moves_per_broker.max(1).saturating_mul(EMPTY_PER_MOVE);
+        let (weights, incoming) = (BTreeMap::new(), BTreeMap::new());
+        Self { cluster, goals, capacity, weights, incoming, leader_changes: 0 }
+    }
+
+    /// True if the move can start now, and can finish.
+    pub(super) fn fit(&self, planned: &Move) -> bool {
+        if !planned.copies() {
+            return self.leader_changes < LEADER_CHANGES;
+        }
+        let Some(partition) = planned.find(self.cluster) else { return false };
+        let has_slot = |id| self.weights.get(&id).unwrap_or(&0) + weight(planned) <= self.capacity;
+        let has_room = |id| {
+            self.destination(planned, id).is_some_and(|dir| {
+                let bytes = self.incoming.get(&(id, &dir.path)).unwrap_or(&0).saturating_add(partition.bytes);
+                let room = u64::try_from(dir.room(self.goals.disk_limit_percent));
+                !dir.cordoned && !dir.offline && (bytes == 0 || room.is_ok_and(|room| bytes <= room))
+            })
+        };
+        self.busy(planned).all(has_slot)
+            && partition.leader >= 0
+            && planned.to.iter().all(|id| self.cluster.runs(*id))
+            && receivers(planned).all(has_room)
+    }
+
+    /// Counts a move that runs.
+    pub(super) fn occupy(&mut self, planned: &Move) {
+        self.leader_changes += usize::from(!planned.copies());
+        for id in self.busy(planned) {
+            *self.weights.entry(id).or_default() += weight(planned);
+        }
+        let Some(partition) = planned.find(self.cluster) else { return };
+        for id in receivers(planned) {
+            let copied = partition.replica(id).map_or(0, |it| it.future.map_or(it.bytes, |future| future.1));
+            if let Some(dir) = self.destination(planned, id) {
+                let incoming = self.incoming.entry((id, &dir.path)).or_default();
+                *incoming = incoming.saturating_add(partition.bytes.saturating_sub(copied));
+            }
+        }
+    }
+
+    /// Returns the brokers that send or receive a copy.
+    fn busy<'m>(&self, planned: &'m Move) -> impl Iterator<Item = NodeId> + use<'m> {
+        let sends = planned.find(self.cluster).filter(|_| planned.adding().next().is_some());
+        receivers(planned).chain(sends.map(|partition| partition.leader))
+    }
+
+    /// Returns the log dir that gets the copy on a broker.
+    fn destination(&self, planned: &Move, id: NodeId) -> Option<&'a Dir> {
+        let mut dirs = self.cluster.broker(id)?.dirs.iter();
+        match planned.dirs.iter().find(|(broker, _)| *broker == id) {
+            Some((_, path)) => dirs.find(|dir| dir.path == *path),
+            None => dirs.find(|dir| !dir.cordoned && !dir.offline),
+        }
+    }
+}
+
+fn weight(planned: &Move) -> usize {
+    if planned.bytes == 0 { 1 } else { EMPTY_PER_MOVE }
+}
+
+/// Returns the brokers that get a copy.
+fn receivers(planned: &Move) -> impl Iterator<Item = NodeId> {
+    planned.adding().chain(planned.changing_dirs().map(|(broker, _)| broker))
+}

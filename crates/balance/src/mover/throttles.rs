@@ -1,0 +1,80 @@
+//! Derives the throttles from the running moves. So a throttle ends with its move.
+
+use std::collections::BTreeMap;
+
+use ottla_types::NodeId;
+
+use super::Mover;
+use crate::{
+    Broker, Cluster, Rates, Resource, Setting, Throttled,
+    throttle::{self, Entries},
+};
+
+impl Mover {
+    /// Returns the changes that throttle the running moves, and no others.
+    pub(super) fn throttles(&mut self, cluster: &Cluster, throttle: Option<u64>) -> Vec<Setting> {
+        let mut lists: BTreeMap<&str, [Entries; 2]> = BTreeMap::new();
+        // A throttle also counts the bytes that producers write. Without them, a move might never catch up.
+        let mut traffic: BTreeMap<NodeId, u64> = BTreeMap::new();
+        for planned in self.running.values().map(|run| &run.planned).filter(|planned| planned.copies()) {
+            let Some(partition) = planned.find(cluster) else { continue };
+            if planned.adding().next().is_some() {
+                let [sending, fetching] = lists.entry(&planned.topic).or_default();
+                sending.extend(planned.from.iter().map(|broker| (planned.index, *broker)));
+                fetching.extend(planned.adding().map(|broker| (planned.index, broker)));
+            }
+            for broker in planned.from.iter().copied().chain(planned.adding()) {
+                let sum = traffic.entry(broker).or_default();
+                *sum = sum.saturating_add(partition.traffic.saturating_mul(planned.to.len() as u64));
+            }
+        }
+        let (mut settings, none) = (Vec::new(), Default::default());
+        for topic in &cluster.topics {
+            let own = lists.get(&*topic.name).unwrap_or(&none);
+            for ((key, list), own) in Throttled::KEYS.into_iter().zip(&topic.throttled.0).zip(own) {
+                if let Some(list) = throttle::replaced(list, own) {
+                    let value = (!list.is_empty()).then_some(list);
+                    settings.push(Setting { resource: Resource::Topic(topic.name.clone()), key, value });
+                }
+            }
+        }
+        // Moves between log dirs cannot be adopted. They keep their limit until they end.
+        let replicas = cluster.partitions().flat_map(|(_, partition)| &partition.replicas);
+        let copying: Vec<NodeId> = replicas.filter(|it| it.future.is_some()).map(|it| it.broker).collect();
+        for broker in cluster.brokers.iter().filter(|broker| broker.running) {
+            match traffic.get(&broker.id) {
+                Some(traffic) => {
+                    let rate = throttle.map(|rate| throttle::marked(rate.saturating_add(*traffic)));
+                    self.limit(broker, rate, &mut settings);
+                }
+                None if copying.contains(&broker.id) => {}
+                None => {
+                    self.rates.remove(&broker.id);
+                    set_rates(broker, None, true, &mut settings);
+                }
+            }
+        }
+        settings
+    }
+
+    /// Gives a broker a rate. Each rate is set once, so two movers with different limits do not take turns.
+    fn limit(&mut self, broker: &Broker, wanted: Option<u64>, settings: &mut Vec<Setting>) {
+        let is_near = |set: &&Option<u64>| match (**set, wanted) {
+            (Some(set), Some(wanted)) => set.abs_diff(wanted) <= wanted / 5,
+            (set, wanted) => set == wanted,
+        };
+        let kept = self.rates.get(&broker.id).filter(is_near).copied();
+        self.rates.insert(broker.id, kept.unwrap_or(wanted));
+        set_rates(broker, kept.unwrap_or(wanted), kept.is_none(), settings);
+    }
+}
+
+/// Sets the rates that a broker lacks. With `replaces`, also changes those that the balancer has set.
+fn set_rates(broker: &Broker, rate: Option<u64>, replaces: bool, settings: &mut Vec<Setting>) {
+    for (key, old) in Rates::KEYS.into_iter().zip(broker.rates.0) {
+        if old != rate && old.is_none_or(|old| replaces && throttle::is_own_rate(old)) {
+            let value = rate.map(|rate| rate.to_string());
+            settings.push(Setting { resource: Resource::Broker(broker.id), key, value });
+        }
+    }
+}

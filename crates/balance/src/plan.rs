@@ -1,0 +1,190 @@
+//! The planner's input and output.
+
+use std::{collections::BTreeSet, fmt, sync::Arc};
+
+use ottla_types::{NodeId, TopicId};
+
+/// Wishes for a plan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Goals {
+    /// Highest use of a file system, in percent. No replica goes to a dir that would be above it.
+    pub disk_limit_percent: u8,
+    /// Brokers that must lose all replicas. They may be down. Cordoned brokers need not be named.
+    pub leaving: BTreeSet<NodeId>,
+    /// True if only the replicas of `leaving` are copied. Other partitions may only get another leader.
+    pub only_leaving: bool,
+    /// Partitions that must not move for [`Reason::Bytes`] or [`Reason::Traffic`], by topic id and index.
+    pub pinned: BTreeSet<(TopicId, i32)>,
+}
+
+impl Default for Goals {
+    fn default() -> Self {
+        Self {
+            disk_limit_percent: 85,
+            leaving: BTreeSet::new(),
+            only_leaving: false,
+            pinned: BTreeSet::new(),
+        }
+    }
+}
+
+/// Moves that lead to a better cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// At most one move for each partition, sorted by reason.
+    pub moves: Vec<Move>,
+    /// Goals that the plan cannot reach. One entry stands for all partitions with this problem.
+    pub problems: Vec<Problem>,
+    /// Load of each broker now, sorted by id. Leaders are the current ones.
+    pub before: Vec<Load>,
+    /// Load of each broker after the moves, sorted by id.
+    pub after: Vec<Load>,
+}
+
+/// A change of one partition. Afterwards, the first broker of `to` leads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// Name of the topic.
+    pub topic: Arc<str>,
+    /// Id of the topic.
+    pub topic_id: TopicId,
+    /// Index of the partition.
+    pub index: i32,
+    /// The replicas before.
+    pub from: Vec<NodeId>,
+    /// The replicas after, as many as before. Equal to `from` if only a log dir or the leader changes.
+    pub to: Vec<NodeId>,
+    /// Paths of log dirs: for each replica that changes its dir, and each new one on a broker with several.
+    pub dirs: Vec<(NodeId, String)>,
+    /// Bytes to copy, for all new replicas and dirs together.
+    pub bytes: u64,
+    /// The most urgent goal that needs the move.
+    pub reason: Reason,
+}
+
+/// The goal that needs a move, the most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    /// A replica is on a leaving broker, or in a cordoned log dir.
+    Leaving,
+    /// Replicas share a rack without need.
+    Racks,
+    /// A disk is above its limit.
+    Disk,
+    /// Brokers or log dirs have different numbers of replicas, of all topics or of one.
+    Replicas,
+    /// Brokers or log dirs hold different numbers of bytes.
+    Bytes,
+    /// Brokers receive different numbers of bytes per second.
+    Traffic,
+    /// Brokers lead different numbers of partitions, or a partition is not led by its preferred leader.
+    Leaders,
+}
+
+/// A goal that cannot be reached. Its text gives the reason and the remedy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Problem {
+    /// Replicas cannot leave, because the remaining brokers are fewer than the replication factor.
+    TooFewBrokers {
+        /// Number of such partitions.
+        partitions: usize,
+        /// Topic of one partition with the highest replication factor.
+        topic: Arc<str>,
+        /// This replication factor.
+        factor: usize,
+        /// Number of brokers that accept replicas.
+        brokers: usize,
+    },
+    /// Replicas cannot leave, because no allowed log dir has room below its limit.
+    NoRoom {
+        /// Number of such partitions.
+        partitions: usize,
+        /// Topic of one of them.
+        topic: Arc<str>,
+    },
+    /// Replicas cannot leave, because their partitions have no leader to copy from.
+    Offline {
+        /// Number of such partitions.
+        partitions: usize,
+        /// Topic of one of them.
+        topic: Arc<str>,
+    },
+    /// A disk stays above its limit.
+    DiskAboveLimit {
+        /// Its broker.
+        broker: NodeId,
+        /// Path of the log dir.
+        path: String,
+    },
+}
+
+/// The work of one broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Load {
+    /// Node id.
+    pub broker: NodeId,
+    /// Number of replicas.
+    pub replicas: usize,
+    /// Number of partitions that it leads.
+    pub leaders: usize,
+    /// Bytes of its replicas.
+    pub bytes: u64,
+    /// Bytes per second that are written to its replicas.
+    pub traffic: u64,
+}
+
+impl Load {
+    /// Counts one more replica.
+    pub(crate) fn add(&mut self, bytes: u64, traffic: u64) {
+        self.replicas += 1;
+        self.bytes = self.bytes.saturating_add(bytes);
+        self.traffic = self.traffic.saturating_add(traffic);
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Leaving => "leaving",
+            Self::Racks => "racks",
+            Self::Disk => "disk",
+            Self::Replicas => "replicas",
+            Self::Bytes => "bytes",
+            Self::Traffic => "traffic",
+            Self::Leaders => "leaders",
+        })
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let stuck = |partitions: usize, topic: &str| match partitions {
+            1 => format!("A partition of topic {topic} cannot move"),
+            _ => format!("{partitions} partitions cannot move, for example of topic {topic}"),
+        };
+        match self {
+            Self::TooFewBrokers { partitions, topic, factor, brokers } => write!(
+                f,
+                "{}. The replication factor is {factor}, but only {brokers} of the brokers can take \
+                 replicas. Add a broker, or lower the replication factor.",
+                stuck(*partitions, topic)
+            ),
+            Self::NoRoom { partitions, topic } => write!(
+                f,
+                "{}. No log directory has room below the disk limit. Add disks or brokers, or raise \
+                 the limit.",
+                stuck(*partitions, topic)
+            ),
+            Self::Offline { partitions, topic } => write!(
+                f,
+                "{}. There is no leader to copy from. Start a broker that has an in-sync replica.",
+                stuck(*partitions, topic)
+            ),
+            Self::DiskAboveLimit { broker, path } => write!(
+                f,
+                "Log directory {path} of broker {broker} stays above the disk limit. Add disks or brokers, \
+                 shorten the retention, or raise the limit."
+            ),
+        }
+    }
+}

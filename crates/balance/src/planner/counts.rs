@@ -1,0 +1,151 @@
+//! Even numbers of replicas: on brokers, in log dirs, and for each topic.
+
+use std::{
+    cmp::{Ordering, Reverse},
+    collections::BTreeSet,
+};
+
+use super::{
+    disks::Fill,
+    level::{Units, level},
+    model::Model,
+};
+use crate::Reason;
+
+/// Number of replicas that are compared for one move, times the replicas of the cluster.
+const COMPARISONS: usize = 1_000_000;
+/// Lowest number of replicas that are compared for one move, however large the cluster is.
+const MIN_COMPARED: usize = 6;
+/// Difference in replicas of a topic that is always tolerated. Kafka's own placement reaches 3.
+const TOPIC_SLACK: usize = 4;
+
+struct Replicas<'m, 'a> {
+    model: &'m mut Model<'a>,
+    /// Pairs of bins without a candidate. The next round looks at them again.
+    blocked: BTreeSet<(usize, usize)>,
+}
+
+impl Units for Replicas<'_, '_> {
+    fn count(&self, bin: usize) -> usize {
+        self.model.bins[bin].count
+    }
+
+    /// Racks never forbid a move inside one. So the replicas that can change racks are saved for later.
+    fn is_near(&self, from: usize, to: usize) -> bool {
+        let rack = |bin: usize| self.model.nodes[self.model.bins[bin].node].rack;
+        rack(from) == rack(to)
+    }
+
+    fn can_shift(&mut self, from: usize, to: usize) -> bool {
+        if self.model.is_barred(from, to) || self.blocked.contains(&(from, to)) {
+            return false;
+        }
+        let found = self.model.candidates(from, to).next().is_some();
+        self.blocked.extend((!found).then_some((from, to)));
+        found
+    }
+
+    fn shift(&mut self, from: usize, to: usize) -> bool {
+        let slot = choose(self.model, from, to, self.model.candidates(from, to));
+        slot.is_some_and(|slot| self.model.relocate(slot, to, Fill::ToMargin, Reason::Replicas))
+    }
+}
+
+/// Brings brokers within one replica of each other, where racks and disks allow it.
+pub(super) fn even_brokers(model: &mut Model<'_>) {
+    let open = model.open.clone();
+    level(&mut Replicas { model, blocked: BTreeSet::new() }, &open);
+}
+
+/// Evens the log dirs of each broker, if they differ by more than two replicas and a tenth.
+pub(super) fn even_dirs(model: &mut Model<'_>) {
+    for node in model.open.clone() {
+        let dirs = model.open_dirs(node);
+        let counts = || dirs.iter().map(|&dir| model.bins[dir].count);
+        let (low, high) = (counts().min().unwrap_or(0), counts().max().unwrap_or(0));
+        if high > low + 2 + low / 10 {
+            level(&mut Replicas { model, blocked: BTreeSet::new() }, &dirs);
+        }
+    }
+}
+
+/// Chooses the slot whose move does most for the other goals, so that they need no moves of their own.
+fn choose(model: &Model<'_>, from: usize, to: usize, slots: impl Iterator<Item = usize>) -> Option<usize> {
+    let (giver, taker) = (&model.bins[from], &model.bins[to]);
+    let (giving, taking) = (&model.nodes[giver.node], &model.nodes[taker.node]);
+    let fullest = giving.dirs.clone().map(|dir| model.bins[dir].count).max().unwrap_or(0);
+    // Replicas of this size make the bytes even just when the counts are.
+    let ideal = (giver.weight[0] - taker.weight[0]) / giver.count.saturating_sub(taker.count).max(1) as f64;
+    // Partitions with one replica must be even, or else leaders cannot be.
+    let singles = giving.singles.cmp(&(taking.singles + 1));
+    slots.take((COMPARISONS / model.slots.len().max(1)).max(MIN_COMPARED)).min_by_key(|&slot| {
+        let part = model.part(slot);
+        (
+            model.cost(slot, to),
+            Reverse(if part.slots.len() == 1 { singles } else { Ordering::Equal }),
+            model.slots[slot].dir.map_or(0, |dir| (fullest - model.bins[dir].count) / (1 + fullest / 32)),
+            Reverse(model.surplus(slot, to)),
+            (part.weight[0] - ideal).abs() as u64,
+        )
+    })
+}
+
+/// Spreads each topic whose replicas are clearly crowded on some brokers.
+pub(super) fn even_topics(model: &mut Model<'_>) {
+    for topic in 0..model.topics.len() {
+        let slots = model.topics[topic].slots.clone();
+        if slots.len() <= TOPIC_SLACK || model.open.is_empty() {
+            continue;
+        }
+        let slack = TOPIC_SLACK.max(model.siblings(slots.start).len() + 1);
+        if spread_topic(model, topic, slack) {
+            while spread_topic(model, topic, slack - 2) {}
+        }
+    }
+}
+
+/// Moves replicas between brokers that differ by more than `slack` and a quarter. Returns true if any moved.
+fn spread_topic(model: &mut Model<'_>, topic: usize, slack: usize) -> bool {
+    let count = |model: &Model<'_>, node| model.of_topic(topic, node)[0];
+    // Racks of different sizes force different shares of the topics on their brokers.
+    let differ = |model: &Model<'_>, from: usize, to: usize| {
+        let factor = if model.nodes[from].rack == model.nodes[to].rack { 1 } else { 2 };
+        count(model, from) - count(model, to) > factor * (slack as i64 + count(model, to) / 4)
+    };
+    let mut nodes = model.open.clone();
+    nodes.sort_by_cached_key(|&node| count(model, node));
+    if count(model, nodes[nodes.len() - 1]) - count(model, nodes[0]) <= slack as i64 {
+        return false;
+    }
+    let mut held = vec![Vec::new(); model.nodes.len()];
+    for slot in model.topics[topic].slots.clone().filter(|&slot| model.slots[slot].movable) {
+        held[model.slots[slot].node].push(slot);
+    }
+    let steps = model.steps;
+    for &from in nodes.iter().rev() {
+        for &to in &nodes {
+            if !differ(model, from, to) || model.is_barred(from, to) {
+                continue;
+            }
+            let slots = held[from].iter().copied();
+            let slots = slots.filter(|&slot| model.slots[slot].node == from && model.allows(slot, to));
+            if let Some(slot) = choose(model, from, to, slots) {
+                exchange(model, slot, from, to);
+            }
+        }
+    }
+    model.steps != steps
+}
+
+/// Moves a slot. If the totals need it, a replica of a topic that gains by it goes the other way.
+fn exchange(model: &mut Model<'_>, slot: usize, from: usize, to: usize) {
+    let mut back = None;
+    if model.bins[from].count <= model.bins[to].count {
+        back =
+            choose(model, to, from, model.candidates(to, from).filter(|&one| model.surplus(one, from) > 0));
+        if back.is_none() {
+            return;
+        }
+    }
+    model.swap(slot, to, back, Reason::Replicas);
+}

@@ -1,0 +1,140 @@
+//! Removes needless copies, which the greedy steps before have caused.
+//!
+//! Moves around a cycle of brokers leave all counts as they are. If their costs add up to less than zero,
+//! the plan gets shorter. This is the cancelling of negative cycles in a minimum-cost flow.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{disks::Fill, model::Model};
+use crate::Reason;
+
+/// Number of copies on a broker that are tried for another broker. Others are not looked at.
+const TRIED: usize = 64;
+/// Number of edges that all searches together may look at. Beyond it, detours stay.
+const MAX_WORK: usize = 30_000_000;
+/// Highest number of times that the graph is built. Beyond it, detours stay.
+const MAX_GRAPHS: usize = 4;
+
+/// The cost of an edge, and the slot that moves. Without a slot, two brokers only exchange their counts.
+type Edge = (i8, Option<usize>);
+
+struct Graph {
+    /// For each pair of brokers, slots on the first whose partition has left the second. Copies are last.
+    returns: BTreeMap<(usize, usize), Vec<usize>>,
+    /// For each broker, the slots that the plan copies there.
+    copies: Vec<Vec<usize>>,
+}
+
+pub(super) fn remove(model: &mut Model<'_>) {
+    let (open, mut work) = (model.open.clone(), 0);
+    for _ in 0..MAX_GRAPHS {
+        work += open.len() * open.len() * TRIED / 8;
+        if !model.eager || work > MAX_WORK {
+            return;
+        }
+        let (mut graph, steps) = (Graph::new(model), model.steps);
+        let mut row =
+            |from| open.iter().map(|&to| graph.edge(model, from, to).map(|(cost, _)| cost)).collect();
+        let mut costs: Vec<Vec<_>> = open.iter().map(|&from| row(from)).collect();
+        while let Some(cycle) = negative_cycle(&costs, &mut work) {
+            let pairs: Vec<_> = cycle.iter().map(|&(from, to)| (open[from], open[to])).collect();
+            while graph.follow(model, &pairs) {}
+            let mut changed = false;
+            for &(from, to) in &cycle {
+                let cost = graph.edge(model, open[from], open[to]).map(|(cost, _)| cost);
+                changed |= std::mem::replace(&mut costs[from][to], cost) != cost;
+            }
+            if !changed {
+                // Two edges need the same partition.
+                costs[cycle[0].0][cycle[0].1] = None;
+            }
+        }
+        if model.steps == steps {
+            return;
+        }
+    }
+}
+
+impl Graph {
+    fn new(model: &Model<'_>) -> Self {
+        let mut graph = Self { returns: BTreeMap::new(), copies: vec![Vec::new(); model.nodes.len()] };
+        let (mut copies, mut others) = (Vec::new(), Vec::new());
+        for slot in (0..model.slots.len()).filter(|&slot| model.slots[slot].movable) {
+            if model.is_copy(slot) { copies.push(slot) } else { others.push(slot) }
+        }
+        copies.iter().for_each(|&slot| graph.copies[model.slots[slot].node].push(slot));
+        for slot in others.into_iter().chain(copies) {
+            for left in model.siblings(slot).iter().filter(|one| one.node != one.home.node) {
+                graph.returns.entry((model.slots[slot].node, left.home.node)).or_default().push(slot);
+            }
+        }
+        graph
+    }
+
+    /// Returns the cheapest move between two brokers.
+    fn edge(&mut self, model: &Model<'_>, from: usize, to: usize) -> Option<Edge> {
+        if from == to {
+            return None;
+        }
+        let is_valid = |slot: usize| model.slots[slot].node == from && model.allows(slot, to);
+        let priced = |slot: usize| (model.cost(slot, to), Some(slot));
+        let returning = self.returns.get_mut(&(from, to)).and_then(|slots| {
+            while slots.pop_if(|slot| !is_valid(*slot)).is_some() {}
+            slots.last().copied()
+        });
+        let exchange = (model.bins[from].count + 1 == model.bins[to].count).then_some((0, None));
+        let copies = self.copies[from].iter().copied().filter(|&slot| model.slots[slot].node == from);
+        let copy =
+            copies.take(if model.is_barred(from, to) { 0 } else { TRIED }).find(|&slot| is_valid(slot));
+        let cheap = returning.into_iter().chain(copy).map(priced).chain(exchange).min();
+        // Another edge of a cycle may need a partition that has moved already.
+        let has_moved = |&slot: &usize| model.part(slot).slots.clone().any(|one| model.is_copy(one));
+        cheap.or_else(|| model.candidates(from, to).take(4).min_by_key(has_moved).map(priced))
+    }
+
+    /// Moves one replica along each edge of a cycle, if that saves a copy.
+    fn follow(&mut self, model: &mut Model<'_>, cycle: &[(usize, usize)]) -> bool {
+        let edges: Option<Vec<_>> = cycle.iter().map(|&(from, to)| self.edge(model, from, to)).collect();
+        let Some(edges) = edges else { return false };
+        let mut parts = BTreeSet::new();
+        let distinct =
+            edges.iter().filter_map(|edge| edge.1).all(|slot| parts.insert(model.slots[slot].part));
+        distinct
+            && edges.iter().map(|edge| i64::from(edge.0)).sum::<i64>() < 0
+            && edges.iter().zip(cycle).all(|(&(cost, slot), &(_, to))| {
+                slot.is_none_or(|slot| {
+                    let before = i8::from(model.is_copy(slot));
+                    // A return to another log dir saves less than expected.
+                    model.relocate(slot, to, Fill::ToMargin, Reason::Replicas)
+                        && i8::from(model.is_copy(slot)) - before == cost
+                })
+            })
+    }
+}
+
+/// Returns the edges of a cycle with a negative sum, by Bellman and Ford.
+fn negative_cycle(costs: &[Vec<Option<i8>>], work: &mut usize) -> Option<Vec<(usize, usize)>> {
+    let size = costs.len();
+    let (mut distance, mut previous) = (vec![0_i64; size], vec![None; size]);
+    while *work < MAX_WORK {
+        *work += size * size;
+        let mut last = None;
+        for (from, row) in costs.iter().enumerate() {
+            for (to, cost) in row.iter().enumerate().filter_map(|(to, cost)| Some((to, i64::from((*cost)?))))
+            {
+                if distance[from] + cost < distance[to] {
+                    (distance[to], previous[to], last) = (distance[from] + cost, Some(from), Some(to));
+                }
+            }
+        }
+        // A walk of so many steps backwards can only end on a cycle.
+        if let Some(start) = (0..size).try_fold(last?, |at, _| previous[at]) {
+            let mut cycle = vec![(previous[start]?, start)];
+            while let Some(&(at, _)) = cycle.last().filter(|&&(at, _)| at != start) {
+                cycle.push((previous[at]?, at));
+            }
+            return Some(cycle);
+        }
+    }
+    None
+}

@@ -1,0 +1,129 @@
+//! File systems, and the room on them.
+
+use std::collections::BTreeMap;
+
+use ottla_types::NodeId;
+
+use super::model::{Model, Slot};
+use crate::{Cluster, Dir, Goals};
+
+/// A file system.
+pub(super) struct Disk {
+    /// Bytes that may be added. Negative above the limit.
+    pub(super) room: i128,
+    /// Bytes that running moves will free. No step may use them, because these moves may be cancelled.
+    pub(super) freed: i128,
+    /// Bytes below the limit that are left for growth.
+    pub(super) margin: i128,
+}
+
+impl Disk {
+    /// Returns the bytes above the limit after all moves. Negative below the limit.
+    pub(super) fn excess(&self) -> i128 {
+        -self.room - self.freed
+    }
+}
+
+/// Bytes of a bin: those that it has, and those that running moves will add and remove.
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    stored: i128,
+    added: i128,
+    freed: i128,
+}
+
+/// The highest use of a disk that a step may cause.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fill {
+    ToLimit,
+    ToMargin,
+}
+
+impl Model<'_> {
+    /// Returns the disk of a log dir.
+    pub(super) fn disk(&self, dir: Option<usize>) -> Option<usize> {
+        self.bins[dir?].dir.map(|(_, disk)| disk)
+    }
+
+    /// Returns the log dirs of a bin that accept a replica of the slot's partition.
+    pub(super) fn dirs_with_room(&self, slot: usize, to: usize, fill: Fill) -> impl Iterator<Item = usize> {
+        let margins = match fill {
+            Fill::ToLimit => 0,
+            Fill::ToMargin if self.eager => 1,
+            Fill::ToMargin => 2,
+        };
+        let bytes = i128::from(self.part(slot).bytes);
+        let has_room = move |disk: usize| self.disks[disk].room - margins * self.disks[disk].margin >= bytes;
+        let dirs = self.nodes.get(to).map_or(to..to + 1, |node| node.dirs.clone());
+        dirs.filter(move |&dir| self.bins[dir].open && self.disk(Some(dir)).is_some_and(has_room))
+    }
+
+    /// Returns the bytes that a slot takes on its disk.
+    pub(super) fn stored(&self, slot: usize) -> u64 {
+        let Slot { node, dir, .. } = self.slots[slot];
+        self.home(slot, node).filter(|home| home.dir == dir).map_or(self.part(slot).bytes, |home| home.bytes)
+    }
+
+    /// Finds the file systems. Kafka does not name them, so log dirs that look alike count as one.
+    pub(super) fn add_disks(
+        &mut self,
+        cluster: &Cluster,
+        positions: &BTreeMap<NodeId, usize>,
+        goals: &Goals,
+    ) {
+        let usage = self.usage(cluster, positions);
+        for node in 0..self.nodes.len() {
+            let described = |bin: usize| self.bins[bin].dir.map(|(dir, _)| (bin, dir));
+            let mut rest: Vec<_> = self.nodes[node].dirs.clone().filter_map(described).collect();
+            while let Some(&(first, dir)) = rest.first() {
+                let alike = |other: &Dir| {
+                    other.total_bytes == dir.total_bytes
+                        && other.free_bytes.abs_diff(dir.free_bytes) <= dir.total_bytes / 100
+                };
+                let mut group: Vec<_> = rest.iter().copied().filter(|(_, other)| alike(other)).collect();
+                // One file system cannot store far more bytes than it uses.
+                let used = i128::from(dir.total_bytes.saturating_sub(dir.free_bytes));
+                if group.iter().map(|&(bin, _)| usage[bin].stored).sum::<i128>() > used * 3 / 2 {
+                    group = vec![(first, dir)];
+                }
+                rest.retain(|(bin, _)| group.iter().all(|(member, _)| member != bin));
+                let percent = goals.disk_limit_percent;
+                let mut room = i128::from(group.iter().map(|(_, dir)| dir.room(percent)).min().unwrap_or(0));
+                let mut freed = 0;
+                for (bin, dir) in group {
+                    room -= usage[bin].added;
+                    freed += usage[bin].freed;
+                    self.bins[bin].dir = Some((dir, self.disks.len()));
+                }
+                // The margin is 4 % of the limit. The log dir of an added replica may be unknown yet.
+                let margin = i128::from(dir.total_bytes) * i128::from(percent) / 2500;
+                self.disks.push(Disk { room: room - usage[node].added, freed, margin });
+            }
+        }
+    }
+
+    /// Returns the usage of each bin.
+    fn usage(&self, cluster: &Cluster, positions: &BTreeMap<NodeId, usize>) -> Vec<Usage> {
+        let mut usage = vec![Usage::default(); self.bins.len()];
+        for (_, partition) in cluster.partitions() {
+            let missing = |bytes| i128::from(partition.bytes.saturating_sub(bytes));
+            for replica in &partition.replicas {
+                let node = positions[&replica.broker];
+                let bin = |dir: usize| self.nodes[node].dirs.clone().nth(dir);
+                let dir = replica.dir.and_then(bin);
+                if let Some(dir) = dir {
+                    usage[dir].stored += i128::from(replica.bytes);
+                    if replica.future.is_some() || partition.removing.contains(&replica.broker) {
+                        usage[dir].freed += i128::from(replica.bytes);
+                    }
+                }
+                if let Some((future, bytes)) = replica.future {
+                    usage[bin(future).unwrap_or(node)].added += missing(bytes);
+                } else if partition.adding.contains(&replica.broker) {
+                    usage[dir.unwrap_or(node)].added += missing(replica.bytes);
+                }
+            }
+        }
+        usage
+    }
+}

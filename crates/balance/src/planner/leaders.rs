@@ -1,0 +1,131 @@
+//! Even numbers of leaders. Another order of replicas costs nothing, so copies are the last resort.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use super::{
+    level::{Units, level},
+    model::Model,
+    weights::{Offer, Scale, is_harmless},
+};
+use crate::Reason;
+
+/// Number of partitions that are compared for one change of leader. Others are not looked at.
+const COMPARED: usize = 32;
+
+struct Leaders<'m, 'a> {
+    model: &'m mut Model<'a>,
+    /// For each leading broker and each other broker, slots there that could lead. Some may be outdated.
+    heirs: Vec<BTreeMap<usize, Vec<usize>>>,
+    /// Highest number of copies that one change may add. `None` allows no swap at all.
+    budget: Option<i8>,
+    /// Pairs of brokers without a swap. The next round looks at them again.
+    blocked: BTreeSet<(usize, usize)>,
+    scale: Scale,
+}
+
+/// Brings brokers within one leader of each other, where their replicas allow it.
+pub(super) fn even(model: &mut Model<'_>) {
+    let open = model.open.clone();
+    let counts = || open.iter().map(|&node| model.nodes[node].leaders);
+    if counts().max() <= counts().min().map(|low| low + 1) {
+        return;
+    }
+    let (heirs, scale) = (vec![BTreeMap::new(); model.nodes.len()], Scale::of(model, &open));
+    let mut leaders = Leaders { model, heirs, budget: None, blocked: BTreeSet::new(), scale };
+    (0..leaders.model.parts.len()).for_each(|part| leaders.list_heirs(part));
+    for budget in [None, Some(0), Some(1), Some(2)] {
+        leaders.budget = budget;
+        leaders.blocked.clear();
+        level(&mut leaders, &open);
+    }
+}
+
+/// True if a slot can take the leadership from one broker to another.
+fn is_heir(model: &Model<'_>, slot: usize, from: usize, to: usize) -> bool {
+    let leader = model.part(slot).lead.map(|lead| model.slots[lead].node);
+    leader == Some(from) && model.slots[slot].node == to && model.can_lead(slot)
+}
+
+impl Leaders<'_, '_> {
+    fn list_heirs(&mut self, part: usize) {
+        let model = &*self.model;
+        let Some(lead) = model.parts[part].lead.filter(|_| model.is_free(part)) else { return };
+        for slot in model.parts[part].slots.clone().filter(|&slot| slot != lead) {
+            self.heirs[model.slots[lead].node].entry(model.slots[slot].node).or_default().push(slot);
+        }
+    }
+
+    /// Returns some slots that can take a leadership, and forgets outdated ones.
+    fn heirs(&mut self, from: usize, to: usize, wanted: usize) -> &[usize] {
+        let Some(slots) = self.heirs[from].get_mut(&to) else { return &[] };
+        let mut valid = 0;
+        while valid < slots.len().min(wanted) {
+            if is_heir(self.model, slots[valid], from, to) {
+                valid += 1;
+            } else {
+                slots.swap_remove(valid);
+            }
+        }
+        &slots[..valid]
+    }
+
+    /// Finds a leader that can move, and a follower that goes the other way if the totals need it.
+    fn find_swap(&mut self, from: usize, to: usize) -> Option<(usize, Option<usize>)> {
+        let budget = self.budget.filter(|_| !self.blocked.contains(&(from, to)))?;
+        let model = &*self.model;
+        let offers = |from, to, leads| {
+            let slots = model.candidates(from, to).filter(|&slot| model.leads(slot) == leads);
+            let slots = slots.filter(|&slot| !leads || model.home(slot, to).is_none_or(|home| home.in_sync));
+            slots.map(|slot| self.scale.offer(model, slot, to)).collect::<Vec<_>>()
+        };
+        let (mut outs, mut backs) = (offers(from, to, true), offers(to, from, false));
+        backs.extend((model.bins[from].count > model.bins[to].count).then_some(Offer::NOTHING));
+        for offers in [&mut outs, &mut backs] {
+            offers.sort_by_key(|offer| (offer.cost, offer.slot.map(|slot| model.part(slot).bytes)));
+        }
+        let gap = self.scale.gap(model, from, to);
+        let found = outs.iter().find_map(|out| {
+            let back = backs
+                .iter()
+                .take_while(|back| out.cost + back.cost <= budget)
+                .find(|back| out.suits(back) && is_harmless(model, gap, out, back))?;
+            Some((out.slot?, back.slot))
+        });
+        self.blocked.extend(found.is_none().then_some((from, to)));
+        found
+    }
+}
+
+impl Units for Leaders<'_, '_> {
+    fn count(&self, node: usize) -> usize {
+        self.model.nodes[node].leaders
+    }
+
+    fn can_shift(&mut self, from: usize, to: usize) -> bool {
+        !self.heirs(from, to, 1).is_empty() || self.find_swap(from, to).is_some()
+    }
+
+    fn shift(&mut self, from: usize, to: usize) -> bool {
+        let heirs = self.heirs(from, to, COMPARED).to_vec();
+        let model = &*self.model;
+        let best = heirs.into_iter().min_by_key(|&slot| {
+            let part = model.part(slot);
+            let surplus = model.of_topic(part.topic, from)[1] - model.of_topic(part.topic, to)[1];
+            (Reverse(surplus), part.source.1.leader != model.nodes[to].id, part.reason)
+        });
+        let changed = if let Some(slot) = best {
+            self.model.elect(slot);
+            [Some(slot), None]
+        } else if let Some((slot, back)) = self.find_swap(from, to) {
+            self.model.swap(slot, to, back, Reason::Leaders);
+            [Some(slot), back]
+        } else {
+            return false;
+        };
+        changed.into_iter().flatten().for_each(|slot| self.list_heirs(self.model.slots[slot].part));
+        true
+    }
+}

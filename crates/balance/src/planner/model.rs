@@ -1,0 +1,210 @@
+//! The cluster as the planner sees it. Everything is named by its position in a list of [`Model`].
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
+use ottla_types::NodeId;
+
+use super::disks::Disk;
+use crate::{Broker, Cluster, Dir, Goals, Partition, Reason, Topic};
+
+/// A topic gets a table of counts if it has one replica for so many brokers. Smaller topics are searched.
+const BROKERS_PER_REPLICA: usize = 16;
+
+/// The cluster after the steps so far.
+#[derive(Default)]
+pub(super) struct Model<'a> {
+    pub(super) nodes: Vec<Node>,
+    /// All brokers, at their positions in `nodes`, and then all log dirs.
+    pub(super) bins: Vec<Bin<'a>>,
+    pub(super) disks: Vec<Disk>,
+    pub(super) topics: Vec<Spread>,
+    pub(super) parts: Vec<Part<'a>>,
+    pub(super) slots: Vec<Slot>,
+    /// The brokers that accept replicas.
+    pub(super) open: Vec<usize>,
+    /// False if only the replicas of leaving brokers are copied.
+    pub(super) all_goals: bool,
+    /// Number of changes so far.
+    pub(super) steps: usize,
+    /// True after the first copy. Then thresholds are lower.
+    pub(super) eager: bool,
+}
+
+/// A broker.
+#[derive(Default)]
+pub(super) struct Node {
+    pub(super) id: NodeId,
+    pub(super) rack: usize,
+    pub(super) running: bool,
+    /// True if it must lose all replicas.
+    pub(super) leaving: bool,
+    /// True if it is leaving or cordoned. Then no reassignment may name it, even if it has the replica.
+    pub(super) closed: bool,
+    /// Bins of its log dirs.
+    pub(super) dirs: Range<usize>,
+    pub(super) leaders: usize,
+    /// Number of its partitions without another replica. It must lead them.
+    pub(super) singles: usize,
+    /// Its movable slots, each after a hash of the partition. So neighbours belong to different topics.
+    pub(super) movable: BTreeSet<(u32, usize)>,
+    /// For each rack, the number of movable slots that must not go there. Empty unless the broker runs.
+    pub(super) barred: Vec<usize>,
+}
+
+/// A broker or a log dir, with its load.
+#[derive(Default)]
+pub(super) struct Bin<'a> {
+    pub(super) node: usize,
+    /// True if it accepts replicas.
+    pub(super) open: bool,
+    /// For a log dir: its description and its disk.
+    pub(super) dir: Option<(&'a Dir, usize)>,
+    pub(super) count: usize,
+    /// Bytes, and bytes per second.
+    pub(super) weight: [f64; 2],
+}
+
+/// The spread of a topic over brokers.
+pub(super) struct Spread {
+    pub(super) slots: Range<usize>,
+    /// Replicas and leaders on each broker. Empty for a small topic.
+    pub(super) counts: Vec<[u32; 2]>,
+}
+
+/// A partition.
+pub(super) struct Part<'a> {
+    pub(super) source: (&'a Topic, &'a Partition),
+    pub(super) topic: usize,
+    pub(super) slots: Range<usize>,
+    pub(super) bytes: u64,
+    /// Bytes, and bytes per second.
+    pub(super) weight: [f64; 2],
+    /// The slot that leads. `None` without a running leader.
+    pub(super) lead: Option<usize>,
+    /// The broker that led before the first step.
+    pub(super) first_lead: Option<usize>,
+    /// True if nothing may change.
+    pub(super) fixed: bool,
+    pub(super) pinned: bool,
+    pub(super) reason: Reason,
+}
+
+/// A replica. It keeps its slot when it moves.
+#[derive(Clone, Copy)]
+pub(super) struct Slot {
+    pub(super) part: usize,
+    pub(super) node: usize,
+    /// Bin of its log dir, if that is known.
+    pub(super) dir: Option<usize>,
+    pub(super) movable: bool,
+    pub(super) home: Home,
+}
+
+/// A replica before the first step.
+#[derive(Clone, Copy)]
+pub(super) struct Home {
+    pub(super) node: usize,
+    pub(super) dir: Option<usize>,
+    pub(super) bytes: u64,
+    pub(super) in_sync: bool,
+}
+
+impl<'a> Model<'a> {
+    pub(super) fn new(cluster: &'a Cluster, goals: &Goals) -> Self {
+        let mut brokers: BTreeMap<_, _> = cluster.brokers.iter().map(|one| (one.id, Some(one))).collect();
+        for id in cluster.partitions().flat_map(|(_, partition)| partition.brokers()) {
+            brokers.entry(id).or_default();
+        }
+        let mut model = Self { all_goals: !goals.only_leaving, ..Self::default() };
+        model.add_brokers(&brokers, goals);
+        let positions = brokers.keys().copied().zip(0..).collect();
+        for topic in &cluster.topics {
+            let start = model.slots.len();
+            topic.partitions.iter().for_each(|one| model.add_partition(topic, one, &positions, goals));
+            let slots = start..model.slots.len();
+            let width = if slots.len() * BROKERS_PER_REPLICA < brokers.len() { 0 } else { brokers.len() };
+            model.topics.push(Spread { slots, counts: vec![[0; 2]; width] });
+        }
+        model.count_all();
+        model.add_disks(cluster, &positions, goals);
+        model
+    }
+
+    fn add_brokers(&mut self, brokers: &BTreeMap<NodeId, Option<&'a Broker>>, goals: &Goals) {
+        let mut racks = BTreeMap::new();
+        let mut dirs = Vec::new();
+        for (node, (&id, &broker)) in brokers.iter().enumerate() {
+            let next = racks.len();
+            let rack = *racks.entry(broker.and_then(|broker| broker.rack.as_deref())).or_insert(next);
+            let running = broker.filter(|broker| broker.running);
+            let cordoned = running.is_some_and(Broker::is_cordoned);
+            let leaving = goals.leaving.contains(&id) || (cordoned && self.all_goals);
+            let closed = cordoned || leaving;
+            let open = running.is_some() && !closed;
+            let start = brokers.len() + dirs.len();
+            dirs.extend(running.into_iter().flat_map(|broker| &broker.dirs).map(|dir| Bin {
+                node,
+                open: open && !dir.cordoned && !dir.offline,
+                dir: Some((dir, 0)),
+                ..Bin::default()
+            }));
+            let dirs = start..brokers.len() + dirs.len();
+            let running = running.is_some();
+            self.nodes.push(Node { id, rack, running, leaving, closed, dirs, ..Node::default() });
+            self.bins.push(Bin { node, open, ..Bin::default() });
+            self.open.extend(open.then_some(node));
+        }
+        self.bins.append(&mut dirs);
+        self.nodes.iter_mut().filter(|node| node.running).for_each(|node| node.barred = vec![0; racks.len()]);
+    }
+
+    fn add_partition(
+        &mut self,
+        topic: &'a Topic,
+        partition: &'a Partition,
+        positions: &BTreeMap<NodeId, usize>,
+        goals: &Goals,
+    ) {
+        let (part, start) = (self.parts.len(), self.slots.len());
+        let (mut lead, mut fixed) = (None, partition.is_moving());
+        let leaves = partition.brokers().any(|id| goals.leaving.contains(&id));
+        for replica in partition.replicas.iter().filter(|one| !partition.removing.contains(&one.broker)) {
+            let node = positions[&replica.broker];
+            if self.slots[start..].iter().any(|slot| slot.node == node) {
+                fixed = true;
+                continue;
+            }
+            let Node { running, closed, ref dirs, .. } = self.nodes[node];
+            let leads = replica.broker == partition.leader;
+            lead = lead.or((leads && running).then_some(self.slots.len()));
+            let dir = replica.future.map(|(dir, _)| dir).or(replica.dir).and_then(|at| dirs.clone().nth(at));
+            let home = Home { node, dir, bytes: replica.bytes, in_sync: replica.in_sync || leads };
+            let movable = (closed && leaves) || (running && !goals.only_leaving);
+            self.slots.push(Slot { part, node, dir, movable, home });
+        }
+        fixed |= lead.is_none();
+        self.slots[start..].iter_mut().for_each(|slot| slot.movable &= !fixed);
+        let slots = start..self.slots.len();
+        self.parts.push(Part {
+            source: (topic, partition),
+            topic: self.topics.len(),
+            slots: slots.clone(),
+            bytes: partition.bytes,
+            weight: [partition.bytes as f64, partition.traffic as f64],
+            lead,
+            first_lead: None,
+            fixed,
+            pinned: goals.pinned.contains(&(topic.id, partition.index)),
+            reason: Reason::Leaders,
+        });
+        let will_lead = partition.is_reassigned() || (self.is_free(part) && self.can_lead(start));
+        if will_lead && !slots.is_empty() {
+            lead = Some(start);
+        }
+        self.parts[part].lead = lead;
+        self.parts[part].first_lead = lead.map(|slot| self.slots[slot].node);
+    }
+}

@@ -1,0 +1,94 @@
+//! Turns the final model into a plan.
+
+use super::{
+    model::{Model, Node, Part},
+    required::must_leave,
+};
+use crate::{Cluster, Load, Move, Plan, Problem, Reason};
+
+pub(super) fn report(model: &Model<'_>, cluster: &Cluster) -> Plan {
+    let mut moves: Vec<_> = model.parts.iter().filter_map(|part| change(model, part)).collect();
+    moves.sort_by_key(|one| one.reason);
+    Plan { moves, problems: problems(model), before: cluster.loads(), after: loads(model) }
+}
+
+/// Returns the move of a partition, if it needs one.
+fn change(model: &Model<'_>, part: &Part<'_>) -> Option<Move> {
+    let (topic, partition) = part.source;
+    let lead = model.slots[part.lead.filter(|_| !part.fixed)?].node;
+    let copies: Vec<_> = part.slots.clone().filter(|&slot| model.is_copy(slot)).collect();
+    let leader = model.nodes[lead].id;
+    if copies.is_empty() && part.first_lead == Some(lead) && partition.leader == leader {
+        return None;
+    }
+    let from: Vec<_> = partition.brokers().collect();
+    let mut to: Vec<_> = part.slots.clone().map(|slot| model.nodes[model.slots[slot].node].id).collect();
+    if !model.is_held(part.slots.start) {
+        to.sort_by_key(|&id| (id != leader, from.iter().position(|&old| old == id).unwrap_or(usize::MAX)));
+    }
+    let dirs = copies.iter().filter_map(|&slot| {
+        let node = &model.nodes[model.slots[slot].node];
+        let (dir, _) = model.bins[model.slots[slot].dir?].dir?;
+        (node.dirs.len() > 1 || from.contains(&node.id)).then(|| (node.id, dir.path.clone()))
+    });
+    Some(Move {
+        topic: topic.name.clone(),
+        topic_id: topic.id,
+        index: partition.index,
+        dirs: dirs.collect(),
+        from,
+        to,
+        bytes: part.bytes.saturating_mul(copies.len() as u64),
+        reason: if copies.is_empty() { Reason::Leaders } else { part.reason },
+    })
+}
+
+fn loads(model: &Model<'_>) -> Vec<Load> {
+    let load = |node: &Node| Load { broker: node.id, leaders: node.leaders, ..Load::default() };
+    let mut loads: Vec<_> = model.nodes.iter().map(load).collect();
+    for (slot, one) in model.slots.iter().enumerate() {
+        let (_, partition) = model.part(slot).source;
+        let load = &mut loads[one.node];
+        let bytes =
+            if partition.adding.contains(&load.broker) { partition.bytes } else { model.stored(slot) };
+        load.add(bytes, partition.traffic);
+    }
+    loads
+}
+
+fn problems(model: &Model<'_>) -> Vec<Problem> {
+    let (mut too_few, mut no_room, mut offline) = (Vec::new(), Vec::new(), Vec::new());
+    for part in model.parts.iter().filter(|part| part.slots.clone().any(|slot| must_leave(model, slot))) {
+        let slots = &model.slots[part.slots.clone()];
+        let others = model.open.iter().filter(|&&node| slots.iter().all(|slot| slot.node != node));
+        let closed = slots.iter().filter(|slot| model.nodes[slot.node].closed).count();
+        if part.lead.is_none() {
+            offline.push(part);
+        } else if others.take(closed).count() < closed {
+            too_few.push(part);
+        } else if !part.fixed {
+            no_room.push(part);
+        }
+    }
+    let name = |part: &Part<'_>| part.source.0.name.clone();
+    let mut problems = Vec::new();
+    problems.extend(too_few.iter().max_by_key(|part| part.slots.len()).map(|part| Problem::TooFewBrokers {
+        partitions: too_few.len(),
+        topic: name(part),
+        factor: part.slots.len(),
+        brokers: model.open.len(),
+    }));
+    problems
+        .extend(no_room.first().map(|one| Problem::NoRoom { partitions: no_room.len(), topic: name(one) }));
+    problems
+        .extend(offline.first().map(|one| Problem::Offline { partitions: offline.len(), topic: name(one) }));
+    // A drain does not relieve other disks, and an emptied log dir is of no concern.
+    for bin in model.bins.iter().filter(|bin| model.all_goals && (bin.open || bin.count > 0)) {
+        if let Some((dir, _)) = bin.dir.filter(|&(dir, disk)| !dir.offline && model.disks[disk].excess() > 0)
+        {
+            problems
+                .push(Problem::DiskAboveLimit { broker: model.nodes[bin.node].id, path: dir.path.clone() });
+        }
+    }
+    problems
+}

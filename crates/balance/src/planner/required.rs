@@ -1,0 +1,114 @@
+//! Moves that safety requires: away from leaving brokers, to other racks, and off full disks.
+
+use std::{cmp::Reverse, collections::BTreeSet};
+
+use super::{
+    disks::Fill,
+    model::{Model, Slot},
+};
+use crate::Reason;
+
+/// True if a slot is on a broker that must lose it, or in a cordoned log dir.
+pub(super) fn must_leave(model: &Model<'_>, slot: usize) -> bool {
+    let Slot { node, dir, .. } = model.slots[slot];
+    let cordoned = dir.and_then(|dir| model.bins[dir].dir).is_some_and(|(dir, _)| dir.cordoned);
+    model.nodes[node].leaving || (model.all_goals && cordoned)
+}
+
+/// Moves all replicas that must leave. The largest go first, while there is most room.
+pub(super) fn evict(model: &mut Model<'_>) {
+    let all = 0..model.slots.len();
+    let mut slots: Vec<_> =
+        all.filter(|&slot| model.slots[slot].movable && must_leave(model, slot)).collect();
+    slots.sort_by_key(|&slot| Reverse(model.part(slot).bytes));
+    for slot in slots {
+        leave_closed_brokers(model, slot);
+        if must_leave(model, slot)
+            && !model.relocate(slot, model.slots[slot].node, Fill::ToLimit, Reason::Leaving)
+            && !model.is_held(slot)
+            && let Some(to) = best_broker(model, slot, Fill::ToLimit, usize::MAX)
+        {
+            model.relocate(slot, to, Fill::ToLimit, Reason::Leaving);
+        }
+    }
+}
+
+/// Moves all replicas of a slot's partition off closed brokers, or none. The controller refuses a
+/// reassignment that keeps a cordoned broker. One that keeps a dead broker never ends.
+fn leave_closed_brokers(model: &mut Model<'_>, slot: usize) {
+    let slots: Vec<_> = model.closed_slots(model.slots[slot].part).collect();
+    let takers = model.open.iter().filter(|&&to| model.accepts(slot, to, Fill::ToLimit));
+    if takers.take(slots.len()).count() < slots.len() {
+        return;
+    }
+    for slot in slots {
+        if let Some(to) = best_broker(model, slot, Fill::ToLimit, usize::MAX) {
+            model.relocate(slot, to, Fill::ToLimit, Reason::Leaving);
+        }
+    }
+}
+
+/// Moves replicas from racks with several of them to racks with at least two fewer.
+pub(super) fn spread_over_racks(model: &mut Model<'_>) {
+    let racks: BTreeSet<_> = model.open.iter().map(|&node| model.nodes[node].rack).collect();
+    for part in 0..model.parts.len() {
+        loop {
+            let steps = model.parts[part].slots.clone().filter_map(|slot| {
+                let Slot { node, movable, .. } = model.slots[slot];
+                let others = model.others_in_rack(slot, model.rack(slot));
+                let most = others.checked_sub(1).filter(|_| movable && !model.is_held(slot))?;
+                racks.iter().find(|&&rack| model.others_in_rack(slot, rack) <= most)?;
+                let to = best_broker(model, slot, Fill::ToLimit, most)?;
+                Some((Reverse((others, model.is_copy(slot), model.bins[node].count)), slot, to))
+            });
+            let Some((_, slot, to)) = steps.min() else { break };
+            model.relocate(slot, to, Fill::ToLimit, Reason::Racks);
+        }
+    }
+}
+
+/// Moves replicas off each disk that is above its limit, until its margin is free too.
+pub(super) fn relieve_disks(model: &mut Model<'_>) {
+    for dir in model.nodes.len()..model.bins.len() {
+        let Some(disk) = model.disk(Some(dir)).filter(|&disk| model.disks[disk].excess() > 0) else {
+            continue;
+        };
+        let movable = model.nodes[model.bins[dir].node].movable.iter().map(|&(_, slot)| slot);
+        let on_disk = movable.filter(|&slot| model.disk(model.slots[slot].dir) == Some(disk));
+        let sized = on_disk.map(|slot| (i128::from(model.stored(slot)), slot));
+        let mut slots: BTreeSet<_> = sized.filter(|&(bytes, _)| bytes > 0).collect();
+        while let excess @ 1.. = model.disks[disk].excess() + model.disks[disk].margin {
+            // The largest replica that frees no more than needed, or else the smallest.
+            let Some(&next) = slots.range(..(excess + 1, 0)).next_back().or(slots.first()) else { break };
+            slots.remove(&next);
+            if !move_off_disk(model, next.1, Fill::ToMargin) && model.disks[disk].excess() > 0 {
+                move_off_disk(model, next.1, Fill::ToLimit);
+            }
+        }
+    }
+}
+
+/// Moves a slot to another disk of its broker, or else to another broker. Returns false if none has room.
+fn move_off_disk(model: &mut Model<'_>, slot: usize, fill: Fill) -> bool {
+    let Slot { node, dir, .. } = model.slots[slot];
+    let dirs = model.dirs_with_room(slot, node, fill).filter(|&to| model.disk(Some(to)) != model.disk(dir));
+    let nearby = dirs.min_by_key(|&to| model.bins[to].count);
+    let most = (!model.is_held(slot)).then(|| model.others_in_rack(slot, model.rack(slot)));
+    let to = nearby.or_else(|| best_broker(model, slot, fill, most?));
+    to.is_some_and(|to| model.relocate(slot, to, fill, Reason::Disk))
+}
+
+/// Chooses another broker for a slot, in a rack with at most `most` other replicas of the partition.
+fn best_broker(model: &Model<'_>, slot: usize, fill: Fill, most: usize) -> Option<usize> {
+    let topic = model.part(slot).topic;
+    let mean = (model.topics[topic].slots.len() / model.open.len().max(1)) as i64;
+    let choices = model.open.iter().filter_map(|&to| {
+        let others = model.others_in_rack(slot, model.nodes[to].rack);
+        (others <= most && model.accepts(slot, to, fill)).then(|| {
+            let is_tight = model.dirs_with_room(slot, to, Fill::ToMargin).next().is_none();
+            let (bin, [of_topic, _]) = (&model.bins[to], model.of_topic(topic, to));
+            (others, is_tight, of_topic > mean + 2, bin.count, of_topic, bin.weight[0] as u64, to)
+        })
+    });
+    choices.min().map(|(.., to)| to)
+}

@@ -1,0 +1,263 @@
+//! Questions about single steps, and the steps themselves. Only this module changes the model.
+
+use std::collections::BTreeSet;
+
+use super::{
+    disks::Fill,
+    model::{Home, Model, Part, Slot},
+};
+use crate::Reason;
+
+/// Scatters consecutive numbers over all 32 bits, by Fibonacci hashing.
+fn scatter(number: usize) -> u32 {
+    (number as u32).wrapping_mul(0x9E37_79B9)
+}
+
+impl<'a> Model<'a> {
+    pub(super) fn part(&self, slot: usize) -> &Part<'a> {
+        &self.parts[self.slots[slot].part]
+    }
+
+    /// Returns all slots of a slot's partition.
+    pub(super) fn siblings(&self, slot: usize) -> &[Slot] {
+        &self.slots[self.part(slot).slots.clone()]
+    }
+
+    /// Returns the replica that the slot's partition had on a broker before the first step.
+    pub(super) fn home(&self, slot: usize, node: usize) -> Option<Home> {
+        self.siblings(slot).iter().map(|one| one.home).find(|home| home.node == node)
+    }
+
+    /// True if the slot's data must be copied to its present place.
+    pub(super) fn is_copy(&self, slot: usize) -> bool {
+        let Slot { node, dir, .. } = self.slots[slot];
+        self.home(slot, node).is_none_or(|home| home.dir != dir)
+    }
+
+    /// Returns the number of copies that a move adds to the plan: -1, 0 or 1.
+    pub(super) fn cost(&self, slot: usize, to: usize) -> i8 {
+        let returns = self.siblings(slot).iter().any(|one| one.home.node == to || one.home.dir == Some(to));
+        i8::from(!returns) - i8::from(self.is_copy(slot))
+    }
+
+    /// True if a partition may change for an even load.
+    pub(super) fn is_free(&self, part: usize) -> bool {
+        let Part { fixed, ref slots, .. } = self.parts[part];
+        !fixed && self.slots[slots.clone()].iter().all(|slot| self.bins[slot.node].open)
+    }
+
+    /// Returns a partition's slots on closed brokers. While it has any, only its log dirs may change.
+    pub(super) fn closed_slots(&self, part: usize) -> impl Iterator<Item = usize> {
+        self.parts[part].slots.clone().filter(|&slot| self.nodes[self.slots[slot].node].closed)
+    }
+
+    /// True if the slot's partition has a replica on a closed broker.
+    pub(super) fn is_held(&self, slot: usize) -> bool {
+        self.closed_slots(self.slots[slot].part).next().is_some()
+    }
+
+    /// True if the slot's broker stays, and is in sync after the move.
+    pub(super) fn can_lead(&self, slot: usize) -> bool {
+        let node = self.slots[slot].node;
+        self.bins[node].open && self.home(slot, node).is_none_or(|home| home.in_sync)
+    }
+
+    pub(super) fn leads(&self, slot: usize) -> bool {
+        self.part(slot).lead == Some(slot)
+    }
+
+    /// Returns the number of other replicas of the slot's partition in a rack.
+    pub(super) fn others_in_rack(&self, slot: usize, rack: usize) -> usize {
+        let others = self.part(slot).slots.clone().filter(|&other| other != slot);
+        others.filter(|&other| self.rack(other) == rack).count()
+    }
+
+    pub(super) fn rack(&self, slot: usize) -> usize {
+        self.nodes[self.slots[slot].node].rack
+    }
+
+    /// True if a move to this rack does not worsen the spread over racks.
+    pub(super) fn keeps_racks(&self, slot: usize, rack: usize) -> bool {
+        let own = self.rack(slot);
+        rack == own || self.others_in_rack(slot, rack) <= self.others_in_rack(slot, own)
+    }
+
+    /// True if a bin has room for a slot, and its broker has no other replica of the partition.
+    pub(super) fn accepts(&self, slot: usize, to: usize, fill: Fill) -> bool {
+        (to >= self.nodes.len() || self.siblings(slot).iter().all(|one| one.node != to))
+            && self.dirs_with_room(slot, to, fill).next().is_some()
+    }
+
+    /// True if a movable slot may go to a bin for an even load.
+    pub(super) fn allows(&self, slot: usize, to: usize) -> bool {
+        self.keeps_racks(slot, self.nodes[self.bins[to].node].rack)
+            && self.accepts(slot, to, Fill::ToMargin)
+            && self.is_free(self.slots[slot].part)
+    }
+
+    /// True if racks forbid every move between two bins. It takes constant time.
+    pub(super) fn is_barred(&self, from: usize, to: usize) -> bool {
+        let (from, to) = (&self.nodes[self.bins[from].node], &self.nodes[self.bins[to].node]);
+        from.barred[to.rack] == from.movable.len()
+    }
+
+    /// Returns the slots that may move between two open bins. Each step makes the list begin elsewhere.
+    pub(super) fn candidates(&self, from: usize, to: usize) -> impl Iterator<Item = usize> {
+        let node = self.bins[from].node;
+        let (movable, start) = (&self.nodes[node].movable, (scatter(self.steps).rotate_left(7), 0));
+        let all = (!self.is_barred(from, to)).then(|| movable.range(start..).chain(movable.range(..start)));
+        let slots = all.into_iter().flatten().map(|&(_, slot)| slot);
+        slots.filter(move |&slot| {
+            (from == node || self.slots[slot].dir == Some(from)) && self.allows(slot, to)
+        })
+    }
+
+    /// Returns the replicas and the leaders of a topic on a broker.
+    pub(super) fn of_topic(&self, topic: usize, node: usize) -> [i64; 2] {
+        let spread = &self.topics[topic];
+        if let Some(counts) = spread.counts.get(node) {
+            return counts.map(i64::from);
+        }
+        let slots = spread.slots.clone().filter(|&slot| self.slots[slot].node == node);
+        slots.fold([0, 0], |[replicas, leaders], slot| [replicas + 1, leaders + i64::from(self.leads(slot))])
+    }
+
+    /// Returns how many more replicas of its topic a slot's broker has than another broker.
+    pub(super) fn surplus(&self, slot: usize, to: usize) -> i64 {
+        let topic = self.part(slot).topic;
+        self.of_topic(topic, self.slots[slot].node)[0] - self.of_topic(topic, self.bins[to].node)[0]
+    }
+
+    /// Returns the open log dirs of a broker.
+    pub(super) fn open_dirs(&self, node: usize) -> Vec<usize> {
+        self.nodes[node].dirs.clone().filter(|&dir| self.bins[dir].open).collect()
+    }
+
+    /// Moves a slot to a bin. On a broker, it takes its former log dir, or the one with the fewest replicas.
+    /// Returns false, and changes nothing, if there is no room.
+    pub(super) fn relocate(&mut self, slot: usize, to: usize, fill: Fill, reason: Reason) -> bool {
+        let (part, node) = (self.slots[slot].part, self.bins[to].node);
+        let former = self.home(slot, node).and_then(|home| home.dir);
+        let best = |fill| {
+            let key =
+                |&dir: &usize| (Some(dir) != former, self.bins[dir].count, self.bins[dir].weight[0] as u64);
+            self.dirs_with_room(slot, to, fill).min_by_key(key)
+        };
+        let Some(dir) = best(Fill::ToMargin).or_else(|| best(fill)) else { return false };
+        let mut slots = self.parts[part].slots.clone();
+        let was_moved = slots.clone().any(|one| self.is_copy(one));
+        self.parts[part].reason = if was_moved { reason.min(self.parts[part].reason) } else { reason };
+        let changes_broker = self.slots[slot].node != node;
+        self.enter(slot, -1);
+        (self.slots[slot].node, self.slots[slot].dir) = (node, Some(dir));
+        self.enter(slot, 1);
+        self.steps += 1;
+        self.eager = true;
+        if !changes_broker && self.is_held(slot) {
+            // The order of the replicas cannot change, and the first one leads after each move.
+            if self.slots[slots.start].home.in_sync && self.nodes[self.slots[slots.start].node].running {
+                self.elect(slots.start);
+            }
+        } else if self.leads(slot)
+            && !self.can_lead(slot)
+            && let Some(other) = slots.find(|&other| self.can_lead(other))
+        {
+            self.elect(other);
+        }
+        true
+    }
+
+    /// Moves a slot to a bin, and another slot from there into its place. [`Self::allows`] holds for both.
+    pub(super) fn swap(&mut self, slot: usize, to: usize, back: Option<usize>, reason: Reason) {
+        let Slot { node, dir, .. } = self.slots[slot];
+        let from = dir.filter(|_| to >= self.nodes.len()).unwrap_or(node);
+        self.relocate(slot, to, Fill::ToMargin, reason);
+        if let Some(back) = back {
+            self.relocate(back, from, Fill::ToMargin, reason);
+        }
+    }
+
+    /// Makes a slot the leader of its partition.
+    pub(super) fn elect(&mut self, slot: usize) {
+        if let Some(former) = self.parts[self.slots[slot].part].lead.replace(slot) {
+            self.count_leader(former, -1);
+        }
+        self.count_leader(slot, 1);
+        self.steps += 1;
+    }
+
+    /// Fills the counts of a new model.
+    pub(super) fn count_all(&mut self) {
+        let mut movable = vec![Vec::new(); self.nodes.len()];
+        for slot in 0..self.slots.len() {
+            self.count(slot, 1);
+            self.count_barred(slot, 1);
+            let one = self.slots[slot];
+            movable[one.node].extend(one.movable.then_some((scatter(one.part), slot)));
+        }
+        self.nodes
+            .iter_mut()
+            .zip(movable)
+            .for_each(|(node, slots)| node.movable = BTreeSet::from_iter(slots));
+    }
+
+    /// Adds a movable slot to its place (`sign` is 1), or takes it away (-1).
+    fn enter(&mut self, slot: usize, sign: isize) {
+        let Slot { part, node, dir, .. } = self.slots[slot];
+        self.count(slot, sign);
+        self.parts[part].slots.clone().for_each(|one| self.count_barred(one, sign));
+        if let Some(disk) = self.disk(dir) {
+            self.disks[disk].room -= sign as i128 * i128::from(self.stored(slot));
+        }
+        let (movable, key) = (&mut self.nodes[node].movable, (scatter(part), slot));
+        if sign > 0 {
+            movable.insert(key);
+        } else {
+            movable.remove(&key);
+        }
+    }
+
+    fn count(&mut self, slot: usize, sign: isize) {
+        let Slot { part, node, dir, .. } = self.slots[slot];
+        let Part { topic, weight, ref slots, .. } = self.parts[part];
+        for bin in [node].into_iter().chain(dir) {
+            let bin = &mut self.bins[bin];
+            bin.count = bin.count.wrapping_add_signed(sign);
+            bin.weight = [0, 1].map(|kind| bin.weight[kind] + sign as f64 * weight[kind]);
+        }
+        if slots.len() == 1 {
+            self.nodes[node].singles = self.nodes[node].singles.wrapping_add_signed(sign);
+        }
+        if let Some([replicas, _]) = self.topics[topic].counts.get_mut(node) {
+            *replicas = replicas.wrapping_add_signed(sign as i32);
+        }
+        if self.leads(slot) {
+            self.count_leader(slot, sign);
+        }
+    }
+
+    fn count_leader(&mut self, slot: usize, sign: isize) {
+        let (node, topic) = (self.slots[slot].node, self.part(slot).topic);
+        self.nodes[node].leaders = self.nodes[node].leaders.wrapping_add_signed(sign);
+        if let Some([_, leaders]) = self.topics[topic].counts.get_mut(node) {
+            *leaders = leaders.wrapping_add_signed(sign as i32);
+        }
+    }
+
+    /// Counts the racks that a slot must not go to. Only racks of its partition can be among them.
+    fn count_barred(&mut self, slot: usize, sign: isize) {
+        let Slot { node, movable, .. } = self.slots[slot];
+        if !movable || !self.nodes[node].running {
+            return;
+        }
+        let slots = self.part(slot).slots.clone();
+        for other in slots.clone() {
+            let rack = self.rack(other);
+            if (slots.start..other).all(|earlier| self.rack(earlier) != rack) && !self.keeps_racks(slot, rack)
+            {
+                let barred = &mut self.nodes[node].barred[rack];
+                *barred = barred.wrapping_add_signed(sign);
+            }
+        }
+    }
+}

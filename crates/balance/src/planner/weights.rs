@@ -1,0 +1,174 @@
+//! Even bytes and traffic, by moves and swaps that keep the numbers of replicas even.
+//!
+//! Each step lowers one sum: the squares of all bytes and all traffic, both as shares of their mean. So the
+//! two goals cannot undo each other's work.
+
+use super::model::Model;
+use crate::Reason;
+
+/// Difference between two bins, as a share of the mean, that starts moves. Once begun, they go on to half.
+const TOLERANCE: f64 = 0.25;
+/// Differences in bytes and in bytes per second that never start moves.
+const FLOOR: [f64; 2] = [32.0 * 1024.0 * 1024.0, 1e6];
+/// Lowest [`Scale::gain`] for each unit of moved weight. A step with less is not worth its bytes.
+const MIN_GAIN: f64 = 0.02;
+/// Share by which sizes and traffic may drift. The first copy must gain more than such a drift can cause.
+const DRIFT: f64 = 0.04;
+/// Number of bins that one bin tries to trade with in a round. Those that differ less must wait.
+const PARTNERS: usize = 8;
+/// Number of light replicas that a heavy one is compared with. Heavier ones must wait.
+const COMPARED: usize = 32;
+
+/// Units in which bytes and traffic are comparable: their means over some bins.
+pub(super) struct Scale([f64; 2]);
+
+/// A slot that may move to a certain bin.
+#[derive(Clone, Copy)]
+pub(super) struct Offer {
+    /// `None` stands for a move without a swap.
+    pub(super) slot: Option<usize>,
+    /// See [`Model::cost`].
+    pub(super) cost: i8,
+    weight: [f64; 2],
+    topic: Option<usize>,
+    /// True if its move alone leaves its topic even enough.
+    keeps_topic: bool,
+}
+
+impl Offer {
+    pub(super) const NOTHING: Self =
+        Self { slot: None, cost: 0, weight: [0.0; 2], topic: None, keeps_topic: true };
+
+    /// True if a swap of both crowds no topic.
+    pub(super) fn suits(&self, other: &Self) -> bool {
+        self.topic == other.topic || (self.keeps_topic && other.keeps_topic)
+    }
+}
+
+impl Scale {
+    pub(super) fn of(model: &Model<'_>, bins: &[usize]) -> Self {
+        Self([0, 1].map(|kind| {
+            let sum: f64 = bins.iter().map(|&bin| model.bins[bin].weight[kind]).sum();
+            (sum / bins.len().max(1) as f64).max(FLOOR[kind] / TOLERANCE)
+        }))
+    }
+
+    /// Returns how much more one bin has than the other.
+    pub(super) fn gap(&self, model: &Model<'_>, from: usize, to: usize) -> [f64; 2] {
+        [0, 1].map(|kind| (model.bins[from].weight[kind] - model.bins[to].weight[kind]) / self.0[kind])
+    }
+
+    pub(super) fn offer(&self, model: &Model<'_>, slot: usize, to: usize) -> Offer {
+        let part = model.part(slot);
+        let (from, onto) = (model.slots[slot].node, model.bins[to].node);
+        let [here, there] = [from, onto].map(|node| model.of_topic(part.topic, node)[0]);
+        let mean = (model.topics[part.topic].slots.len() / model.open.len()) as i64;
+        Offer {
+            slot: Some(slot),
+            cost: model.cost(slot, to),
+            weight: [0, 1].map(|kind| part.weight[kind] / self.0[kind]),
+            topic: Some(part.topic),
+            keeps_topic: from == onto || here > there || (here >= mean && there <= mean + 1),
+        }
+    }
+
+    /// Returns by how much a swap lowers the sum of squares, and the weight that it moves.
+    pub(super) fn gain(gap: [f64; 2], out: &Offer, back: &Offer) -> (f64, f64) {
+        let net = [0, 1].map(|kind| out.weight[kind] - back.weight[kind]);
+        let moved = out.weight[0] + out.weight[1] + back.weight[0] + back.weight[1];
+        (net[0] * (gap[0] - net[0]) + net[1] * (gap[1] - net[1]), moved)
+    }
+}
+
+/// True if a swap for another goal gives no reason for further swaps.
+pub(super) fn is_harmless(model: &Model<'_>, gap: [f64; 2], out: &Offer, back: &Offer) -> bool {
+    let (gain, moved) = Scale::gain(gap, out, back);
+    let after = [0, 1].map(|kind| gap[kind] - 2.0 * (out.weight[kind] - back.weight[kind]));
+    let stays_even = after.iter().all(|gap| gap.abs() <= TOLERANCE / if model.eager { 2.0 } else { 8.0 });
+    // The small term covers rounding errors.
+    stays_even || out.weight == back.weight || gain >= (drift(model, gap) - 1e-9) * moved
+}
+
+/// Returns the gain for each unit of moved weight that a drift can cause. It is 0 after the first copy.
+fn drift(model: &Model<'_>, gap: [f64; 2]) -> f64 {
+    if model.eager { 0.0 } else { DRIFT * (1.0 + gap[0].abs() + gap[1].abs()) }
+}
+
+/// Evens bytes and traffic of brokers.
+pub(super) fn even_brokers(model: &mut Model<'_>) {
+    even(model, &model.open.clone());
+}
+
+/// Evens bytes and traffic of the log dirs of each broker.
+pub(super) fn even_dirs(model: &mut Model<'_>) {
+    for node in model.open.clone() {
+        even(model, &model.open_dirs(node));
+    }
+}
+
+/// Lets bins trade, the most different first, until no pair finds a step.
+fn even(model: &mut Model<'_>, bins: &[usize]) {
+    let scale = Scale::of(model, bins);
+    let mut busy = bins.to_vec();
+    // Rounding errors of absurd sizes must not make the loop endless.
+    for _ in 0..model.slots.len() {
+        let load =
+            |bin: usize| (0..2).map(|kind| model.bins[bin].weight[kind] / scale.0[kind]).fold(0.0, f64::max);
+        let Some(from) = busy.iter().copied().max_by(|&a, &b| load(a).total_cmp(&load(b))) else { return };
+        let reachable = bins.iter().filter(|&&to| !model.is_barred(from, to));
+        let mut partners: Vec<_> =
+            reachable.filter_map(|&to| Some((excess(model, scale.gap(model, from, to))?.0, to))).collect();
+        partners.sort_by(|a, b| b.0.total_cmp(&a.0));
+        if !partners.iter().take(PARTNERS).any(|&(_, to)| trade(model, &scale, from, to)) {
+            busy.retain(|&bin| bin != from);
+        }
+    }
+}
+
+/// Returns the larger part of a gap and its goal, if it is beyond the tolerance.
+fn excess(model: &Model<'_>, [bytes, traffic]: [f64; 2]) -> Option<(f64, Reason)> {
+    let larger = if bytes >= traffic { (bytes, Reason::Bytes) } else { (traffic, Reason::Traffic) };
+    (larger.0 > if model.eager { TOLERANCE / 2.0 } else { TOLERANCE }).then_some(larger)
+}
+
+/// Swaps heavy replicas of one bin for light ones of another. Returns true if any moved.
+fn trade(model: &mut Model<'_>, scale: &Scale, from: usize, to: usize) -> bool {
+    let heavy = offers(model, scale, from, to);
+    let mut light = offers(model, scale, to, from);
+    let steps = model.steps;
+    for out in heavy {
+        let gap = scale.gap(model, from, to);
+        let Some((_, reason)) = excess(model, gap) else { break };
+        let min_gain = MIN_GAIN + drift(model, gap);
+        let nothing = (model.bins[from].count > model.bins[to].count).then_some((None, &Offer::NOTHING));
+        let backs = light.iter().enumerate().take(COMPARED).map(|(at, back)| (Some(at), back)).chain(nothing);
+        let worthy = backs.filter(|(_, back)| out.suits(back)).filter_map(|(at, back)| {
+            let (gain, moved) = Scale::gain(gap, &out, back);
+            (gain > min_gain * moved).then_some((gain, at))
+        });
+        let Some((_, at)) = worthy.max_by(|a, b| a.0.total_cmp(&b.0)) else { continue };
+        // Earlier swaps have changed the room and the topics.
+        let renew = |offer: Offer, to| match offer.slot {
+            Some(slot) => model.allows(slot, to).then(|| scale.offer(model, slot, to)),
+            None => Some(offer),
+        };
+        let Some(out) = renew(out, to) else { continue };
+        if let Some(back) = renew(at.map_or(Offer::NOTHING, |at| light.remove(at)), from)
+            && let Some(slot) = out.slot
+            && out.suits(&back)
+        {
+            model.swap(slot, to, back.slot, reason);
+        }
+    }
+    model.steps != steps
+}
+
+/// Returns the slots that may move. Those that narrow the gap most, or widen it least, are first.
+fn offers(model: &Model<'_>, scale: &Scale, from: usize, to: usize) -> Vec<Offer> {
+    let gap = scale.gap(model, from, to);
+    let slots = model.candidates(from, to).filter(|&slot| !model.part(slot).pinned);
+    let mut offers: Vec<_> = slots.map(|slot| scale.offer(model, slot, to)).collect();
+    let effect = |offer: &Offer| offer.weight[0] * gap[0] + offer.weight[1] * gap[1];
+    offers.sort_unstable_by(|a, b| effect(b).total_cmp(&effect(a)).then(a.slot.cmp(&b.slot)));
+    offers
+}

@@ -1,0 +1,77 @@
+//! The balancer's throttles (KIP-73).
+//!
+//! Kafka's settings have no owner, so the balancer marks its values. A later run then finds them, and never
+//! changes those of an operator.
+
+use std::collections::BTreeSet;
+
+use ottla_types::NodeId;
+
+/// The entries of a list after this one are the balancer's. No topic has such a partition.
+const LIST_MARK: &str = "2147483647:0";
+/// The last three digits of the balancer's rates.
+const RATE_MARK: u64 = 357;
+
+/// Throttled replicas of one topic, each as partition index and broker.
+pub(crate) type Entries = BTreeSet<(i32, NodeId)>;
+
+/// Returns the nearest rate that has the mark.
+pub(crate) fn marked(rate: u64) -> u64 {
+    rate.min(i64::MAX.unsigned_abs() / 2) / 1000 * 1000 + RATE_MARK
+}
+
+/// True if the balancer has set this rate.
+pub(crate) fn is_own_rate(rate: u64) -> bool {
+    rate % 1000 == RATE_MARK
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// True if the balancer has entries in this list.
+pub(crate) fn is_own_list(list: &str) -> bool {
+    items(list).any(|item| item == LIST_MARK)
+}
+
+/// True if the balancer has added this replica to the list.
+pub(crate) fn has_own(list: &str, index: i32, broker: NodeId) -> bool {
+    let entry = format!("{index}:{broker}");
+    items(list).skip_while(|item| *item != LIST_MARK).any(|item| item == entry)
+}
+
+/// Returns the list with `own` in place of the balancer's entries. `None` if nothing must change.
+pub(crate) fn replaced(list: &str, own: &Entries) -> Option<String> {
+    // A star throttles all replicas, and allows no other entry.
+    if list.trim() == "*" || (own.is_empty() && !is_own_list(list)) {
+        return None;
+    }
+    let mut new: Vec<String> = items(list).take_while(|item| *item != LIST_MARK).map(str::to_owned).collect();
+    if !own.is_empty() {
+        new.push(LIST_MARK.to_owned());
+        new.extend(own.iter().map(|(index, broker)| format!("{index}:{broker}")));
+    }
+    (!items(list).eq(new.iter().map(String::as_str))).then(|| new.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_entries_of_an_operator() {
+        let with = replaced("0:1, 0:2", &[(0, 1), (5, 4)].into()).expect("changed");
+        assert_eq!(with, "0:1,0:2,2147483647:0,0:1,5:4");
+        assert!(has_own(&with, 5, 4) && has_own(&with, 0, 1) && !has_own(&with, 0, 2));
+        assert_eq!(replaced(&with, &[(0, 1), (5, 4)].into()), None);
+        assert_eq!(replaced(&with, &Entries::new()).as_deref(), Some("0:1,0:2"));
+        assert_eq!(replaced("0:1, 0:2", &Entries::new()), None);
+        assert_eq!(replaced("*", &[(0, 1)].into()), None);
+    }
+
+    #[test]
+    fn knows_its_rates() {
+        assert!([0, 1, 50 << 20, u64::MAX].into_iter().all(|rate| is_own_rate(marked(rate))));
+        assert!(!is_own_rate(50 << 20) && !is_own_rate(1_000_000));
+    }
+}

@@ -1,0 +1,54 @@
+//! Input that contradicts itself.
+
+use ottla_balance::plan;
+
+use crate::{properties::for_seeds, random::troubled, world::Dice};
+
+fn size(dice: &mut Dice) -> u64 {
+    dice.pick(&[0, 1, 1 << 53, u64::MAX / 2, u64::MAX])
+}
+
+fn id(dice: &mut Dice) -> i32 {
+    dice.pick(&[i32::MIN, -1, 0, 1, 2, 99, i32::MAX])
+}
+
+#[test]
+fn keeps_replication_factors_when_input_is_absurd() {
+    for_seeds(|dice| {
+        let (mut cluster, mut goals) = troubled(dice, true);
+        goals.disk_limit_percent = dice.pick(&[0, 85, 100, 255]);
+        goals.leaving.insert(id(dice));
+        for dir in cluster.brokers.iter_mut().flat_map(|broker| &mut broker.dirs) {
+            if dice.one_in(2) {
+                (dir.total_bytes, dir.free_bytes, dir.offline) = (size(dice), size(dice), dice.one_in(5));
+            }
+        }
+        match dice.below(10) {
+            0 => cluster.brokers.clear(),
+            1 => cluster.brokers.reverse(),
+            2 => cluster.brokers[0].id = id(dice),
+            _ => {}
+        }
+        for partition in cluster.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            match dice.below(20) {
+                0 => partition.replicas.clear(),
+                1 => partition.replicas.push(partition.replicas[0]),
+                2 => partition.replicas[0].broker = id(dice),
+                3 => partition.replicas[0].dir = dice.pick(&[None, Some(usize::MAX)]),
+                4 => partition.replicas[0].future = Some((dice.pick(&[0, usize::MAX]), size(dice))),
+                5 => partition.replicas[0].bytes = size(dice),
+                6 => partition.leader = id(dice),
+                7 => partition.removing = partition.brokers().collect(),
+                8 => partition.adding = vec![id(dice)],
+                9 | 10 => (partition.bytes, partition.traffic) = (size(dice), size(dice)),
+                _ => {}
+            }
+        }
+        for one in plan(&cluster, &goals).moves {
+            let mut to = one.to.clone();
+            to.sort_unstable();
+            to.dedup();
+            assert_eq!((to.len(), one.to.len()), (one.from.len(), one.from.len()), "{one:?}");
+        }
+    });
+}
