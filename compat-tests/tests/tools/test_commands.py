@@ -11,12 +11,17 @@ from pathlib import Path
 import pytest
 
 from harness.checks.commands import Shell, check
+from harness.nodes import acls
 from harness.wire import idle_members
 
 pytestmark = pytest.mark.xdist_group("tools")
 
 FILES = [pytest.param(file, id=file.stem) for file in sorted((Path(__file__).parent / "commands").glob("*.txt"))]
-CONFIGS = {"kafka-groups": idle_members.CONFIG, "kafka-share-groups": idle_members.SHARE_CONFIG}
+CONFIGS = {
+    "kafka-acls": acls.PROPERTIES | {"super.users": "User:ANONYMOUS"},
+    "kafka-groups": idle_members.CONFIG,
+    "kafka-share-groups": idle_members.SHARE_CONFIG,
+}
 
 
 @pytest.mark.parametrize("file", FILES)

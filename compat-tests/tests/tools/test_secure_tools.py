@@ -1,5 +1,6 @@
 """Tools connect with TLS and SASL, by the settings of the Java client in `--command-config`."""
 
+import re
 import subprocess
 
 import pytest
@@ -9,6 +10,7 @@ from harness.checks.commands import start
 from harness.clients import rdkafka
 from harness.nodes import sasl
 from harness.nodes.certificates import CA, key_store, trust_store
+from harness.waiting import until
 
 pytestmark = pytest.mark.xdist_group("tools")
 
@@ -25,6 +27,7 @@ def secured(tmp_path_factory):
         {
             "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL:SASL_SSL",
             "listener.name.sasl.ssl.client.auth": "required",
+            "delegation.token.secret.key": "a-long-random-text",
             **key_store(ca.issue("server")),
             **trust_store(ca),
         },
@@ -76,6 +79,27 @@ def test_tools_log_in_over_tls(secured, tmp_path, unique):
     read = ("--topic", name, "--from-beginning", "--max-messages", "1")
     status, out = run(secured, tmp_path, name="kafka-console-consumer", arguments=read)
     assert status == 0 and "one" in out.splitlines()
+
+
+def test_creates_renews_and_expires_a_token(secured, tmp_path):
+    def tool(*arguments: str) -> str:
+        status, out = run(secured, tmp_path, name="kafka-delegation-tokens", arguments=arguments)
+        assert status == 0, out
+        return out
+
+    date, owner = r"\d{4}-\d\d-\d\dT\d\d:\d\d", f"User:{secured.user}"
+    out = tool("--create", "--max-life-time-period", "-1", "--renewer-principal", "User:bob")
+    row = re.search(rf"MAXDATE {{8}}\n\n(\S+) (\S+) {owner} {owner} \[User:bob\] {{16}}{date} {date} {date}\n", out)
+    assert row and f"Created delegation token with tokenId : {row[1]}\n" in out, out
+    until("the token", lambda: row[0] in tool("--describe", "--owner-principal", owner))
+    if settings.TARGET == "ottla":
+        assert row[0] in tool("--describe"), "without an owner, Ottla's tool prints all tokens that the user may see"
+    login = sasl.module(MECHANISM, row[1], row[2]).replace(";", ' tokenauth="true";')
+    until("a login with the token", lambda: run(secured, tmp_path, f"sasl.jaas.config={login}")[0] == 0)
+    renewed = tool("--renew", "--hmac", row[2], "--renew-time-period", "3600000")
+    assert re.search(f"Completed renew operation. New expiry date : {date}", renewed)
+    assert "Completed expire operation." in tool("--expire", "--hmac", row[2], "--expiry-time-period", "-1")
+    until("no token", lambda: "Total number of tokens : 0\n" in tool("--describe", "--owner-principal", owner))
 
 
 def test_tools_name_the_reason_of_a_refused_login(secured, tmp_path):

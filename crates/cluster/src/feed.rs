@@ -21,7 +21,7 @@ use anyhow::{Context, Result};
 use ottla_config::BrokerConfig;
 use ottla_metadata::Image;
 use ottla_metrics::Metrics;
-use ottla_net::peer::{PeerError, PeerOptions, PeerSecurity};
+use ottla_net::peer::{Address, Connections, PeerError, PeerOptions, PeerSecurity};
 use ottla_raft::{
     SegmentLog,
     observer::{Action, Identity, MAX_WAIT_MS, NextRequest, Observer},
@@ -30,11 +30,7 @@ use tokio::sync::watch;
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
-use crate::{
-    JOIN_REMEDY,
-    connections::{Address, Connections},
-    controller::ControllerAddress,
-};
+use crate::{JOIN_REMEDY, controller::ControllerAddress};
 use store::Store;
 
 /// Versions of Fetch for observers. Older ones do not return the leader's address.

@@ -1,7 +1,5 @@
-//! Communication of this node with the rest of the cluster: connections, registration, the metadata, and lost
-//! brokers.
+//! Communication of this node with the rest of the cluster: registration, the metadata, and lost brokers.
 //!
-//! - [`connections`]: connections to other nodes, by node id or address;
 //! - [`controller`]: requests to the active controller, and its address;
 //! - [`registration`], [`controller_registration`]: registrations, and the broker's heartbeats;
 //! - [`producer`]: writes this broker's own batches to any leader;
@@ -13,7 +11,6 @@
 //! - [`neighbours`]: how brokers notice lost brokers;
 //! - [`Losses`]: delays responses that would name a lost broker, until the controller elects new leaders.
 
-pub mod connections;
 pub mod controller;
 pub mod controller_registration;
 pub mod endpoints;

@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_net::{blocking::block_in_place, peer::PeerOptions};
+use ottla_net::{
+    blocking::block_in_place,
+    peer::{Connections, PeerOptions},
+};
 use ottla_protocol::messages::{
     ProduceRequest, TopicName,
     produce_request::{PartitionProduceData, TopicProduceData},
@@ -11,7 +14,7 @@ use ottla_protocol::messages::{
 use ottla_replica::{AppendOptions, Origin, ReplicaManager, Ticket};
 use ottla_types::{ErrorCode, NodeId, TopicPartitionId};
 
-use crate::{connections::Connections, text};
+use crate::text;
 
 /// The oldest version of Produce that is sent.
 const OLDEST_VERSION: i16 = 9;

@@ -282,8 +282,8 @@ impl Registration {
         }
     }
 
-    /// Sends heartbeats until the future is dropped. A failed log dir and a log without a leader are reported
-    /// at once. Returns the reason if this process has to end because of its log dirs.
+    /// Sends heartbeats until the future is dropped. A failed log dir, a changed cordon and a log without a
+    /// leader are reported at once. Returns the reason if this process has to end because of its log dirs.
     pub async fn keep_alive(self, interval: Duration, mut dirs: DirWatch) -> String {
         let mut wait = interval;
         let mut logged = String::new();
@@ -292,6 +292,7 @@ impl Registration {
                 () = sleep(wait) => {}
                 () = dirs.failed() => {}
                 () = self.links.replicas.new_log_report() => {}
+                () = self.links.replicas.cordon_changed() => {}
             }
             if let Some(why) = dirs.fatal(Instant::now()) {
                 return why;

@@ -3,9 +3,8 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use futures::{FutureExt, future::BoxFuture};
-use ottla_cluster::connections::Connections;
 use ottla_metadata::Image;
-use ottla_net::peer::PeerOptions;
+use ottla_net::peer::{Connections, PeerOptions};
 use ottla_protocol::{
     Request,
     messages::{

@@ -4,6 +4,7 @@
 //! connection was lost. Each new connection first agrees on versions (ApiVersions). Many requests can be in
 //! flight, and their responses come in order. Responses are checked as strictly as requests of clients.
 
+mod connections;
 mod contact;
 mod link;
 mod login;
@@ -23,6 +24,7 @@ use tokio::{
 };
 use tracing::debug;
 
+pub use connections::{Address, Connections};
 pub use contact::{Contact, contact};
 pub use login::{Credentials, Login};
 pub use security::PeerSecurity;

@@ -1,43 +1,65 @@
-//! Requests that several tools need, as functions of [`Client`](crate::client::Client).
+//! Values of the requests that several tools need, and the forms in which Kafka's tools read and print them.
 
-mod configs;
-mod groups;
-mod offsets;
-mod share;
-mod streams;
-mod topics;
-mod transactions;
+pub(crate) use ottla_client::{
+    Abort, Committed, Config, Group, GroupListing, Kind, Member, Partition, Progress, Resource, ShareGroup,
+    Spec, StreamsGroup, Topic, TransactionFilter, assigned, by_topic, text, topic_name,
+};
+use ottla_protocol::messages::describe_configs_response::DescribeConfigsSynonym;
+use regex::Regex;
 
-pub(crate) use configs::{Config, Kind, Resource, show_synonym};
-pub(crate) use groups::{Committed, Group, GroupListing, Member, assigned};
-pub(crate) use offsets::Spec;
-pub(crate) use share::{Progress, ShareGroup};
-pub(crate) use streams::StreamsGroup;
-pub(crate) use topics::{Partition, Topic, topic_pattern};
-pub(crate) use transactions::{Abort, TransactionFilter};
+use crate::{exception::Exception, java};
 
-use std::collections::BTreeMap;
-
-use ottla_protocol::{StrBytes, messages::TopicName};
-use ottla_types::TopicPartition;
-
-/// Copies a string into a field of a message.
-pub(crate) fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
+/// Returns the pattern for a list of topics. As in Kafka, commas separate alternatives, and blanks and
+/// surrounding quotes do not count.
+///
+/// # Errors
+/// The text is not a regular expression.
+pub(crate) fn topic_pattern(text: &str) -> Result<Regex, Exception> {
+    let plain = text.trim().replace(',', "|").replace(' ', "");
+    let plain = plain.trim_matches(['"', '\'']);
+    Regex::new(&format!("^(?:{plain})$"))
+        .map_err(|_| Exception::new("java.lang.RuntimeException", format!("{plain} is an invalid regex.")))
 }
 
-/// Copies a topic name into a field of a message.
-pub(crate) fn topic_name(name: &str) -> TopicName {
-    text(name).into()
+/// Returns a synonym as Kafka's tools print it: `SOURCE:name=value`.
+pub(crate) fn show_synonym(synonym: &DescribeConfigsSynonym) -> String {
+    let source = match synonym.source {
+        1 => "DYNAMIC_TOPIC_CONFIG",
+        2 => "DYNAMIC_BROKER_CONFIG",
+        3 => "DYNAMIC_DEFAULT_BROKER_CONFIG",
+        4 => "STATIC_BROKER_CONFIG",
+        5 => "DEFAULT_CONFIG",
+        6 => "DYNAMIC_BROKER_LOGGER_CONFIG",
+        7 => "DYNAMIC_CLIENT_METRICS_CONFIG",
+        8 => "DYNAMIC_GROUP_CONFIG",
+        _ => "UNKNOWN",
+    };
+    format!("{source}:{}={}", &*synonym.name, synonym.value.as_deref().unwrap_or("null"))
 }
 
-/// Groups partitions by topic, because most requests do.
-pub(crate) fn by_topic<'a>(
-    partitions: impl IntoIterator<Item = &'a TopicPartition>,
-) -> BTreeMap<&'a str, Vec<i32>> {
-    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for at in partitions {
-        topics.entry(&at.topic).or_default().push(at.partition);
+/// Sorts the entries of each configuration as Kafka's tools print them.
+pub(crate) fn in_printed_order(configs: Vec<Config>) -> Vec<Config> {
+    configs.into_iter().map(|config| Config(java::map_order(config.0, |entry| &entry.name))).collect()
+}
+
+/// Returns a transaction to abort as Kafka's tools print it.
+pub(crate) fn show_abort(abort: &Abort) -> String {
+    let Abort { at, producer_id, producer_epoch, coordinator_epoch } = abort;
+    format!(
+        "AbortTransactionSpec(topicPartition={at}, producerId={producer_id}, \
+         producerEpoch={producer_epoch}, coordinatorEpoch={coordinator_epoch})"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selects_topics_by_patterns_of_kafka() {
+        let matches = |text: &str, name: &str| topic_pattern(text).expect("valid").is_match(name);
+        assert!(matches("a,b", "a") && matches("a, b", "b") && matches("\"a.*\"", "abc"));
+        assert!(!matches("a", "ab") && !matches("b", "ab"));
+        assert!(topic_pattern("(").is_err());
     }
-    topics
 }

@@ -95,9 +95,28 @@ pub fn print(out: &str, err: &str, code: u8) -> ExitCode {
     console.finish(code)
 }
 
-/// Writes to standard error. Ignores a failure, because there is no other place to report it.
+/// Writes to standard error, [`without_repeats`]. Ignores a failure, because there is no other place to
+/// report it.
 pub(crate) fn error(text: &str) {
-    let _ = io::stderr().lock().write_all(text.as_bytes());
+    let _ = io::stderr().lock().write_all(without_repeats(text).as_bytes());
+}
+
+/// Leaves out each line that a neighbour quotes at its end. Java prints one error as a message, as an
+/// exception, and as a cause. The longest line stays, so that scripts still find the class and the message.
+fn without_repeats(text: &str) -> String {
+    let lines: Vec<&str> = text.split_inclusive('\n').collect();
+    let is_quoted = |at: usize| {
+        let error = lines[at].trim_start_matches("Caused by: ");
+        let quotes = |other: &&str| {
+            other
+                .trim_start_matches("Caused by: ")
+                .strip_suffix(error)
+                .is_some_and(|head| head.ends_with(": "))
+        };
+        let neighbours = [at.checked_sub(1), Some(at + 1)].into_iter().flatten();
+        !error.trim().is_empty() && neighbours.filter_map(|other| lines.get(other)).any(quotes)
+    };
+    (0..lines.len()).filter(|at| !is_quoted(*at)).map(|at| lines[at]).collect()
 }
 
 #[cfg(test)]
@@ -114,6 +133,16 @@ mod tests {
 
         fn flush(&mut self) -> io::Result<()> {
             Err(self.0.into())
+        }
+    }
+
+    #[test]
+    fn prints_an_error_once_when_java_repeats_it() {
+        let wrapped = "a.B: c.D: e.F: no\n";
+        let repeated = format!("c.D: e.F: no\n{wrapped}Caused by: c.D: e.F: no\nCaused by: e.F: no\n");
+        assert_eq!(without_repeats(&repeated), wrapped);
+        for kept in ["a.B: failed\nCaused by: c.D: no\n", "same\nsame\n", "a.B: \n\nend"] {
+            assert_eq!(without_repeats(kept), kept);
         }
     }
 

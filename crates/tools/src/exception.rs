@@ -1,9 +1,11 @@
 //! Errors as Kafka's Java tools print them: class, message and cause. Scripts look for these texts.
 
+mod client;
 mod errors;
 
 use std::fmt;
 
+use ottla_client::{Error, Failure};
 use ottla_types::ErrorCode;
 
 /// A Java exception. It is displayed as its message.
@@ -46,13 +48,7 @@ impl Exception {
     pub(crate) fn from_code(code: ErrorCode, message: Option<&str>) -> Self {
         let (class, text) = errors::exception(code);
         let message = message.unwrap_or(text).to_owned();
-        let retriable = [
-            ErrorCode::NOT_CONTROLLER,
-            ErrorCode::NOT_COORDINATOR,
-            ErrorCode::COORDINATOR_NOT_AVAILABLE,
-            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-        ];
-        Self { class, message, code, retriable: retriable.contains(&code), cause: None }
+        Self { class, message, code, retriable: Error::from_code(code, None).is_retriable(), cause: None }
     }
 
     /// Returns `Ok` for `NONE`, and the exception for every other code.
@@ -79,6 +75,11 @@ impl Exception {
         self.wrapped("java.util.concurrent.ExecutionException")
     }
 
+    /// Returns the exception that `Future.get` throws for an error of the client.
+    pub(crate) fn from_future(error: Error) -> Self {
+        Self::from(error).in_execution()
+    }
+
     /// Wraps the exception as `new RuntimeException(exception)` does.
     #[must_use]
     pub(crate) fn in_runtime(self) -> Self {
@@ -92,7 +93,7 @@ impl Exception {
     /// Marks the exception as retriable if Java's clients do. Other requests report such an error at once.
     #[must_use]
     pub(crate) fn retriable_as_in_java(mut self) -> Self {
-        self.retriable = errors::is_retriable(self.code);
+        self.retriable = Error::from_code(self.code, None).retriable_if_temporary().is_retriable();
         self
     }
 
@@ -166,6 +167,18 @@ impl Exit {
             }
             other => other.with_message(),
         }
+    }
+
+    /// Prints an exception on standard output: `prefix`, the message and the stack trace. A terse exception
+    /// has only its message.
+    #[must_use]
+    pub(crate) fn on_output(self, prefix: &str) -> Self {
+        let out = match self {
+            Self::Uncaught(exception) if exception.class == Exception::TERSE => format!("{exception}\n"),
+            Self::Uncaught(exception) => format!("{prefix}: {exception}\n{}\n", exception.trace()),
+            printed => return printed,
+        };
+        Self::Printed { code: 1, out, err: String::new() }
     }
 
     /// Returns the exit code, the text for standard output and the text for standard error.

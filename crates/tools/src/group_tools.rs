@@ -37,7 +37,7 @@ pub(crate) fn connect(given: &Given) -> Result<Client, Exception> {
     let mut settings = Settings::of(given)?;
     let timeout: i64 = given.number("timeout")?.unwrap_or(30_000);
     settings.set("default.api.timeout.ms", &timeout.to_string());
-    Client::new(&settings)
+    crate::client::connect(&settings)
 }
 
 /// Ends `kafka-consumer-groups` or `kafka-share-groups`. Their exit code is 0 even after most errors, as in

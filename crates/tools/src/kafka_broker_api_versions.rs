@@ -8,7 +8,7 @@ use ottla_protocol::{
 };
 
 use crate::{
-    client::{Client, Node, Settings, To},
+    client::{Client, Node, Settings, To, connect},
     console::Console,
     exception::{Exception, Exit},
     options::{CONFIG, SERVERS, Syntax},
@@ -36,7 +36,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     if settings.get("request.timeout.ms").is_none() {
         settings.set("request.timeout.ms", "5000");
     }
-    let client = Client::new(&settings)?;
+    let client = connect(&settings)?;
     Ok(wait(print(&client, servers, console))?)
 }
 
@@ -56,8 +56,9 @@ async fn print(client: &Client, servers: &str, console: &mut Console) -> Result<
             Exception::check(answer.error_code, None)?;
             Ok(answer.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect())
         });
-        let answer =
-            answer.await.map_or_else(|exception| format!("ERROR: {exception}"), |versions| show(&versions));
+        let answer = answer
+            .await
+            .map_or_else(|exception: Exception| format!("ERROR: {exception}"), |versions| show(&versions));
         console
             .line(format_args!("{} -> {answer}", show_node(&format!("{host}:{port}"), id, rack.as_deref())));
     }

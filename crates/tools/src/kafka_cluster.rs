@@ -1,10 +1,9 @@
 //! `kafka-cluster`: prints the cluster's id and nodes, and removes brokers from the cluster.
 
-use ottla_protocol::messages::UnregisterBrokerRequest;
 use ottla_types::ErrorCode;
 
 use crate::{
-    client::{Client, Cluster, Node, Settings, To},
+    client::{Client, Cluster, Node, Settings, connect},
     console::Console,
     exception::{Exception, Exit},
     java,
@@ -88,7 +87,7 @@ fn execute(call: &Call, console: &mut Console) -> Result<(), Exit> {
         let text = "The option --include-fenced-brokers is only supported with --bootstrap-server option";
         return Err(Exception::illegal_argument(text).into());
     }
-    let client = Client::new(&settings)?;
+    let client = connect(&settings)?;
     wait(async {
         match (call.command, id) {
             ("unregister", Some(id)) => unregister(&client, id, console).await,
@@ -108,11 +107,7 @@ fn execute(call: &Call, console: &mut Console) -> Result<(), Exit> {
 }
 
 async fn unregister(client: &Client, id: i32, console: &mut Console) -> Result<(), Exception> {
-    let request = |_| UnregisterBrokerRequest::default().with_broker_id(id.into());
-    let done = client.call("unregisterBroker", To::Controller, request, |_, answer| {
-        Exception::check(answer.error_code, answer.error_message.as_deref())
-    });
-    match done.await {
+    match client.unregister_broker(id).await.map_err(Exception::from) {
         Ok(()) => console.line(format_args!("Broker {id} is no longer registered.")),
         Err(exception) if exception.code == ErrorCode::UNSUPPORTED_VERSION => {
             console.line("The target cluster does not support the broker unregistration API.");

@@ -7,7 +7,7 @@ mod resources;
 mod values;
 
 use crate::{
-    client::{Client, Settings},
+    client::{Client, Settings, connect},
     console::Console,
     exception::{Exception, Exit},
     options::{CONFIG, Given, Syntax, flag, value},
@@ -88,7 +88,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
         Some(servers) => settings.with_servers(servers),
         None => settings.with_controllers(given.value("bootstrap-controller")?.unwrap_or_default()),
     };
-    let client = Client::new(&settings)?;
+    let client = connect(&settings)?;
     if given.has("describe") {
         return Ok(wait(describe(&client, &given, &entities, console))?);
     }

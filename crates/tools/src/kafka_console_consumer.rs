@@ -13,13 +13,14 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use crate::{
     admin::{Spec, topic_pattern},
-    client::{Client, Settings},
+    client::{Client, Settings, connect},
     console::{self, Console},
     console_consumers::{
         self, Formatter, Limits, end, formatter, give_up, later, options, output_closed, timed_out,
         until_signal,
     },
     exception::{Exception, Exit},
+    hints,
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
     wait,
 };
@@ -72,7 +73,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let formatter = formatter(&given, console)?;
     console.flush();
     let run = async {
-        let client = Client::new(&settings)?;
+        let client = connect(&settings)?;
         let mut run = Run::new(&client, &given, &settings, start, formatter)?;
         let ended = until_signal(Box::pin(run.read(console))).await;
         run.close().await;
@@ -296,7 +297,17 @@ impl<'a> Run<'a> {
     async fn topics(&self) -> Result<Vec<String>, Exception> {
         if let Some(topic) = self.given.value("topic")? {
             // The brokers may create the topic.
-            self.client.leaders_for_writing(topic).await?;
+            let is_new = hints::is_missing(self.client, topic).await?;
+            let count = self.client.leaders_for_writing(topic).await?.len();
+            if is_new {
+                hints::created(self.client, topic).await;
+            }
+            if let Some(wanted) = self.given.number::<i32>("partition")?
+                && !usize::try_from(wanted).is_ok_and(|index| index < count)
+            {
+                let last = count.saturating_sub(1);
+                hints::now(format_args!("Waiting for partition {wanted}: {topic} has only 0 to {last}."));
+            }
             return Ok(vec![topic.to_owned()]);
         }
         let pattern = topic_pattern(self.given.value("include")?.unwrap_or_default())?;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use crate::{
-    client::{Client, Settings},
+    client::{Settings, connect},
     console::Console,
     exception::{Exception, Exit},
     options::{CONFIG, Given, SERVERS, Syntax, flag, optional, value},
@@ -147,7 +147,7 @@ fn reader(given: &Given) -> Result<LineReader, Exception> {
 fn run(given: &Given) -> Result<(), Exit> {
     let mut reader = reader(given)?;
     let settings = settings(given)?;
-    let client = Client::new(&settings)?;
+    let client = connect(&settings)?;
     let size = settings.number("batch.size", BATCH)?;
     let topic = given.value("topic")?.unwrap_or_default();
     let lines = read_lines(size);

@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use crate::{
-    client::{Client, Settings, config},
+    client::{Settings, config, connect},
     console::{self, Console},
     console_consumers::{
         self, CLOSE_TIMEOUT, Formatter, Limits, end, formatter, give_up, options, output_closed, timed_out,
@@ -102,7 +102,7 @@ async fn consume(
         return Err(config(format!("{} cannot be set when using a share group.", wrong.join(", "))).into());
     }
     let amount = amount(settings)?;
-    let client = Client::new(settings)?;
+    let client = connect(settings)?;
     let (group, topic) =
         (settings.get("group.id").unwrap_or(NAME), given.value("topic")?.unwrap_or_default());
     check_names(group, topic)?;

@@ -132,7 +132,7 @@ async fn list(client: &Client, given: &Given, console: &mut Console) -> Result<(
     let (with_type, with_state) = (given.has("type"), given.has("state"));
     let kinds = selected(given.value("type")?, "types", &TYPES)?;
     let states = selected(given.value("state")?, "state", &STATES)?;
-    let groups = client.consumer_groups(&kinds, &states).await.map_err(Exception::in_execution);
+    let groups = client.consumer_groups(&kinds, &states).await.map_err(Exception::from_future);
     let groups = java::map_order(groups?, |group| &group.id);
     if !with_type && !with_state {
         groups.iter().for_each(|group| console.line(&group.id));
@@ -161,6 +161,7 @@ async fn group_ids(client: &Client, given: &Given) -> Result<Vec<String>, Except
     if !given.has("all-groups") {
         return Ok(given.values("group").into_iter().map(str::to_owned).collect());
     }
-    let groups = client.consumer_groups(&[], &[]).await.map_err(|error| error.in_execution().in_runtime())?;
+    let groups =
+        client.consumer_groups(&[], &[]).await.map_err(|error| Exception::from_future(error).in_runtime())?;
     Ok(groups.into_iter().map(|group| group.id).collect())
 }

@@ -10,7 +10,7 @@ use ottla_types::TopicPartition;
 
 use crate::{
     admin::topic_name,
-    client::{Client, Settings, To},
+    client::{Client, Settings, To, connect},
     console::Console,
     exception::{Exception, Exit},
     options::{CONFIG, SERVERS, Syntax, value},
@@ -38,7 +38,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let given = SYNTAX.parse(args)?;
     given.require(&["bootstrap-server", "offset-json-file"])?;
-    let client = Client::new(&Settings::of(&given)?)?;
+    let client = connect(&Settings::of(&given)?)?;
     let wanted = partition_file::offsets(given.value("offset-json-file")?.unwrap_or_default())?;
     console.line("Executing records delete operation");
     console.flush();

@@ -9,7 +9,7 @@ use ottla_protocol::messages::{
 
 use crate::{
     admin::text,
-    client::{Client, Settings, To},
+    client::{Client, Settings, To, connect},
     console::Console,
     exception::{Exception, Exit},
     group_tools::or_dash,
@@ -78,7 +78,7 @@ async fn execute(call: &Call, console: &mut Console) -> Result<(), Exception> {
         Some(controllers) => settings.with_controllers(controllers),
         None => settings.with_servers(call.value("bootstrap-server").unwrap_or_default()),
     };
-    let client = Client::new(&settings)?;
+    let client = connect(&settings)?;
     if call.command == "describe" {
         return describe(&client, call, console).await;
     }
@@ -222,7 +222,9 @@ async fn update(client: &Client, call: &Call, levels: &Levels) -> BTreeMap<Strin
         });
         Ok(failed.collect::<BTreeMap<_, _>>())
     });
-    answer.await.unwrap_or_else(|error| levels.keys().map(|name| (name.clone(), error.clone())).collect())
+    answer
+        .await
+        .unwrap_or_else(|error: Exception| levels.keys().map(|name| (name.clone(), error.clone())).collect())
 }
 
 /// Returns the line that tells the outcome for a feature.

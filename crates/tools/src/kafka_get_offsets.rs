@@ -5,10 +5,10 @@ use regex::Regex;
 
 use crate::{
     admin::{Spec, topic_pattern},
-    client::{Client, Settings},
+    client::{Client, Settings, connect},
     console::{self, Console},
     exception::{Exception, Exit},
-    java,
+    hints, java,
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
     wait,
 };
@@ -65,7 +65,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let rules = rules(&given)?;
     let mut settings = Settings::of(&given)?;
     settings.set("client.id", "GetOffsetShell");
-    let client = Client::new(&settings)?;
+    let client = connect(&settings)?;
     let found = wait(offsets(&client, &rules, given.has("exclude-internal-topics"), spec))?;
     for (at, offset) in found {
         console.line(format_args!("{}:{}:{offset}", at.topic, at.partition));
@@ -176,12 +176,21 @@ async fn offsets(
     without_internal: bool,
     spec: Spec,
 ) -> Result<Vec<(TopicPartition, i64)>, Exception> {
-    let mut selected = Vec::new();
+    let (mut selected, mut offline) = (Vec::new(), Vec::new());
     for topic in client.topics().await?.iter().filter(|topic| !(without_internal && topic.internal)) {
-        let partitions = topic.partitions.iter().map(|partition| partition.index);
-        let partitions =
-            partitions.filter(|index| rules.iter().any(|rule| rule.selects(&topic.name, *index)));
-        selected.extend(partitions.map(|index| TopicPartition::new(topic.name.as_str(), index)));
+        for partition in &topic.partitions {
+            if rules.iter().any(|rule| rule.selects(&topic.name, partition.index)) {
+                let at = TopicPartition::new(topic.name.as_str(), partition.index);
+                offline.extend((partition.leader < 0).then(|| at.clone()));
+                selected.push(at);
+            }
+        }
+    }
+    if let Some(first) = offline.first() {
+        let (count, all) = (offline.len(), selected.len());
+        hints::now(format_args!(
+            "Waiting for leaders: {count} of {all} partitions are offline, such as {first}."
+        ));
     }
     if selected.is_empty() {
         return Err(Exception::terse("Could not match any topic-partitions with the specified filters"));
@@ -201,9 +210,9 @@ async fn one_by_one(client: &Client, selected: &[TopicPartition], spec: Spec) ->
     for at in selected {
         match client.offsets(std::slice::from_ref(at), spec).await {
             Ok(offsets) => found.extend(offsets),
-            Err(exception) => console::error(&format!(
+            Err(error) => console::error(&format!(
                 "Skip getting offsets for topic-partition {at} due to error: {}\n",
-                exception.full()
+                Exception::from(error).full()
             )),
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::{
     admin::GroupListing,
-    client::{Client, Settings},
+    client::{Settings, connect},
     console::Console,
     exception::{Exception, Exit},
     group_tools::known,
@@ -58,7 +58,7 @@ fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
 }
 
 async fn all_groups(settings: &Settings) -> Result<Vec<GroupListing>, Exception> {
-    let client = Client::new(settings)?;
+    let client = connect(settings)?;
     let groups = client.groups(&[], &[]).await?;
     Ok(java::map_order(groups, |group| &group.id))
 }

@@ -1,11 +1,10 @@
 //! `kafka-leader-election`: elects the preferred leader, or a leader that was not in sync.
 
-use ottla_protocol::messages::{ElectLeadersRequest, elect_leaders_request::TopicPartitions};
+use ottla_client::Election;
 use ottla_types::{ErrorCode, TopicPartition};
 
 use crate::{
-    admin::{by_topic, topic_name},
-    client::{Client, Settings, To},
+    client::{Client, Settings, connect},
     console::Console,
     exception::{Exception, Exit},
     java,
@@ -49,7 +48,7 @@ fn failed(text: impl Into<String>) -> Exception {
 fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let given = SYNTAX.parse(args)?;
     check(&given)?;
-    let kind = Election::parse(given.value("election-type")?.unwrap_or_default())?;
+    let kind = election(given.value("election-type")?.unwrap_or_default())?;
     let partitions =
         match (given.value("path-to-json-file")?, given.value("topic")?, given.number("partition")?) {
             (Some(file), ..) => Some(partition_file::elections(file)?),
@@ -71,7 +70,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
             settings.set(key, value);
         }
     }
-    let client = Client::new(&settings)?;
+    let client = connect(&settings)?;
     let results = wait(elect(&client, kind, partitions.as_deref())).map_err(|exception| {
         let text = match exception.code {
             ErrorCode::REQUEST_TIMED_OUT => "Timeout waiting for election results",
@@ -106,29 +105,13 @@ fn check(given: &Given) -> Result<(), Exit> {
     }
 }
 
-/// The kind of an election, with Kafka's number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Election {
-    Preferred = 0,
-    Unclean = 1,
-}
-
-impl Election {
-    fn parse(text: &str) -> Result<Self, Exception> {
-        match text.to_lowercase().as_str() {
-            "preferred" => Ok(Self::Preferred),
-            "unclean" => Ok(Self::Unclean),
-            _ => {
-                let text = format!("Cannot parse argument '{text}' of option election-type");
-                Err(Exception::new("joptsimple.OptionArgumentConversionException", text))
-            }
-        }
-    }
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Preferred => "PREFERRED",
-            Self::Unclean => "UNCLEAN",
+fn election(text: &str) -> Result<Election, Exception> {
+    match text.to_lowercase().as_str() {
+        "preferred" => Ok(Election::Preferred),
+        "unclean" => Ok(Election::Unclean),
+        _ => {
+            let text = format!("Cannot parse argument '{text}' of option election-type");
+            Err(Exception::new("joptsimple.OptionArgumentConversionException", text))
         }
     }
 }
@@ -140,32 +123,8 @@ async fn elect(
     kind: Election,
     partitions: Option<&[TopicPartition]>,
 ) -> Result<Elected, Exception> {
-    let topics = partitions.map(|partitions| {
-        let topics = by_topic(partitions).into_iter();
-        topics
-            .map(|(topic, ids)| TopicPartitions::default().with_topic(topic_name(topic)).with_partitions(ids))
-            .collect()
-    });
-    let request = |_| {
-        let request = ElectLeadersRequest::default().with_election_type(kind as i8).with_timeout_ms(15_000);
-        request.with_topic_partitions(topics.clone())
-    };
-    client
-        .call("electLeaders", To::Controller, request, |_, answer| {
-            Exception::check(answer.error_code, None)?;
-            let mut elected = Elected::new();
-            for topic in answer.replica_election_results {
-                for partition in topic.partition_result {
-                    let at = TopicPartition::new(topic.topic.as_str(), partition.partition_id);
-                    elected.push((
-                        at,
-                        Exception::check(partition.error_code, partition.error_message.as_deref()),
-                    ));
-                }
-            }
-            Ok(elected)
-        })
-        .await
+    let outcomes = client.elect(kind, partitions).await?;
+    Ok(outcomes.into_iter().map(|(at, outcome)| (at, outcome.map_err(Exception::from))).collect())
 }
 
 /// Prints the results. Fails if a partition has no new leader, although it needs one.
@@ -178,7 +137,7 @@ fn report(kind: Election, results: Elected, console: &mut Console) -> Result<(),
             Err(exception) => errors.push((at, exception)),
         }
     }
-    let name = kind.name();
+    let name = if kind == Election::Preferred { "PREFERRED" } else { "UNCLEAN" };
     let show = |partitions: Vec<TopicPartition>| {
         java::join(&java::hash_order(partitions, java::DEFAULT_CAPACITY, java::partition_hash), ", ")
     };

@@ -3,16 +3,14 @@
 use std::collections::BTreeSet;
 
 use ottla_protocol::{
-    messages::{
-        DescribeLogDirsRequest, DescribeLogDirsResponse, describe_log_dirs_response::DescribeLogDirsPartition,
-    },
+    messages::describe_log_dirs_response::{DescribeLogDirsPartition, DescribeLogDirsResult},
     persisted::json::Json,
 };
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use crate::{
     admin::text,
-    client::{Client, Settings, To},
+    client::{Client, Settings, connect},
     console::Console,
     exception::{Exception, Exit},
     java,
@@ -42,7 +40,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     if settings.get("client.id").is_none() {
         settings.set("client.id", "log-dirs-tool");
     }
-    let client = Client::new(&settings)?;
+    let client = connect(&settings)?;
     Ok(wait(describe(&client, &given, console))?)
 }
 
@@ -56,7 +54,7 @@ async fn describe(client: &Client, given: &Given, console: &mut Console) -> Resu
     let topics = list(given, "topic-list")?;
     let wanted = list(given, "broker-list")?;
     let wanted = wanted.into_iter().map(java::parse_int).collect::<Result<BTreeSet<_>, _>>()?;
-    let cluster = client.cluster().await.map_err(Exception::in_execution)?;
+    let cluster = client.cluster().await.map_err(Exception::from_future)?;
     let all: BTreeSet<NodeId> = cluster.nodes.iter().map(|node| node.id).collect();
     let missing: Vec<_> = wanted.difference(&all).copied().collect();
     let show = |ids: &mut dyn Iterator<Item = NodeId>| java::join(&ids.collect::<Vec<_>>(), ",");
@@ -71,10 +69,7 @@ async fn describe(client: &Client, given: &Given, console: &mut Console) -> Resu
     console.flush();
     let mut described = Vec::new();
     for id in &brokers {
-        let request = |_| DescribeLogDirsRequest::default().with_topics(None);
-        let answer =
-            client.call("describeLogDirs", To::Node(*id), request, |_, answer| log_dirs(answer, &topics));
-        let log_dirs = answer.await.map_err(Exception::in_execution)?;
+        let log_dirs = log_dirs(client.log_dirs(*id, None).await.map_err(Exception::from_future)?, &topics);
         described
             .push(object(vec![("broker", Json::Number((*id).into())), ("logDirs", Json::Array(log_dirs))]));
     }
@@ -89,9 +84,8 @@ fn object(fields: Vec<(&'static str, Json)>) -> Json {
     Json::Object(java::map_order(fields, |(name, _)| name))
 }
 
-fn log_dirs(answer: DescribeLogDirsResponse, topics: &[&str]) -> Result<Vec<Json>, Exception> {
-    Exception::check(answer.error_code, None)?;
-    let results = java::map_order(answer.results, |result| result.log_dir.as_str());
+fn log_dirs(results: Vec<DescribeLogDirsResult>, topics: &[&str]) -> Vec<Json> {
+    let results = java::map_order(results, |result| result.log_dir.as_str());
     let described = results.into_iter().map(|result| {
         let partitions = result
             .topics
@@ -114,7 +108,7 @@ fn log_dirs(answer: DescribeLogDirsResponse, topics: &[&str]) -> Result<Vec<Json
             ("partitions", Json::Array(partitions)),
         ])
     });
-    Ok(described.collect())
+    described.collect()
 }
 
 fn show_partition(at: &TopicPartition, partition: &DescribeLogDirsPartition) -> Json {

@@ -4,7 +4,7 @@ mod change;
 mod describe;
 
 use crate::{
-    client::{Client, Settings},
+    client::{Client, Settings, connect},
     console::Console,
     exception::{Exception, Exit},
     java,
@@ -72,7 +72,7 @@ fn execute(call: &Call, console: &mut Console) -> Result<(), Exit> {
         Some(controllers) => properties.clone().with_controllers(controllers),
         None => properties.clone().with_servers(call.value("bootstrap-server").unwrap_or_default()),
     };
-    let client = Client::new(&settings)?;
+    let client = connect(&settings)?;
     let dry_run = call.has("dry-run");
     Ok(wait(async {
         match (call.command, id) {

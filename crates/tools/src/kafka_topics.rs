@@ -7,7 +7,7 @@ use ottla_types::{TopicId, is_internal_topic};
 
 use crate::{
     admin::{Topic, topic_pattern},
-    client::{Client, Settings},
+    client::{Client, Settings, connect},
     console::{self, Console},
     exception::{Exception, Exit},
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
@@ -73,7 +73,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     }
     let given = SYNTAX.parse(args)?;
     check(&given, console)?;
-    let client = Client::new(&Settings::of(&given)?)?;
+    let client = connect(&Settings::of(&given)?)?;
     wait(run(&client, &given, console)).map_err(|exception| {
         console.line(format_args!("Error while executing topic command : {exception}"));
         console.flush();

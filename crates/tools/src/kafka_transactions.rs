@@ -9,8 +9,8 @@ use ottla_types::{Clock, SystemClock, TopicPartition};
 
 use crate::{
     KAFKA_VERSION,
-    admin::{Abort, TransactionFilter},
-    client::{Client, Settings},
+    admin::{Abort, TransactionFilter, show_abort},
+    client::{Client, Settings, connect},
     console::Console,
     exception::{Exception, Exit},
     java,
@@ -99,8 +99,8 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     }
     let call = PROGRAM.parse(args).map_err(|stop| stop.exit(0))?;
     let settings = Settings::load(call.value("command-config"))
-        .map_err(|exception| refused("Failed to load admin client properties", &exception))?;
-    let client = Client::new(&settings.with_servers(call.value("bootstrap-server").unwrap_or_default()))?;
+        .map_err(|exception| refused("Failed to load admin client properties", exception))?;
+    let client = connect(&settings.with_servers(call.value("bootstrap-server").unwrap_or_default()))?;
     wait(run(&client, &call, console))
 }
 
@@ -114,13 +114,14 @@ async fn run(client: &Client, call: &Call, console: &mut Console) -> Result<(), 
         _ => {
             let id = call.value("transactionalId").unwrap_or_default();
             let text = format!("Failed to force terminate transactionalId `{id}`");
-            client.fence(id).await.map_err(|exception| refused(&text, &exception))
+            client.fence(id).await.map_err(|exception| refused(&text, exception))
         }
     }
 }
 
 /// Ends the tool with an error of the cluster.
-fn refused(text: &str, exception: &Exception) -> Exit {
+fn refused(text: &str, error: impl Into<Exception>) -> Exit {
+    let exception = error.into();
     Exit::refused(format!("{text}: {exception}. Enable debug logging for additional detail.\n"))
 }
 
@@ -147,7 +148,7 @@ async fn list(client: &Client, call: &Call, console: &mut Console) -> Result<(),
         producers: Vec::new(),
     };
     let found = client.transactions(&filter).await;
-    let found = found.map_err(|exception| refused("Failed to list transactions", &exception))?;
+    let found = found.map_err(|exception| refused("Failed to list transactions", exception))?;
     let mut rows =
         vec![["TransactionalId", "Coordinator", "ProducerId", "TransactionState"].map(str::to_owned)];
     rows.extend(found.into_iter().map(|(coordinator, listing)| {
@@ -160,8 +161,7 @@ async fn list(client: &Client, call: &Call, console: &mut Console) -> Result<(),
 
 async fn describe(client: &Client, id: &str, console: &mut Console) -> Result<(), Exit> {
     let text = format!("Failed to describe transaction state of transactional-id `{id}`");
-    let (coordinator, state) =
-        client.transaction(id).await.map_err(|exception| refused(&text, &exception))?;
+    let (coordinator, state) = client.transaction(id).await.map_err(|exception| refused(&text, exception))?;
     let start = state.transaction_start_time_ms;
     let (start, duration) = if start < 0 {
         ("None".into(), "None".into())
@@ -209,7 +209,7 @@ async fn producers(client: &Client, call: &Call, console: &mut Console) -> Resul
     let (at, broker) = (partition(call)?, number(call, "broker-id")?);
     let found = client.producers(std::slice::from_ref(&at), broker).await.map_err(|exception| {
         let place = broker.map_or_else(|| "leader".to_owned(), |id| format!("broker {id}"));
-        refused(&format!("Failed to describe producers for partition {at} on {place}"), &exception)
+        refused(&format!("Failed to describe producers for partition {at} on {place}"), exception)
     })?;
     let head = [
         "ProducerId",
@@ -256,15 +256,15 @@ async fn abort(client: &Client, call: &Call) -> Result<(), Exit> {
             ));
         }
     };
-    let text = format!("Failed to abort transaction {abort}");
-    client.abort(&abort).await.map_err(|exception| refused(&text, &exception))
+    let text = format!("Failed to abort transaction {}", show_abort(&abort));
+    client.abort(&abort).await.map_err(|exception| refused(&text, exception))
 }
 
 /// Returns the open transaction that begins at this offset.
 async fn open_transaction(client: &Client, at: TopicPartition, start: i64) -> Result<Abort, Exit> {
     let found = client.producers(std::slice::from_ref(&at), None).await;
     let text = format!("Failed to validate producer state for partition {at}");
-    let found = found.map_err(|exception| refused(&text, &exception))?;
+    let found = found.map_err(|exception| refused(&text, exception))?;
     let begins = |producer: &ProducerState| producer.current_txn_start_offset == start && start >= 0;
     let Some(producer) = found.into_iter().flat_map(|(_, producers)| producers).find(begins) else {
         let text =

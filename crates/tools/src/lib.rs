@@ -9,11 +9,12 @@
 //!    of most of Kafka's tools. It also handles `--help` and `--version`. A tool with subcommands has a
 //!    `Program` instead.
 //! 3. Read `--command-config` with `Settings::load`. Send requests with `Client::call`. Requests that several
-//!    tools need are functions of `Client` in `admin/`.
+//!    tools need are functions of `Client` in the crate `client`.
 //! 4. Return a Java exception where Kafka's tool throws one (`Exception`). If `main` returns it, the tool
 //!    ends like a Java program with an uncaught exception. Many tools catch exceptions and print them in
 //!    their own way: see `Exit`.
 //! 5. Print results with `Console::line`. Kafka often prints in the order of a `HashMap`: see `java`.
+//!    Help that Kafka's tool does not give goes to standard error: see `hints`.
 //! 6. Write commands to `compat-tests/tests/tools/commands/kafka-<name>.txt`. The test runs them with Kafka's
 //!    tool and with this one, and compares what they print.
 //!
@@ -21,11 +22,14 @@
 
 mod admin;
 mod client;
+pub mod cluster;
 mod console;
 mod console_consumers;
 mod exception;
 mod group_tools;
+mod hints;
 mod java;
+mod kafka_acls;
 mod kafka_broker_api_versions;
 mod kafka_cluster;
 mod kafka_configs;
@@ -33,6 +37,7 @@ mod kafka_console_consumer;
 mod kafka_console_producer;
 mod kafka_console_share_consumer;
 mod kafka_consumer_groups;
+mod kafka_delegation_tokens;
 mod kafka_delete_records;
 mod kafka_dump_log;
 mod kafka_features;
@@ -41,6 +46,7 @@ mod kafka_groups;
 mod kafka_leader_election;
 mod kafka_log_dirs;
 mod kafka_metadata_quorum;
+mod kafka_reassign_partitions;
 mod kafka_share_groups;
 mod kafka_streams_groups;
 mod kafka_topics;
@@ -80,6 +86,7 @@ pub struct Tool {
 
 /// All tools of this crate. `kafka-storage` is in the crate `broker`, because it shares code with the start.
 pub const TOOLS: &[Tool] = &[
+    Tool { name: "kafka-acls", main: kafka_acls::main },
     Tool { name: "kafka-broker-api-versions", main: kafka_broker_api_versions::main },
     Tool { name: "kafka-cluster", main: kafka_cluster::main },
     Tool { name: "kafka-configs", main: kafka_configs::main },
@@ -87,6 +94,7 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-console-producer", main: kafka_console_producer::main },
     Tool { name: "kafka-console-share-consumer", main: kafka_console_share_consumer::main },
     Tool { name: "kafka-consumer-groups", main: kafka_consumer_groups::main },
+    Tool { name: "kafka-delegation-tokens", main: kafka_delegation_tokens::main },
     Tool { name: "kafka-delete-records", main: kafka_delete_records::main },
     Tool { name: "kafka-dump-log", main: kafka_dump_log::main },
     Tool { name: "kafka-features", main: kafka_features::main },
@@ -95,6 +103,7 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-leader-election", main: kafka_leader_election::main },
     Tool { name: "kafka-log-dirs", main: kafka_log_dirs::main },
     Tool { name: "kafka-metadata-quorum", main: kafka_metadata_quorum::main },
+    Tool { name: "kafka-reassign-partitions", main: kafka_reassign_partitions::main },
     Tool { name: "kafka-share-groups", main: kafka_share_groups::main },
     Tool { name: "kafka-streams-groups", main: kafka_streams_groups::main },
     Tool { name: "kafka-topics", main: kafka_topics::main },
@@ -134,6 +143,7 @@ impl Tool {
                 code
             }
         };
+        hints::finish();
         console.finish(code)
     }
 }

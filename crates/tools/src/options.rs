@@ -7,9 +7,12 @@
 
 use std::{fmt::Write as _, str::FromStr};
 
+use ottla_security::Principal;
+
 use crate::{
     KAFKA_VERSION,
     exception::{Exception, Exit},
+    hints,
 };
 
 /// All options of a tool, except `--help` and `--version`, which every tool has.
@@ -99,7 +102,11 @@ impl Syntax {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (text, None),
             };
-            let option = self.option(name).ok_or_else(|| unrecognized(arg, name))?;
+            let Some(option) = self.option(name) else {
+                let known = self.options.iter().chain([&HELP, &VERSION]).map(|option| option.name);
+                hints::argument("--", name, known);
+                return Err(unrecognized(arg, name));
+            };
             let value = match option.value {
                 Value::None => None,
                 _ if attached.is_some() => attached,
@@ -161,6 +168,11 @@ impl Given {
         self.found.iter().any(|(found, _)| *found == name)
     }
 
+    /// Returns the names of all given options, in the order of the command line.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
+        self.found.iter().map(|(name, _)| *name)
+    }
+
     /// Returns all values of an option, in their order.
     pub(crate) fn values(&self, name: &str) -> Vec<&str> {
         let found = self.found.iter().filter(|(found, _)| *found == name);
@@ -201,6 +213,21 @@ impl Given {
             let text = format!("Cannot parse argument '{text}' of option {name}");
             Exception::new("joptsimple.OptionArgumentConversionException", text)
         })
+    }
+
+    /// Returns the values of an option as principals, such as `User:ann`.
+    ///
+    /// # Errors
+    /// A value has no colon.
+    pub(crate) fn principals(&self, name: &str) -> Result<Vec<Principal>, Exception> {
+        let parse = |text: &str| {
+            let (kind, name) = text.split_once(':').ok_or_else(|| {
+                let format = "principalType:principalName";
+                Exception::illegal_argument(format!("expected a string in format {format} but got {text}"))
+            })?;
+            Ok(Principal::new(kind, name))
+        };
+        self.values(name).into_iter().map(str::trim).map(parse).collect()
     }
 
     /// Same as [`Syntax::usage`].

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs};
 
-use ottla_types::TopicPartition;
+use ottla_types::{NodeId, TopicPartition};
 use serde_json::{Map, Value};
 
 use crate::{exception::Exception, java};
@@ -32,16 +32,20 @@ pub(crate) fn offsets(file: &str) -> Result<BTreeMap<TopicPartition, i64>, Excep
     parse_offsets(&read(file)?)
 }
 
-fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>, Exception> {
-    let file: Value =
-        serde_json::from_str(text).map_err(|_| wrong("The input string is not a valid JSON"))?;
-    match file.get("version").map_or(Some(1), Value::as_i64) {
-        Some(1) => {}
-        other => {
-            let version = other.map_or_else(|| file["version"].to_string(), |version| version.to_string());
-            return Err(wrong(format!("Not supported version field value {version}")));
-        }
+/// Parses a JSON object whose version is 1 or missing.
+fn versioned(text: &str) -> Result<Map<String, Value>, Exception> {
+    let file = match serde_json::from_str(text).map_err(|_| wrong("The input string is not a valid JSON"))? {
+        Value::Object(file) => file,
+        other => return Err(malformed(&other, "object")),
+    };
+    match file.get("version").filter(|version| version.as_i64() != Some(1)) {
+        Some(version) => Err(wrong(format!("Not supported version field value {version}"))),
+        None => Ok(file),
     }
+}
+
+fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>, Exception> {
+    let file = versioned(text)?;
     let list = file.get("partitions").ok_or_else(|| wrong("Missing partitions field"))?;
     let (mut offsets, mut twice) = (BTreeMap::new(), Vec::new());
     for (at, entry) in partitions(list)? {
@@ -80,24 +84,81 @@ fn parse_elections(text: &str) -> Result<Vec<TopicPartition>, Exception> {
     Err(wrong(format!("Replica election data contains duplicate partitions: [{twice}]")))
 }
 
+/// The wanted replicas of a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Target {
+    /// The partition.
+    pub at: TopicPartition,
+    /// Brokers of the replicas, the preferred leader first.
+    pub replicas: Vec<NodeId>,
+    /// Log dirs of the replicas, if the file names any. Their number may differ from that of the replicas.
+    pub log_dirs: Option<Vec<String>>,
+}
+
+/// Reads the partitions of a file for reassignments, in their order.
+///
+/// # Errors
+/// The file cannot be read, or is malformed.
+pub(crate) fn targets(file: &str) -> Result<Vec<Target>, Exception> {
+    parse_targets(&read(file)?)
+}
+
+fn parse_targets(text: &str) -> Result<Vec<Target>, Exception> {
+    let file = versioned(text)?;
+    let Some(list) = file.get("partitions") else { return Ok(Vec::new()) };
+    let mut targets = Vec::new();
+    for (at, entry) in partitions(list)? {
+        let replicas = each(field(entry, "replicas")?, integer)?;
+        let log_dirs = entry.get("log_dirs").map(|dirs| each(dirs, string)).transpose()?;
+        targets.push(Target { at, replicas, log_dirs });
+    }
+    Ok(targets)
+}
+
+/// Reads the names in a file such as `{"topics": [{"topic": "a"}]}`.
+///
+/// # Errors
+/// The file cannot be read, or is malformed.
+pub(crate) fn topics(file: &str) -> Result<Vec<String>, Exception> {
+    let file = versioned(&read(file)?)?;
+    let Some(list) = file.get("topics") else { return Ok(Vec::new()) };
+    each(list, |value| string(field(object(value)?, "topic")?))
+}
+
 /// A partition, with the JSON object that names it.
 type Entry<'a> = (TopicPartition, &'a Map<String, Value>);
 
 fn partitions(list: &Value) -> Result<Vec<Entry<'_>>, Exception> {
-    let malformed = |value: &Value, expected| {
-        let class = "com.fasterxml.jackson.databind.JsonMappingException";
-        Exception::new(class, format!("Expected JSON {expected}, received {value}"))
-    };
-    let mut found = Vec::new();
-    for value in list.as_array().ok_or_else(|| malformed(list, "array"))? {
-        let entry = value.as_object().ok_or_else(|| malformed(value, "object"))?;
-        let topic = field(entry, "topic")?;
-        let topic = topic.as_str().ok_or_else(|| malformed(topic, "string"))?;
-        let partition = i32::try_from(number(entry, "partition")?)
-            .map_err(|_| malformed(&entry["partition"], "integer"))?;
-        found.push((TopicPartition::new(topic, partition), entry));
-    }
-    Ok(found)
+    each(list, |value| {
+        let entry = object(value)?;
+        let topic = string(field(entry, "topic")?)?;
+        Ok((TopicPartition::new(topic, integer(field(entry, "partition")?)?), entry))
+    })
+}
+
+fn malformed(value: &Value, expected: &str) -> Exception {
+    let class = "com.fasterxml.jackson.databind.JsonMappingException";
+    Exception::new(class, format!("Expected JSON {expected}, received {value}"))
+}
+
+/// Converts each element of an array.
+fn each<'a, T>(
+    list: &'a Value,
+    convert: impl Fn(&'a Value) -> Result<T, Exception>,
+) -> Result<Vec<T>, Exception> {
+    list.as_array().ok_or_else(|| malformed(list, "array"))?.iter().map(convert).collect()
+}
+
+fn object(value: &Value) -> Result<&Map<String, Value>, Exception> {
+    value.as_object().ok_or_else(|| malformed(value, "object"))
+}
+
+fn string(value: &Value) -> Result<String, Exception> {
+    value.as_str().map(str::to_owned).ok_or_else(|| malformed(value, "string"))
+}
+
+fn integer(value: &Value) -> Result<i32, Exception> {
+    value.as_i64().and_then(|number| number.try_into().ok()).ok_or_else(|| malformed(value, "integer"))
 }
 
 fn field<'a>(entry: &'a Map<String, Value>, name: &str) -> Result<&'a Value, Exception> {
@@ -119,6 +180,18 @@ mod tests {
     fn reads_offsets_of_partitions() {
         let text = r#"{"partitions": [{"topic": "a", "partition": 1, "offset": 9}], "version": 1}"#;
         assert_eq!(parse_offsets(text), Ok(BTreeMap::from([(TopicPartition::new("a", 1), 9)])));
+    }
+
+    #[test]
+    fn refuses_replicas_that_are_no_node_ids() {
+        for replicas in ["1", r#"["1"]"#, "[4294967297]", "[1.5]"] {
+            let text =
+                format!(r#"{{"partitions": [{{"topic": "a", "partition": 0, "replicas": {replicas}}}]}}"#);
+            assert!(
+                parse_targets(&text).is_err_and(|error| error.message.starts_with("Expected JSON")),
+                "{text}"
+            );
+        }
     }
 
     #[test]

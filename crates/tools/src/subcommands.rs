@@ -7,7 +7,7 @@
 
 use std::fmt::Write as _;
 
-use crate::exception::Exit;
+use crate::{exception::Exit, hints};
 
 /// A tool with subcommands.
 #[derive(Debug)]
@@ -146,6 +146,7 @@ impl Program {
         let mut parser = Parser { program: self, command: None, args, found: Vec::new() };
         let Some(name) = parser.options()? else { return Err(parser.wrong("too few arguments")) };
         let Some(command) = self.commands.iter().find(|command| command.name == name) else {
+            hints::argument("", name, self.commands.iter().map(|command| command.name));
             let names: Vec<_> = self.commands.iter().map(|command| format!("'{}'", command.name)).collect();
             let choices = names.join(", ");
             return Err(parser.wrong(format_args!("invalid choice: '{name}' (choose from {choices})")));
@@ -277,7 +278,10 @@ impl<'a> Parser<'a> {
         }
         let candidates: Vec<&Arg> = all().filter(|option| option.name.starts_with(long)).collect();
         match candidates[..] {
-            [] => Err(self.wrong(format_args!("unrecognized arguments: '{arg}'"))),
+            [] => {
+                hints::argument("--", long, all().map(|option| option.name));
+                Err(self.wrong(format_args!("unrecognized arguments: '{arg}'")))
+            }
             [option] => Ok(option),
             _ => {
                 let mut names: Vec<_> =

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use ottla_metadata::ImageCell;
 use ottla_metrics::Metrics;
-use ottla_net::peer::{Peer, PeerError, PeerOptions};
+use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions};
 use ottla_types::{ErrorCode, NodeId};
 use tokio::{sync::watch, time::timeout_at};
 use tracing::{debug, warn};
@@ -18,7 +18,7 @@ use super::{
     Channel, ControllerAddress,
     search::{Search, Target},
 };
-use crate::{connections::Connections, quorum::Quorum};
+use crate::quorum::Quorum;
 
 /// Wait before the next attempt, unless another controller becomes active sooner.
 pub(super) const RETRY: Duration = Duration::from_millis(20);

@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use ottla_controller::Controller;
 use ottla_metrics::Channel;
-use ottla_net::peer::{Peer, PeerError, PeerOptions, PeerSecurity};
+use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions, PeerSecurity};
 use ottla_protocol::messages::{OttlaRaftEndpoint, OttlaRaftRequest};
 use ottla_raft::{Handle, Message, MessageType, Transport, VoterEndpoint, encode_message, node_of};
 use ottla_types::{ErrorCode, NodeId};
@@ -23,7 +23,7 @@ use tracing::{debug, warn};
 use uuid::Uuid;
 
 use self::announce::announce;
-use crate::{JOIN_REMEDY, connections::Connections, text};
+use crate::{JOIN_REMEDY, text};
 
 mod announce;
 

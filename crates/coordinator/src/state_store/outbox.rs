@@ -14,8 +14,7 @@ use futures::{
     FutureExt,
     future::{BoxFuture, join_all},
 };
-use ottla_cluster::connections::Connections;
-use ottla_net::peer::PeerOptions;
+use ottla_net::peer::{Connections, PeerOptions};
 use ottla_protocol::Request;
 use ottla_share::{
     ShareKey,

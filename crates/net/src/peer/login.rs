@@ -75,8 +75,13 @@ impl Login {
         let answer = link.ask(version, client_id, &handshake).await?;
         if answer.error_code != 0 {
             let enabled: Vec<&str> = answer.mechanisms.iter().map(|name| name.as_str()).collect();
-            let enabled = enabled.join(", ");
-            return Err(PeerError::Refused(format!("it supports {enabled}, and not {mechanism}")));
+            return Err(PeerError::Refused(match enabled.join(", ").as_str() {
+                "" => format!(
+                    "the listener has no SASL, so it refuses {mechanism}. Use the security protocol PLAINTEXT or \
+                     SSL, or the port of a listener with SASL"
+                ),
+                enabled => format!("the listener supports {enabled}, and not {mechanism}"),
+            }));
         }
         let version = version_of::<SaslAuthenticateRequest>(link, 0..=2)?;
         let (mut client, mut token) = self.begin(&settings, link.host()).await.map_err(PeerError::Refused)?;

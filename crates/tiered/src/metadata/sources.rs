@@ -2,8 +2,10 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use ottla_cluster::connections::Connections;
-use ottla_net::{blocking::block_in_place, peer::Peer};
+use ottla_net::{
+    blocking::block_in_place,
+    peer::{Connections, Peer},
+};
 use ottla_protocol::{
     StrBytes,
     messages::{

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, net::ToSocketAddrs, str::FromStr, time::Duration};
 
-use ottla_cluster::connections::Address;
+use ottla_client::ClientOptions;
 use ottla_config::properties;
-use ottla_net::peer::PeerOptions;
+use ottla_net::peer::{Address, PeerOptions};
 
 use crate::{console, exception::Exception, options::Given};
 
@@ -86,6 +86,11 @@ impl Settings {
         self.0.into_iter().collect()
     }
 
+    /// Returns all keys.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
     /// Returns a value.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(String::as_str)
@@ -110,11 +115,26 @@ impl Settings {
         self.number(key, default).map(Duration::from_millis)
     }
 
+    /// Returns the settings of a client. Its notices go to standard error.
+    ///
+    /// # Errors
+    /// A value is wrong or not supported, or no server's name can be resolved.
+    pub(crate) fn client_options(&self) -> Result<ClientOptions, Exception> {
+        let (controllers, bootstrap) = self.bootstrap()?;
+        Ok(ClientOptions {
+            bootstrap,
+            controllers,
+            peers: self.peer_options()?,
+            timeout: self.millis("default.api.timeout.ms", 60_000)?,
+            notice: Some(|line| console::error(&format!("WARN {line}\n"))),
+        })
+    }
+
     /// Returns the settings of connections.
     ///
     /// # Errors
     /// A value is wrong or not supported.
-    pub(super) fn peer_options(&self) -> Result<PeerOptions, Exception> {
+    fn peer_options(&self) -> Result<PeerOptions, Exception> {
         Ok(PeerOptions {
             client_id: self.get("client.id").unwrap_or("adminclient-1").into(),
             request_timeout: self.millis("request.timeout.ms", 30_000)?,
@@ -135,7 +155,7 @@ impl Settings {
     ///
     /// # Errors
     /// An address is malformed, or no name can be resolved.
-    pub(super) fn bootstrap(&self) -> Result<(bool, Vec<Address>), Exception> {
+    fn bootstrap(&self) -> Result<(bool, Vec<Address>), Exception> {
         let key = if self.get(CONTROLLERS).is_some() { CONTROLLERS } else { SERVERS };
         let mut found = Vec::new();
         for text in

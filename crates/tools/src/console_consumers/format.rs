@@ -6,7 +6,26 @@ use ottla_protocol::text;
 use ottla_records::{RecordView, TimestampType};
 use ottla_types::TopicPartition;
 
-use crate::{client::Settings, console, exception::Exception, java};
+use crate::{client::Settings, console, exception::Exception, hints, java};
+
+/// Keys of the formatter's settings.
+const KEYS: &[&str] = &[
+    "print.timestamp",
+    "print.partition",
+    "print.offset",
+    "print.delivery",
+    "print.epoch",
+    "print.headers",
+    "print.key",
+    "print.value",
+    "key.separator",
+    "line.separator",
+    "headers.separator",
+    "null.literal",
+    "key.deserializer",
+    "value.deserializer",
+    "headers.deserializer",
+];
 
 /// A record with its partition.
 pub(crate) struct Consumed<'a> {
@@ -101,6 +120,7 @@ impl Type {
 impl Formatter {
     /// Reads the settings: `print.key`, `key.separator` and so on.
     pub(super) fn new(settings: &Settings) -> Self {
+        hints::keys(settings, KEYS);
         let is_true = |key: &str, default: bool| {
             settings.get(key).map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
         };

@@ -48,7 +48,7 @@ pub(crate) async fn delete_offsets(
     }
     partitions.sort();
     partitions.dedup();
-    let outcome = client.delete_offsets(group, &partitions).await;
+    let outcome = client.delete_offsets(group, &partitions).await.map_err(Exception::from);
     let first = match &outcome {
         Err(error) => error.code,
         Ok(codes) => codes.values().copied().find(|code| !code.is_ok()).unwrap_or(ErrorCode::NONE),

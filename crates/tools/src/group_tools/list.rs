@@ -57,7 +57,7 @@ impl GroupType {
     /// Returns the groups with these states. Without states, these are all.
     async fn in_states(self, client: &Client, states: &[String]) -> Result<Vec<GroupListing>, Exception> {
         let mut groups =
-            client.groups(&[self.name.to_owned()], states).await.map_err(Exception::in_execution)?;
+            client.groups(&[self.name.to_owned()], states).await.map_err(Exception::from_future)?;
         // Brokers before Kafka 3.8 cannot filter by type.
         groups.retain(|group| group.kind.eq_ignore_ascii_case(self.name));
         Ok(java::map_order(groups, |group| &group.id))

@@ -118,7 +118,7 @@ pub(crate) async fn check_partitions(
         return Ok(());
     }
     let topics = client.describe_topics(&topics, LIMIT).await;
-    let topics = topics.map_err(|error| error.in_execution().in_runtime())?;
+    let topics = topics.map_err(|error| Exception::from_future(error).in_runtime())?;
     let leader = |at: &TopicPartition| {
         let topic = topics.iter().find(|topic| *topic.name == *at.topic)?;
         topic.partitions.iter().find(|partition| partition.index == at.partition).map(|found| found.leader)
@@ -203,7 +203,7 @@ impl Reset<'_> {
 
     async fn committed(&self) -> Result<Offsets, Exception> {
         let committed = self.client.committed(self.id).await;
-        let committed = committed.map_err(|error| error.in_execution().in_runtime())?;
+        let committed = committed.map_err(|error| Exception::from_future(error).in_runtime())?;
         Ok(committed.into_iter().filter_map(|(at, committed)| Some((at, committed?.offset))).collect())
     }
 
@@ -266,5 +266,5 @@ impl Reset<'_> {
 }
 
 async fn offsets(client: &Client, partitions: &[TopicPartition], spec: Spec) -> Result<Offsets, Exception> {
-    client.offsets(partitions, spec).await.map_err(|error| error.in_execution().in_runtime())
+    client.offsets(partitions, spec).await.map_err(|error| Exception::from_future(error).in_runtime())
 }

@@ -2,7 +2,7 @@
 
 use time::{Date, Month, PrimitiveDateTime, Time, UtcOffset};
 
-use crate::exception::Exception;
+use crate::{exception::Exception, hints};
 
 /// Parses `2026-01-31T00:00:00.000` with an optional zone, such as `Z`, `+01` or `+01:30`. Without a zone,
 /// the time is in UTC. Returns milliseconds since 1970.
@@ -10,7 +10,10 @@ use crate::exception::Exception;
 /// # Errors
 /// Java's exception for a malformed time.
 pub(super) fn datetime(text: &str) -> Result<i64, Exception> {
-    let wrong = |text: String| Exception::new("java.text.ParseException", text);
+    let wrong = |text: String| {
+        hints::at_end("Write the time as 2026-01-31T14:30:00.000, which is UTC. A zone may follow: +01:00.");
+        Exception::new("java.text.ParseException", text)
+    };
     let Some((date, rest)) = text.split_once('T') else {
         return Err(wrong(
             "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format".into(),
@@ -57,6 +60,7 @@ fn offset(text: &str) -> Option<UtcOffset> {
 /// Java's exception for a malformed duration.
 pub(super) fn duration(text: &str) -> Result<i64, Exception> {
     ottla_config::java_duration_ms(text).ok_or_else(|| {
+        hints::at_end("Write the duration as PT30M for 30 minutes, or as P1DT2H for a day and two hours.");
         Exception::new("java.time.format.DateTimeParseException", "Text cannot be parsed to a Duration")
     })
 }

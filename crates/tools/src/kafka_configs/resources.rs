@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_config::{Scope, table};
 use ottla_controller::check_topic_name;
 use ottla_types::ErrorCode;
 
@@ -11,7 +12,7 @@ use crate::{
     client::Client,
     console::Console,
     exception::Exception,
-    java,
+    hints, java,
 };
 
 /// Returns the kind of a resource, and the number of the source that `--describe` shows without `--all`.
@@ -52,7 +53,7 @@ pub(super) async fn describe(
         }
         let (found, source) = kind_of(kind, &name);
         let configs =
-            client.configs(&[Resource::new(found, name)], true).await.map_err(Exception::in_execution)?;
+            client.configs(&[Resource::new(found, name)], true).await.map_err(Exception::from_future)?;
         let mut entries: Vec<_> = configs.iter().flat_map(|config| &config.0).collect();
         entries.retain(|entry| all || source.is_none_or(|source| entry.config_source == source));
         entries.sort_by(|a, b| a.name.cmp(&b.name));
@@ -84,26 +85,26 @@ async fn exists(client: &Client, kind: &str, name: &str) -> Result<bool, Excepti
 async fn names(client: &Client, kind: &str) -> Result<Vec<String>, Exception> {
     let names = match kind {
         "topics" => {
-            let topics = client.topics().await.map_err(Exception::in_execution)?;
+            let topics = client.topics().await.map_err(Exception::from_future)?;
             java::map_order(topics.into_iter().map(|topic| topic.name).collect(), |name| name)
         }
         "client-metrics" => {
-            client.config_resources(Kind::ClientMetrics).await.map_err(Exception::in_execution)?
+            client.config_resources(Kind::ClientMetrics).await.map_err(Exception::from_future)?
         }
         "groups" => {
-            let groups = client.groups(&[], &[]).await.map_err(Exception::in_execution)?;
+            let groups = client.groups(&[], &[]).await.map_err(Exception::from_future)?;
             let mut names: BTreeSet<String> = groups.into_iter().map(|group| group.id).collect();
             match client.config_resources(Kind::Group).await {
                 Ok(configured) => names.extend(configured),
                 Err(error)
                     if [ErrorCode::UNSUPPORTED_VERSION, ErrorCode::CLUSTER_AUTHORIZATION_FAILED]
-                        .contains(&error.code) => {}
-                Err(error) => return Err(error),
+                        .contains(&error.code()) => {}
+                Err(error) => return Err(error.into()),
             }
             names.into_iter().collect()
         }
         _ => {
-            let nodes = client.cluster().await.map_err(Exception::in_execution)?.nodes;
+            let nodes = client.cluster().await.map_err(Exception::from_future)?.nodes;
             nodes.iter().map(|node| node.id.to_string()).chain([String::new()]).collect()
         }
     };
@@ -118,9 +119,16 @@ pub(super) async fn alter(
     deleted: &[String],
 ) -> Result<(), Exception> {
     let resource = Resource::new(kind_of(kind, name).0, name);
+    for key in deleted.iter().chain(added.iter().map(|(key, _)| key)) {
+        match resource.kind {
+            Kind::Broker if table::find_broker(key).is_none() => hint(Scope::Broker, key),
+            Kind::Topic if table::find(Scope::Topic, key).is_none() => hint(Scope::Topic, key),
+            _ => {}
+        }
+    }
     if resource.kind == Kind::BrokerLogger {
         let configs =
-            client.configs(std::slice::from_ref(&resource), false).await.map_err(Exception::in_execution)?;
+            client.configs(std::slice::from_ref(&resource), false).await.map_err(Exception::from_future)?;
         let keys = deleted.iter().chain(added.iter().map(|(key, _)| key));
         let unknown: Vec<&String> =
             keys.filter(|key| configs.iter().all(|config| config.value(key).is_none())).collect();
@@ -131,5 +139,10 @@ pub(super) async fn alter(
     }
     let changes = deleted.iter().map(|key| (key.clone(), None));
     let changes = changes.chain(added.iter().map(|(key, value)| (key.clone(), Some(value.clone()))));
-    client.alter_configs(&resource, &changes.collect::<Vec<_>>()).await.map_err(Exception::in_execution)
+    client.alter_configs(&resource, &changes.collect::<Vec<_>>()).await.map_err(Exception::from_future)
+}
+
+/// Suggests a key for an unknown one. Brokers accept any key of their own without an error.
+fn hint(scope: Scope, key: &str) {
+    hints::key(key, table::nearest(scope, key));
 }

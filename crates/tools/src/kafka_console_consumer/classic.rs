@@ -164,7 +164,7 @@ impl<'a> Member<'a> {
     /// # Errors
     /// The coordinator's error.
     pub(super) async fn commit(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Exception> {
-        self.client.commit(&self.group, Some((&self.id, self.generation)), offsets).await
+        Ok(self.client.commit(&self.group, Some((&self.id, self.generation)), offsets).await?)
     }
 
     /// Leaves the group, so that other members get the partitions at once. A failure has no effect: the
@@ -180,7 +180,8 @@ impl<'a> Member<'a> {
                 _ => request.with_members(vec![MemberIdentity::default().with_member_id(text(&self.id))]),
             }
         };
-        let _ = self.client.call("leaveGroup", To::Group(&self.group), request, |_, _| Ok(())).await;
+        let _: Result<(), Exception> =
+            self.client.call("leaveGroup", To::Group(&self.group), request, |_, _| Ok(())).await;
     }
 }
 

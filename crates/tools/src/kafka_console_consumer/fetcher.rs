@@ -17,6 +17,7 @@ use crate::{
     client::{Client, To},
     console_consumers::{Consumed, MAX_BYTES, MAX_WAIT, PAUSE, corrupt, soon},
     exception::Exception,
+    hints,
 };
 
 /// Most bytes of one partition in a response.
@@ -103,7 +104,7 @@ impl<'a> Fetcher<'a> {
     ) -> Result<BTreeMap<TopicPartition, i64>, Exception> {
         match self.reset {
             _ if partitions.is_empty() => Ok(BTreeMap::new()),
-            Some(spec) => self.client.offsets(partitions, spec).await,
+            Some(spec) => Ok(self.client.offsets(partitions, spec).await?),
             None => {
                 let class = "org.apache.kafka.clients.consumer.NoOffsetForPartitionException";
                 let text = format!("Undefined offset with no reset policy for partitions: {partitions:?}");
@@ -127,7 +128,7 @@ impl<'a> Fetcher<'a> {
             self.in_flight.push(Box::pin(async move {
                 let wait = Duration::from_secs(30);
                 let answer = client.once("fetch", To::Node(id), wait, |_| request.clone()).await;
-                (id, answer.map(|(_, answer)| answer))
+                (id, answer.map(|(_, answer)| answer).map_err(Exception::from))
             }));
         }
         match self.in_flight.next().await {
@@ -207,7 +208,13 @@ impl<'a> Fetcher<'a> {
     /// An error that is not retriable.
     pub(super) async fn recover(&mut self, failed: Failed) -> Result<(), Exception> {
         if let Some(offsets) = soon(self.reset(&failed.out_of_range)).await? {
-            self.positions.extend(offsets);
+            for (at, offset) in offsets {
+                if let Some(wanted) = self.positions.insert(at.clone(), offset) {
+                    hints::now(format_args!(
+                        "{at} has no offset {wanted}. Reading goes on at offset {offset}."
+                    ));
+                }
+            }
         }
         if failed.needs_leaders {
             tokio::time::sleep(PAUSE).await;
@@ -262,7 +269,7 @@ mod tests {
         // Connections to port 1 are refused. The timeout allows one attempt.
         let mut settings = Settings::default().with_servers("127.0.0.1:1");
         settings.set("default.api.timeout.ms", "0");
-        let client = Client::new(&settings).expect("valid settings");
+        let client = crate::client::connect(&settings).expect("valid settings");
         let mut fetcher = Fetcher::new(&client, false, Some(Spec::EARLIEST));
         let failed = |at| Failed { needs_leaders: true, out_of_range: vec![TopicPartition::new("t", at)] };
         assert_eq!(wait(fetcher.recover(failed(0))), Ok(()));

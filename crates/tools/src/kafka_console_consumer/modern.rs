@@ -122,7 +122,7 @@ impl<'a> Member<'a> {
     /// # Errors
     /// The coordinator's error.
     pub(super) async fn commit(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Exception> {
-        self.client.commit(&self.group, Some((&self.id, self.epoch)), offsets).await
+        Ok(self.client.commit(&self.group, Some((&self.id, self.epoch)), offsets).await?)
     }
 
     /// Leaves the group. A failure has no effect: the coordinator removes the member later.

@@ -1,6 +1,18 @@
 //! Turns lines into records, by the rules of Kafka's `LineMessageReader`.
 
-use crate::{client::Settings, exception::Exception};
+use crate::{client::Settings, exception::Exception, hints};
+
+/// Keys of the reader's settings.
+const KEYS: &[&str] = &[
+    "parse.key",
+    "key.separator",
+    "parse.headers",
+    "headers.delimiter",
+    "headers.separator",
+    "headers.key.separator",
+    "ignore.error",
+    "null.marker",
+];
 
 /// A record without its topic. A missing key or value is null.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,6 +53,7 @@ impl LineReader {
     /// # Errors
     /// Two separators are the same.
     pub(super) fn new(settings: &Settings) -> Result<Self, Exception> {
+        hints::keys(settings, KEYS);
         let is_true =
             |key: &str| settings.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
         let text = |key: &str, default: &str| settings.get(key).unwrap_or(default).to_owned();

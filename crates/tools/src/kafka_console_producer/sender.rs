@@ -18,6 +18,7 @@ use crate::{
     client::{Client, Settings, To},
     console,
     exception::Exception,
+    hints,
 };
 
 /// Writes to one topic.
@@ -116,7 +117,11 @@ impl<'a> Sender<'a> {
 
     /// Looks up the topic, which the brokers may create.
     async fn start(&mut self) -> Result<(), Exception> {
+        let is_new = hints::is_missing(self.client, self.topic).await?;
         let leaders = self.client.leaders_for_writing(self.topic).await?;
+        if is_new {
+            hints::created(self.client, self.topic).await;
+        }
         let partition = |leader| Mutex::new(Partition { leader, producer: None, sequence: 0 });
         self.partitions = leaders.into_iter().map(partition).collect();
         // Short runs of the tool should not all write to the first partition.
@@ -177,7 +182,7 @@ impl<'a> Sender<'a> {
         let attempt = async |left: Duration| {
             let leader = self.partitions[at].lock().leader;
             let sent = self.client.once("produce", To::Node(leader), left, request).await;
-            let written = sent.and_then(|(_, answer)| {
+            let written = sent.map_err(Exception::from).and_then(|(_, answer)| {
                 let results = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
                 let mut results =
                     results.map(|one| Exception::check(one.error_code, one.error_message.as_deref()));
@@ -222,7 +227,7 @@ impl<'a> Sender<'a> {
         };
         let new = self.client.call("initProducerId", To::Any, request, |_, answer| {
             Exception::check(answer.error_code, None)?;
-            Ok((answer.producer_id.0, answer.producer_epoch))
+            Ok::<_, Exception>((answer.producer_id.0, answer.producer_epoch))
         });
         let (id, epoch) = new.await?;
         let mut partition = self.partitions[at].lock();

@@ -114,7 +114,8 @@ impl<'a> Fetcher<'a> {
 
     /// Asks for the leaders of the assigned partitions. Plans another lookup if some are still unknown.
     async fn find_leaders(&mut self) -> Result<(), Exception> {
-        let topic = later(self.member.client.topic_or_new(self.member.topic, REQUEST_TIMEOUT).await)?;
+        let topic = self.member.client.topic_or_new(self.member.topic, REQUEST_TIMEOUT).await;
+        let topic = later(topic.map_err(Exception::from))?;
         self.lookup = Some(Instant::now() + PAUSE);
         let Some(topic) = topic else { return Ok(()) };
         let assignment = self.assignment.borrow();

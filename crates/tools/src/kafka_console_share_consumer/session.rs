@@ -158,7 +158,7 @@ impl<'a> Session<'a> {
         }
         let sent =
             self.member.client.once("shareAcknowledge", To::Node(self.leader), TIMEOUT, |_| request.clone());
-        let answer = sent.await.and_then(|(_, answer)| {
+        let answer = sent.await.map_err(Exception::from).and_then(|(_, answer)| {
             check(answer.error_code, answer.error_message.as_deref()).map(|()| answer)
         });
         self.epoch = if answer.is_ok() && epoch != CLOSE { following(epoch) } else { OPEN };

@@ -8,7 +8,7 @@ use crate::{
 pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
     let mut outcomes = Vec::new();
     for id in java::map_order(group_ids(client, given).await?, |id| id) {
-        let outcome = client.delete_group(&id).await;
+        let outcome = client.delete_group(&id).await.map_err(Into::into);
         outcomes.push((id, outcome));
     }
     show_deleted("consumer", &outcomes, console);

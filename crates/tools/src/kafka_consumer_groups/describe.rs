@@ -19,7 +19,7 @@ use crate::{
 pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
     let mut groups = BTreeMap::new();
     for id in group_ids(client, given).await? {
-        let group = client.consumer_group(&id).await.map_err(Exception::in_execution)?;
+        let group = client.consumer_group(&id).await.map_err(Exception::from_future)?;
         groups.insert(id, group);
     }
     let verbose = given.has("verbose");
@@ -69,7 +69,7 @@ struct Row<'a> {
 /// Returns the rows of members first, those with the most partitions first.
 async fn offset_rows<'a>(client: &Client, group: &'a Group) -> Result<Vec<Row<'a>>, Exception> {
     let wrapped = |error: Exception| error.in_execution().in_runtime();
-    let committed = client.committed(&group.id).await.map_err(wrapped)?;
+    let committed = client.committed(&group.id).await.map_err(|error| wrapped(error.into()))?;
     let mut members: Vec<&Member> =
         group.members.iter().filter(|member| !member.assignment.is_empty()).collect();
     members.sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
@@ -110,7 +110,7 @@ async fn ends(
         })
     };
     let led: Vec<TopicPartition> = partitions.iter().filter(has_leader).cloned().collect();
-    client.offsets(&led, Spec::LATEST).await
+    Ok(client.offsets(&led, Spec::LATEST).await?)
 }
 
 fn show_offsets(

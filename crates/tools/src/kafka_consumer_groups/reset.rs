@@ -6,7 +6,7 @@ use super::group_ids;
 use crate::{
     client::Client,
     console::Console,
-    exception::Exit,
+    exception::{Exception, Exit},
     group_tools::reset::{Offsets, Reset, check_partitions, is_inactive, named, show, table},
     java,
     options::Given,
@@ -15,7 +15,7 @@ use crate::{
 pub(super) async fn reset(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exit> {
     let mut resets = Vec::new();
     for id in java::map_order(group_ids(client, given).await?, |id| id) {
-        let state = client.consumer_group(&id).await.map(|group| group.state);
+        let state = client.consumer_group(&id).await.map(|group| group.state).map_err(Exception::from);
         let offsets = if is_inactive(&id, state, console)? {
             let partitions = scope(client, given, &id).await?;
             check_partitions(client, &partitions).await?;
@@ -34,6 +34,6 @@ async fn scope(client: &Client, given: &Given, id: &str) -> Result<Vec<TopicPart
     if !given.has("all-topics") {
         return named(client, given, "topic").await;
     }
-    let committed = client.committed(id).await.map_err(|error| error.in_execution().in_runtime())?;
+    let committed = client.committed(id).await.map_err(|error| Exception::from_future(error).in_runtime())?;
     Ok(committed.into_keys().collect())
 }

@@ -2,77 +2,33 @@
 
 use std::fmt::Write as _;
 
-use ottla_protocol::messages::{
-    DescribeQuorumRequest, DescribeQuorumResponse,
-    describe_quorum_request::{PartitionData as AskedPartition, TopicData as AskedTopic},
-    describe_quorum_response::{Node, PartitionData, ReplicaState},
-};
-use ottla_types::{Clock, METADATA_TOPIC, SystemClock, show_id};
+use ottla_client::Quorum;
+use ottla_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
+use ottla_types::{Clock, SystemClock, show_id};
 
-use crate::{
-    admin::topic_name,
-    client::{Client, To},
-    console::Console,
-    exception::Exception,
-    table,
-};
+use crate::{client::Client, console::Console, exception::Exception, table};
 
-/// The state of the quorum, with the leader among the voters.
-struct Quorum {
-    state: PartitionData,
-    nodes: Vec<Node>,
-    leader: usize,
+/// Returns replicas as a list of JSON objects.
+fn show(quorum: &Quorum, replicas: &[ReplicaState]) -> String {
+    let replicas: Vec<_> = replicas.iter().map(|replica| show_replica(quorum, replica)).collect();
+    format!("[{}]", replicas.join(", "))
 }
 
-impl Quorum {
-    async fn ask(client: &Client) -> Result<Self, Exception> {
-        let request = |_| {
-            let topic = AskedTopic::default().with_topic_name(topic_name(METADATA_TOPIC));
-            DescribeQuorumRequest::default()
-                .with_topics(vec![topic.with_partitions(vec![AskedPartition::default()])])
-        };
-        let answer =
-            client.call("describeMetadataQuorum", To::Controller, request, |_, answer| Self::read(answer));
-        answer.await.map_err(Exception::in_execution)
+fn show_replica(quorum: &Quorum, replica: &ReplicaState) -> String {
+    let mut text = format!("{{\"id\": {}", replica.replica_id.0);
+    if !replica.replica_directory_id.is_nil() {
+        let _ = write!(text, ", \"directoryId\": \"{}\"", show_id(replica.replica_directory_id));
     }
-
-    fn read(mut answer: DescribeQuorumResponse) -> Result<Self, Exception> {
-        Exception::check(answer.error_code, answer.error_message.as_deref())?;
-        let missing = || Exception::new("java.util.NoSuchElementException", "No value present");
-        let state = answer.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or_else(missing)?;
-        Exception::check(state.error_code, state.error_message.as_deref())?;
-        let leader = state.current_voters.iter().position(|voter| voter.replica_id == state.leader_id);
-        Ok(Self { leader: leader.ok_or_else(missing)?, state, nodes: answer.nodes })
+    let node = quorum.nodes.iter().find(|node| node.node_id == replica.replica_id);
+    let listeners = node.map(|node| node.listeners.as_slice()).unwrap_or_default();
+    if !listeners.is_empty() {
+        let addresses: Vec<_> = listeners
+            .iter()
+            .map(|listener| format!("\"{}\"", show_address(&listener.name, &listener.host, listener.port)))
+            .collect();
+        let _ = write!(text, ", \"endpoints\": [{}]", addresses.join(", "));
     }
-
-    fn leader(&self) -> &ReplicaState {
-        &self.state.current_voters[self.leader]
-    }
-
-    /// Returns replicas as a list of JSON objects.
-    fn show(&self, replicas: &[ReplicaState]) -> String {
-        let replicas: Vec<_> = replicas.iter().map(|replica| self.show_replica(replica)).collect();
-        format!("[{}]", replicas.join(", "))
-    }
-
-    fn show_replica(&self, replica: &ReplicaState) -> String {
-        let mut text = format!("{{\"id\": {}", replica.replica_id.0);
-        if !replica.replica_directory_id.is_nil() {
-            let _ = write!(text, ", \"directoryId\": \"{}\"", show_id(replica.replica_directory_id));
-        }
-        let node = self.nodes.iter().find(|node| node.node_id == replica.replica_id);
-        let listeners = node.map(|node| node.listeners.as_slice()).unwrap_or_default();
-        if !listeners.is_empty() {
-            let addresses: Vec<_> = listeners
-                .iter()
-                .map(|listener| {
-                    format!("\"{}\"", show_address(&listener.name, &listener.host, listener.port))
-                })
-                .collect();
-            let _ = write!(text, ", \"endpoints\": [{}]", addresses.join(", "));
-        }
-        text + "}"
-    }
+    text + "}"
 }
 
 /// Returns an address as `NAME://host:port`, with brackets around an IPv6 address.
@@ -82,12 +38,12 @@ pub(super) fn show_address(name: &str, host: &str, port: u16) -> String {
 
 /// Prints a summary.
 pub(super) async fn status(client: &Client, console: &mut Console) -> Result<(), Exception> {
-    let cluster = client.cluster().await.map_err(Exception::in_execution)?;
-    let quorum = Quorum::ask(client).await?;
+    let cluster = client.cluster().await.map_err(Exception::from_future)?;
+    let quorum = client.quorum().await.map_err(Exception::from_future)?;
     let PartitionData { leader_id, leader_epoch, high_watermark, current_voters, observers, .. } =
         &quorum.state;
-    let (lag, lag_time) = largest_lag(current_voters, quorum.leader);
-    let (voters, observers) = (quorum.show(current_voters), quorum.show(observers));
+    let (lag, lag_time) = largest_lag(current_voters, &quorum.leader);
+    let (voters, observers) = (show(&quorum, current_voters), show(&quorum, observers));
     for (name, value) in [
         ("ClusterId:", cluster.id),
         ("LeaderId:", leader_id.0.to_string()),
@@ -105,16 +61,14 @@ pub(super) async fn status(client: &Client, console: &mut Console) -> Result<(),
 
 /// Returns how far the slowest voter is behind the leader, in records and in milliseconds. The time is -1 if
 /// it is unknown.
-fn largest_lag(voters: &[ReplicaState], leader: usize) -> (i64, i64) {
-    let ahead = &voters[leader];
-    let Some((slowest, behind)) = voters.iter().enumerate().min_by_key(|(_, voter)| voter.log_end_offset)
-    else {
+fn largest_lag(voters: &[ReplicaState], ahead: &ReplicaState) -> (i64, i64) {
+    let Some(behind) = voters.iter().min_by_key(|voter| voter.log_end_offset) else {
         return (0, 0);
     };
     let lag = ahead.log_end_offset - behind.log_end_offset;
     let times = (ahead.last_caught_up_timestamp, behind.last_caught_up_timestamp);
     match times {
-        _ if slowest == leader => (lag, 0),
+        _ if behind.replica_id == ahead.replica_id => (lag, 0),
         (-1, _) | (_, -1) => (lag, -1),
         (ahead, behind) => (lag, ahead - behind),
     }
@@ -126,8 +80,8 @@ pub(super) async fn replication(
     human_readable: bool,
     console: &mut Console,
 ) -> Result<(), Exception> {
-    let quorum = Quorum::ask(client).await?;
-    let leader = quorum.leader();
+    let quorum = client.quorum().await.map_err(Exception::from_future)?;
+    let leader = &quorum.leader;
     let followers = quorum.state.current_voters.iter().filter(|voter| voter.replica_id != leader.replica_id);
     let replicas = [(leader, "Leader")]
         .into_iter()
@@ -187,9 +141,9 @@ mod tests {
     #[test]
     fn measures_the_lag_of_the_slowest_voter() {
         let voters = [voter(1, 10, 500), voter(2, 7, 300), voter(3, 9, 400)];
-        assert_eq!(largest_lag(&voters, 0), (3, 200));
-        assert_eq!(largest_lag(&voters[..1], 0), (0, 0));
-        assert_eq!(largest_lag(&[voter(1, 10, 500), voter(2, 7, -1)], 0), (3, -1));
+        assert_eq!(largest_lag(&voters, &voters[0]), (3, 200));
+        assert_eq!(largest_lag(&voters[..1], &voters[0]), (0, 0));
+        assert_eq!(largest_lag(&[voter(1, 10, 500), voter(2, 7, -1)], &voters[0]), (3, -1));
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console
     let mut outcomes = Vec::new();
     for id in java::map_order(ids.into_iter().collect::<Vec<_>>(), |id| id) {
         let outcome = match listed.iter().find(|group| group.id == id) {
-            Some(group) if group.state == "Empty" => client.delete_group(&id).await,
+            Some(group) if group.state == "Empty" => client.delete_group(&id).await.map_err(Exception::from),
             Some(_) => {
                 let text = format!("Share group '{id}' is not EMPTY.");
                 Err(Exception::from_code(ErrorCode::NON_EMPTY_GROUP, Some(&text)))
@@ -48,8 +48,11 @@ pub(super) async fn delete_offsets(
     let mut topics = given.values("topic");
     topics.sort_unstable();
     topics.dedup();
-    let outcome = client.delete_share_offsets(id, &topics).await;
-    let error_of = |topic: &str| outcome.as_ref().map_or_else(Some, |failed| failed.get(topic));
+    let outcome = client.delete_share_offsets(id, &topics).await.map_err(Exception::from);
+    let error_of = |topic: &str| match &outcome {
+        Ok(failed) => failed.get(topic).cloned().map(Exception::from),
+        Err(error) => Some(error.clone()),
+    };
     if let Some(first) = topics.iter().copied().find_map(error_of) {
         match first.code {
             ErrorCode::INVALID_GROUP_ID
@@ -72,7 +75,7 @@ pub(super) async fn delete_offsets(
 
 pub(super) async fn reset_offsets(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exit> {
     let id = given.value("group")?.unwrap_or_default();
-    match client.share_group(id).await {
+    match client.share_group(id).await.map_err(Exception::from) {
         Ok(group) if ["Empty", "Dead"].contains(&group.group_state.as_str()) => {}
         Ok(_) => return Err(Exit::refused(format!("Share group '{id}' is not empty.\n"))),
         Err(error) if error.code == ErrorCode::GROUP_ID_NOT_FOUND => {}

@@ -21,7 +21,7 @@ pub(super) async fn describe(client: &Client, given: &Given, console: &mut Conso
     // Nothing is printed if one of the groups does not exist.
     let mut groups = BTreeMap::new();
     for id in SHARE.ids(client, given).await? {
-        let group = client.share_group(&id).await.map_err(Exception::in_execution)?;
+        let group = client.share_group(&id).await.map_err(Exception::from_future)?;
         groups.insert(id, group);
     }
     let verbose = given.has("verbose");
@@ -34,11 +34,13 @@ pub(super) async fn describe(client: &Client, given: &Given, console: &mut Conso
             members(id, group, verbose)
         } else if given.has("state") {
             mention_inactive(id, group, console);
-            let coordinator = client.coordinator(id).await.map_err(Exception::in_execution)?;
+            let coordinator = client.coordinator(id).await.map_err(Exception::from_future)?;
             state(group, &coordinator, verbose)
         } else {
-            let progress =
-                client.share_progress(id).await.map_err(|error| error.in_execution().in_runtime())?;
+            let progress = client
+                .share_progress(id)
+                .await
+                .map_err(|error| Exception::from_future(error).in_runtime())?;
             if progress.is_empty() {
                 console.line(format_args!("\nShare group '{id}' has no offset information."));
                 continue;

@@ -32,7 +32,7 @@ pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console
             false => Vec::new(),
         };
         if let Err(error) = client.delete_group(&id).await {
-            failed.push((id, error));
+            failed.push((id, error.into()));
             continue;
         }
         if !topics.is_empty() {
@@ -62,7 +62,7 @@ fn check_empty(id: &str, listed: &[GroupListing]) -> Result<(), Exception> {
 /// Returns the repartition and changelog topics that belong to a group alone. Prints an error for the others,
 /// and if the group cannot be described.
 pub(super) async fn internal_topics(client: &Client, id: &str, console: &mut Console) -> Vec<String> {
-    let group = match client.streams_group(id).await.map_err(Exception::in_execution) {
+    let group = match client.streams_group(id).await.map_err(Exception::from_future) {
         Ok(group) => group,
         Err(error) => {
             print_error(console, format_args!("Retrieving internal topics failed due to {error}"));
@@ -112,7 +112,7 @@ async fn delete_topics(client: &Client, topics: &[String], console: &mut Console
     for (name, _) in &failed {
         console.line(format_args!("Failed to delete internal topic: {name}"));
     }
-    failed.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
+    failed.into_iter().next().map_or(Ok(()), |(_, error)| Err(error.into()))
 }
 
 fn show_groups(deleted: &[String], failed: &[(String, Exception)], console: &mut Console) {

@@ -20,14 +20,14 @@ use crate::{
 pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
     let verbose = given.has("verbose");
     for id in STREAMS.ids(client, given).await? {
-        let group = client.streams_group(&id).await.map_err(Exception::in_execution)?;
+        let group = client.streams_group(&id).await.map_err(Exception::from_future)?;
         if given.has("state") {
             match group.state.as_str() {
                 "Dead" => print_error(console, format_args!("Streams group '{id}' does not exist.")),
                 "Empty" => print_error(console, format_args!("Streams group '{id}' has no active members.")),
                 _ => {}
             }
-            let coordinator = client.coordinator(&id).await.map_err(Exception::in_execution)?;
+            let coordinator = client.coordinator(&id).await.map_err(Exception::from_future)?;
             state(&group, &coordinator, verbose).print(console);
         } else if group.members.is_empty() {
             // Kafka's tool prints nothing, even if the group has offsets.

@@ -30,7 +30,7 @@ pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console
 pub(super) async fn reset(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exit> {
     let mut resets = Vec::new();
     for id in java::map_order(STREAMS.ids(client, given).await?, |id| id) {
-        let state = client.streams_group(&id).await.map(|group| group.state);
+        let state = client.streams_group(&id).await.map(|group| group.state).map_err(Exception::from);
         let exists = state.is_ok();
         let mut offsets = Offsets::new();
         if is_inactive(&id, state, console)? {
@@ -52,8 +52,8 @@ pub(super) async fn reset(client: &Client, given: &Given, console: &mut Console)
     Ok(())
 }
 
-fn wrapped(error: Exception) -> Exception {
-    error.in_execution().in_runtime()
+fn wrapped(error: ottla_client::Error) -> Exception {
+    Exception::from_future(error).in_runtime()
 }
 
 /// Returns the partitions of source topics for which the group has offsets.
@@ -97,7 +97,7 @@ async fn delete_topics(client: &Client, given: &Given, id: &str, console: &mut C
         Ok(failed) => failed.into_iter().next().map(|(_, error)| error),
         Err(error) => Some(error),
     };
-    let Some(error) = error.map(Exception::in_execution) else { return };
+    let Some(error) = error.map(Exception::from_future) else { return };
     let failed = format!("Deleting internal topics for group '{id}' failed");
     if error.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
         print_error(console, format_args!("{failed} because the topics do not exist."));

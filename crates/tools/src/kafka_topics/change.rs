@@ -175,7 +175,7 @@ pub(super) async fn delete(client: &Client, given: &Given) -> Result<(), Excepti
         return Ok(());
     }
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-    client.delete_topics(&names).await?.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
+    client.delete_topics(&names).await?.into_iter().next().map_or(Ok(()), |(_, error)| Err(error.into()))
 }
 
 #[cfg(test)]

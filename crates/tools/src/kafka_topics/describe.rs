@@ -2,17 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::messages::{
-    ListPartitionReassignmentsRequest,
-    list_partition_reassignments_request::ListPartitionReassignmentsTopics,
-    list_partition_reassignments_response::OngoingPartitionReassignment,
-};
-use ottla_types::{ErrorCode, NodeId, java_string_hash};
+use ottla_client::Reassignment;
+use ottla_types::{ErrorCode, NodeId, TopicPartition, java_string_hash};
 
 use super::{REPORTS, ensure_found, selected, topic_id};
 use crate::{
-    admin::{Config, Kind, Partition, Resource, Topic, topic_name},
-    client::{Client, To},
+    admin::{Config, Kind, Partition, Resource, Topic, in_printed_order},
+    client::Client,
     console::Console,
     exception::Exception,
     java,
@@ -23,14 +19,14 @@ use crate::{
 const LIMIT: i32 = 2000;
 
 /// Replicas that are being added and removed, by topic and partition.
-type Moves = BTreeMap<(String, i32), OngoingPartitionReassignment>;
+type Moves = BTreeMap<TopicPartition, Reassignment>;
 
 pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
     let topics = wanted(client, given).await?;
     let resources: Vec<_> = topics.iter().map(|topic| Resource::new(Kind::Topic, &*topic.name)).collect();
-    let configs = client.configs(&resources, false).await?;
+    let configs = in_printed_order(client.configs(&resources, false).await?);
     let live: Vec<NodeId> = client.cluster().await?.nodes.iter().map(|node| node.id).collect();
-    let moves = moves(client, &topics).await?;
+    let moves = moves(client).await?;
     for (topic, config) in topics.iter().zip(&configs) {
         show(&View { given, topic, config, live: &live, moves: &moves }, console);
     }
@@ -63,29 +59,8 @@ async fn wanted(client: &Client, given: &Given) -> Result<Vec<Topic>, Exception>
 }
 
 /// Asks for replicas that are being moved. Without the right to see them, there are none.
-async fn moves(client: &Client, topics: &[Topic]) -> Result<Moves, Exception> {
-    let request = |_| {
-        let topics = topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|partition| partition.index).collect();
-            let wanted = ListPartitionReassignmentsTopics::default().with_name(topic_name(&topic.name));
-            wanted.with_partition_indexes(partitions)
-        });
-        ListPartitionReassignmentsRequest::default()
-            .with_topics(Some(topics.collect()))
-            .with_timeout_ms(30_000)
-    };
-    let found = client.call("listPartitionReassignments", To::Controller, request, |_, answer| {
-        Exception::check(answer.error_code, answer.error_message.as_deref())?;
-        let moves = answer.topics.into_iter().flat_map(|topic| {
-            let name = topic.name.to_string();
-            topic
-                .partitions
-                .into_iter()
-                .map(move |partition| ((name.clone(), partition.partition_index), partition))
-        });
-        Ok(moves.collect())
-    });
-    match found.await {
+async fn moves(client: &Client) -> Result<Moves, Exception> {
+    match client.reassignments().await.map_err(Exception::from) {
         Err(error)
             if [ErrorCode::UNSUPPORTED_VERSION, ErrorCode::CLUSTER_AUTHORIZATION_FAILED]
                 .contains(&error.code) =>
@@ -142,10 +117,7 @@ impl View<'_> {
         let Partition { index, replicas, isr, elr, last_known_elr, .. } = partition;
         let leader = self.leader(partition).map_or_else(|| "none".into(), |id| id.to_string());
         let moved = self.moved(partition).map_or_else(String::new, |moved| {
-            let ids = |ids: &[ottla_protocol::messages::BrokerId]| {
-                joined(&ids.iter().map(|id| id.0).collect::<Vec<_>>())
-            };
-            let (adding, removing) = (ids(&moved.adding_replicas), ids(&moved.removing_replicas));
+            let (adding, removing) = (joined(&moved.adding), joined(&moved.removing));
             format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")
         });
         format!(
@@ -158,8 +130,8 @@ impl View<'_> {
         )
     }
 
-    fn moved(&self, partition: &Partition) -> Option<&OngoingPartitionReassignment> {
-        self.moves.get(&(self.topic.name.clone(), partition.index))
+    fn moved(&self, partition: &Partition) -> Option<&Reassignment> {
+        self.moves.get(&TopicPartition::new(self.topic.name.as_str(), partition.index))
     }
 
     /// Returns the leader, if it is a live broker.
@@ -169,12 +141,12 @@ impl View<'_> {
 
     /// Returns the number of replicas, without those that are being added.
     fn factor(&self, partition: &Partition) -> usize {
-        let changing = |moved: &&OngoingPartitionReassignment| {
-            let changed = moved.adding_replicas.iter().chain(&moved.removing_replicas);
-            changed.into_iter().any(|id| partition.replicas.contains(&id.0))
+        let changing = |moved: &&Reassignment| {
+            let changed = moved.adding.iter().chain(&moved.removing);
+            changed.into_iter().any(|id| partition.replicas.contains(id))
         };
         match self.moved(partition).filter(changing) {
-            Some(moved) => moved.replicas.len() - moved.adding_replicas.len().min(moved.replicas.len()),
+            Some(moved) => moved.replicas.len() - moved.adding.len().min(moved.replicas.len()),
             None => partition.replicas.len(),
         }
     }

@@ -46,7 +46,7 @@ pub(super) async fn find(client: &Client, call: &Call, console: &mut Console) ->
             let broker = broker.map_or_else(|| "Optional.empty".to_owned(), |id| format!("Optional[{id}]"));
             let text =
                 format!("Failed to describe producers for {} partitions on broker {broker}", some.len());
-            refused(&text, &exception)
+            refused(&text, exception)
         })?;
         let producers =
             found.into_iter().flat_map(|(at, all)| all.into_iter().map(move |one| (at.clone(), one)));
@@ -64,10 +64,10 @@ async fn replicas(
     topic: Option<&str>,
     broker: Option<i32>,
 ) -> Result<Vec<TopicPartition>, Exit> {
-    let topics = client.topics().await.map_err(|exception| refused("Failed to list topics", &exception))?;
+    let topics = client.topics().await.map_err(|exception| refused("Failed to list topics", exception))?;
     if topic.is_some_and(|name| !topics.iter().any(|topic| topic.name == name)) {
         let missing = Exception::from_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None);
-        return Err(refused("Failed to describe 1 topics", &missing));
+        return Err(refused("Failed to describe 1 topics", missing));
     }
     let mut found = Vec::new();
     for one in topics.iter().filter(|one| topic.is_none_or(|topic| one.name == topic)) {
@@ -88,16 +88,16 @@ async fn hanging(client: &Client, open: Vec<Open>) -> Result<Vec<Open>, Exit> {
     let filter =
         TransactionFilter { producers: producers.into_iter().collect(), ..TransactionFilter::default() };
     let listed = client.transactions(&filter).await.map_err(|exception| {
-        refused(&format!("Failed to list transactions for {count} producers"), &exception)
+        refused(&format!("Failed to list transactions for {count} producers"), exception)
     })?;
     let mut known: BTreeMap<i64, Vec<TopicPartition>> = BTreeMap::new();
     for (_, listing) in &listed {
         match client.transaction(listing.transactional_id.as_str()).await {
             Ok((_, state)) => drop(known.insert(listing.producer_id.0, partitions(&state))),
-            Err(exception) if exception.code == ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => {}
+            Err(exception) if exception.code() == ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => {}
             Err(exception) => {
                 let text = format!("Failed to describe {} transactions", listed.len());
-                return Err(refused(&text, &exception));
+                return Err(refused(&text, exception));
             }
         }
     }

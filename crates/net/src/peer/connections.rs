@@ -3,13 +3,14 @@
 use std::{collections::HashMap, hash::Hash, sync::Arc};
 
 use ottla_metadata::Image;
-use ottla_net::{
-    BufferPool,
-    peer::{Peer, PeerOptions},
-};
-pub use ottla_raft::observer::Address;
 use ottla_types::NodeId;
 use parking_lot::Mutex;
+
+use super::{Peer, PeerOptions};
+use crate::BufferPool;
+
+/// Host and port of a node.
+pub type Address = (Arc<str>, u16);
 
 /// Connections to other nodes, all with the same settings. Each key has one connection. A key is a node id,
 /// or an address where the node id is unknown.

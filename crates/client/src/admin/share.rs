@@ -15,18 +15,14 @@ use ottla_protocol::messages::{
 use ottla_types::{ErrorCode, TopicPartition};
 
 use super::{by_topic, groups::missing, text, topic_name};
-use crate::{
-    client::{Client, To},
-    exception::Exception,
-    java,
-};
+use crate::{Action, Client, Error, To};
 
 /// A share group with its members.
-pub(crate) type ShareGroup = DescribedGroup;
+pub type ShareGroup = DescribedGroup;
 
 /// The progress of a share group in a partition. All fields are `None` before the first fetch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Progress {
+pub struct Progress {
     /// All records before this offset are finished.
     pub start_offset: Option<i64>,
     /// Leader epoch of the partition when its state was written.
@@ -40,11 +36,11 @@ impl Client {
     ///
     /// # Errors
     /// The group does not exist or has another type, or the cluster's error.
-    pub(crate) async fn share_group(&self, id: &str) -> Result<ShareGroup, Exception> {
+    pub async fn share_group(&self, id: &str) -> Result<ShareGroup, Error> {
         let request = |_| ShareGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
         self.call("describeShareGroups", To::Group(id), request, |_, answer| {
             let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
-            Exception::check(group.error_code, group.error_message.as_deref())?;
+            Error::check(group.error_code, group.error_message.as_deref())?;
             Ok(group)
         })
         .await
@@ -54,17 +50,14 @@ impl Client {
     ///
     /// # Errors
     /// The coordinator's error for the whole group.
-    pub(crate) async fn share_progress(
-        &self,
-        id: &str,
-    ) -> Result<BTreeMap<TopicPartition, Progress>, Exception> {
+    pub async fn share_progress(&self, id: &str) -> Result<BTreeMap<TopicPartition, Progress>, Error> {
         let request = |_| {
             let wanted = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(text(id).into());
             DescribeShareGroupOffsetsRequest::default().with_groups(vec![wanted.with_topics(None)])
         };
         self.call("describeShareGroupOffsets", To::Group(id), request, |_, answer| {
             let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
-            Exception::check(group.error_code, group.error_message.as_deref())?;
+            Error::check(group.error_code, group.error_message.as_deref())?;
             let mut found = BTreeMap::new();
             for topic in &group.topics {
                 for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0) {
@@ -86,11 +79,11 @@ impl Client {
     ///
     /// # Errors
     /// The first error of a partition, with a list of all partitions that failed.
-    pub(crate) async fn set_start_offsets(
+    pub async fn set_start_offsets(
         &self,
         id: &str,
         offsets: &BTreeMap<TopicPartition, i64>,
-    ) -> Result<(), Exception> {
+    ) -> Result<(), Error> {
         let request = |_| {
             let topics = by_topic(offsets.keys()).into_iter().map(|(topic, partitions)| {
                 let partitions = partitions.into_iter().map(|index| {
@@ -114,13 +107,10 @@ impl Client {
                     codes.insert(at, partition.error_code);
                 }
             }
-            let failed: Vec<_> =
-                codes.iter().filter(|(_, code)| **code != 0).map(|(at, _)| at.clone()).collect();
-            let failed = java::hash_order(failed, java::DEFAULT_CAPACITY, java::partition_hash);
-            let Some(first) = failed.first() else { return Ok(()) };
-            let all = java::join(&failed, ", ");
-            let text = format!("Failed altering group offsets for the following partitions: [{all}]");
-            Err(Exception::from_code(ErrorCode(codes[first]), Some(&text)))
+            let failed = codes.into_iter().filter(|(_, code)| *code != 0);
+            let failed: Vec<_> = failed.map(|(at, code)| (at, ErrorCode(code))).collect();
+            let Some(&(_, code)) = failed.first() else { return Ok(()) };
+            Err(Action::SetStartOffsets(failed).failed(code))
         })
         .await
     }
@@ -130,11 +120,11 @@ impl Client {
     ///
     /// # Errors
     /// The coordinator's error for the whole group.
-    pub(crate) async fn delete_share_offsets(
+    pub async fn delete_share_offsets(
         &self,
         id: &str,
         topics: &[&str],
-    ) -> Result<BTreeMap<String, Exception>, Exception> {
+    ) -> Result<BTreeMap<String, Error>, Error> {
         let request = |_| {
             let topics = topics
                 .iter()
@@ -144,9 +134,9 @@ impl Client {
                 .with_topics(topics.collect())
         };
         self.call("deleteShareGroupOffsets", To::Group(id), request, |_, answer| {
-            Exception::check(answer.error_code, answer.error_message.as_deref())?;
+            Error::check(answer.error_code, answer.error_message.as_deref())?;
             let failed = answer.responses.iter().filter_map(|topic| {
-                let error = Exception::check(topic.error_code, topic.error_message.as_deref()).err()?;
+                let error = Error::check(topic.error_code, topic.error_message.as_deref()).err()?;
                 Some((topic.topic_name.to_string(), error))
             });
             Ok(failed.collect())

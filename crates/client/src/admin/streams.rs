@@ -6,14 +6,11 @@ use ottla_protocol::messages::{
 };
 
 use super::{groups::missing, text};
-use crate::{
-    client::{Client, To},
-    exception::Exception,
-};
+use crate::{Client, Error, To};
 
 /// A Streams group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct StreamsGroup {
+pub struct StreamsGroup {
     /// Group id, which is the `application.id`.
     pub id: String,
     /// State of the group, such as `NotReady`.
@@ -32,7 +29,7 @@ pub(crate) struct StreamsGroup {
 
 impl StreamsGroup {
     /// True if the application reads this topic, and the topic is not one of its internal topics.
-    pub(crate) fn has_input(&self, topic: &str) -> bool {
+    pub fn has_input(&self, topic: &str) -> bool {
         self.subtopologies.iter().flat_map(|part| &part.source_topics).any(|name| name.as_str() == topic)
     }
 }
@@ -42,17 +39,12 @@ impl Client {
     ///
     /// # Errors
     /// The group does not exist, has another type or no topology, or the cluster's error.
-    pub(crate) async fn streams_group(&self, id: &str) -> Result<StreamsGroup, Exception> {
+    pub async fn streams_group(&self, id: &str) -> Result<StreamsGroup, Error> {
         let request = |_| StreamsGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
         self.call("describeStreamsGroups", To::Group(id), request, |_, answer| {
             let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
-            Exception::check(group.error_code, group.error_message.as_deref())?;
-            let Some(topology) = group.topology else {
-                return Err(Exception::new(
-                    "java.lang.IllegalStateException",
-                    "Topology information is missing",
-                ));
-            };
+            Error::check(group.error_code, group.error_message.as_deref())?;
+            let topology = group.topology.ok_or_else(|| Error::NoTopology { group: id.to_owned() })?;
             Ok(StreamsGroup {
                 id: id.to_owned(),
                 state: group.group_state.to_string(),

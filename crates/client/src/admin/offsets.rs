@@ -9,20 +9,17 @@ use ottla_protocol::messages::{
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use super::{by_topic, topic_name};
-use crate::{
-    client::{Client, To},
-    exception::Exception,
-};
+use crate::{Client, Error, To};
 
 /// An offset to ask for: one of the constants, or the first record since a time in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Spec(pub i64);
+pub struct Spec(pub i64);
 
 impl Spec {
     /// The offset after the last record that consumers can read.
-    pub(crate) const LATEST: Self = Self(-1);
+    pub const LATEST: Self = Self(-1);
     /// The first offset of the log.
-    pub(crate) const EARLIEST: Self = Self(-2);
+    pub const EARLIEST: Self = Self(-2);
 }
 
 impl Client {
@@ -30,11 +27,11 @@ impl Client {
     ///
     /// # Errors
     /// The first error of a partition.
-    pub(crate) async fn offsets(
+    pub async fn offsets(
         &self,
         partitions: &[TopicPartition],
         spec: Spec,
-    ) -> Result<BTreeMap<TopicPartition, i64>, Exception> {
+    ) -> Result<BTreeMap<TopicPartition, i64>, Error> {
         if partitions.is_empty() {
             return Ok(BTreeMap::new());
         }
@@ -45,8 +42,7 @@ impl Client {
                 let (_, answer) = self.once("listOffsets", To::Node(leader), left, request).await?;
                 for topic in answer.topics {
                     for partition in topic.partitions {
-                        Exception::check(partition.error_code, None)
-                            .map_err(Exception::retriable_as_in_java)?;
+                        Error::check(partition.error_code, None).map_err(Error::retriable_if_temporary)?;
                         let at = TopicPartition::new(topic.name.as_str(), partition.partition_index);
                         offsets.insert(at, partition.offset);
                     }
@@ -61,17 +57,17 @@ impl Client {
     ///
     /// # Errors
     /// A partition does not exist or has no leader. This error is retriable.
-    pub(crate) async fn leaders(
+    pub async fn leaders(
         &self,
         partitions: &[TopicPartition],
-    ) -> Result<BTreeMap<NodeId, Vec<TopicPartition>>, Exception> {
+    ) -> Result<BTreeMap<NodeId, Vec<TopicPartition>>, Error> {
         let topics = self.topics().await?;
         let mut leaders: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
         for at in partitions {
             let topic = topics.iter().find(|topic| *topic.name == *at.topic);
             let partition =
                 topic.and_then(|topic| topic.partitions.iter().find(|one| one.index == at.partition));
-            let missing = |code| Exception::from_code(code, None).retriable_as_in_java();
+            let missing = |code| Error::from_code(code, None).retriable_if_temporary();
             match partition {
                 None => return Err(missing(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)),
                 Some(partition) if partition.leader < 0 => {

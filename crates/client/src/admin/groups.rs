@@ -16,14 +16,11 @@ use ottla_protocol::{
 use ottla_types::{ErrorCode, TopicPartition};
 
 use super::{by_topic, text, topic_name};
-use crate::{
-    client::{Client, Node, To},
-    exception::Exception,
-};
+use crate::{Action, Client, Error, Node, To};
 
 /// A group in the list of all groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct GroupListing {
+pub struct GroupListing {
     /// Group id.
     pub id: String,
     /// Type of the group, such as `classic` or `streams`; empty if the broker does not say.
@@ -36,7 +33,7 @@ pub(crate) struct GroupListing {
 
 /// A consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Group {
+pub struct Group {
     /// Group id.
     pub id: String,
     /// The broker that manages the group.
@@ -53,7 +50,7 @@ pub(crate) struct Group {
 
 /// A member of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Member {
+pub struct Member {
     /// Member id.
     pub id: String,
     /// `group.instance.id` of a static member.
@@ -74,7 +71,7 @@ pub(crate) struct Member {
 
 /// A committed offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Committed {
+pub struct Committed {
     /// The next offset to read.
     pub offset: i64,
     /// Leader epoch of the last record that was read, if the consumer has committed it.
@@ -86,13 +83,13 @@ impl Client {
     ///
     /// # Errors
     /// The cluster's error.
-    pub(crate) async fn coordinator(&self, group: &str) -> Result<Node, Exception> {
+    pub async fn coordinator(&self, group: &str) -> Result<Node, Error> {
         let request = |_| FindCoordinatorRequest::default().with_coordinator_keys(vec![text(group)]);
         self.call("findCoordinator", To::Any, request, |_, answer| {
             let Some(found) = answer.coordinators.first() else {
-                return Err(Exception::from_code(ErrorCode::COORDINATOR_NOT_AVAILABLE, None));
+                return Err(Error::from_code(ErrorCode::COORDINATOR_NOT_AVAILABLE, None));
             };
-            Exception::check(found.error_code, found.error_message.as_deref())?;
+            Error::check(found.error_code, found.error_message.as_deref())?;
             let address = (found.host.as_str().into(), u16::try_from(found.port).unwrap_or(0));
             Ok(Node { id: found.node_id.0, address, rack: None, fenced: false })
         })
@@ -103,11 +100,11 @@ impl Client {
     ///
     /// # Errors
     /// The first error of a broker.
-    pub(crate) async fn consumer_groups(
+    pub async fn consumer_groups(
         &self,
         kinds: &[String],
         states: &[String],
-    ) -> Result<Vec<GroupListing>, Exception> {
+    ) -> Result<Vec<GroupListing>, Error> {
         let all = ["Classic".to_owned(), "Consumer".to_owned()];
         let kinds = if kinds.is_empty() { &all } else { kinds };
         let mut groups = self.groups(kinds, states).await?;
@@ -119,11 +116,7 @@ impl Client {
     ///
     /// # Errors
     /// The first error of a broker.
-    pub(crate) async fn groups(
-        &self,
-        kinds: &[String],
-        states: &[String],
-    ) -> Result<Vec<GroupListing>, Exception> {
+    pub async fn groups(&self, kinds: &[String], states: &[String]) -> Result<Vec<GroupListing>, Error> {
         let texts = |texts: &[String]| texts.iter().map(|one| text(one)).collect();
         let mut groups = Vec::new();
         for node in self.cluster().await?.nodes {
@@ -133,14 +126,14 @@ impl Client {
                 if version >= 5 { request.with_types_filter(texts(kinds)) } else { request }
             };
             let found = self.call("listGroups", To::Node(node.id), request, |_, answer| {
-                Exception::check(answer.error_code, None)?;
+                Error::check(answer.error_code, None)?;
                 let listed = answer.groups.into_iter().map(|group| GroupListing {
                     id: group.group_id.to_string(),
                     kind: group.group_type.to_string(),
                     state: group.group_state.to_string(),
                     protocol: group.protocol_type.to_string(),
                 });
-                Ok(listed.collect::<Vec<_>>())
+                Ok::<_, Error>(listed.collect::<Vec<_>>())
             });
             groups.extend(found.await?);
         }
@@ -151,17 +144,19 @@ impl Client {
     ///
     /// # Errors
     /// The group does not exist, has members that are no consumers, or the cluster's error.
-    pub(crate) async fn consumer_group(&self, id: &str) -> Result<Group, Exception> {
+    pub async fn consumer_group(&self, id: &str) -> Result<Group, Error> {
         let coordinator = self.coordinator(id).await?;
         let request = |_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
-        let found = self.call("describeConsumerGroups", To::Group(id), request, |_, answer| {
-            let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
-            Exception::check(group.error_code, group.error_message.as_deref())?;
-            Ok(modern_group(group, coordinator.clone()))
-        });
+        let found =
+            self.call::<_, _, Error>("describeConsumerGroups", To::Group(id), request, |_, answer| {
+                let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
+                Error::check(group.error_code, group.error_message.as_deref())?;
+                Ok(modern_group(group, coordinator.clone()))
+            });
         let refusal = match found.await {
             Err(error)
-                if [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::UNSUPPORTED_VERSION].contains(&error.code) =>
+                if [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::UNSUPPORTED_VERSION]
+                    .contains(&error.code()) =>
             {
                 error
             }
@@ -170,25 +165,22 @@ impl Client {
         let request = |_| DescribeGroupsRequest::default().with_groups(vec![text(id).into()]);
         let found = self.call("describeConsumerGroups", To::Group(id), request, |_, answer| {
             let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
-            Exception::check(group.error_code, group.error_message.as_deref())?;
+            Error::check(group.error_code, group.error_message.as_deref())?;
             if !["", "consumer"].contains(&group.protocol_type.as_str()) {
-                let text = format!("GroupId {id} is not a consumer group ({}).", &*group.protocol_type);
-                return Err(Exception::illegal_argument(text));
+                let protocol = group.protocol_type.to_string();
+                return Err(Error::NoConsumerGroup { group: id.to_owned(), protocol });
             }
             Ok(classic_group(group, coordinator.clone()))
         });
         // The first response has the better message.
-        found.await.map_err(|error| if error.code == refusal.code { refusal } else { error })
+        found.await.map_err(|error| if error.code() == refusal.code() { refusal } else { error })
     }
 
     /// Returns the committed offsets of a group. `None` stands for a partition without one.
     ///
     /// # Errors
     /// The coordinator's error.
-    pub(crate) async fn committed(
-        &self,
-        group: &str,
-    ) -> Result<BTreeMap<TopicPartition, Option<Committed>>, Exception> {
+    pub async fn committed(&self, group: &str) -> Result<BTreeMap<TopicPartition, Option<Committed>>, Error> {
         let request = |_| {
             let wanted =
                 OffsetFetchRequestGroup::default().with_group_id(text(group).into()).with_topics(None);
@@ -197,7 +189,7 @@ impl Client {
         self.call("offsetFetch", To::Group(group), request, |_, answer| {
             let mut offsets = BTreeMap::new();
             for group in answer.groups {
-                Exception::check(group.error_code, None)?;
+                Error::check(group.error_code, None)?;
                 for topic in group.topics {
                     for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0) {
                         let committed = Committed {
@@ -220,12 +212,12 @@ impl Client {
     ///
     /// # Errors
     /// The first error of a partition, with a list of all partitions that failed.
-    pub(crate) async fn commit(
+    pub async fn commit(
         &self,
         group: &str,
         member: Option<(&str, i32)>,
         offsets: &BTreeMap<TopicPartition, i64>,
-    ) -> Result<(), Exception> {
+    ) -> Result<(), Error> {
         let (member, generation) = member.unwrap_or(("", -1));
         let request = |_| {
             let topics = by_topic(offsets.keys()).into_iter().map(|(topic, partitions)| {
@@ -247,15 +239,15 @@ impl Client {
             let results = answer.topics.iter().flat_map(|topic| {
                 let partitions = topic.partitions.iter().filter(|partition| partition.error_code != 0);
                 partitions.map(|partition| {
-                    (format!("{}-{}", &*topic.name, partition.partition_index), partition.error_code)
+                    (
+                        TopicPartition::new(topic.name.as_str(), partition.partition_index),
+                        ErrorCode(partition.error_code),
+                    )
                 })
             });
-            let (failed, codes): (Vec<_>, Vec<_>) = results.unzip();
-            let text = format!(
-                "Failed altering group offsets for the following partitions: [{}]",
-                failed.join(", ")
-            );
-            codes.first().map_or(Ok(()), |code| Exception::check(*code, Some(&text)))
+            let failed: Vec<_> = results.collect();
+            let Some(&(_, code)) = failed.first() else { return Ok(()) };
+            Err(Action::Commit(failed).failed(code))
         })
         .await
     }
@@ -264,10 +256,10 @@ impl Client {
     ///
     /// # Errors
     /// The coordinator's error.
-    pub(crate) async fn delete_group(&self, group: &str) -> Result<(), Exception> {
+    pub async fn delete_group(&self, group: &str) -> Result<(), Error> {
         let request = |_| DeleteGroupsRequest::default().with_groups_names(vec![text(group).into()]);
         self.call("deleteGroups", To::Group(group), request, |_, answer| {
-            answer.results.iter().try_for_each(|result| Exception::check(result.error_code, None))
+            answer.results.iter().try_for_each(|result| Error::check(result.error_code, None))
         })
         .await
     }
@@ -276,11 +268,11 @@ impl Client {
     ///
     /// # Errors
     /// The coordinator's error for the whole group.
-    pub(crate) async fn delete_offsets(
+    pub async fn delete_offsets(
         &self,
         group: &str,
         partitions: &[TopicPartition],
-    ) -> Result<BTreeMap<TopicPartition, ErrorCode>, Exception> {
+    ) -> Result<BTreeMap<TopicPartition, ErrorCode>, Error> {
         let request = |_| {
             let topics = by_topic(partitions).into_iter().map(|(topic, partitions)| {
                 let partition = |index| OffsetDeleteRequestPartition::default().with_partition_index(index);
@@ -290,7 +282,7 @@ impl Client {
             OffsetDeleteRequest::default().with_group_id(text(group).into()).with_topics(topics.collect())
         };
         self.call("offsetDelete", To::Group(group), request, |_, answer| {
-            Exception::check(answer.error_code, None)?;
+            Error::check(answer.error_code, None)?;
             let results = answer.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|partition| {
                     let at = TopicPartition::new(topic.name.as_str(), partition.partition_index);
@@ -303,8 +295,8 @@ impl Client {
     }
 }
 
-pub(super) fn missing(id: &str) -> Exception {
-    Exception::from_code(ErrorCode::GROUP_ID_NOT_FOUND, Some(&format!("Group {id} not found.")))
+pub(super) fn missing(id: &str) -> Error {
+    Action::FindGroup(id.to_owned()).failed(ErrorCode::GROUP_ID_NOT_FOUND)
 }
 
 fn optional(text: Option<StrBytes>) -> Option<String> {
@@ -363,7 +355,7 @@ fn classic_group(group: classic::DescribedGroup, coordinator: Node) -> Group {
 
 /// Decodes the assignment of a member of the classic protocol. Members can send anything, so malformed bytes
 /// count as no partitions.
-pub(crate) fn assigned(mut bytes: bytes::Bytes) -> Vec<TopicPartition> {
+pub fn assigned(mut bytes: bytes::Bytes) -> Vec<TopicPartition> {
     use bytes::Buf as _;
     let Ok(version) = bytes.try_get_i16() else { return Vec::new() };
     let decoded = ConsumerProtocolAssignment::decode(&mut bytes, version.clamp(0, 3));

@@ -1,23 +1,21 @@
 //! Configurations of topics, brokers and other resources.
 
+use std::collections::HashMap;
+
 use ottla_protocol::messages::{
     DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
     describe_configs_request::DescribeConfigsResource,
-    describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsSynonym},
+    describe_configs_response::DescribeConfigsResourceResult,
     incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
 };
 use ottla_types::ErrorCode;
 
 use super::text;
-use crate::{
-    client::{Client, To},
-    exception::Exception,
-    java,
-};
+use crate::{Client, Error, Failure as _, To};
 
 /// Kind of a resource that has a configuration, with Kafka's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// A topic.
     Topic = 2,
     /// A broker by its id, or all brokers with an empty name.
@@ -32,7 +30,7 @@ pub(crate) enum Kind {
 
 /// Something that has a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Resource {
+pub struct Resource {
     /// Kind of the resource.
     pub kind: Kind,
     /// Its name or id.
@@ -41,7 +39,7 @@ pub(crate) struct Resource {
 
 impl Resource {
     /// Returns the resource with this name.
-    pub(crate) fn new(kind: Kind, name: impl Into<String>) -> Self {
+    pub fn new(kind: Kind, name: impl Into<String>) -> Self {
         Self { kind, name: name.into() }
     }
 
@@ -54,39 +52,23 @@ impl Resource {
     }
 }
 
-/// A configuration as DescribeConfigs shows it. The entries are in the order of Kafka's tools.
+/// A configuration as DescribeConfigs shows it. The entries are in the order of the response.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Config(pub Vec<DescribeConfigsResourceResult>);
+pub struct Config(pub Vec<DescribeConfigsResourceResult>);
 
 /// Number of the source `DEFAULT_CONFIG`: the value was not set.
 const DEFAULT: i8 = 5;
 
 impl Config {
     /// Returns the entries that were set.
-    pub(crate) fn set(&self) -> impl Iterator<Item = &DescribeConfigsResourceResult> {
+    pub fn set(&self) -> impl Iterator<Item = &DescribeConfigsResourceResult> {
         self.0.iter().filter(|entry| entry.config_source != DEFAULT)
     }
 
     /// Returns the value of a key.
-    pub(crate) fn value(&self, key: &str) -> Option<&str> {
+    pub fn value(&self, key: &str) -> Option<&str> {
         self.0.iter().find(|entry| entry.name.as_str() == key)?.value.as_deref()
     }
-}
-
-/// Returns a synonym as Kafka's tools print it: `SOURCE:name=value`.
-pub(crate) fn show_synonym(synonym: &DescribeConfigsSynonym) -> String {
-    let source = match synonym.source {
-        1 => "DYNAMIC_TOPIC_CONFIG",
-        2 => "DYNAMIC_BROKER_CONFIG",
-        3 => "DYNAMIC_DEFAULT_BROKER_CONFIG",
-        4 => "STATIC_BROKER_CONFIG",
-        DEFAULT => "DEFAULT_CONFIG",
-        6 => "DYNAMIC_BROKER_LOGGER_CONFIG",
-        7 => "DYNAMIC_CLIENT_METRICS_CONFIG",
-        8 => "DYNAMIC_GROUP_CONFIG",
-        _ => "UNKNOWN",
-    };
-    format!("{source}:{}={}", &*synonym.name, synonym.value.as_deref().unwrap_or("null"))
 }
 
 impl Client {
@@ -95,28 +77,40 @@ impl Client {
     ///
     /// # Errors
     /// The first error of a resource.
-    pub(crate) async fn configs(
+    pub async fn configs(&self, resources: &[Resource], synonyms: bool) -> Result<Vec<Config>, Error> {
+        self.describe_configs(resources, None, synonyms).await?.into_iter().collect()
+    }
+
+    /// Same as [`configs`](Self::configs), but only with `keys` if there are any. Each resource has its own
+    /// result.
+    ///
+    /// # Errors
+    /// The node does not answer.
+    pub async fn describe_configs(
         &self,
         resources: &[Resource],
+        keys: Option<&[&str]>,
         synonyms: bool,
-    ) -> Result<Vec<Config>, Exception> {
+    ) -> Result<Vec<Result<Config, Error>>, Error> {
         let Some(first) = resources.first() else { return Ok(Vec::new()) };
+        let keys: Option<Vec<_>> = keys.map(|keys| keys.iter().map(|key| text(key)).collect());
         let request = |_| {
             let resources = resources.iter().map(|resource| {
                 let wanted = DescribeConfigsResource::default().with_resource_type(resource.kind as i8);
-                wanted.with_resource_name(text(&resource.name)).with_configuration_keys(None)
+                wanted.with_resource_name(text(&resource.name)).with_configuration_keys(keys.clone())
             });
             DescribeConfigsRequest::default()
                 .with_resources(resources.collect())
                 .with_include_synonyms(synonyms)
         };
+        let places: HashMap<&str, usize> = resources.iter().map(|one| &*one.name).zip(0..).collect();
         self.call("describeConfigs", first.node(), request, |_, answer| {
-            let mut configs = vec![Config::default(); resources.len()];
+            let mut configs = vec![Ok(Config::default()); resources.len()];
             for result in answer.results {
-                Exception::check(result.error_code, result.error_message.as_deref())?;
-                let at = resources.iter().position(|resource| *resource.name == *result.resource_name);
-                if let Some(at) = at {
-                    configs[at] = Config(java::map_order(result.configs, |entry| &entry.name));
+                let Some(at) = places.get(result.resource_name.as_str()) else { continue };
+                match Error::check(result.error_code, result.error_message.as_deref()) {
+                    Err(error) if error.is_retriable() => return Err(error),
+                    checked => configs[*at] = checked.map(|()| Config(result.configs)),
                 }
             }
             Ok(configs)
@@ -128,11 +122,11 @@ impl Client {
     ///
     /// # Errors
     /// The error of the resource.
-    pub(crate) async fn alter_configs(
+    pub async fn alter_configs(
         &self,
         resource: &Resource,
         changes: &[(String, Option<String>)],
-    ) -> Result<(), Exception> {
+    ) -> Result<(), Error> {
         let request = |_| {
             let changes = changes.iter().map(|(key, value)| {
                 let change = AlterableConfig::default().with_name(text(key));
@@ -147,7 +141,7 @@ impl Client {
         };
         self.call("incrementalAlterConfigs", resource.node(), request, |_, answer| {
             let results = &answer.responses;
-            results.iter().try_for_each(|one| Exception::check(one.error_code, one.error_message.as_deref()))
+            results.iter().try_for_each(|one| Error::check(one.error_code, one.error_message.as_deref()))
         })
         .await
     }
@@ -156,15 +150,15 @@ impl Client {
     ///
     /// # Errors
     /// The cluster's error. Old brokers only know the kind `ClientMetrics`.
-    pub(crate) async fn config_resources(&self, kind: Kind) -> Result<Vec<String>, Exception> {
+    pub async fn config_resources(&self, kind: Kind) -> Result<Vec<String>, Error> {
         let request = |version: i16| match version {
             0 => ListConfigResourcesRequest::default(),
             _ => ListConfigResourcesRequest::default().with_resource_types(vec![kind as i8]),
         };
         self.call("listConfigResources", To::Any, request, |version, answer| {
-            Exception::check(answer.error_code, None)?;
+            Error::check(answer.error_code, None)?;
             if version == 0 && kind != Kind::ClientMetrics {
-                return Err(Exception::from_code(ErrorCode::UNSUPPORTED_VERSION, None));
+                return Err(Error::from_code(ErrorCode::UNSUPPORTED_VERSION, None));
             }
             Ok(answer.config_resources.iter().map(|resource| resource.resource_name.to_string()).collect())
         })

@@ -14,17 +14,14 @@ use ottla_protocol::messages::{
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use super::{by_topic, text, topic_name};
-use crate::{
-    client::{Client, To},
-    exception::Exception,
-};
+use crate::{Action, Client, Error, To};
 
 /// Kafka's number for the coordinators of transactions.
 const TRANSACTIONS: i8 = 1;
 
 /// The transactions to list.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TransactionFilter {
+pub struct TransactionFilter {
     /// Only transactions that run for longer, in milliseconds.
     pub duration: Option<i64>,
     /// Only transactional ids that match this regular expression.
@@ -34,23 +31,16 @@ pub(crate) struct TransactionFilter {
 }
 
 /// A transaction to abort on one partition.
-#[derive(Clone, Debug)]
-pub(crate) struct Abort {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Abort {
+    /// The partition.
     pub at: TopicPartition,
+    /// Id of the transaction's producer.
     pub producer_id: i64,
+    /// Epoch of the producer.
     pub producer_epoch: i16,
+    /// Epoch of the coordinator. The leader refuses an older epoch than it knows.
     pub coordinator_epoch: i32,
-}
-
-impl std::fmt::Display for Abort {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { at, producer_id, producer_epoch, coordinator_epoch } = self;
-        write!(
-            f,
-            "AbortTransactionSpec(topicPartition={at}, producerId={producer_id}, producerEpoch={producer_epoch}, \
-             coordinatorEpoch={coordinator_epoch})"
-        )
-    }
 }
 
 impl Client {
@@ -58,10 +48,7 @@ impl Client {
     ///
     /// # Errors
     /// The first error of a broker.
-    pub(crate) async fn transactions(
-        &self,
-        filter: &TransactionFilter,
-    ) -> Result<Vec<(NodeId, Listing)>, Exception> {
+    pub async fn transactions(&self, filter: &TransactionFilter) -> Result<Vec<(NodeId, Listing)>, Error> {
         let mut found = Vec::new();
         for node in self.cluster().await?.nodes {
             let request = |_| {
@@ -71,12 +58,8 @@ impl Client {
                 request.with_transactional_id_pattern(filter.pattern.as_deref().map(text))
             };
             let answer = self.call("listTransactions", To::Node(node.id), request, |_, answer| {
-                let id = node.id;
-                let text = format!(
-                    "ListTransactions request sent to broker {id} failed with an unexpected exception"
-                );
-                Exception::check(answer.error_code, Some(&text))?;
-                Ok(answer.transaction_states)
+                Action::ListTransactions(node.id).check(answer.error_code, &[])?;
+                Ok::<_, Error>(answer.transaction_states)
             });
             found.extend(answer.await?.into_iter().map(|listing| (node.id, listing)));
         }
@@ -87,28 +70,21 @@ impl Client {
     ///
     /// # Errors
     /// The id does not exist, or the cluster's error.
-    pub(crate) async fn transaction(&self, id: &str) -> Result<(NodeId, TransactionState), Exception> {
+    pub async fn transaction(&self, id: &str) -> Result<(NodeId, TransactionState), Error> {
         self.retry(async |left| {
             let coordinator = self.transaction_coordinator(id).await?;
             let request =
                 |_| DescribeTransactionsRequest::default().with_transactional_ids(vec![text(id).into()]);
             let (_, answer) = self.once("describeTransactions", To::Node(coordinator), left, request).await?;
             let state = answer.transaction_states.into_iter().next();
-            let state =
-                state.ok_or_else(|| Exception::from_code(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND, None))?;
-            let reason = match ErrorCode(state.error_code) {
-                ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => "because the ID could not be found",
-                ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => "due to authorization failure",
-                _ => "due to unexpected error",
-            };
-            let text = format!("DescribeTransactions request for transactionalId `{id}` failed {reason}");
-            Exception::check(state.error_code, Some(&text))?;
+            let state = state.ok_or_else(|| Error::from_code(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND, None))?;
+            Action::DescribeTransaction(id.to_owned()).check(state.error_code, &[])?;
             Ok((coordinator, state))
         })
         .await
     }
 
-    async fn transaction_coordinator(&self, id: &str) -> Result<NodeId, Exception> {
+    async fn transaction_coordinator(&self, id: &str) -> Result<NodeId, Error> {
         let request = |_| {
             FindCoordinatorRequest::default()
                 .with_key_type(TRANSACTIONS)
@@ -116,9 +92,8 @@ impl Client {
         };
         self.call("findCoordinator", To::Any, request, |_, answer| {
             let found = answer.coordinators.first();
-            let found =
-                found.ok_or_else(|| Exception::from_code(ErrorCode::COORDINATOR_NOT_AVAILABLE, None))?;
-            Exception::check(found.error_code, found.error_message.as_deref())?;
+            let found = found.ok_or_else(|| Error::from_code(ErrorCode::COORDINATOR_NOT_AVAILABLE, None))?;
+            Error::check(found.error_code, found.error_message.as_deref())?;
             Ok(found.node_id.0)
         })
         .await
@@ -128,11 +103,11 @@ impl Client {
     ///
     /// # Errors
     /// The first error of a partition.
-    pub(crate) async fn producers(
+    pub async fn producers(
         &self,
         partitions: &[TopicPartition],
         broker: Option<NodeId>,
-    ) -> Result<Vec<(TopicPartition, Vec<ProducerState>)>, Exception> {
+    ) -> Result<Vec<(TopicPartition, Vec<ProducerState>)>, Error> {
         self.retry(async |left| {
             let receivers = match broker {
                 Some(id) => BTreeMap::from([(id, partitions.to_vec())]),
@@ -163,7 +138,7 @@ impl Client {
     ///
     /// # Errors
     /// The leader's error.
-    pub(crate) async fn abort(&self, abort: &Abort) -> Result<(), Exception> {
+    pub async fn abort(&self, abort: &Abort) -> Result<(), Error> {
         self.retry(async |left| {
             let leaders = self.leaders(std::slice::from_ref(&abort.at)).await?;
             let leader = leaders.into_keys().next().unwrap_or(-1);
@@ -179,7 +154,8 @@ impl Client {
             let (_, answer) = self.once("abortTransaction", To::Node(leader), left, request).await?;
             let topics = answer.markers.iter().flat_map(|marker| &marker.topics);
             let code = topics.flat_map(|topic| &topic.partitions).next().map_or(-1, |one| one.error_code);
-            abort_error(abort, code)
+            let moved = [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION];
+            Action::Abort(abort.clone()).check(code, &moved)
         })
         .await
     }
@@ -188,7 +164,7 @@ impl Client {
     ///
     /// # Errors
     /// The coordinator's error.
-    pub(crate) async fn fence(&self, id: &str) -> Result<(), Exception> {
+    pub async fn fence(&self, id: &str) -> Result<(), Error> {
         self.retry(async |left| {
             let coordinator = self.transaction_coordinator(id).await?;
             let timeout = i32::try_from(left.as_millis()).unwrap_or(i32::MAX).min(30_000);
@@ -197,13 +173,7 @@ impl Client {
                 request.with_transaction_timeout_ms(timeout)
             };
             let (_, answer) = self.once("fenceProducer", To::Node(coordinator), left, request).await?;
-            let text =
-                format!("InitProducerId request for transactionalId `{id}` failed due to unexpected error");
-            let mut checked = Exception::check(answer.error_code, Some(&text));
-            if let Err(exception) = &mut checked {
-                exception.retriable |= exception.code == ErrorCode::CONCURRENT_TRANSACTIONS;
-            }
-            checked
+            Action::Fence(id.to_owned()).check(answer.error_code, &[ErrorCode::CONCURRENT_TRANSACTIONS])
         })
         .await
     }
@@ -211,36 +181,10 @@ impl Client {
 
 /// Returns the error of a partition in a DescribeProducers response. Without a fixed broker, a new leader can
 /// be asked.
-fn producers_error(at: &TopicPartition, code: i16, broker: Option<NodeId>) -> Result<(), Exception> {
-    let text = match (ErrorCode(code), broker) {
-        (ErrorCode::NOT_LEADER_OR_FOLLOWER, Some(id)) => {
-            format!("Failed to describe active producers for partition {at} on brokerId {id}")
-        }
-        _ => format!("Failed to describe active producers for partition {at} due to unexpected error"),
+fn producers_error(at: &TopicPartition, code: i16, broker: Option<NodeId>) -> Result<(), Error> {
+    let retriable: &[ErrorCode] = match broker {
+        Some(_) => &[ErrorCode::UNKNOWN_TOPIC_OR_PARTITION],
+        None => &[ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::NOT_LEADER_OR_FOLLOWER],
     };
-    let mut checked = Exception::check(code, Some(&text));
-    if let Err(exception) = &mut checked {
-        exception.retriable |= exception.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-            || (exception.code == ErrorCode::NOT_LEADER_OR_FOLLOWER && broker.is_none());
-    }
-    checked
-}
-
-fn abort_error(abort: &Abort, code: i16) -> Result<(), Exception> {
-    let reason = match ErrorCode(code) {
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "due to cluster authorization error".to_owned(),
-        ErrorCode::INVALID_PRODUCER_EPOCH => "due an invalid producer epoch".to_owned(),
-        ErrorCode::TRANSACTION_COORDINATOR_FENCED => {
-            let epoch = abort.coordinator_epoch;
-            format!("since the provided coordinator epoch {epoch} has been fenced by the active coordinator")
-        }
-        code => format!("due to unexpected error: {}", Exception::from_code(code, None)),
-    };
-    let moved = [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION];
-    let mut checked =
-        Exception::check(code, Some(&format!("WriteTxnMarkers request with {abort} failed {reason}")));
-    if let Err(exception) = &mut checked {
-        exception.retriable |= moved.contains(&exception.code);
-    }
-    checked
+    Action::DescribeProducers { at: at.clone(), broker }.check(code, retriable)
 }

@@ -3,28 +3,23 @@
 use std::time::Duration;
 
 use ottla_protocol::messages::{
-    BrokerId, DeleteTopicsRequest, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
-    MetadataRequest, MetadataResponse,
+    DeleteTopicsRequest, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, MetadataRequest,
+    MetadataResponse,
     delete_topics_request::DeleteTopicState,
     describe_topic_partitions_request::{Cursor, TopicRequest},
     metadata_request::MetadataRequestTopic,
 };
 use ottla_types::{ErrorCode, NodeId, TopicId};
 
-use regex::Regex;
-
-use super::topic_name;
-use crate::{
-    client::{Client, To},
-    exception::Exception,
-};
+use super::{ids, topic_name};
+use crate::{Action, Client, Error, Failure, To};
 
 /// Milliseconds that the controller may take to delete topics.
 const DELETE_TIMEOUT: i32 = 30_000;
 
 /// A topic with its partitions, sorted by index.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Topic {
+pub struct Topic {
     /// Name of the topic.
     pub name: String,
     /// Id of the topic.
@@ -37,7 +32,7 @@ pub(crate) struct Topic {
 
 /// A partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Partition {
+pub struct Partition {
     /// Partition index, from 0.
     pub index: i32,
     /// The leader; -1 if there is none.
@@ -52,32 +47,16 @@ pub(crate) struct Partition {
     pub last_known_elr: Option<Vec<NodeId>>,
 }
 
-/// Returns the pattern for a list of topics. As in Kafka, commas separate alternatives, and blanks and
-/// surrounding quotes do not count.
-///
-/// # Errors
-/// The text is not a regular expression.
-pub(crate) fn topic_pattern(text: &str) -> Result<Regex, Exception> {
-    let plain = text.trim().replace(',', "|").replace(' ', "");
-    let plain = plain.trim_matches(['"', '\'']);
-    Regex::new(&format!("^(?:{plain})$"))
-        .map_err(|_| Exception::new("java.lang.RuntimeException", format!("{plain} is an invalid regex.")))
-}
-
-fn ids(ids: &[BrokerId]) -> Vec<NodeId> {
-    ids.iter().map(|id| id.0).collect()
-}
-
 impl Client {
     /// Returns all topics, sorted by name.
     ///
     /// # Errors
     /// The cluster's error.
-    pub(crate) async fn topics(&self) -> Result<Vec<Topic>, Exception> {
+    pub async fn topics(&self) -> Result<Vec<Topic>, Error> {
         let request = |_| MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
         let mut topics: Vec<Topic> = self
             .call("listTopics", To::Any, request, |_, answer| {
-                Ok(from_metadata(answer).into_iter().map(|(_, topic)| topic).collect())
+                Ok::<_, Error>(from_metadata(answer).into_iter().map(|(_, topic)| topic).collect())
             })
             .await?;
         topics.sort_by(|a, b| a.name.cmp(&b.name));
@@ -89,13 +68,11 @@ impl Client {
     ///
     /// # Errors
     /// The cluster's error, if retries do not succeed in time.
-    pub(crate) async fn leaders_for_writing(&self, name: &str) -> Result<Vec<NodeId>, Exception> {
+    pub async fn leaders_for_writing(&self, name: &str) -> Result<Vec<NodeId>, Error> {
         self.retry(async |left| {
             let topic = self.topic_or_new(name, left).await?;
             if topic.partitions.is_empty() || topic.partitions.iter().any(|partition| partition.leader < 0) {
-                return Err(
-                    Exception::from_code(ErrorCode::LEADER_NOT_AVAILABLE, None).retriable_as_in_java()
-                );
+                return Err(Error::from_code(ErrorCode::LEADER_NOT_AVAILABLE, None).retriable_if_temporary());
             }
             Ok(topic.partitions.iter().map(|partition| partition.leader).collect())
         })
@@ -107,7 +84,7 @@ impl Client {
     ///
     /// # Errors
     /// The cluster's error. It is retriable if the topic does not exist.
-    pub(crate) async fn topic_or_new(&self, name: &str, left: Duration) -> Result<Topic, Exception> {
+    pub async fn topic_or_new(&self, name: &str, left: Duration) -> Result<Topic, Error> {
         let request = |_| {
             let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(name)));
             MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(true)
@@ -118,17 +95,14 @@ impl Client {
             Some((code, _)) => ErrorCode(code),
             None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         };
-        Err(Exception::from_code(code, None).retriable_as_in_java())
+        Err(Error::from_code(code, None).retriable_if_temporary())
     }
 
     /// Deletes topics. Returns those that could not be deleted, each with its error.
     ///
     /// # Errors
     /// The cluster's error for the whole request.
-    pub(crate) async fn delete_topics(
-        &self,
-        names: &[String],
-    ) -> Result<Vec<(String, Exception)>, Exception> {
+    pub async fn delete_topics(&self, names: &[String]) -> Result<Vec<(String, Error)>, Error> {
         let request = |_| {
             let topics =
                 names.iter().map(|name| DeleteTopicState::default().with_name(Some(topic_name(name))));
@@ -137,9 +111,9 @@ impl Client {
         self.call("deleteTopics", To::Controller, request, |_, answer| {
             let mut failed = Vec::new();
             for topic in answer.responses {
-                match Exception::check(topic.error_code, topic.error_message.as_deref()) {
+                match Error::check(topic.error_code, topic.error_message.as_deref()) {
                     Ok(()) => {}
-                    Err(error) if error.retriable => return Err(error),
+                    Err(error) if error.is_retriable() => return Err(error),
                     Err(error) => failed.push((topic.name.unwrap_or_default().to_string(), error)),
                 }
             }
@@ -152,20 +126,18 @@ impl Client {
     ///
     /// # Errors
     /// The topic does not exist, or the cluster's error.
-    pub(crate) async fn topic_by_id(&self, id: TopicId) -> Result<Topic, Exception> {
+    pub async fn topic_by_id(&self, id: TopicId) -> Result<Topic, Error> {
         let request = |_| {
             let wanted = MetadataRequestTopic::default().with_topic_id(id.0).with_name(None);
             MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false)
         };
-        let found =
-            self.call("describeTopicsWithIds", To::Any, request, |_, answer| Ok(from_metadata(answer)));
+        let found = self.call("describeTopicsWithIds", To::Any, request, |_, answer| {
+            Ok::<_, Error>(from_metadata(answer))
+        });
         match found.await?.pop() {
             Some((0, topic)) if !topic.name.is_empty() => Ok(topic),
-            Some((code, topic)) if !topic.name.is_empty() => Err(Exception::from_code(ErrorCode(code), None)),
-            _ => {
-                let text = format!("TopicId {id} not found.");
-                Err(Exception::from_code(ErrorCode::UNKNOWN_TOPIC_ID, Some(&text)))
-            }
+            Some((code, topic)) if !topic.name.is_empty() => Err(Error::from_code(ErrorCode(code), None)),
+            _ => Err(Action::FindTopic(id).failed(ErrorCode::UNKNOWN_TOPIC_ID)),
         }
     }
 
@@ -174,11 +146,7 @@ impl Client {
     ///
     /// # Errors
     /// One of the topics does not exist, or the cluster's error.
-    pub(crate) async fn describe_topics(
-        &self,
-        names: &[String],
-        limit: i32,
-    ) -> Result<Vec<Topic>, Exception> {
+    pub async fn describe_topics(&self, names: &[String], limit: i32) -> Result<Vec<Topic>, Error> {
         let mut topics: Vec<Topic> = Vec::new();
         let mut cursor: Option<Cursor> = None;
         loop {
@@ -234,10 +202,10 @@ fn from_metadata(answer: MetadataResponse) -> Vec<(i16, Topic)> {
 }
 
 /// Returns the topics of a response, and where the next response must begin.
-fn described(answer: DescribeTopicPartitionsResponse) -> Result<(Vec<Topic>, Option<Cursor>), Exception> {
+fn described(answer: DescribeTopicPartitionsResponse) -> Result<(Vec<Topic>, Option<Cursor>), Error> {
     let mut topics = Vec::new();
     for topic in answer.topics {
-        Exception::check(topic.error_code, None)?;
+        Error::check(topic.error_code, None)?;
         let partitions = topic.partitions.iter().map(|partition| Partition {
             index: partition.partition_index,
             leader: partition.leader_id.0,
@@ -257,17 +225,4 @@ fn described(answer: DescribeTopicPartitionsResponse) -> Result<(Vec<Topic>, Opt
         Cursor::default().with_topic_name(next.topic_name).with_partition_index(next.partition_index)
     });
     Ok((topics, next))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn selects_topics_by_patterns_of_kafka() {
-        let matches = |text: &str, name: &str| topic_pattern(text).expect("valid").is_match(name);
-        assert!(matches("a,b", "a") && matches("a, b", "b") && matches("\"a.*\"", "abc"));
-        assert!(!matches("a", "ab") && !matches("b", "ab"));
-        assert!(topic_pattern("(").is_err());
-    }
 }

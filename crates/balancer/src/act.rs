@@ -1,0 +1,80 @@
+//! Sends the requests of one step.
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use ottla_balance::{Actions, Resource as Owner, Setting};
+use ottla_client::{Client, Election, Error, Kind, Outcomes, Resource};
+use ottla_types::ErrorCode;
+
+/// Number of changes of settings that run at the same time.
+const AT_ONCE: usize = 16;
+
+/// Codes that need no second attempt. The next survey shows the result.
+const HARMLESS: &[ErrorCode] = &[
+    // The topic was deleted.
+    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+    // The broker remembers the log dir for a replica that it does not have yet.
+    ErrorCode::REPLICA_NOT_AVAILABLE,
+    ErrorCode::NO_REASSIGNMENT_IN_PROGRESS,
+    ErrorCode::ELECTION_NOT_NEEDED,
+    ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
+];
+
+/// Sends the requests in the order of the fields. So a throttle is set before its move starts.
+///
+/// # Errors
+/// The first request that has failed. Earlier requests have taken effect, and this one may have.
+pub async fn act(client: &Client, actions: &Actions) -> Result<(), Error> {
+    configure(client, &actions.settings).await?;
+    let mut dirs: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (broker, partition, path) in &actions.dirs {
+        dirs.entry(*broker).or_default().push((partition, path.as_str()));
+    }
+    for (broker, wanted) in dirs {
+        check_all(client.move_to_dirs(broker, &wanted).await?)?;
+    }
+    if !actions.reassignments.is_empty() {
+        let wanted =
+            actions.reassignments.iter().map(|(at, to)| (at.clone(), to.clone().unwrap_or_default()));
+        // A survey that is out of date must not change the replication factor.
+        check_all(client.reassign(&wanted.collect(), true).await?)?;
+    }
+    if !actions.elections.is_empty() {
+        check_all(client.elect(Election::Preferred, Some(&actions.elections)).await?)?;
+    }
+    Ok(())
+}
+
+/// Sends one request for each topic and broker.
+async fn configure(client: &Client, settings: &[Setting]) -> Result<(), Error> {
+    let mut changes: BTreeMap<Resource, Vec<_>> = BTreeMap::new();
+    for Setting { resource, key, value } in settings {
+        let resource = match resource {
+            Owner::Topic(name) => Resource::new(Kind::Topic, &**name),
+            Owner::Broker(id) => Resource::new(Kind::Broker, id.to_string()),
+        };
+        changes.entry(resource).or_default().push(((*key).to_owned(), value.clone()));
+    }
+    let alter = async |(resource, changes): (Resource, Vec<_>)| {
+        check(client.alter_configs(&resource, &changes).await)
+    };
+    stream::iter(changes).map(alter).buffer_unordered(AT_ONCE).try_collect().await
+}
+
+fn check(outcome: Result<(), Error>) -> Result<(), Error> {
+    outcome.or_else(|error| if HARMLESS.contains(&error.code()) { Ok(()) } else { Err(error) })
+}
+
+fn check_all(outcomes: Outcomes) -> Result<(), Error> {
+    outcomes.into_iter().try_for_each(|(at, outcome)| {
+        check(outcome).map_err(|error| match error {
+            Error::Code { code, message, retriable } => {
+                let message =
+                    Some(format!("{at}: {}", message.as_deref().unwrap_or("the request has failed")));
+                Error::Code { code, message, retriable }
+            }
+            other => other,
+        })
+    })
+}

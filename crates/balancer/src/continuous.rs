@@ -1,0 +1,197 @@
+//! The continuous balancer of a broker. It costs one waiting task while `ottla.balance.enable` is off.
+
+mod lines;
+
+use std::{sync::Arc, thread, time::Duration};
+
+use ottla_balance::{Continuous, Limits, Policy, Report, Traffic};
+use ottla_client::{Client, ClientOptions, Error, PeerOptions};
+use ottla_config::{BalanceConfig, BrokerConfig};
+use ottla_metadata::ImageCell;
+use ottla_metrics::{BalancerCounts, Metrics};
+use ottla_types::{Clock, NodeId};
+use tokio::{
+    runtime::Handle,
+    sync::{oneshot, watch},
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+use tracing::{info, warn};
+
+use crate::{CALL_TIMEOUT, Survey, act, rest_after};
+use lines::Lines;
+
+/// Time between two checks whether this broker must run the balancer. Also the pause after an error.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Parts of a broker that the balancer uses.
+#[derive(Clone)]
+pub struct BalancerParts {
+    /// Id of this broker.
+    pub node_id: NodeId,
+    /// The configuration, with its dynamic values.
+    pub configs: watch::Receiver<Arc<BrokerConfig>>,
+    /// The metadata that this broker has applied.
+    pub image: Arc<ImageCell>,
+    /// Name of the inter-broker listener.
+    pub listener: String,
+    /// Settings of connections to this listener.
+    pub peers: PeerOptions,
+    /// Counters of the node.
+    pub metrics: Arc<Metrics>,
+    /// Source of time.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// Balances the cluster while the setting is on, and this broker has the lowest id of all that run. A drop
+/// ends it. The next broker then adopts the running moves.
+#[derive(Debug)]
+pub struct Balancer(JoinHandle<()>);
+
+impl Balancer {
+    /// Starts to wait for the setting. Must be called in a Tokio runtime.
+    #[must_use]
+    pub fn start(parts: BalancerParts) -> Self {
+        Self(tokio::spawn(wait_for_setting(parts)))
+    }
+}
+
+impl Drop for Balancer {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Gives the balancer a thread while it is on. A plan or a large response would block a worker for too long.
+async fn wait_for_setting(mut parts: BalancerParts) {
+    while parts.configs.wait_for(|config| config.balance.enable).await.is_ok() {
+        let (runtime, own) = (Handle::current(), parts.clone());
+        let (mut runs, ended) = oneshot::channel::<()>();
+        let work = move || {
+            runtime.block_on(async {
+                tokio::select! { biased; () = runs.closed() => {}, () = run(own) => {} }
+            });
+        };
+        if let Err(error) = thread::Builder::new().name("ottla-balancer".into()).spawn(work) {
+            warn!("The balancer cannot start its thread: {error}. Raise the limit of threads");
+        }
+        let _ = ended.await;
+        sleep(RETRY).await;
+    }
+}
+
+/// Runs until the setting is off, and the balancer's moves and throttles are gone.
+async fn run(mut parts: BalancerParts) {
+    let mut active: Option<Active> = None;
+    loop {
+        let config = parts.configs.borrow().balance.clone();
+        let counts = &parts.metrics.balancer;
+        counts.enabled.set(config.enable.into());
+        match (parts.own_turn(), &active) {
+            (Some(client), None) if config.enable => {
+                info!("This broker runs the balancer, because it has the lowest id of all that run");
+                active = Some(Active::new(Client::new(client)));
+            }
+            (None, Some(_)) => {
+                info!("This broker no longer runs the balancer");
+                active = None;
+            }
+            _ => {}
+        }
+        counts.active.set(active.is_some().into());
+        let rest = match &mut active {
+            Some(active) => active.turn(&parts, &policy(&config)).await,
+            None => {
+                show(counts, &Report::default());
+                config.enable.then_some(RETRY)
+            }
+        };
+        let Some(rest) = rest else { return };
+        let _ = timeout(rest, parts.configs.wait_for(|new| new.balance != config)).await;
+    }
+}
+
+impl BalancerParts {
+    /// Returns the settings of the balancer's client, if this broker must run the balancer.
+    fn own_turn(&self) -> Option<ClientOptions> {
+        let image = self.image.get();
+        let lowest = image.brokers.values().find(|broker| broker.is_active());
+        let own = lowest.filter(|broker| broker.id == self.node_id)?.listener(&self.listener)?;
+        let (client_id, max_response_bytes) = ("ottla-balancer".into(), i32::MAX as usize);
+        Some(ClientOptions {
+            bootstrap: vec![(own.host.clone(), own.port)],
+            controllers: false,
+            peers: PeerOptions { client_id, max_response_bytes, ..self.peers.clone() },
+            timeout: CALL_TIMEOUT,
+            notice: None,
+        })
+    }
+}
+
+fn policy(config: &BalanceConfig) -> Policy {
+    let throttle = u64::try_from(config.throttle).ok();
+    Policy {
+        enabled: config.enable,
+        interval_ms: config.interval_ms,
+        broker_timeout_ms: config.broker_timeout_ms,
+        disk_limit_percent: u8::try_from(config.disk_limit_percent).unwrap_or(100),
+        limits: Limits { throttle, moves_per_broker: config.moves_per_broker as usize },
+    }
+}
+
+/// The balancer on the broker that runs it.
+struct Active {
+    client: Client,
+    rules: Continuous,
+    traffic: Traffic,
+    lines: Lines,
+    /// Finished moves that the metric has counted.
+    counted: usize,
+}
+
+impl Active {
+    fn new(client: Client) -> Self {
+        let (rules, traffic, lines) = Default::default();
+        Self { client, rules, traffic, lines, counted: 0 }
+    }
+
+    /// Surveys the cluster and acts. Returns the time until the next turn, or `None` if none is needed.
+    async fn turn(&mut self, parts: &BalancerParts, policy: &Policy) -> Option<Duration> {
+        let interval = Duration::from_millis(policy.interval_ms.unsigned_abs());
+        let begin = parts.clock.ticks();
+        match self.step(parts, policy).await {
+            Ok(report) => {
+                show(&parts.metrics.balancer, &report);
+                self.lines.succeeded();
+                let soon =
+                    rest_after(Duration::from_millis((parts.clock.ticks().0 - begin.0).unsigned_abs()));
+                let rest = if report.is_busy { soon } else { interval.max(soon) };
+                (policy.enabled || report.progress.end.is_none()).then_some(rest)
+            }
+            Err(error) => {
+                parts.metrics.balancer.stuck.set(1);
+                self.lines.failed(&error);
+                Some(RETRY)
+            }
+        }
+    }
+
+    async fn step(&mut self, parts: &BalancerParts, policy: &Policy) -> Result<Report, Error> {
+        let mut cluster = Survey::take(&self.client).await?.cluster;
+        let now = parts.clock.ticks();
+        self.traffic.estimate(&mut cluster, now);
+        let report = self.rules.step(&cluster, policy, now);
+        drop(cluster);
+        self.lines.report(&report);
+        let counted = std::mem::replace(&mut self.counted, report.progress.finished);
+        parts.metrics.balancer.moves.add(self.counted.saturating_sub(counted) as u64);
+        act(&self.client, &report.actions).await.inspect_err(|_| self.rules.failed())?;
+        Ok(report)
+    }
+}
+
+fn show(counts: &BalancerCounts, Report { progress, problems, .. }: &Report) {
+    counts.moves_left.set(progress.moves_left.try_into().unwrap_or(i64::MAX));
+    counts.bytes_left.set(progress.bytes_left.try_into().unwrap_or(i64::MAX));
+    counts.stuck.set((!problems.is_empty() || (progress.pause.is_some() && progress.moves_left > 0)).into());
+}

@@ -1,0 +1,80 @@
+//! The balancer's log lines. Each state is logged once, when it begins.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::{Discriminant, discriminant},
+};
+
+use ottla_balance::{End, Pause, Plan, Problem, Report};
+use ottla_client::Error;
+use ottla_types::{ErrorCode, NodeId};
+use tracing::{info, warn};
+
+/// The states that were logged.
+#[derive(Default)]
+pub(super) struct Lines {
+    pause: Option<Discriminant<Pause>>,
+    problems: Vec<Discriminant<Problem>>,
+    given_up: BTreeSet<NodeId>,
+    error: Option<ErrorCode>,
+}
+
+impl Lines {
+    pub(super) fn report(&mut self, report: &Report) {
+        for id in report.given_up.difference(&self.given_up) {
+            warn!(
+                "Broker {id} has been down for ottla.balance.broker.timeout.ms. The balancer makes its \
+                 replicas again on other brokers"
+            );
+        }
+        self.given_up.clone_from(&report.given_up);
+        for problem in report.problems.iter().filter(|it| !self.problems.contains(&discriminant(it))) {
+            warn!("The balancer cannot reach a goal. {problem}");
+        }
+        self.problems = report.problems.iter().map(discriminant).collect();
+        let pause = report.progress.pause.as_ref().filter(|_| report.progress.moves_left > 0);
+        match pause {
+            _ if pause.map(discriminant) == self.pause => {}
+            Some(pause) => warn!("The balancer pauses, because {pause}"),
+            None => info!("The balancer's pause has ended"),
+        }
+        self.pause = pause.map(discriminant);
+        match report.ended {
+            Some(End::Done) => info!("The balancer has finished its moves"),
+            Some(End::Outdated) => info!("The balancer drops its plan, because the cluster has changed"),
+            Some(End::Cancelled) => warn!(
+                "Another tool has cancelled a move. The balancer rests for 60 intervals. Set \
+                 ottla.balance.enable=false to stop it"
+            ),
+            Some(End::Stopped) => info!("The balancer has stopped, because ottla.balance.enable is off"),
+            None => {}
+        }
+        if let Some(plan) = &report.begun {
+            info!(
+                "The balancer begins {} moves with {} bytes ({})",
+                plan.moves.len(),
+                plan.bytes(),
+                reasons(plan)
+            );
+        }
+    }
+
+    pub(super) fn failed(&mut self, error: &Error) {
+        if self.error.replace(error.code()) != Some(error.code()) {
+            warn!("A request of the balancer has failed: {error}. The balancer tries again");
+        }
+    }
+
+    pub(super) fn succeeded(&mut self) {
+        if self.error.take().is_some() {
+            info!("The balancer's requests succeed again");
+        }
+    }
+}
+
+/// Returns the number of moves for each reason, such as `racks: 2, leaders: 5`.
+fn reasons(plan: &Plan) -> String {
+    let mut counts = BTreeMap::new();
+    plan.moves.iter().for_each(|one| *counts.entry(one.reason).or_insert(0_usize) += 1);
+    counts.iter().map(|(reason, count)| format!("{reason}: {count}")).collect::<Vec<_>>().join(", ")
+}

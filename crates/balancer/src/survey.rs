@@ -1,0 +1,158 @@
+//! Asks a cluster for its state.
+
+mod brokers;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::{join_all, try_join_all};
+use ottla_balance::{Broker, Cluster, Partition, Quorum, Replica, Throttled, Topic, Voter};
+use ottla_client::{Client, Error, Failure as _, Kind, Node, Reassignment, Resource};
+use ottla_types::{ErrorCode, TopicPartition};
+
+const MIN_IN_SYNC: &str = "min.insync.replicas";
+/// Number of topics in one request for their configurations.
+const TOPICS_PER_REQUEST: usize = 1000;
+/// A voter is current if it had all records so many milliseconds ago.
+const CURRENT_MS: i64 = 3_000;
+/// Number of unknown topics that one survey checks for a missing permission.
+const UNKNOWN_TOPICS: usize = 8;
+
+type Reassignments = BTreeMap<TopicPartition, Reassignment>;
+
+/// The state of a cluster.
+#[derive(Clone, Debug)]
+pub struct Survey {
+    /// Id of the cluster.
+    pub id: String,
+    /// The registered brokers.
+    pub nodes: Vec<Node>,
+    /// Brokers and partitions. The traffic is 0.
+    pub cluster: Cluster,
+}
+
+impl Survey {
+    /// Asks the active controller and all brokers. A broker that does not answer counts as down.
+    ///
+    /// # Errors
+    /// No broker or no active controller answers, or the user lacks a permission.
+    pub async fn take(client: &Client) -> Result<Self, Error> {
+        // The metadata has the old and the new replicas, also of a move that ends between the requests.
+        let mut moves = client.reassignments().await?;
+        let topics = client.topics().await?;
+        moves.extend(client.reassignments().await?);
+        Self::complete(client, topics, &moves).await
+    }
+
+    /// Same as [`take`](Self::take), but asks only brokers. Running moves look like further replicas.
+    ///
+    /// # Errors
+    /// No broker answers, or the user lacks a permission.
+    pub async fn without_controller(client: &Client) -> Result<Self, Error> {
+        Self::complete(client, client.topics().await?, &Reassignments::new()).await
+    }
+
+    async fn complete(
+        client: &Client,
+        topics: Vec<ottla_client::Topic>,
+        moves: &Reassignments,
+    ) -> Result<Self, Error> {
+        let ottla_client::Cluster { id, nodes, .. } = client.cluster_with_fenced().await?;
+        let names: BTreeSet<String> = topics.iter().map(|topic| topic.name.clone()).collect();
+        let mut cluster = Cluster { brokers: Vec::new(), topics: configured(client, topics, moves).await? };
+        let mut brokers = BTreeMap::new();
+        let mut unknown = BTreeSet::new();
+        for (broker, logs) in try_join_all(nodes.iter().map(|node| brokers::ask(client, node))).await? {
+            unknown.extend(brokers::add_logs(&mut cluster.topics, broker.id, &logs));
+            brokers.insert(broker.id, broker);
+        }
+        for partition in cluster.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            let sizes = || partition.replicas.iter().map(|replica| replica.bytes);
+            let led = partition.replica(partition.leader).filter(|leader| leader.dir.is_some());
+            partition.bytes = led.map(|leader| leader.bytes).or_else(|| sizes().max()).unwrap_or(0);
+            for id in partition.brokers() {
+                brokers.entry(id).or_insert_with(|| Broker { id, ..Broker::default() });
+            }
+        }
+        cluster.brokers = brokers.into_values().collect();
+        check_visible(client, unknown.difference(&names)).await?;
+        Ok(Self { id, nodes, cluster })
+    }
+
+    /// Finds a registered broker.
+    #[must_use]
+    pub fn node(&self, id: ottla_types::NodeId) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+}
+
+/// Adds the configurations and the moves to topics. Omits topics that are deleted meanwhile.
+async fn configured(
+    client: &Client,
+    topics: Vec<ottla_client::Topic>,
+    moves: &Reassignments,
+) -> Result<Vec<Topic>, Error> {
+    let keys = [MIN_IN_SYNC, Throttled::KEYS[0], Throttled::KEYS[1]];
+    let mut found = Vec::with_capacity(topics.len());
+    for part in topics.chunks(TOPICS_PER_REQUEST) {
+        let resources: Vec<_> = part.iter().map(|topic| Resource::new(Kind::Topic, &topic.name)).collect();
+        for (topic, config) in part.iter().zip(client.describe_configs(&resources, Some(&keys), false).await?)
+        {
+            let config = match config {
+                Err(error) if error.code() == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => continue,
+                config => config?,
+            };
+            let mut at = TopicPartition::new(topic.name.as_str(), 0);
+            let partitions = topic.partitions.iter().map(|one| {
+                at.partition = one.index;
+                partition(one, moves.get(&at))
+            });
+            found.push(Topic {
+                partitions: partitions.collect(),
+                name: at.topic,
+                id: topic.id,
+                min_in_sync: config.value(MIN_IN_SYNC).and_then(|text| text.parse().ok()).unwrap_or(1),
+                throttled: Throttled(Throttled::KEYS.map(|key| config.value(key).unwrap_or("").to_owned())),
+            });
+        }
+    }
+    Ok(found)
+}
+
+fn partition(known: &ottla_client::Partition, moving: Option<&Reassignment>) -> Partition {
+    let replica = |&broker| Replica { broker, in_sync: known.isr.contains(&broker), ..Replica::default() };
+    Partition {
+        index: known.index,
+        leader: known.leader,
+        replicas: moving.map_or(&known.replicas, |moving| &moving.replicas).iter().map(replica).collect(),
+        adding: moving.map(|moving| moving.adding.clone()).unwrap_or_default(),
+        removing: moving.map(|moving| moving.removing.clone()).unwrap_or_default(),
+        ..Partition::default()
+    }
+}
+
+/// Fails if ACLs hide one of these topics, which brokers have logs of. A broker would look empty otherwise.
+async fn check_visible(client: &Client, names: impl Iterator<Item = &String>) -> Result<(), Error> {
+    let asked = names.take(UNKNOWN_TOPICS).map(|name| client.describe_topics(std::slice::from_ref(name), 1));
+    let mut errors = join_all(asked).await.into_iter().filter_map(Result::err);
+    errors.find(|error| error.code() == ErrorCode::TOPIC_AUTHORIZATION_FAILED).map_or(Ok(()), Err)
+}
+
+/// Asks for the metadata quorum. `None` if no active controller answers.
+///
+/// # Errors
+/// The user lacks a permission, or the login has failed.
+pub async fn quorum(client: &Client) -> Result<Option<Quorum>, Error> {
+    let found = match client.quorum().await.map_err(Error::retriable_if_temporary) {
+        Err(error) if error.is_retriable() => return Ok(None),
+        found => found?,
+    };
+    let leader = &found.leader;
+    let voters = found.state.current_voters.iter().map(|voter| Voter {
+        id: voter.replica_id.0,
+        lag: leader.log_end_offset.saturating_sub(voter.log_end_offset.max(0)),
+        current: voter.last_caught_up_timestamp >= leader.last_caught_up_timestamp.saturating_sub(CURRENT_MS),
+    });
+    let mut voters: Vec<_> = voters.collect();
+    voters.sort_by_key(|voter| voter.id);
+    Ok(Some(Quorum { leader: leader.replica_id.0, voters }))
+}

@@ -1,0 +1,50 @@
+//! Requests that several callers need, as functions of [`Client`](crate::Client).
+
+mod configs;
+mod groups;
+mod offsets;
+mod replicas;
+mod share;
+mod streams;
+mod topics;
+mod transactions;
+
+pub use configs::{Config, Kind, Resource};
+pub use groups::{Committed, Group, GroupListing, Member, assigned};
+pub use offsets::Spec;
+pub use replicas::{Election, Outcomes, Reassignment};
+pub use share::{Progress, ShareGroup};
+pub use streams::StreamsGroup;
+pub use topics::{Partition, Topic};
+pub use transactions::{Abort, TransactionFilter};
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::{
+    StrBytes,
+    messages::{BrokerId, TopicName},
+};
+use ottla_types::{NodeId, TopicPartition};
+
+/// Copies a string into a field of a message.
+pub fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
+}
+
+/// Copies a topic name into a field of a message.
+pub fn topic_name(name: &str) -> TopicName {
+    text(name).into()
+}
+
+/// Groups partitions by topic, because most requests do.
+pub fn by_topic<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> BTreeMap<&'a str, Vec<i32>> {
+    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for at in partitions {
+        topics.entry(&at.topic).or_default().push(at.partition);
+    }
+    topics
+}
+
+fn ids(ids: &[BrokerId]) -> Vec<NodeId> {
+    ids.iter().map(|id| id.0).collect()
+}

@@ -1,0 +1,214 @@
+//! Places of replicas: reassignments (KIP-455), log dirs (KIP-113) and elections (KIP-460).
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, BrokerId, DescribeLogDirsRequest,
+    ElectLeadersRequest, ListPartitionReassignmentsRequest,
+    alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
+    alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic},
+    describe_log_dirs_request::DescribableLogDirTopic,
+    describe_log_dirs_response::DescribeLogDirsResult,
+    elect_leaders_request::TopicPartitions,
+};
+use ottla_types::{ErrorCode, NodeId, TopicPartition};
+
+use super::{by_topic, ids, text, topic_name};
+use crate::{Client, Error, Failure as _, To};
+
+/// Milliseconds that the controller may take for a request about reassignments.
+const REASSIGN_TIMEOUT: i32 = 30_000;
+/// Milliseconds that the controller may take for elections.
+const ELECT_TIMEOUT: i32 = 15_000;
+
+/// A running reassignment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reassignment {
+    /// All replicas, old and new.
+    pub replicas: Vec<NodeId>,
+    /// The new replicas.
+    pub adding: Vec<NodeId>,
+    /// The replicas that will be removed.
+    pub removing: Vec<NodeId>,
+}
+
+/// The leader that an election chooses, with Kafka's number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Election {
+    /// The first replica, if it is in sync.
+    Preferred = 0,
+    /// Any replica that runs, if there is no leader. Records may be lost.
+    Unclean = 1,
+}
+
+/// The result for each partition of a request, in the order of the response.
+pub type Outcomes = Vec<(TopicPartition, Result<(), Error>)>;
+
+impl Client {
+    /// Returns all running reassignments.
+    ///
+    /// # Errors
+    /// The cluster's error.
+    pub async fn reassignments(&self) -> Result<BTreeMap<TopicPartition, Reassignment>, Error> {
+        let request = |_| {
+            ListPartitionReassignmentsRequest::default().with_timeout_ms(REASSIGN_TIMEOUT).with_topics(None)
+        };
+        self.call("listPartitionReassignments", To::Controller, request, |_, answer| {
+            Error::check(answer.error_code, answer.error_message.as_deref())?;
+            let mut running = BTreeMap::new();
+            for topic in &answer.topics {
+                for one in &topic.partitions {
+                    let (adding, removing) = (ids(&one.adding_replicas), ids(&one.removing_replicas));
+                    let at = TopicPartition::new(topic.name.as_str(), one.partition_index);
+                    running.insert(at, Reassignment { replicas: ids(&one.replicas), adding, removing });
+                }
+            }
+            Ok(running)
+        })
+        .await
+    }
+
+    /// Starts reassignments. An empty list of replicas cancels one. With `same_factor`, the controller
+    /// refuses another number of replicas (KIP-860).
+    ///
+    /// # Errors
+    /// The cluster's error for the whole request. Brokers before Kafka 4.1 do not support `same_factor`.
+    pub async fn reassign(
+        &self,
+        wanted: &BTreeMap<TopicPartition, Vec<NodeId>>,
+        same_factor: bool,
+    ) -> Result<Outcomes, Error> {
+        let topics = by_topic(wanted.keys()).into_iter().map(|(topic, indexes)| {
+            let partitions = indexes.into_iter().map(|index| {
+                let replicas = wanted.get(&TopicPartition::new(topic, index)).filter(|ids| !ids.is_empty());
+                let replicas = replicas.map(|ids| ids.iter().copied().map(BrokerId).collect());
+                ReassignablePartition::default().with_partition_index(index).with_replicas(replicas)
+            });
+            ReassignableTopic::default().with_name(topic_name(topic)).with_partitions(partitions.collect())
+        });
+        let topics: Vec<_> = topics.collect();
+        // Version 0 cannot protect the replication factor, so such a node gets a request without partitions.
+        let is_too_old = |version: i16| same_factor && version == 0;
+        let request = |version| {
+            let request = AlterPartitionReassignmentsRequest::default().with_timeout_ms(REASSIGN_TIMEOUT);
+            if is_too_old(version) {
+                return request;
+            }
+            request.with_allow_replication_factor_change(!same_factor).with_topics(topics.clone())
+        };
+        self.call("alterPartitionReassignments", To::Controller, request, |version, answer| {
+            if is_too_old(version) {
+                let text =
+                    "The broker cannot disallow a change of the replication factor. Update the broker.";
+                return Err(Error::from_code(ErrorCode::UNSUPPORTED_VERSION, Some(text)));
+            }
+            Error::check(answer.error_code, answer.error_message.as_deref())?;
+            let mut outcomes = Outcomes::new();
+            for topic in &answer.responses {
+                for one in &topic.partitions {
+                    let at = TopicPartition::new(topic.name.as_str(), one.partition_index);
+                    match Error::check(one.error_code, one.error_message.as_deref()) {
+                        Err(error) if error.is_retriable() => return Err(error),
+                        outcome => outcomes.push((at, outcome)),
+                    }
+                }
+            }
+            Ok(outcomes)
+        })
+        .await
+    }
+
+    /// Returns the log dirs of a broker, with the `wanted` replicas or with all.
+    ///
+    /// # Errors
+    /// The broker does not answer, or its error.
+    pub async fn log_dirs(
+        &self,
+        broker: NodeId,
+        wanted: Option<&[&TopicPartition]>,
+    ) -> Result<Vec<DescribeLogDirsResult>, Error> {
+        let request = |_| {
+            let topics = wanted.map(|wanted| {
+                let topics = by_topic(wanted.iter().copied()).into_iter().map(|(topic, indexes)| {
+                    DescribableLogDirTopic::default().with_topic(topic_name(topic)).with_partitions(indexes)
+                });
+                topics.collect()
+            });
+            DescribeLogDirsRequest::default().with_topics(topics)
+        };
+        let name = if wanted.is_some() { "describeReplicaLogDirs" } else { "describeLogDirs" };
+        self.call(name, To::Node(broker), request, |_, answer| {
+            Error::check(answer.error_code, None).map(|()| answer.results)
+        })
+        .await
+    }
+
+    /// Moves replicas of a broker to the log dirs with these paths. The outcome for a replica that the broker
+    /// does not have yet is `REPLICA_NOT_AVAILABLE`. The broker then remembers the log dir.
+    ///
+    /// # Errors
+    /// The broker does not answer.
+    pub async fn move_to_dirs(
+        &self,
+        broker: NodeId,
+        wanted: &[(&TopicPartition, &str)],
+    ) -> Result<Outcomes, Error> {
+        let mut dirs: BTreeMap<&str, Vec<&TopicPartition>> = BTreeMap::new();
+        for (at, dir) in wanted {
+            dirs.entry(dir).or_default().push(at);
+        }
+        let request = |_| {
+            let dirs = dirs.iter().map(|(dir, partitions)| {
+                let topics = by_topic(partitions.iter().copied()).into_iter().map(|(topic, indexes)| {
+                    AlterReplicaLogDirTopic::default().with_name(topic_name(topic)).with_partitions(indexes)
+                });
+                AlterReplicaLogDir::default().with_path(text(dir)).with_topics(topics.collect())
+            });
+            AlterReplicaLogDirsRequest::default().with_dirs(dirs.collect())
+        };
+        self.call("alterReplicaLogDirs", To::Node(broker), request, |_, answer| {
+            let mut outcomes = Outcomes::new();
+            for topic in &answer.results {
+                for one in &topic.partitions {
+                    let at = TopicPartition::new(topic.topic_name.as_str(), one.partition_index);
+                    outcomes.push((at, Error::check(one.error_code, None)));
+                }
+            }
+            Ok(outcomes)
+        })
+        .await
+    }
+
+    /// Elects the leaders of these partitions, or of all.
+    ///
+    /// # Errors
+    /// The cluster's error for the whole request.
+    pub async fn elect(
+        &self,
+        kind: Election,
+        partitions: Option<&[TopicPartition]>,
+    ) -> Result<Outcomes, Error> {
+        let request = |_| {
+            let topics = partitions.map(|partitions| {
+                let topics = by_topic(partitions).into_iter().map(|(topic, indexes)| {
+                    TopicPartitions::default().with_topic(topic_name(topic)).with_partitions(indexes)
+                });
+                topics.collect()
+            });
+            let request = ElectLeadersRequest::default().with_election_type(kind as i8);
+            request.with_timeout_ms(ELECT_TIMEOUT).with_topic_partitions(topics)
+        };
+        self.call("electLeaders", To::Controller, request, |_, answer| {
+            Error::check(answer.error_code, None)?;
+            let mut outcomes = Outcomes::new();
+            for topic in &answer.replica_election_results {
+                for one in &topic.partition_result {
+                    let at = TopicPartition::new(topic.topic.as_str(), one.partition_id);
+                    outcomes.push((at, Error::check(one.error_code, one.error_message.as_deref())));
+                }
+            }
+            Ok(outcomes)
+        })
+        .await
+    }
+}

@@ -1,0 +1,254 @@
+//! Requests to a cluster, with the retries and timeouts of Kafka's admin client.
+
+use std::{
+    io,
+    ops::RangeInclusive,
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
+
+use futures::{FutureExt, future::BoxFuture};
+use ottla_net::peer::{Address, Connections, Peer, PeerError, PeerOptions};
+use ottla_protocol::{Request, api};
+use ottla_types::NodeId;
+use parking_lot::Mutex;
+
+use crate::{Error, Failure, Node, retries::Retries};
+
+/// Bytes of buffers for large responses that are kept for reuse.
+const KEPT_BUFFERS: usize = 64 << 20;
+
+/// Settings of a [`Client`].
+#[derive(Clone, Debug)]
+pub struct ClientOptions {
+    /// Nodes to connect to first. Without any, all requests fail.
+    pub bootstrap: Vec<Address>,
+    /// True if these nodes are controllers (KIP-919). The client then connects to controllers only.
+    pub controllers: bool,
+    /// Settings of all connections, with the timeout of one request.
+    pub peers: PeerOptions,
+    /// Timeout of a call with all its attempts.
+    pub timeout: Duration,
+    /// Receives a line for the user, without a line break, when a node does not answer. Receives another
+    /// line once when a call has been retried for 3 s.
+    pub notice: Option<fn(&str)>,
+}
+
+/// A connection to a cluster.
+#[derive(Debug)]
+pub struct Client {
+    connections: Connections<NodeId>,
+    /// The servers of `bootstrap.servers` or `bootstrap.controllers`. As in Kafka, their ids are -1, -2 and
+    /// so on.
+    pub(crate) bootstrap: Vec<Address>,
+    /// True if the client connects to controllers only.
+    pub(crate) controllers: bool,
+    /// Number of requests without an answer.
+    failed: AtomicUsize,
+    /// Chooses the receiver of requests for any node. It grows when that node does not answer.
+    turn: AtomicUsize,
+    /// Nodes of the cluster, as far as they are known.
+    pub(crate) nodes: Mutex<Vec<Node>>,
+    /// Timeout of a call with all its attempts (`default.api.timeout.ms`).
+    timeout: Duration,
+    /// Timeout of one request (`request.timeout.ms`).
+    pub(crate) request_timeout: Duration,
+    notice: Option<fn(&str)>,
+}
+
+/// Receiver of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum To<'a> {
+    /// Any node. Brokers pass requests on that only the active controller can serve.
+    Any,
+    /// The active controller, if the client is connected to controllers. Otherwise any broker.
+    Controller,
+    /// The coordinator of the group with this id.
+    Group(&'a str),
+    /// The broker with this id. A client of controllers asks the active one instead.
+    Broker(NodeId),
+    /// The node with this id.
+    Node(NodeId),
+}
+
+impl To<'_> {
+    /// Returns the id of the receiver, if the caller has chosen one.
+    fn id(self) -> Option<NodeId> {
+        match self {
+            Self::Broker(id) | Self::Node(id) => Some(id),
+            Self::Any | Self::Controller | Self::Group(_) => None,
+        }
+    }
+}
+
+impl Client {
+    /// Creates a client. It connects with the first request.
+    pub fn new(options: ClientOptions) -> Self {
+        let ClientOptions { bootstrap, controllers, peers, timeout, notice } = options;
+        Self {
+            bootstrap,
+            controllers,
+            timeout,
+            notice,
+            request_timeout: peers.request_timeout,
+            connections: Connections::new(peers, KEPT_BUFFERS),
+            failed: AtomicUsize::new(0),
+            turn: AtomicUsize::new(0),
+            nodes: Mutex::default(),
+        }
+    }
+
+    /// Sends a request and evaluates its response. `request` and `answer` get the version, which is the
+    /// newest that both sides support. `name` is the name of Kafka's call for error texts.
+    ///
+    /// # Errors
+    /// The error of `answer`, or the reason why there is no response. Retriable errors are only returned
+    /// after [`ClientOptions::timeout`].
+    pub async fn call<R: Request, T, E: Failure>(
+        &self,
+        name: &str,
+        to: To<'_>,
+        request: impl Fn(i16) -> R,
+        mut answer: impl FnMut(i16, R::Response) -> Result<T, E>,
+    ) -> Result<T, E> {
+        // This loop does not use `retry`, because the compiler cannot prove that an async closure is `Send`.
+        let mut retries = Retries::new(name, self.timeout, self.notice);
+        loop {
+            let pause = match self.once(name, to, retries.left(), &request).await {
+                Ok((version, response)) => match answer(version, response) {
+                    Ok(value) => return Ok(value),
+                    Err(error) => retries.after(error)?,
+                },
+                Err(error) => retries.after(error)?,
+            };
+            pause.await;
+        }
+    }
+
+    /// Repeats an attempt until it succeeds or fails for good. The attempt gets the remaining time.
+    ///
+    /// # Errors
+    /// The error of the last attempt.
+    pub async fn retry<T, E: Failure>(
+        &self,
+        mut attempt: impl AsyncFnMut(Duration) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let mut retries = Retries::new("the cluster", self.timeout, self.notice);
+        loop {
+            match attempt(retries.left()).await {
+                Ok(value) => return Ok(value),
+                Err(error) => retries.after(error)?.await,
+            }
+        }
+    }
+
+    /// Sends a request once. Returns the version and the response.
+    ///
+    /// # Errors
+    /// The reason why there is no response. The error is retriable if the node is unknown or unreachable.
+    pub async fn once<R: Request>(
+        &self,
+        name: &str,
+        to: To<'_>,
+        left: Duration,
+        request: impl Fn(i16) -> R,
+    ) -> Result<(i16, R::Response), Error> {
+        let turn = self.turn.load(Ordering::Relaxed);
+        let peer = self.peer(to).await?;
+        let peer = peer.ok_or_else(|| Error::UnknownNode { call: name.to_owned(), id: to.id() })?;
+        let answer = peer.ask_within(left.min(self.request_timeout), versions(R::KEY), request).await;
+        answer.map_err(|error| self.unanswered(name, &peer, error)).inspect_err(|error| {
+            if matches!(error, Error::Unreachable { .. }) && matches!(to, To::Any | To::Controller) {
+                self.turn.fetch_max(turn + 1, Ordering::Relaxed);
+            }
+        })
+    }
+
+    /// Returns the error for a request without a response.
+    fn unanswered(&self, name: &str, peer: &Peer, error: PeerError) -> Error {
+        let (host, port) = peer.address();
+        let address = format!("{host}:{port}");
+        match error {
+            PeerError::Connect(fault) if fault.kind() == io::ErrorKind::InvalidData => {
+                Error::Handshake { address, reason: fault.to_string() }
+            }
+            PeerError::Connect(_) | PeerError::Disconnected | PeerError::TimedOut => {
+                if self.failed.fetch_add(1, Ordering::Relaxed) < self.bootstrap.len()
+                    && let Some(notice) = self.notice
+                {
+                    notice(&format!("{address}: {error}. Trying again."));
+                }
+                Error::Unreachable { call: name.to_owned(), address, reason: error.to_string() }
+            }
+            PeerError::Unsupported { api } => {
+                Error::Unsupported { address, api: api::by_key(api).map_or("the request", |api| api.name) }
+            }
+            PeerError::Refused(reason) => Error::Login { address, reason },
+            PeerError::Corrupt(_) | PeerError::Encode(_) => {
+                Error::Malformed { address, reason: error.to_string() }
+            }
+        }
+    }
+
+    /// Closes the connection to a node, so that the next request does not wait for the answers to earlier
+    /// ones.
+    pub async fn disconnect(&self, to: To<'_>) {
+        if let Ok(Some(peer)) = self.peer(to).await {
+            peer.close();
+        }
+    }
+
+    /// Returns the connection to a node. `None` if its address is unknown.
+    ///
+    /// The future is boxed, because finding an address needs further requests.
+    fn peer<'a>(&'a self, to: To<'a>) -> BoxFuture<'a, Result<Option<Peer>, Error>> {
+        self.find_peer(to).boxed()
+    }
+
+    /// Returns the node whose turn it is. The known nodes follow the bootstrap servers.
+    fn any_peer(&self) -> Option<Peer> {
+        let nodes = self.nodes.lock();
+        let known = nodes.iter().filter(|node| !node.fenced).map(|node| &node.address);
+        let addresses = self.bootstrap.iter().chain(known.filter(|known| !self.bootstrap.contains(known)));
+        let index = self.turn.load(Ordering::Relaxed).checked_rem(addresses.clone().count())?;
+        let (id, (host, port)) = (1..).zip(addresses).nth(index)?;
+        Some(self.connections.at(-id, host, *port))
+    }
+
+    async fn find_peer(&self, to: To<'_>) -> Result<Option<Peer>, Error> {
+        let id = match to {
+            To::Controller | To::Broker(_) if self.controllers => self.cluster().await?.controller,
+            To::Any | To::Controller => return Ok(self.any_peer()),
+            To::Group(group) => {
+                let (host, port) = self.coordinator(group).await?.address;
+                // Kafka's clients have a separate connection for the coordinator, too.
+                return Ok(Some(self.connections.at(NodeId::MIN, &host, port)));
+            }
+            To::Broker(id) | To::Node(id) => id,
+        };
+        let known = |id| self.nodes.lock().iter().find(|node| node.id == id).map(|node| node.address.clone());
+        let address = match known(id) {
+            Some(address) => Some(address),
+            None => {
+                self.cluster().await?;
+                known(id)
+            }
+        };
+        Ok(address.map(|(host, port)| self.connections.at(id, &host, port)))
+    }
+}
+
+/// Returns the versions of an API that are sent. Some of the newest versions have topic ids in place of
+/// names. Some of the oldest have other fields. Kafka 3.3 has all first versions of this list.
+fn versions(key: i16) -> RangeInclusive<i16> {
+    let (oldest, newest) = match key {
+        api::PRODUCE | api::FETCH => (0, 12),
+        api::OFFSET_COMMIT => (0, 9),
+        api::OFFSET_FETCH => (8, 9),
+        api::FIND_COORDINATOR => (4, i16::MAX),
+        api::DELETE_TOPICS => (6, i16::MAX),
+        api::UPDATE_FEATURES => (1, i16::MAX),
+        _ => (0, i16::MAX),
+    };
+    api::by_key(key).map_or(0..=0, |api| api.min.max(oldest)..=api.max_stable().min(newest))
+}

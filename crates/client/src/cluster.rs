@@ -1,0 +1,137 @@
+//! Nodes of a cluster and their addresses.
+
+use ottla_net::peer::Address;
+use ottla_protocol::messages::{
+    DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, UnregisterBrokerRequest,
+    describe_cluster_response::DescribeClusterBroker,
+    describe_quorum_request::{PartitionData, TopicData},
+    describe_quorum_response as quorum,
+};
+use ottla_types::{ErrorCode, METADATA_TOPIC, NodeId};
+
+use crate::{Client, Error, To, topic_name};
+
+/// A node that the cluster announces.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Node {
+    /// Node id.
+    pub id: NodeId,
+    /// Host and port for clients.
+    pub address: Address,
+    /// Rack of the broker.
+    pub rack: Option<String>,
+    /// True for a registered broker that is not running.
+    pub fenced: bool,
+}
+
+/// The cluster as DescribeCluster shows it.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    /// Id of the cluster.
+    pub id: String,
+    /// The active controller, or for clients of brokers, a broker that forwards to it. -1 if there is none.
+    pub controller: NodeId,
+    /// Brokers, or controllers for clients of controllers.
+    pub nodes: Vec<Node>,
+}
+
+/// The metadata quorum as DescribeQuorum shows it.
+#[derive(Clone, Debug)]
+pub struct Quorum {
+    /// Leader, voters and observers.
+    pub state: quorum::PartitionData,
+    /// Addresses of the voters.
+    pub nodes: Vec<quorum::Node>,
+    /// The leader's own entry among the voters.
+    pub leader: quorum::ReplicaState,
+}
+
+impl Client {
+    /// Asks for the cluster's nodes (DescribeCluster).
+    ///
+    /// # Errors
+    /// The cluster's error.
+    pub async fn cluster(&self) -> Result<Cluster, Error> {
+        let request = |version| self.describe_cluster(version, false);
+        self.call("describeCluster", To::Any, request, |_, answer| self.learn(answer)).await
+    }
+
+    /// Same as [`cluster`](Self::cluster), also with brokers that are not running.
+    ///
+    /// # Errors
+    /// The cluster's error.
+    pub async fn cluster_with_fenced(&self) -> Result<Cluster, Error> {
+        let request = |version| self.describe_cluster(version, true);
+        self.call("describeCluster", To::Any, request, |_, answer| self.learn(answer)).await
+    }
+
+    /// Same as [`cluster`](Self::cluster), but asks each bootstrap server only once.
+    ///
+    /// # Errors
+    /// No server has answered, or the cluster's error.
+    pub async fn cluster_at_once(&self) -> Result<Cluster, Error> {
+        let request = |version| self.describe_cluster(version, false);
+        let mut left = self.bootstrap.len();
+        loop {
+            left = left.saturating_sub(1);
+            match self.once("describeCluster", To::Any, self.request_timeout, request).await {
+                Err(_) if left > 0 => {}
+                answer => return self.learn(answer?.1),
+            }
+        }
+    }
+
+    /// Asks the active controller for the state of the metadata quorum.
+    ///
+    /// # Errors
+    /// The cluster's error.
+    pub async fn quorum(&self) -> Result<Quorum, Error> {
+        let request = |_| {
+            let topic = TopicData::default().with_topic_name(topic_name(METADATA_TOPIC));
+            DescribeQuorumRequest::default()
+                .with_topics(vec![topic.with_partitions(vec![PartitionData::default()])])
+        };
+        self.call("describeMetadataQuorum", To::Controller, request, |_, mut answer| {
+            Error::check(answer.error_code, answer.error_message.as_deref())?;
+            let missing =
+                || Error::from_code(ErrorCode::LEADER_NOT_AVAILABLE, Some("The quorum has no leader."));
+            let state =
+                answer.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or_else(missing)?;
+            Error::check(state.error_code, state.error_message.as_deref())?;
+            let leader = state.current_voters.iter().find(|voter| voter.replica_id == state.leader_id);
+            Ok(Quorum { leader: leader.cloned().ok_or_else(missing)?, state, nodes: answer.nodes })
+        })
+        .await
+    }
+
+    /// Removes the registration of a broker.
+    ///
+    /// # Errors
+    /// The broker is not registered, or another error of the cluster.
+    pub async fn unregister_broker(&self, id: NodeId) -> Result<(), Error> {
+        let request = |_| UnregisterBrokerRequest::default().with_broker_id(id.into());
+        self.call("unregisterBroker", To::Controller, request, |_, answer| {
+            Error::check(answer.error_code, answer.error_message.as_deref())
+        })
+        .await
+    }
+
+    fn describe_cluster(&self, version: i16, fenced: bool) -> DescribeClusterRequest {
+        let request = DescribeClusterRequest::default().with_include_fenced_brokers(fenced && version >= 2);
+        if version == 0 { request } else { request.with_endpoint_type(if self.controllers { 2 } else { 1 }) }
+    }
+
+    /// Returns the cluster of a response. Later requests use its addresses.
+    fn learn(&self, answer: DescribeClusterResponse) -> Result<Cluster, Error> {
+        Error::check(answer.error_code, answer.error_message.as_deref())?;
+        let node = |node: &DescribeClusterBroker| Node {
+            id: node.broker_id.0,
+            address: (node.host.as_str().into(), u16::try_from(node.port).unwrap_or(0)),
+            rack: node.rack.as_ref().map(ToString::to_string),
+            fenced: node.is_fenced,
+        };
+        let nodes: Vec<Node> = answer.brokers.iter().map(node).collect();
+        self.nodes.lock().clone_from(&nodes);
+        Ok(Cluster { id: answer.cluster_id.to_string(), controller: answer.controller_id.0, nodes })
+    }
+}

@@ -1,0 +1,227 @@
+//! Errors of calls, and the rules for retries.
+
+use ottla_types::{ErrorCode, NodeId, TopicId, TopicPartition};
+
+use crate::Abort;
+
+/// Codes after which every call is retried: another node must be asked, or the node is loading.
+const ALWAYS_RETRIED: &[ErrorCode] = &[
+    ErrorCode::NOT_CONTROLLER,
+    ErrorCode::NOT_COORDINATOR,
+    ErrorCode::COORDINATOR_NOT_AVAILABLE,
+    ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+];
+
+/// Codes that Kafka's protocol marks as retriable.
+const TEMPORARY: &[ErrorCode] = &[
+    ErrorCode::CORRUPT_MESSAGE,
+    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode::LEADER_NOT_AVAILABLE,
+    ErrorCode::NOT_LEADER_OR_FOLLOWER,
+    ErrorCode::REQUEST_TIMED_OUT,
+    ErrorCode::REPLICA_NOT_AVAILABLE,
+    ErrorCode::NETWORK_EXCEPTION,
+    ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+    ErrorCode::COORDINATOR_NOT_AVAILABLE,
+    ErrorCode::NOT_COORDINATOR,
+    ErrorCode::NOT_ENOUGH_REPLICAS,
+    ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+    ErrorCode::NOT_CONTROLLER,
+    ErrorCode::CONCURRENT_TRANSACTIONS,
+    ErrorCode::KAFKA_STORAGE_ERROR,
+    ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
+    ErrorCode::INVALID_FETCH_SESSION_EPOCH,
+    ErrorCode::LISTENER_NOT_FOUND,
+    ErrorCode::FENCED_LEADER_EPOCH,
+    ErrorCode::UNKNOWN_LEADER_EPOCH,
+    ErrorCode::OFFSET_NOT_AVAILABLE,
+    ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
+    ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
+    ErrorCode::ELECTION_NOT_NEEDED,
+    ErrorCode::UNSTABLE_OFFSET_COMMIT,
+    ErrorCode::THROTTLING_QUOTA_EXCEEDED,
+    ErrorCode::UNKNOWN_TOPIC_ID,
+    ErrorCode::INCONSISTENT_TOPIC_ID,
+    ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR,
+    ErrorCode::SHARE_SESSION_NOT_FOUND,
+    ErrorCode::INVALID_SHARE_SESSION_EPOCH,
+    ErrorCode::SHARE_SESSION_LIMIT_REACHED,
+];
+
+/// An error that the caller of [`Client::call`](crate::Client::call) chooses.
+pub trait Failure: From<Error> {
+    /// True if the same request can succeed soon, so that the client sends it again.
+    fn is_retriable(&self) -> bool;
+
+    /// Returns a text for the user, who waits because of this error. By default, there is none.
+    fn reason(&self) -> Option<String> {
+        None
+    }
+}
+
+/// Reason why a call has failed. An `address` is `host:port`, and a `call` is the name that the caller gave.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the message of each variant shows the meaning of its fields")]
+pub enum Error {
+    /// A response has an error code.
+    #[error("{}", explain(*code, message.as_deref()))]
+    Code { code: ErrorCode, message: Option<String>, retriable: bool },
+    /// A response has an error code for a known object.
+    #[error("cannot {action}: {}", explain(*code, None))]
+    Failed { action: Action, code: ErrorCode, retriable: bool },
+    /// The cluster announces no address for the receiver of a request.
+    #[error("{} is not running, or does not belong to the cluster", node_name(*id))]
+    UnknownNode { call: String, id: Option<NodeId> },
+    /// A node cannot be connected, has closed the connection, or has not answered in time.
+    #[error("no answer from {address} ({reason}). Check the address, and that the node is running")]
+    Unreachable { call: String, address: String, reason: String },
+    /// The TLS handshake has failed.
+    #[error("the TLS handshake with {address} failed ({reason}). Check the protocol and the certificates")]
+    Handshake { address: String, reason: String },
+    /// The SASL login has failed.
+    #[error("the login at {address} failed ({reason}). Check the mechanism and the credentials")]
+    Login { address: String, reason: String },
+    /// The node and the client have no common version of an API.
+    #[error("the node at {address} does not support {api}")]
+    Unsupported { address: String, api: &'static str },
+    /// A response cannot be decoded, or a request cannot be encoded.
+    #[error("the exchange with {address} failed ({reason}). Check that the port is a Kafka listener")]
+    Malformed { address: String, reason: String },
+    /// The members of a group are no consumers.
+    #[error("group {group} is no consumer group: its protocol is {protocol}")]
+    NoConsumerGroup { group: String, protocol: String },
+    /// A Streams group has no topology yet.
+    #[error("the Streams group {group} has no topology yet")]
+    NoTopology { group: String },
+}
+
+/// The purpose of a request that has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Action {
+    /// Looks for the group with this id.
+    #[error("find group {0}")]
+    FindGroup(String),
+    /// Looks for the topic with this id.
+    #[error("find the topic with id {0}")]
+    FindTopic(TopicId),
+    /// Commits offsets. The list has the partitions that failed, in the order of the response.
+    #[error("commit the offsets of {}", names(.0))]
+    Commit(Vec<(TopicPartition, ErrorCode)>),
+    /// Sets start offsets of a share group. The list has the partitions that failed, sorted.
+    #[error("set the start offsets of {}", names(.0))]
+    SetStartOffsets(Vec<(TopicPartition, ErrorCode)>),
+    /// Lists the transactions of this broker.
+    #[error("list the transactions of broker {0}")]
+    ListTransactions(NodeId),
+    /// Describes this transactional id.
+    #[error("describe the transactional id {0}")]
+    DescribeTransaction(String),
+    /// Takes the producer id away from this transactional id.
+    #[error("fence the producer of the transactional id {0}")]
+    Fence(String),
+    /// Describes the producers of a partition.
+    #[error("describe the producers of {at}")]
+    DescribeProducers {
+        /// The partition.
+        at: TopicPartition,
+        /// The broker that was asked. `None` stands for the leader.
+        broker: Option<NodeId>,
+    },
+    /// Aborts a transaction on one partition.
+    #[error("abort the transaction of producer {} on {}", .0.producer_id, .0.at)]
+    Abort(Abort),
+}
+
+impl Error {
+    /// Returns the error for a code in a response. It is retriable if another node must be asked, or the
+    /// node is loading.
+    pub fn from_code(code: ErrorCode, message: Option<&str>) -> Self {
+        Self::Code { code, message: message.map(str::to_owned), retriable: ALWAYS_RETRIED.contains(&code) }
+    }
+
+    /// Checks the error code and the error message of a response.
+    ///
+    /// # Errors
+    /// The code is not `NONE`.
+    pub fn check(code: i16, message: Option<&str>) -> Result<(), Self> {
+        match ErrorCode(code) {
+            ErrorCode::NONE => Ok(()),
+            code => Err(Self::from_code(code, message)),
+        }
+    }
+
+    /// Returns the code of the response, or the nearest code for an error without one. It is never `NONE`.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Code { code, .. } | Self::Failed { code, .. } => *code,
+            Self::UnknownNode { .. } | Self::Unreachable { .. } => ErrorCode::REQUEST_TIMED_OUT,
+            Self::Handshake { .. } | Self::Malformed { .. } => ErrorCode::NETWORK_EXCEPTION,
+            Self::Login { .. } => ErrorCode::SASL_AUTHENTICATION_FAILED,
+            Self::Unsupported { .. } => ErrorCode::UNSUPPORTED_VERSION,
+            Self::NoConsumerGroup { .. } => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
+            Self::NoTopology { .. } => ErrorCode::STREAMS_INVALID_TOPOLOGY,
+        }
+    }
+
+    /// Makes the error retriable if Kafka's protocol marks its code so, such as `LEADER_NOT_AVAILABLE`.
+    #[must_use]
+    pub fn retriable_if_temporary(mut self) -> Self {
+        if let Self::Code { code, retriable, .. } | Self::Failed { code, retriable, .. } = &mut self {
+            *retriable |= TEMPORARY.contains(code);
+        }
+        self
+    }
+}
+
+impl Failure for Error {
+    fn is_retriable(&self) -> bool {
+        match self {
+            Self::Code { retriable, .. } | Self::Failed { retriable, .. } => *retriable,
+            other => matches!(other, Self::UnknownNode { .. } | Self::Unreachable { .. }),
+        }
+    }
+
+    fn reason(&self) -> Option<String> {
+        Some(self.to_string())
+    }
+}
+
+impl Action {
+    /// Returns the error of this action for a code.
+    pub(crate) fn failed(self, code: ErrorCode) -> Error {
+        Error::Failed { action: self, code, retriable: ALWAYS_RETRIED.contains(&code) }
+    }
+
+    /// Checks the error code of a response. The codes in `retried` are retriable besides the usual ones.
+    pub(crate) fn check(self, code: i16, retried: &[ErrorCode]) -> Result<(), Error> {
+        match ErrorCode(code) {
+            ErrorCode::NONE => Ok(()),
+            code if retried.contains(&code) => Err(Error::Failed { action: self, code, retriable: true }),
+            code => Err(self.failed(code)),
+        }
+    }
+}
+
+/// Returns the text for a code, with the message of the response and a remedy for a denied permission.
+fn explain(code: ErrorCode, message: Option<&str>) -> String {
+    let denied = match code {
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Some("the cluster"),
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED => Some("a topic"),
+        ErrorCode::GROUP_AUTHORIZATION_FAILED => Some("a group"),
+        ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => Some("a transactional id"),
+        _ => None,
+    };
+    match (denied, message.filter(|message| !message.is_empty())) {
+        (Some(object), _) => format!("the user lacks a permission on {object} ({code}). Check the ACLs"),
+        (None, Some(message)) => format!("{} ({code})", message.trim_end_matches('.')),
+        (None, None) => format!("the cluster answered {code}"),
+    }
+}
+
+fn node_name(id: Option<NodeId>) -> String {
+    id.map_or_else(|| "the node to ask".to_owned(), |id| format!("node {id}"))
+}
+
+fn names(failed: &[(TopicPartition, ErrorCode)]) -> String {
+    failed.iter().map(|(at, _)| at.to_string()).collect::<Vec<_>>().join(", ")
+}

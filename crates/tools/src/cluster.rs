@@ -1,0 +1,145 @@
+//! `ottla cluster`: shows, balances and drains a running cluster (docs/balancing.md).
+//!
+//! Unlike the other tools, this one has no counterpart in Kafka. So it has the manners of cargo.
+
+mod args;
+mod can_stop;
+mod jobs;
+mod moves;
+mod plan;
+mod signals;
+mod status;
+
+use std::{ffi::OsString, fmt::Display, process::ExitCode};
+
+use anyhow::{Result, anyhow};
+use clap::{CommandFactory as _, Parser as _};
+use ottla_balance::Quorum;
+use ottla_balancer::{CALL_TIMEOUT, Survey};
+use ottla_client::{Client, ClientOptions};
+use ottla_config::Jvm;
+use ottla_types::{FirstFew, NodeId};
+use serde_json::{Value, json};
+
+use crate::{Console, JAVA, client::Settings, console, exception::Exception, print, wait};
+use args::{Args, Command, Ottla, Program};
+
+/// Exit code after an error or a refusal.
+const FAILED: u8 = 1;
+/// Exit code for an unhealthy cluster, and for a stop that is not safe.
+const UNHEALTHY: u8 = 3;
+/// Exit code after Ctrl-C, as in shells.
+const INTERRUPTED: u8 = 130;
+
+/// Runs the command line `ottla cluster ...`. `environment` may have options for Java.
+pub fn run(line: impl Iterator<Item = OsString>, environment: &[(String, String)]) -> ExitCode {
+    JAVA.get_or_init(|| Jvm::read(environment));
+    let args = match Ottla::try_parse_from(line) {
+        Ok(Ottla { program: Program::Cluster(args) }) => args,
+        Err(usage) if usage.use_stderr() => return print("", &usage.to_string(), 2),
+        Err(help) => return print(&help.to_string(), "", 0),
+    };
+    let mut output = Output { console: Console::default(), json: args.json };
+    let code = wait(execute(&args, &mut output)).unwrap_or_else(|error| {
+        let text = format!("{error:#}");
+        output.object(|| json!({ "error": text }));
+        console::error(&format!("error: {text}\n"));
+        FAILED
+    });
+    output.console.finish(code)
+}
+
+/// Returns the exit code.
+async fn execute(args: &Args, output: &mut Output) -> Result<u8> {
+    match &args.command {
+        Command::Status => status::run(&connect(args)?, output).await,
+        Command::CanStop { id } => can_stop::run(&connect(args)?, *id, output).await,
+        Command::Balance(options) => jobs::balance(&connect(args)?, options, output).await,
+        Command::Drain { ids, unregister, options } => {
+            jobs::drain(&connect(args)?, ids, *unregister, options, output).await
+        }
+        Command::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(*shell, &mut Ottla::command(), "ottla", &mut script);
+            output.console.bytes(&script);
+            Ok(0)
+        }
+    }
+}
+
+fn connect(args: &Args) -> Result<Client> {
+    let file = args.command_config.as_deref();
+    let unreadable = |error: Exception| match error.class {
+        "java.nio.file.NoSuchFileException" => anyhow!("the file {error} of --command-config does not exist"),
+        _ => anyhow!("cannot read the file of --command-config: {error}"),
+    };
+    let settings = Settings::load(file).map_err(unreadable)?.with_servers(&args.bootstrap_server);
+    crate::hints::client_keys(&settings);
+    let options = settings.client_options().map_err(|error| anyhow!("{error}"))?;
+    let timeout = settings.get("default.api.timeout.ms").map_or(CALL_TIMEOUT, |_| options.timeout);
+    Ok(Client::new(ClientOptions { timeout, notice: None, ..options }))
+}
+
+/// Surveys a cluster that may have no active controller. Then there is no quorum.
+async fn look(client: &Client) -> Result<(Survey, Option<Quorum>)> {
+    // A wrong address fails here at once, and is not taken for a lost quorum.
+    client.cluster_at_once().await?;
+    Ok(match ottla_balancer::quorum(client).await? {
+        Some(quorum) => (Survey::take(client).await?, Some(quorum)),
+        None => (Survey::without_controller(client).await?, None),
+    })
+}
+
+/// Returns the error for an id that no node has.
+fn unknown(survey: &Survey, id: NodeId) -> anyhow::Error {
+    let known = few(survey.cluster.brokers.iter().map(|broker| broker.id));
+    anyhow!("the cluster has no broker {id}. Its brokers are {known}")
+}
+
+/// Returns the first few items of a list, and the number of the others.
+fn few(items: impl IntoIterator<Item = impl Display>) -> FirstFew {
+    let mut list = FirstFew::default();
+    items.into_iter().for_each(|item| list.push(item));
+    list
+}
+
+/// Returns a number with its noun, such as `1 move` or `2 moves`.
+fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// Returns bytes with a decimal unit, such as `1.5 GB`.
+fn size(bytes: u64) -> String {
+    bytesize::ByteSize(bytes).display().si().to_string()
+}
+
+/// Standard output: lines for people, or one object for scripts.
+struct Output {
+    console: Console,
+    json: bool,
+}
+
+impl Output {
+    /// Prints a line of a result, unless the object takes its place.
+    fn line(&mut self, text: impl Display) {
+        if !self.json {
+            self.console.line(text.to_string().trim_end());
+        }
+    }
+
+    /// Prints a line at once. With `--json`, it goes to standard error.
+    fn say(&mut self, text: impl Display) {
+        if self.json {
+            return console::error(&format!("{text}\n"));
+        }
+        self.line(text);
+        self.console.flush();
+    }
+
+    /// Prints the result for `--json`.
+    fn object(&mut self, object: impl FnOnce() -> Value) {
+        if self.json {
+            self.console.line(format_args!("{:#}", object()));
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The command line. Docstrings are the texts of `--help`.
+
+use bytesize::ByteSize;
+use clap::{Parser, Subcommand, value_parser};
+use clap_complete::Shell;
+use ottla_types::NodeId;
+
+/// Lowest throttle in bytes per second. A smaller number most likely lacks its unit.
+const MIN_THROTTLE: u64 = 1000;
+
+// Scripts for completion need the whole command line, from the program's name on.
+#[derive(Debug, Parser)]
+#[command(name = "ottla", bin_name = "ottla", disable_help_subcommand = true)]
+pub(super) struct Ottla {
+    #[command(subcommand)]
+    pub program: Program,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Program {
+    /// Shows, balances and drains a running cluster
+    #[command(
+        after_help = "Exit codes: 0 done, 1 error or refusal, 2 wrong usage, 3 unhealthy or not safe, \
+                            130 interrupted."
+    )]
+    Cluster(Args),
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Brokers to connect to first, separated by commas
+    #[arg(long, global = true, value_name = "HOST:PORT", default_value = "localhost:9092")]
+    pub bootstrap_server: String,
+    /// File with settings for TLS and SASL, as for Kafka's tools
+    #[arg(long, global = true, value_name = "FILE")]
+    pub command_config: Option<String>,
+    /// Prints one JSON object for scripts
+    #[arg(long, global = true)]
+    pub json: bool,
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Shows brokers, disks, the quorum, unhealthy partitions and running moves
+    Status,
+    /// Spreads replicas and leaders evenly: shows a plan, asks, and moves them
+    Balance(Options),
+    /// Cordons brokers, moves their replicas away, and says when they may stop
+    Drain {
+        /// Ids of the brokers
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<NodeId>,
+        /// Then waits until the brokers have stopped, and unregisters them
+        #[arg(long)]
+        unregister: bool,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Says whether a restart of a node is safe now
+    CanStop {
+        /// Id of the broker or controller
+        id: NodeId,
+    },
+    /// Prints a script that completes these commands in a shell
+    Completions {
+        /// Name of the shell
+        shell: Shell,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Options {
+    /// Shows the plan, and changes nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Skips the question
+    #[arg(long, short)]
+    pub yes: bool,
+    /// Bytes per second that each broker may send and fetch for moves, or "none"
+    #[arg(long, value_name = "SIZE", default_value = "50MiB", value_parser = throttle)]
+    pub throttle: Throttle,
+    /// Copies that a broker sends or receives at a time
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = value_parser!(u16).range(1..))]
+    pub moves_per_broker: u16,
+    /// Highest use of a disk
+    #[arg(long, value_name = "PERCENT", default_value_t = 85, value_parser = value_parser!(u8).range(1..=100))]
+    pub disk_limit: u8,
+}
+
+/// Bytes per second. `None` for no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Throttle(pub Option<u64>);
+
+fn throttle(text: &str) -> Result<Throttle, &'static str> {
+    if text.eq_ignore_ascii_case("none") {
+        return Ok(Throttle(None));
+    }
+    match text.trim_end_matches("/s").parse() {
+        Ok(ByteSize(rate)) if rate >= MIN_THROTTLE => Ok(Throttle(Some(rate))),
+        _ => Err("give a size of at least 1KB, such as 50MB, or \"none\""),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refuses_a_throttle_when_it_lacks_its_unit() {
+        assert_eq!(throttle("50MB/s"), Ok(Throttle(Some(50_000_000))));
+        assert_eq!(throttle("None"), Ok(Throttle(None)));
+        assert!(["50", "0", "-1", "fast", ""].iter().all(|text| throttle(text).is_err()));
+    }
+}

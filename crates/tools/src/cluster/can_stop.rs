@@ -1,0 +1,46 @@
+//! `ottla cluster can-stop`: says whether a restart of a node is safe now.
+
+use anyhow::Result;
+use ottla_balance::{Cluster, Quorum};
+use ottla_client::Client;
+use ottla_types::NodeId;
+use serde_json::json;
+
+use super::{Output, UNHEALTHY, count, few, look, status::NO_CONTROLLER, unknown};
+
+pub(super) async fn run(client: &Client, id: NodeId, output: &mut Output) -> Result<u8> {
+    let (survey, quorum) = look(client).await?;
+    let may_vote = quorum.as_ref().is_none_or(|quorum| quorum.voters.iter().any(|voter| voter.id == id));
+    if survey.cluster.broker(id).is_none() && !may_vote {
+        return Err(unknown(&survey, id));
+    }
+    let reasons = reasons(&survey.cluster, quorum.as_ref(), id);
+    output.object(|| json!({ "broker": id, "safe": reasons.is_empty(), "reasons": reasons }));
+    if reasons.is_empty() {
+        output.line(format_args!("Node {id} can stop now."));
+        return Ok(0);
+    }
+    output.line(format_args!("Node {id} cannot stop safely:"));
+    reasons.iter().for_each(|reason| output.line(format_args!("  - {reason}")));
+    Ok(UNHEALTHY)
+}
+
+/// Returns the reasons why a node must not stop.
+fn reasons(cluster: &Cluster, quorum: Option<&Quorum>, id: NodeId) -> Vec<String> {
+    let hit = cluster.depending_on(id);
+    let effects = [(&hit.offline, "go offline"), (&hit.below_minimum, "fall below min.insync.replicas")];
+    let effects = effects.into_iter().filter(|(names, _)| !names.is_empty()).map(|(names, effect)| {
+        format!("{} would {effect}: {}.", count(names.len(), "partition"), few(names))
+    });
+    let mut reasons: Vec<String> = effects.collect();
+    match quorum {
+        None => reasons.push(NO_CONTROLLER.to_owned()),
+        Some(quorum) if quorum.survives_without(id) => {}
+        Some(quorum) => {
+            let current = few(quorum.voters.iter().filter(|voter| voter.current).map(|voter| voter.id));
+            let voters = count(quorum.voters.len(), "voter");
+            reasons.push(format!("The quorum of {voters} would lose its majority. Up to date: {current}."));
+        }
+    }
+    reasons
+}

@@ -1,0 +1,163 @@
+//! `ottla cluster balance` and `ottla cluster drain`.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use ottla_balance::{Goals, Pause, Plan, Problem, plan};
+use ottla_balancer::Survey;
+use ottla_client::{Client, Failure as _, Node};
+use ottla_types::{ErrorCode, NodeId};
+use tokio::time::sleep;
+
+use super::{
+    INTERRUPTED, Output,
+    args::Options,
+    count, few,
+    moves::{Outcome, Run, Watch},
+    plan::{confirm, object, print},
+    signals::Signals,
+    unknown,
+};
+
+/// Time between the two surveys that show the traffic.
+const SAMPLE: Duration = Duration::from_secs(1);
+/// Number of surveys that wait until the controller has fenced a dead broker.
+const FENCING_SURVEYS: usize = 30;
+/// Time between two looks at a broker that should stop.
+const POLL: Duration = Duration::from_millis(250);
+
+pub(super) async fn balance(client: &Client, options: &Options, output: &mut Output) -> Result<u8> {
+    let goals = Goals { disk_limit_percent: options.disk_limit, ..Goals::default() };
+    let mut watch = Watch::new(client);
+    let (survey, plan) = prepare(&mut watch, &goals, output).await?;
+    print(&plan, options, output);
+    if options.dry_run {
+        return finish("planned", &plan, output);
+    }
+    // An earlier run may have left moves and throttles.
+    if !plan.moves.is_empty() || survey.cluster.has_own_throttle() {
+        confirm(
+            if plan.moves.is_empty() { "Finish the moves of an earlier run?" } else { "Move them?" },
+            options,
+        )?;
+        let mut signals = Signals::catch()?;
+        match Run::new(watch, goals, options).carry_out(&plan, &mut signals).await? {
+            Outcome::Interrupted => return interrupted(&plan, output),
+            Outcome::Done(moves) => output.say(format_args!("Finished {}.", count(moves, "move"))),
+        }
+    }
+    finish("done", &plan, output)
+}
+
+pub(super) async fn drain(
+    client: &Client,
+    ids: &[NodeId],
+    unregister: bool,
+    options: &Options,
+    output: &mut Output,
+) -> Result<u8> {
+    let leaving = ids.iter().copied().collect();
+    let goals =
+        Goals { disk_limit_percent: options.disk_limit, leaving, only_leaving: true, ..Goals::default() };
+    let mut watch = Watch::new(client);
+    let (_, plan) = prepare(&mut watch, &goals, output).await?;
+    check_drains(&plan, &goals)?;
+    print(&plan, options, output);
+    if options.dry_run {
+        return finish("planned", &plan, output);
+    }
+    confirm(&format!("Cordon and drain broker {}?", few(&goals.leaving)), options)?;
+    let mut signals = Signals::catch()?;
+    if Run::new(watch, goals.clone(), options).carry_out(&plan, &mut signals).await? == Outcome::Interrupted {
+        output.say("The cordon stays. Delete cordoned.log.dirs with kafka-configs to use the broker again.");
+        return interrupted(&plan, output);
+    }
+    let voters = ottla_balancer::quorum(client).await?.map(|quorum| quorum.voters).unwrap_or_default();
+    for id in &goals.leaving {
+        output.say(format_args!("Broker {id} has no replicas. It may be stopped now."));
+        if voters.iter().any(|voter| voter.id == *id) {
+            output.say(format_args!(
+                "Node {id} is also a voter of the quorum, so ask first: ottla cluster can-stop {id}"
+            ));
+        }
+    }
+    for id in goals.leaving.iter().filter(|_| unregister) {
+        if !remove(client, *id, &mut signals, output).await? {
+            return interrupted(&plan, output);
+        }
+    }
+    finish("done", &plan, output)
+}
+
+/// Surveys the cluster and plans. Refuses an unknown broker, and a cluster with a broker that is down.
+async fn prepare(watch: &mut Watch<'_>, goals: &Goals, output: &mut Output) -> Result<(Survey, Plan)> {
+    watch.client.cluster_at_once().await?;
+    let mut survey = watch.survey().await?;
+    if let Some(id) = goals.leaving.iter().find(|id| survey.cluster.broker(**id).is_none()) {
+        return Err(unknown(&survey, *id));
+    }
+    for round in 1.. {
+        sleep(SAMPLE).await;
+        survey = watch.survey().await?;
+        // A dead broker still leads its partitions until the controller fences it.
+        let silent = survey.nodes.iter().find(|node| !node.fenced && !survey.cluster.runs(node.id));
+        let Some(Node { id, address: (host, port), .. }) = silent else { break };
+        match round {
+            1 => output.say(format_args!("Broker {id} does not answer. Waiting until the cluster notices.")),
+            FENCING_SURVEYS => {
+                bail!("broker {id} runs, but does not answer at {host}:{port}. Check advertised.listeners")
+            }
+            _ => {}
+        }
+    }
+    if let Some(pause @ Pause::BrokerDown(_)) = survey.cluster.pause(goals) {
+        bail!("{pause}");
+    }
+    let plan = plan(&survey.cluster, goals);
+    Ok((survey, plan))
+}
+
+/// Fails if a plan leaves replicas on a broker that must be drained.
+pub(super) fn check_drains(plan: &Plan, goals: &Goals) -> Result<()> {
+    let keeps = plan.after.iter().find(|load| load.replicas > 0 && goals.leaving.contains(&load.broker));
+    let Some(load) = keeps else { return Ok(()) };
+    let blocking = plan.problems.iter().filter(|it| !matches!(it, Problem::DiskAboveLimit { .. }));
+    let reasons: Vec<_> = blocking.map(ToString::to_string).collect();
+    let reason = match reasons.is_empty() {
+        true => "Another tool moves its replicas. Wait for these moves, or cancel them.".to_owned(),
+        false => reasons.join(" "),
+    };
+    bail!("broker {} cannot be drained. {reason}", load.broker)
+}
+
+/// Waits until a broker has stopped, and unregisters it. False if a signal ends the wait.
+async fn remove(client: &Client, id: NodeId, signals: &mut Signals, output: &mut Output) -> Result<bool> {
+    let mut is_first = true;
+    loop {
+        match client.cluster_with_fenced().await {
+            Ok(cluster) if cluster.nodes.iter().all(|node| node.id != id || node.fenced) => break,
+            Err(error) if !error.is_retriable() => return Err(error.into()),
+            _ if signals.has_arrived() => return Ok(false),
+            _ if std::mem::take(&mut is_first) => {
+                output.say(format_args!("Waiting until broker {id} has stopped."))
+            }
+            _ => signals.sleep(POLL).await,
+        }
+    }
+    match client.unregister_broker(id).await {
+        Err(error) if error.code() == ErrorCode::BROKER_ID_NOT_REGISTERED => {}
+        done => done.with_context(|| format!("cannot unregister broker {id}"))?,
+    }
+    output.say(format_args!("Broker {id} is unregistered."));
+    Ok(true)
+}
+
+fn finish(result: &str, plan: &Plan, output: &mut Output) -> Result<u8> {
+    output.object(|| object(result, plan));
+    Ok(0)
+}
+
+fn interrupted(plan: &Plan, output: &mut Output) -> Result<u8> {
+    output.say("Interrupted. Finished moves stay. Run the same command to go on.");
+    finish("interrupted", plan, output).map(|_| INTERRUPTED)
+}

@@ -1,0 +1,65 @@
+//! Progress on standard error: a bar on a terminal, and a line now and then elsewhere.
+
+use std::{fmt::Display, time::Duration};
+
+use indicatif::{HumanDuration, ProgressBar, ProgressFinish, ProgressStyle};
+use ottla_balance::Progress;
+use ottla_types::Millis;
+
+use crate::{
+    cluster::{count, size},
+    console,
+};
+
+/// Time between two lines without a terminal, in milliseconds.
+const LINE_MS: i64 = 10_000;
+
+pub(super) struct Meter {
+    bar: ProgressBar,
+    /// Bytes that were left at the last step.
+    left: u64,
+    /// Time of the last line.
+    printed: Option<Millis>,
+    is_paused: bool,
+}
+
+impl Meter {
+    pub(super) fn new() -> Self {
+        let style = ProgressStyle::with_template("{bar:24} {wide_msg}").expect("the template is valid");
+        let bar = ProgressBar::new(0).with_style(style).with_finish(ProgressFinish::AndClear);
+        Self { bar, left: 0, printed: None, is_paused: false }
+    }
+
+    /// Prints a line above the bar.
+    pub(super) fn note(&self, text: &str) {
+        self.bar.suspend(|| console::error(&format!("{text}\n")));
+    }
+
+    /// Prints the begin of a pause with its reason, and its end.
+    pub(super) fn pause(&mut self, reason: Option<&impl Display>) {
+        match (std::mem::replace(&mut self.is_paused, reason.is_some()), reason) {
+            (false, Some(reason)) => self.note(&format!("Paused: {reason}")),
+            (true, None) => self.note("Going on."),
+            _ => {}
+        }
+    }
+
+    pub(super) fn show(&mut self, progress: &Progress, now: Millis) {
+        // Producers and new plans add bytes, so only a decrease counts as copied.
+        self.bar.inc(std::mem::replace(&mut self.left, progress.bytes_left).saturating_sub(self.left));
+        self.bar.set_length(self.bar.position().saturating_add(self.left));
+        let all = count(progress.finished + progress.moves_left, "move");
+        let mut text = format!("{} of {all} done, {} left", progress.finished, size(self.left));
+        if self.is_paused {
+            text += ", paused";
+        } else if self.bar.position() > 0 && self.bar.eta() > Duration::ZERO {
+            text += &format!(", about {}", HumanDuration(self.bar.eta()));
+        }
+        let is_due = self.printed.is_none_or(|at| at.plus(LINE_MS) <= now);
+        if self.bar.is_hidden() && is_due && progress.moves_left > 0 {
+            self.printed = Some(now);
+            self.note(&text);
+        }
+        self.bar.set_message(text);
+    }
+}

@@ -1,0 +1,131 @@
+//! Shows a plan, and asks whether to carry it out.
+
+use std::{
+    collections::BTreeMap,
+    io::{self, IsTerminal as _},
+    time::Duration,
+};
+
+use anyhow::{Result, ensure};
+use indicatif::HumanDuration;
+use ottla_balance::{Load, Plan};
+use serde_json::{Value, json};
+
+use super::{Output, args::Options, count, size};
+use crate::{
+    console,
+    java::join,
+    table::{Table, Width},
+};
+
+/// Number of moves that the text shows.
+const SHOWN_MOVES: usize = 20;
+
+/// Prints a table with two blanks between its columns.
+pub(super) fn table<const N: usize>(
+    headings: [&'static str; N],
+    rows: impl Iterator<Item = [String; N]>,
+    output: &mut Output,
+) {
+    let mut table = Table::new(headings.map(|heading| (heading, Width::AtLeast(heading.len() + 1))));
+    rows.for_each(|row| table.row(row.map(|cell| cell + " ").into()));
+    table.lines().iter().for_each(|line| output.line(line));
+}
+
+/// Prints the moves, and the load of each broker before and after.
+pub(super) fn print(plan: &Plan, options: &Options, output: &mut Output) {
+    if !plan.moves.is_empty() {
+        let moves = plan.moves.iter().take(SHOWN_MOVES).map(|one| {
+            let (from, to) = (join(&one.from, ","), join(&one.to, ","));
+            let dirs: Vec<_> = one.dirs.iter().map(|(broker, path)| format!(" ({broker}: {path})")).collect();
+            [one.name().to_string(), from, to + &dirs.concat(), size(one.bytes), one.reason.to_string()]
+        });
+        table(["PARTITION", "FROM", "TO", "COPIES", "FOR"], moves, output);
+        if let Some(more @ 1..) = plan.moves.len().checked_sub(SHOWN_MOVES) {
+            output.line(format_args!("and {more} more; --json lists all"));
+        }
+        output.line("");
+    }
+    let loads = plan.before.iter().zip(&plan.after).map(|(before, after)| {
+        let change = |text: fn(&Load) -> String| match (text(before), text(after)) {
+            (before, after) if before == after => before,
+            (before, after) => format!("{before} -> {after}"),
+        };
+        [
+            before.broker.to_string(),
+            change(|load| load.replicas.to_string()),
+            change(|load| load.leaders.to_string()),
+            change(|load| size(load.bytes)),
+            change(|load| size(load.traffic) + "/s"),
+        ]
+    });
+    table(["BROKER", "REPLICAS", "LEADERS", "SIZE", "WRITES"], loads, output);
+    output.line("");
+    plan.problems.iter().for_each(|problem| output.line(format_args!("Warning: {problem}")));
+    output.line(summary(plan, options));
+    output.console.flush();
+}
+
+fn summary(plan: &Plan, options: &Options) -> String {
+    if plan.moves.is_empty() {
+        return "The plan has no moves.".to_owned();
+    }
+    let copies = plan.moves.iter().filter(|one| one.copies()).count();
+    let mut text =
+        format!("The plan moves {} and copies {}.", count(copies, "partition"), size(plan.bytes()));
+    if let Some(others @ 1..) = plan.moves.len().checked_sub(copies) {
+        text += &format!(" It changes only the leader of {}.", count(others, "partition"));
+    }
+    // The broker that receives the most bytes needs the longest time.
+    let mut received = BTreeMap::new();
+    for one in &plan.moves {
+        let receivers: Vec<_> = one.adding().chain(one.changing_dirs().map(|(id, _)| id)).collect();
+        for id in &receivers {
+            let sum: &mut u64 = received.entry(*id).or_default();
+            *sum = sum.saturating_add(one.bytes / receivers.len() as u64);
+        }
+    }
+    if let Some((rate, most)) = options.throttle.0.zip(received.into_values().max())
+        && most / rate > 1
+    {
+        let time = HumanDuration(Duration::from_secs(most / rate));
+        text += &format!(" At {}/s, this takes at least {time}.", size(rate));
+    }
+    text
+}
+
+/// Asks on the terminal, unless `--yes` was given.
+pub(super) fn confirm(question: &str, options: &Options) -> Result<()> {
+    if options.yes {
+        return Ok(());
+    }
+    ensure!(io::stdin().is_terminal(), "there is no terminal to ask on. Add --yes to carry out the plan");
+    console::error(&format!("{question} [y/N] "));
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    let agrees = matches!(answer.trim().to_lowercase().as_str(), "y" | "yes");
+    ensure!(agrees, "the plan was declined. The cluster is unchanged");
+    Ok(())
+}
+
+/// Returns the object for `--json`.
+pub(super) fn object(result: &str, plan: &Plan) -> Value {
+    let moves = plan.moves.iter().map(|one| {
+        let dirs = one.dirs.iter().map(|(broker, path)| json!({ "broker": broker, "path": path }));
+        json!({
+            "partition": one.name().to_string(), "from": one.from, "to": one.to,
+            "dirs": Value::from_iter(dirs), "bytes": one.bytes, "reason": one.reason.to_string(),
+        })
+    });
+    let load = |Load { broker, replicas, leaders, bytes, traffic }: &Load| json!({ "broker": broker, "replicas": replicas, "leaders": leaders, "bytes": bytes, "traffic": traffic });
+    json!({
+        "result": result,
+        "plan": {
+            "moves": Value::from_iter(moves),
+            "bytes": plan.bytes(),
+            "problems": Value::from_iter(plan.problems.iter().map(ToString::to_string)),
+            "before": Value::from_iter(plan.before.iter().map(load)),
+            "after": Value::from_iter(plan.after.iter().map(load)),
+        },
+    })
+}

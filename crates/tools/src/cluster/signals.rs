@@ -1,0 +1,43 @@
+//! Ctrl-C and SIGTERM. The first signal asks for a clean end, and the second one ends the process.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::watch,
+    time::timeout,
+};
+
+use super::INTERRUPTED;
+
+/// Shows whether a signal has arrived.
+pub(super) struct Signals(watch::Receiver<bool>);
+
+impl Signals {
+    /// Takes over both signals, for the rest of the process.
+    pub(super) fn catch() -> Result<Self> {
+        let (mut interrupt, mut terminate) =
+            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let (sender, receiver) = watch::channel(false);
+        tokio::spawn(async move {
+            loop {
+                tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} }
+                if sender.send_replace(true) {
+                    std::process::exit(INTERRUPTED.into());
+                }
+            }
+        });
+        Ok(Self(receiver))
+    }
+
+    /// True after the first signal.
+    pub(super) fn has_arrived(&self) -> bool {
+        *self.0.borrow()
+    }
+
+    /// Waits for this time. The first signal ends one wait early.
+    pub(super) async fn sleep(&mut self, time: Duration) {
+        let _ = timeout(time, self.0.changed()).await;
+    }
+}

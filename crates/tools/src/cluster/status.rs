@@ -1,0 +1,200 @@
+//! `ottla cluster status`: the health of a cluster on one screen.
+
+use anyhow::Result;
+use ottla_balance::{Broker, Dir, Load, Partition, Quorum, Unhealthy};
+use ottla_balancer::Survey;
+use ottla_client::Client;
+use ottla_types::{NodeId, TopicPartition};
+use serde_json::{Value, json};
+
+use super::{Output, UNHEALTHY, count, few, look, plan::table, size};
+use crate::java::join;
+
+pub(super) const NO_CONTROLLER: &str =
+    "No active controller answers. Start a majority of the quorum's voters.";
+/// Use of a disk in percent from which it is a problem.
+const NEARLY_FULL: u8 = 95;
+/// Number of moves that the text shows.
+const SHOWN_MOVES: usize = 10;
+
+struct Status {
+    survey: Survey,
+    quorum: Option<Quorum>,
+    loads: Vec<Load>,
+    unhealthy: Unhealthy,
+}
+
+pub(super) async fn run(client: &Client, output: &mut Output) -> Result<u8> {
+    let (survey, quorum) = look(client).await?;
+    let (loads, unhealthy) = (survey.cluster.loads(), survey.cluster.unhealthy(None));
+    let status = Status { survey, quorum, loads, unhealthy };
+    let problems = status.problems();
+    output.object(|| status.object(&problems));
+    status.print(&problems, output);
+    Ok(if problems.is_empty() { 0 } else { UNHEALTHY })
+}
+
+impl Status {
+    fn brokers(&self) -> impl Iterator<Item = (&Broker, &Load)> {
+        self.survey.cluster.brokers.iter().zip(&self.loads)
+    }
+
+    fn address(&self, id: NodeId) -> Option<String> {
+        let (host, port) = &self.survey.node(id)?.address;
+        Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+    }
+
+    fn moves(&self) -> impl Iterator<Item = (TopicPartition, &Partition)> {
+        let moving = self.survey.cluster.partitions().filter(|(_, partition)| partition.is_moving());
+        moving.map(|(topic, partition)| (topic.name_of(partition), partition))
+    }
+
+    /// Returns one text for each problem, the worst first.
+    fn problems(&self) -> Vec<String> {
+        let mut found = Vec::from_iter(self.quorum.is_none().then(|| NO_CONTROLLER.to_owned()));
+        let Unhealthy { offline, below_minimum, under_replicated } = &self.unhealthy;
+        for (names, state) in [
+            (offline, "offline"),
+            (below_minimum, "below min.insync.replicas"),
+            (under_replicated, "with a replica out of sync"),
+        ] {
+            if !names.is_empty() {
+                found.push(format!("{} {state}: {}.", count(names.len(), "partition"), few(names)));
+            }
+        }
+        for Broker { id, running, dirs, .. } in &self.survey.cluster.brokers {
+            if !running {
+                found.push(format!(
+                    "Broker {id} is down. Start it, or remove it with: ottla cluster drain {id} --unregister"
+                ));
+            }
+            for dir in dirs.iter().filter(|dir| dir.offline || dir.room(NEARLY_FULL) < 0) {
+                let fault = match dir.offline {
+                    true => "has failed. Replace the disk, and restart the broker",
+                    false => "is nearly full. Free space, or run: ottla cluster balance",
+                };
+                found.push(format!("Log directory {} of broker {id} {fault}", dir.path));
+            }
+        }
+        let behind = self.quorum.iter().flat_map(|quorum| &quorum.voters).filter(|voter| !voter.current);
+        found.extend(behind.map(|voter| format!("Voter {} of the quorum is down or behind.", voter.id)));
+        found
+    }
+
+    fn print(&self, problems: &[String], output: &mut Output) {
+        let Survey { id, cluster, .. } = &self.survey;
+        let verdict = if problems.is_empty() {
+            "is healthy.".to_owned()
+        } else {
+            format!("has {}:", count(problems.len(), "problem"))
+        };
+        output.line(format_args!("Cluster {id} {verdict}"));
+        problems.iter().for_each(|problem| output.line(format_args!("  - {problem}")));
+        output.line("");
+        let rows = self.brokers().map(|(broker, load)| {
+            let (rack, disks) = (broker.rack.clone(), broker.dirs.iter().map(disk).collect::<Vec<_>>());
+            [
+                broker.id.to_string(),
+                self.address(broker.id).unwrap_or_else(|| "not registered".into()),
+                rack.unwrap_or_else(|| "-".into()),
+                state(broker).to_owned(),
+                load.replicas.to_string(),
+                load.leaders.to_string(),
+                if broker.running { size(load.bytes) } else { "-".into() },
+                disks.join(", "),
+            ]
+        });
+        table(["BROKER", "ADDRESS", "RACK", "STATE", "REPLICAS", "LEADERS", "SIZE", "DISKS"], rows, output);
+        output.line("");
+        if let Some(Quorum { leader, voters }) = &self.quorum {
+            let voters = few(voters.iter().map(|voter| match voter.current {
+                true => voter.id.to_string(),
+                false => format!("{} (down or behind)", voter.id),
+            }));
+            output.line(format_args!("Quorum:     leader {leader}, voters {voters}"));
+        }
+        let topics = count(cluster.topics.len(), "topic");
+        output.line(format_args!("Partitions: {} in {topics}", cluster.partitions().count()));
+        self.print_moves(output);
+    }
+
+    fn print_moves(&self, output: &mut Output) {
+        let left = self.moves().map(|(_, partition)| partition.bytes_left()).fold(0, u64::saturating_add);
+        match self.moves().count() {
+            0 if self.quorum.is_none() => output.line("Moves:      unknown"),
+            0 => output.line("Moves:      none"),
+            moves => output.line(format_args!("Moves:      {moves}, with {} left", size(left))),
+        }
+        for (name, partition) in self.moves().take(SHOWN_MOVES) {
+            let ([from, to], left) = (ends(partition), size(partition.bytes_left()));
+            let way = match partition.is_reassigned() {
+                true => format!("{} -> {}", join(&from, ","), join(&to, ",")),
+                false => "to another log directory".to_owned(),
+            };
+            output.line(format_args!("  {name}: {way}, {left} left"));
+        }
+    }
+
+    fn object(&self, problems: &[String]) -> Value {
+        let brokers = self.brokers().map(|(broker, load)| {
+            let dirs = broker.dirs.iter().map(|dir| {
+                let Dir { path, total_bytes, free_bytes, .. } = dir;
+                json!({ "path": path, "total_bytes": total_bytes, "free_bytes": free_bytes, "state": dir_state(dir) })
+            });
+            json!({
+                "id": broker.id, "rack": broker.rack, "address": self.address(broker.id), "state": state(broker),
+                "replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes,
+                "dirs": Value::from_iter(dirs),
+            })
+        });
+        let quorum = self.quorum.as_ref().map(|Quorum { leader, voters }| {
+            let voters = voters.iter().map(|it| json!({ "id": it.id, "lag": it.lag, "current": it.current }));
+            json!({ "leader": leader, "voters": Value::from_iter(voters) })
+        });
+        let moves = self.moves().map(|(name, partition)| {
+            let ([from, to], left) = (ends(partition), partition.bytes_left());
+            json!({ "partition": name.to_string(), "from": from, "to": to, "bytes_left": left })
+        });
+        let names = |names: &[TopicPartition]| Value::from_iter(names.iter().map(ToString::to_string));
+        json!({
+            "cluster_id": self.survey.id, "healthy": problems.is_empty(), "problems": problems,
+            "brokers": Value::from_iter(brokers), "quorum": quorum, "moves": Value::from_iter(moves),
+            "partitions": {
+                "total": self.survey.cluster.partitions().count(),
+                "offline": names(&self.unhealthy.offline),
+                "below_minimum": names(&self.unhealthy.below_minimum),
+                "under_replicated": names(&self.unhealthy.under_replicated),
+            },
+        })
+    }
+}
+
+/// Returns the brokers of a partition before and after its move.
+fn ends(partition: &Partition) -> [Vec<NodeId>; 2] {
+    [partition.brokers().filter(|id| !partition.adding.contains(id)).collect(), partition.target().collect()]
+}
+
+fn state(broker: &Broker) -> &'static str {
+    match broker.running {
+        true if broker.is_cordoned() => "cordoned",
+        true => "running",
+        false => "down",
+    }
+}
+
+fn dir_state(dir: &Dir) -> &'static str {
+    match dir.offline {
+        true => "offline",
+        false if dir.cordoned => "cordoned",
+        false => "online",
+    }
+}
+
+/// Returns the use of a disk, such as `40% of 1.0 TB`.
+fn disk(dir: &Dir) -> String {
+    if dir.offline || dir.total_bytes == 0 {
+        return dir_state(dir).to_owned();
+    }
+    let used = 100.0 - dir.free_bytes as f64 * 100.0 / dir.total_bytes as f64;
+    format!("{used:.0}% of {}{}", size(dir.total_bytes), if dir.cordoned { " (cordoned)" } else { "" })
+}

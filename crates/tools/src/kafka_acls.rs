@@ -1,0 +1,196 @@
+//! `kafka-acls`: adds, removes and lists ACLs.
+
+mod acl;
+mod requests;
+mod wanted;
+
+use std::io::{self, IsTerminal as _};
+
+use ottla_security::Principal;
+use ottla_types::java_string_hash;
+
+use self::acl::{Acls, LITERAL, PREFIXED, pattern_type_name, show_entries};
+use crate::{
+    client::{Client, Settings, connect},
+    console::Console,
+    exception::{Exception, Exit},
+    java,
+    options::{Given, Syntax, flag, optional, value},
+    wait,
+};
+
+static SYNTAX: Syntax = Syntax {
+    about: "This tool helps to manage acls on kafka.",
+    options: &[
+        flag("add", "Adds ACLs."),
+        value("allow-host", "ADDRESS", "Address from which --allow-principal has access. Default: *, all."),
+        value("allow-principal", "TYPE:NAME", "Principal that gets access. User:* stands for all users."),
+        value("bootstrap-controller", "HOST:PORT", "Controllers to connect to first, separated by commas."),
+        value("bootstrap-server", "HOST:PORT", "Brokers to connect to first, separated by commas."),
+        flag("cluster", "Resource: the cluster."),
+        optional("command-config", "FILE", "File with settings of the client, such as its credentials."),
+        flag("consumer", "Stands for Read and Describe on --topic, and Read on --group."),
+        value("delegation-token", "ID", "Resource: a delegation token. * stands for all."),
+        value("deny-host", "ADDRESS", "Address from which --deny-principal has no access. Default: *, all."),
+        value("deny-principal", "TYPE:NAME", "Principal that has no access, even if another ACL allows it."),
+        flag("force", "Removes ACLs without a question."),
+        value("group", "ID", "Resource: a group. * stands for all."),
+        flag("idempotent", "With --producer: also IdempotentWrite on the cluster."),
+        flag("list", "Lists the ACLs of the resources, or all ACLs."),
+        value(
+            "operation",
+            "NAME",
+            "All (default), Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, \
+             AlterConfigs, IdempotentWrite, CreateTokens, DescribeTokens or TwoPhaseCommit.",
+        ),
+        optional("principal", "TYPE:NAME", "With --list: only the ACLs of this principal."),
+        flag("producer", "Stands for Write, Describe and Create on --topic."),
+        flag("remove", "Removes ACLs. Without a principal, it removes all ACLs of the resources."),
+        value(
+            "resource-pattern-type",
+            "TYPE",
+            "literal (default) or prefixed. With --list and --remove also any (both types), and match (all \
+             ACLs that apply to the name).",
+        ),
+        value("topic", "NAME", "Resource: a topic. * stands for all."),
+        value("transactional-id", "ID", "Resource: a transactional id. * stands for all."),
+        value("user-principal", "TYPE:NAME", "Resource: a user, for CreateTokens and DescribeTokens."),
+    ],
+};
+
+pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
+    let given = SYNTAX.parse(args).map_err(|exit| match exit {
+        Exit::Uncaught(exception) => SYNTAX.usage(exception),
+        printed => printed,
+    })?;
+    check(&given)?;
+    wait(execute(&given, console)).map_err(|exit| exit.on_output("Error while executing ACL command"))
+}
+
+/// Checks which options were given together.
+fn check(given: &Given) -> Result<(), Exit> {
+    let has = |name: &str| given.has(name);
+    let refuse = |wrong: bool, text: &str| if wrong { Err(given.usage(text)) } else { Ok(()) };
+    let (brokers, controllers) = (has("bootstrap-server"), has("bootstrap-controller"));
+    let choice = "of --bootstrap-server or --bootstrap-controller must be specified";
+    refuse(brokers && controllers, &format!("Only one {choice}"))?;
+    refuse(!brokers && !controllers, &format!("One {choice}"))?;
+    let actions = ["add", "remove", "list"].into_iter().filter(|name| has(name)).count();
+    refuse(actions != 1, "Command must include exactly one action: --list, --add, --remove. ")?;
+    let changes = ["producer", "consumer", "allow-host", "allow-principal", "deny-host", "deny-principal"];
+    given.exclude("list", &changes)?;
+    for role in ["producer", "consumer"] {
+        given.exclude(role, &["operation", "deny-principal", "deny-host"])?;
+    }
+    refuse(has("principal") && !has("list"), "The --principal option is only available if --list is set")?;
+    let producer = has("producer");
+    refuse(producer && !has("topic"), "With --producer you must specify a --topic")?;
+    refuse(has("idempotent") && !producer, "The --idempotent option is only available if --producer is set")?;
+    let is_foreign = !producer && (has("cluster") || has("transactional-id"));
+    refuse(
+        has("consumer") && (!has("topic") || !has("group") || is_foreign),
+        "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id \
+         option should be specified.",
+    )
+}
+
+async fn execute(given: &Given, console: &mut Console) -> Result<(), Exit> {
+    let settings = Settings::load(given.value("command-config")?)?;
+    let client = connect(&match given.value("bootstrap-controller")? {
+        Some(controllers) => settings.with_controllers(controllers),
+        None => settings.with_servers(given.value("bootstrap-server")?.unwrap_or_default()),
+    })?;
+    if given.has("add") {
+        add(&client, given, console).await
+    } else if given.has("remove") {
+        remove(&client, given, console).await
+    } else {
+        Ok(list(&client, given, console).await?)
+    }
+}
+
+async fn add(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exit> {
+    let matching = wanted::pattern_type(given)?;
+    if ![LITERAL, PREFIXED].contains(&matching) {
+        let name = pattern_type_name(matching);
+        let text = format!("A '--resource-pattern-type' value of '{name}' is not valid when adding acls.");
+        return Err(given.usage(text));
+    }
+    let acls = wanted::acls(given)?;
+    if acls.values().any(|entries| entries.is_empty()) {
+        let text = "You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.";
+        return Err(given.usage(text));
+    }
+    for (pattern, entries) in &acls {
+        let existing = requests::describe(client, Some(pattern)).await?.remove(pattern).unwrap_or_default();
+        for entry in entries.intersection(&existing) {
+            console.line(format_args!("Acl (pattern={pattern}, entry={entry}) already exists."));
+        }
+        let new = entries - &existing;
+        if !new.is_empty() {
+            console.line(format_args!("Adding ACLs for resource `{pattern}`: \n {}\n", show_entries(&new)));
+            requests::create(client, pattern, &new).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn remove(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exit> {
+    for (filter, entries) in &wanted::acls(given)? {
+        let action = match entries.is_empty() {
+            true => "delete all ACLs for".to_owned(),
+            false => format!("remove ACLs: \n {}\n from", show_entries(entries)),
+        };
+        let question = format!("Are you sure you want to {action} resource filter `{filter}`? (y/n)");
+        if given.has("force") || confirm(&question, console)? {
+            requests::delete(client, filter, entries).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Asks a question. True if the answer is `y`. Like Kafka's tool, this one takes no answer from a pipe.
+fn confirm(question: &str, console: &mut Console) -> Result<bool, Exception> {
+    console.line(question);
+    console.flush();
+    let failed = |reason: String| Exception::new("java.io.IOException", reason);
+    if !io::stdin().is_terminal() {
+        return Err(failed("Standard input is not a terminal. Use --force to skip the question.".into()));
+    }
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).map_err(|fault| failed(format!("Cannot read the answer: {fault}")))?;
+    Ok(answer.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
+}
+
+async fn list(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+    let filters = wanted::patterns(given)?;
+    let mut principals = given.principals("principal")?;
+    let mut acls = if filters.is_empty() { requests::describe(client, None).await? } else { Acls::new() };
+    for filter in &filters {
+        acls.extend(requests::describe(client, Some(filter)).await?);
+    }
+    if principals.is_empty() {
+        print(&acls, None, console);
+    }
+    principals.sort_by(|a, b| a.as_str().cmp(b.as_str()));
+    principals.dedup();
+    let hash = |one: &Principal| {
+        java_string_hash(one.kind()).wrapping_mul(31).wrapping_add(java_string_hash(one.name()))
+    };
+    for principal in java::hash_order(principals, java::DEFAULT_CAPACITY, hash) {
+        console.line(format_args!("ACLs for principal `{principal}`"));
+        print(&acls, Some(principal.as_str()), console);
+    }
+    Ok(())
+}
+
+/// Prints all ACLs, or those of one principal.
+fn print(acls: &Acls, principal: Option<&str>, console: &mut Console) {
+    for (pattern, entries) in acls {
+        let shown =
+            show_entries(entries.iter().filter(|one| principal.is_none_or(|name| one.principal == name)));
+        if !shown.is_empty() {
+            console.line(format_args!("Current ACLs for resource `{pattern}`:\n{shown}\n"));
+        }
+    }
+}

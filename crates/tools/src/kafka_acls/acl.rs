@@ -1,0 +1,92 @@
+//! ACLs with Kafka's numbers, and their texts.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use ottla_security::acl::{Operation, ResourceKind};
+
+/// Value of each numeric field of a filter that matches everything.
+pub(super) const ANY: i8 = 1;
+/// The operation that stands for all operations.
+pub(super) const ALL: i8 = 2;
+/// Permission of an entry that forbids the operation.
+pub(super) const DENY: i8 = 2;
+/// Permission of an entry that allows the operation.
+pub(super) const ALLOW: i8 = 3;
+/// Pattern type for the exact name of a resource.
+pub(super) const LITERAL: i8 = 3;
+/// Pattern type for the beginning of a name.
+pub(super) const PREFIXED: i8 = 4;
+/// The pattern types with their names.
+pub(super) const PATTERN_TYPES: [(i8, &str); 4] =
+    [(ANY, "ANY"), (2, "MATCH"), (LITERAL, "LITERAL"), (PREFIXED, "PREFIXED")];
+
+/// Entries by their resources. Kafka's tool prints both in a random order, and this one sorts them.
+pub(super) type Acls = BTreeMap<Pattern, BTreeSet<Entry>>;
+
+/// The resources of an ACL, or a filter for them.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Pattern {
+    /// Number of a [`ResourceKind`].
+    pub kind: i8,
+    /// Name of the resource, or its beginning.
+    pub name: String,
+    /// One of [`PATTERN_TYPES`].
+    pub matching: i8,
+}
+
+/// The part of an ACL that allows or denies an operation to a principal.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Entry {
+    /// The principal, such as `User:ann`.
+    pub principal: String,
+    /// Address of the client, or `*`.
+    pub host: String,
+    /// Number of an [`Operation`], or [`ALL`].
+    pub operation: i8,
+    /// [`ALLOW`] or [`DENY`].
+    pub permission: i8,
+}
+
+/// Returns the name of a kind of resources, such as `TRANSACTIONAL_ID`.
+pub(super) fn kind_name(kind: i8) -> &'static str {
+    ResourceKind::ALL.into_iter().find(|one| *one as i8 == kind).map_or("UNKNOWN", ResourceKind::code_name)
+}
+
+/// Returns the name of an operation, such as `CLUSTER_ACTION`.
+pub(super) fn operation_name(operation: i8) -> &'static str {
+    let other = if operation == ALL { "ALL" } else { "UNKNOWN" };
+    Operation::ALL.into_iter().find(|one| *one as i8 == operation).map_or(other, Operation::name)
+}
+
+/// Returns the name of a pattern type, such as `LITERAL`.
+pub(super) fn pattern_type_name(matching: i8) -> &'static str {
+    PATTERN_TYPES.iter().find(|(code, _)| *code == matching).map_or("UNKNOWN", |(_, name)| name)
+}
+
+/// Returns entries on separate lines, each after a tab.
+pub(super) fn show_entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
+    entries.into_iter().map(|entry| format!("\t{entry}")).collect::<Vec<_>>().join("\n")
+}
+
+impl fmt::Display for Pattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, matching) = (kind_name(self.kind), pattern_type_name(self.matching));
+        write!(f, "ResourcePattern(resourceType={kind}, name={}, patternType={matching})", self.name)
+    }
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { principal, host, .. } = self;
+        let operation = operation_name(self.operation);
+        let permission = match self.permission {
+            ALLOW => "ALLOW",
+            DENY => "DENY",
+            _ => "UNKNOWN",
+        };
+        write!(f, "(principal={principal}, host={host}, operation={operation}, permissionType={permission})")
+    }
+}

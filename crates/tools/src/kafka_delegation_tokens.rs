@@ -1,0 +1,250 @@
+//! `kafka-delegation-tokens`: creates, renews, expires and describes delegation tokens (KIP-48).
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use bytes::Bytes;
+use ottla_client::{Error, text};
+use ottla_protocol::messages::{
+    CreateDelegationTokenRequest, DescribeDelegationTokenRequest, ExpireDelegationTokenRequest,
+    RenewDelegationTokenRequest, create_delegation_token_request::CreatableRenewers,
+    describe_delegation_token_request::DescribeDelegationTokenOwner,
+};
+use ottla_security::Principal;
+use time::{OffsetDateTime, UtcOffset};
+
+use crate::{
+    client::{Client, Settings, To, connect},
+    console::Console,
+    exception::{Exception, Exit},
+    java,
+    options::{Given, SERVERS, Syntax, flag, optional, value},
+    wait,
+};
+
+static SYNTAX: Syntax = Syntax {
+    about: "This tool helps to create, renew, expire, or describe delegation tokens.",
+    options: &[
+        SERVERS,
+        value("command-config", "FILE", "REQUIRED: file with settings of the client, such as its login."),
+        flag("create", "Creates a token."),
+        flag("describe", "Prints the tokens of --owner-principal."),
+        flag("expire", "Shortens the life of a token."),
+        value(EXPIRY, "MS", "With --expire: the remaining life. -1 ends the token at once."),
+        optional("hmac", "HMAC", "With --renew and --expire: the password of the token."),
+        value(LIFE, "MS", "With --create: the longest life. -1 stands for delegation.token.max.lifetime.ms."),
+        optional(OWNER, "TYPE:NAME", "With --create and --describe: the owner of the token."),
+        flag("renew", "Extends the life of a token."),
+        value(RENEWAL, "MS", "With --renew: the new life. -1 stands for delegation.token.expiry.time.ms."),
+        optional(RENEWER, "TYPE:NAME", "With --create: a principal that may renew the token."),
+    ],
+};
+
+const EXPIRY: &str = "expiry-time-period";
+const LIFE: &str = "max-life-time-period";
+const OWNER: &str = "owner-principal";
+const RENEWAL: &str = "renew-time-period";
+const RENEWER: &str = "renewer-principal";
+
+/// The actions, each with its required options and the options that it excludes.
+const ACTIONS: [(&str, &[&str], &[&str]); 4] = [
+    ("create", &[LIFE], &["hmac", RENEWAL, EXPIRY]),
+    ("renew", &["hmac", RENEWAL], &[RENEWER, LIFE, EXPIRY, OWNER]),
+    ("expire", &["hmac", EXPIRY], &[LIFE, RENEWAL, OWNER]),
+    ("describe", &[], &[RENEWAL, LIFE, "hmac", EXPIRY]),
+];
+
+pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
+    execute(args, console).map_err(Exit::with_message)
+}
+
+fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
+    let given = SYNTAX.parse(args)?;
+    let chosen: Vec<_> = ACTIONS.into_iter().filter(|(name, ..)| given.has(name)).collect();
+    let [(action, required, excluded)] = chosen[..] else {
+        let text = "Command must include exactly one action: --create, --renew, --expire or --describe";
+        return Err(given.usage(text));
+    };
+    given.require(&["bootstrap-server", "command-config"])?;
+    given.require(required)?;
+    given.exclude(action, excluded)?;
+    // The zone can only be read while the process has one thread.
+    let zone = UtcOffset::current_local_offset().unwrap_or(UtcOffset::UTC);
+    let mut tool = Tool { client: connect(&Settings::of(&given)?)?, given, console, zone };
+    Ok(match action {
+        "create" => wait(tool.create()),
+        "describe" => wait(tool.describe()),
+        _ => wait(tool.change(action)),
+    }?)
+}
+
+struct Tool<'a> {
+    client: Client,
+    given: Given,
+    console: &'a mut Console,
+    zone: UtcOffset,
+}
+
+/// A row of the table of tokens.
+struct Token {
+    id: String,
+    hmac: Bytes,
+    owner: Principal,
+    requester: Principal,
+    renewers: Vec<Principal>,
+    /// Times of the creation, the expiry and the latest possible expiry, in milliseconds since 1970.
+    times: [i64; 3],
+}
+
+impl Tool<'_> {
+    async fn create(&mut self) -> Result<(), Exception> {
+        let renewers = self.given.principals(RENEWER)?;
+        let life: i64 = self.given.number(LIFE)?.unwrap_or(-1);
+        let shown = java::join(&renewers, ", ");
+        self.console.line(format_args!(
+            "Calling create token operation with renewers :[{shown}] , max-life-time-period :{life}"
+        ));
+        let owner = self.given.principals(OWNER)?.into_iter().next();
+        let request = |_| {
+            let renewers = renewers.iter().map(|one| {
+                CreatableRenewers::default()
+                    .with_principal_type(text(one.kind()))
+                    .with_principal_name(text(one.name()))
+            });
+            let request = CreateDelegationTokenRequest::default().with_max_lifetime_ms(life);
+            let request = request.with_renewers(renewers.collect());
+            match &owner {
+                None => request,
+                Some(owner) => request
+                    .with_owner_principal_type(Some(text(owner.kind())))
+                    .with_owner_principal_name(Some(text(owner.name()))),
+            }
+        };
+        let created = self.client.call("createDelegationToken", To::Any, request, |_, new| {
+            Error::check(new.error_code, None)?;
+            Ok(Token {
+                id: new.token_id.to_string(),
+                owner: Principal::new(&new.principal_type, &new.principal_name),
+                requester: Principal::new(
+                    &new.token_requester_principal_type,
+                    &new.token_requester_principal_name,
+                ),
+                renewers: renewers.clone(),
+                times: [new.issue_timestamp_ms, new.expiry_timestamp_ms, new.max_timestamp_ms],
+                hmac: new.hmac,
+            })
+        });
+        let token = created.await.map_err(Exception::from_future)?;
+        self.console.line(format_args!("Created delegation token with tokenId : {}", token.id));
+        self.print(&[token]);
+        Ok(())
+    }
+
+    /// Changes the expiry of a token. `action` is `renew` or `expire`.
+    async fn change(&mut self, action: &str) -> Result<(), Exception> {
+        let period: i64 = self.given.number(if action == "renew" { RENEWAL } else { EXPIRY })?.unwrap_or(-1);
+        let hmac = self.given.value("hmac")?.unwrap_or_default();
+        self.console.line(format_args!(
+            "Calling {action} token operation with hmac :{hmac} , {action}-time-period :{period}"
+        ));
+        let malformed = |_| Exception::illegal_argument("The value of --hmac is not in base64");
+        let hmac = Bytes::from(BASE64_STANDARD.decode(hmac).map_err(malformed)?);
+        let expiry = if action == "renew" {
+            let request = |_| {
+                RenewDelegationTokenRequest::default().with_hmac(hmac.clone()).with_renew_period_ms(period)
+            };
+            let renewed = self.client.call("renewDelegationToken", To::Any, request, |_, answer| {
+                Error::check(answer.error_code, None).map(|()| answer.expiry_timestamp_ms)
+            });
+            renewed.await
+        } else {
+            let request = |_| {
+                ExpireDelegationTokenRequest::default()
+                    .with_hmac(hmac.clone())
+                    .with_expiry_time_period_ms(period)
+            };
+            let expired = self.client.call("expireDelegationToken", To::Any, request, |_, answer| {
+                Error::check(answer.error_code, None).map(|()| answer.expiry_timestamp_ms)
+            });
+            expired.await
+        };
+        let date = show_time(expiry.map_err(Exception::from_future)?, self.zone);
+        // Kafka's tool does not end this line.
+        self.console.bytes(format!("Completed {action} operation. New expiry date : {date}").as_bytes());
+        Ok(())
+    }
+
+    async fn describe(&mut self) -> Result<(), Exception> {
+        let owners = self.given.principals(OWNER)?;
+        self.console.line(match owners.is_empty() {
+            true => "Calling describe token operation for current user.".to_owned(),
+            false => format!("Calling describe token operation for owners: [{}]", java::join(&owners, ", ")),
+        });
+        let request = |_| {
+            let wanted = owners.iter().map(|one| {
+                let owner = DescribeDelegationTokenOwner::default().with_principal_type(text(one.kind()));
+                owner.with_principal_name(text(one.name()))
+            });
+            // An empty list selects no token. Without a list, the broker returns all that the user may see.
+            DescribeDelegationTokenRequest::default()
+                .with_owners((!owners.is_empty()).then(|| wanted.collect()))
+        };
+        let described = self.client.call("describeDelegationToken", To::Any, request, |_, answer| {
+            Error::check(answer.error_code, None).map(|()| answer.tokens)
+        });
+        let tokens = described.await.map_err(Exception::from_future)?.into_iter().map(|one| Token {
+            id: one.token_id.to_string(),
+            owner: Principal::new(&one.principal_type, &one.principal_name),
+            requester: Principal::new(
+                &one.token_requester_principal_type,
+                &one.token_requester_principal_name,
+            ),
+            renewers: one
+                .renewers
+                .iter()
+                .map(|it| Principal::new(&it.principal_type, &it.principal_name))
+                .collect(),
+            times: [one.issue_timestamp, one.expiry_timestamp, one.max_timestamp],
+            hmac: one.hmac,
+        });
+        let tokens: Vec<_> = tokens.collect();
+        self.console.bytes(format!("Total number of tokens : {}", tokens.len()).as_bytes());
+        self.print(&tokens);
+        Ok(())
+    }
+
+    fn print(&mut self, tokens: &[Token]) {
+        let head =
+            ["TOKENID", "HMAC", "OWNER", "REQUESTER", "RENEWERS", "ISSUEDATE", "EXPIRYDATE", "MAXDATE"];
+        let rows = tokens.iter().map(|Token { id, hmac, owner, requester, renewers, times }| {
+            let [issue, expiry, max] = times.map(|time| show_time(time, self.zone));
+            let (hmac, renewers) =
+                (BASE64_STANDARD.encode(hmac), format!("[{}]", java::join(renewers, ", ")));
+            [id.clone(), hmac, owner.to_string(), requester.to_string(), renewers, issue, expiry, max]
+        });
+        for row in [head.map(str::to_owned)].into_iter().chain(rows) {
+            let cells = row.iter().zip([15, 30, 15, 15, 25, 15, 15, 15]);
+            let cells: Vec<_> = cells.map(|(cell, width)| format!("{cell:width$}")).collect();
+            self.console.line(format_args!("\n{}", cells.join(" ")));
+        }
+    }
+}
+
+/// Returns milliseconds since 1970 as `2026-01-31T23:59`. A time after the year 9999 stays a number.
+fn show_time(millis: i64, zone: UtcOffset) -> String {
+    let time = OffsetDateTime::from_unix_timestamp(millis.div_euclid(1000)).ok();
+    time.and_then(|time| time.checked_to_offset(zone)).map_or_else(
+        || millis.to_string(),
+        |time| format!("{}T{:02}:{:02}", time.date(), time.hour(), time.minute()),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shows_times_in_the_local_zone() {
+        let zone = UtcOffset::from_hms(1, 0, 0).expect("a zone");
+        assert_eq!(show_time(1_650_000_000_006, zone), "2022-04-15T06:20");
+        assert_eq!(show_time(i64::MAX, zone), i64::MAX.to_string());
+    }
+}

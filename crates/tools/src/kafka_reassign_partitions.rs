@@ -1,0 +1,129 @@
+//! `kafka-reassign-partitions`: moves replicas between brokers and between log dirs.
+
+mod generate;
+mod log_dirs;
+mod moves;
+mod plan;
+mod requests;
+mod throttles;
+
+use crate::{
+    client::{Settings, connect},
+    console::Console,
+    exception::{Exception, Exit},
+    options::{CONFIG, Given, Syntax, flag, optional, value},
+    wait,
+};
+
+static SYNTAX: Syntax = Syntax {
+    about: "This tool helps to move topic partitions between replicas.",
+    options: &[
+        flag("additional", "With --execute: starts although other reassignments run, or changes a throttle."),
+        optional("bootstrap-controller", "HOST:PORT", "With --list and --cancel: controllers to connect to."),
+        optional("bootstrap-server", "HOST:PORT", "Brokers to connect to first, separated by commas."),
+        value("broker-list", "ID,...", "With --generate: the brokers that get the replicas."),
+        flag("cancel", "Cancels the moves of --reassignment-json-file, and removes the throttles."),
+        CONFIG,
+        flag("disable-rack-aware", "With --generate: ignores the racks of brokers."),
+        flag("disallow-replication-factor-change", "With --execute: refuses another number of replicas."),
+        flag("execute", "Starts the moves of --reassignment-json-file."),
+        flag("generate", "Proposes new places for all replicas of some topics. It changes nothing."),
+        flag("list", "Lists the running reassignments."),
+        flag("preserve-throttles", "With --verify and --cancel: keeps the throttles."),
+        value(
+            "reassignment-json-file",
+            "FILE",
+            "The wanted replicas, for example: {\"partitions\": [{\"topic\": \"a\", \"partition\": 1, \
+             \"replicas\": [1, 2], \"log_dirs\": [\"any\", \"/disk2\"]}]}. log_dirs may be missing.",
+        ),
+        value("replica-alter-log-dirs-throttle", "BYTES", "Limit per second for moves between log dirs."),
+        value("throttle", "BYTES", "Limit per second for moves between brokers."),
+        value("timeout", "MS", "Longest wait for moves between log dirs to begin. Default: 10000."),
+        value(
+            "topics-to-move-json-file",
+            "FILE",
+            "With --generate: the topics, for example: {\"topics\": [{\"topic\": \"a\"}]}",
+        ),
+        flag("verify", "Shows the progress of --reassignment-json-file. Removes the throttles at the end."),
+    ],
+};
+
+/// The option with the file of wanted replicas.
+const PLAN: &str = "reassignment-json-file";
+
+/// The actions, each with its required options and its further options.
+const ACTIONS: [(&str, &[&str], &[&str]); 5] = [
+    ("generate", &["topics-to-move-json-file", "broker-list"], &["disable-rack-aware"]),
+    (
+        "execute",
+        &[PLAN],
+        &["additional", "throttle", "replica-alter-log-dirs-throttle", "timeout", moves::SAME_FACTOR],
+    ),
+    ("verify", &[PLAN], &["preserve-throttles"]),
+    ("cancel", &[PLAN], &["bootstrap-controller", "preserve-throttles", "timeout"]),
+    ("list", &[], &["bootstrap-controller"]),
+];
+
+pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
+    let given = SYNTAX.parse(args)?;
+    let action = action(&given)?;
+    wait(run(action, &given, console)).map_err(|exception| Exit::from(exception).on_output("Error"))
+}
+
+/// Returns the action, if the other options fit it.
+fn action(given: &Given) -> Result<&'static str, Exit> {
+    let chosen: Vec<_> = ACTIONS.into_iter().filter(|(name, ..)| given.has(name)).collect();
+    let [(action, required, further)] = chosen[..] else {
+        let all = ACTIONS.map(|(name, ..)| format!("--{name}")).join(", ");
+        return Err(given.usage(format_args!("Command must include exactly one action: {all}")));
+    };
+    match (given.has("bootstrap-server"), given.has("bootstrap-controller")) {
+        (true, true) => {
+            return Err(
+                given.usage("Please don't specify both --bootstrap-server and --bootstrap-controller")
+            );
+        }
+        (false, false) => {
+            return Err(given.usage("Please specify either --bootstrap-server or --bootstrap-controller"));
+        }
+        _ => given.require(required)?,
+    }
+    let allowed = [&[action, "bootstrap-server", "command-config"][..], required, further].concat();
+    match given.names().find(|name| !allowed.contains(name)) {
+        Some(name) => {
+            Err(given.usage(format!("Option \"[{name}]\" can't be used with action \"[{action}]\"")))
+        }
+        None => Ok(action),
+    }
+}
+
+async fn run(action: &str, given: &Given, console: &mut Console) -> Result<(), Exception> {
+    let mut settings = Settings::load(given.value("command-config")?)?;
+    settings.set_default("client.id", "reassign-partitions-tool");
+    let client = connect(&match given.value("bootstrap-controller")? {
+        Some(controllers) => settings.with_controllers(controllers),
+        None => settings.with_servers(given.value("bootstrap-server")?.unwrap_or_default()),
+    })?;
+    match action {
+        "generate" => generate::generate(&client, given, console).await,
+        "execute" => moves::execute(&client, given, console).await,
+        "verify" => moves::verify(&client, given, console).await,
+        "cancel" => moves::cancel(&client, given, console).await,
+        _ => moves::list(&client, console).await,
+    }
+}
+
+/// Returns the exception for a wish that the tool refuses.
+fn failed(text: impl Into<String>) -> Exception {
+    Exception::new("org.apache.kafka.tools.AdminCommandFailedException", text)
+}
+
+/// Returns the ending of a noun for this number of things.
+const fn plural(count: usize) -> &'static str {
+    if count == 1 { "" } else { "s" }
+}
+
+/// Returns the texts of all elements with commas between them.
+fn commas<T: ToString>(elements: impl IntoIterator<Item = T>) -> String {
+    crate::java::join(&elements.into_iter().collect::<Vec<_>>(), ",")
+}

@@ -1,0 +1,107 @@
+//! `--generate`: proposes replicas by the rules for a new topic.
+
+use ottla_client::by_topic;
+use ottla_controller::{PlacementSpec, UsableBroker, place};
+use ottla_types::{ErrorCode, NodeId, TopicPartition, java_string_hash};
+
+use super::{
+    failed, log_dirs,
+    plan::{Assignment, Dirs, repeated, to_json},
+    requests,
+};
+use crate::{
+    client::{Client, Node},
+    console::Console,
+    exception::Exception,
+    java,
+    options::Given,
+    partition_file,
+    random::random,
+};
+
+/// Prints the current replicas of the topics, and a proposal.
+///
+/// # Errors
+/// The lists are malformed, a topic does not exist, or the brokers are too few.
+pub(super) async fn generate(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+    let topics = partition_file::topics(given.value("topics-to-move-json-file")?.unwrap_or_default())?;
+    let ids = java::split(given.value("broker-list")?.unwrap_or_default(), ',');
+    let ids = ids.into_iter().map(java::parse_int).collect::<Result<Vec<_>, _>>()?;
+    let twice = repeated(&ids, |id| **id);
+    if !twice.is_empty() {
+        return Err(failed(format!("Broker list contains duplicate entries: {twice:?}")));
+    }
+    let twice = repeated(topics.iter().map(String::as_str), |name| java_string_hash(name));
+    if !twice.is_empty() {
+        let twice = twice.join(", ");
+        return Err(failed(format!("List of topics to reassign contains duplicate entries: [{twice}]")));
+    }
+    let now = requests::existing_replicas(client, topics.iter().map(String::as_str).collect()).await?;
+    let dirs = log_dirs::current(client, &now).await?;
+    let nodes = client.cluster().await.map_err(Exception::from_future)?.nodes;
+    let proposed = propose(&now, &usable(&nodes, &ids, !given.has("disable-rack-aware"))?)?;
+    console.line(format_args!("Current partition replica assignment\n{}\n", to_json(&now, &dirs)));
+    console.line("Proposed partition reassignment configuration");
+    console.line(to_json(&proposed, &Dirs::new()));
+    Ok(())
+}
+
+/// Returns the running brokers with these ids. Racks count only if all of these brokers have one.
+fn usable(nodes: &[Node], ids: &[NodeId], by_rack: bool) -> Result<Vec<UsableBroker>, Exception> {
+    let usable = |node: &Node| {
+        let rack = node.rack.as_deref().filter(|_| by_rack).map(Into::into);
+        UsableBroker { id: node.id, rack, fenced: false }
+    };
+    let brokers: Vec<_> = nodes.iter().filter(|node| ids.contains(&node.id)).map(usable).collect();
+    if brokers.iter().any(|one| one.rack.is_some()) && brokers.iter().any(|one| one.rack.is_none()) {
+        return Err(Exception::new(
+            "org.apache.kafka.tools.AdminOperationException",
+            "Not all brokers have rack information. Add --disable-rack-aware in command line to make replica \
+             assignment without rack information.",
+        ));
+    }
+    Ok(brokers)
+}
+
+/// Places each topic anew. All its partitions get as many replicas as the first one has.
+fn propose(now: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment, Exception> {
+    let refused = |text: &str| Exception::from_code(ErrorCode::INVALID_REPLICATION_FACTOR, Some(text));
+    let (mut proposed, mut rng) = (Assignment::new(), random());
+    for (topic, indexes) in by_topic(now.keys()) {
+        if brokers.is_empty() {
+            return Err(refused(
+                "All brokers are currently fenced, or have all their log directories cordoned.",
+            ));
+        }
+        let factor = now.get(&TopicPartition::new(topic, 0)).map_or(0, Vec::len);
+        let spec = PlacementSpec {
+            partitions: i32::try_from(indexes.len()).unwrap_or(i32::MAX),
+            replication_factor: i16::try_from(factor).unwrap_or(i16::MAX),
+        };
+        let placed = place(brokers, spec, &mut rng).map_err(|text| refused(&text))?;
+        proposed.extend(indexes.into_iter().map(|index| TopicPartition::new(topic, index)).zip(placed));
+    }
+    Ok(proposed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refuses_racks_when_only_some_brokers_have_one() {
+        let node = |id, rack: Option<&str>| Node {
+            id,
+            address: ("a".into(), 1),
+            rack: rack.map(Into::into),
+            fenced: false,
+        };
+        let nodes = [node(1, Some("x")), node(2, Some("y")), node(3, None)];
+        let racks = |ids: &[NodeId], by_rack| {
+            usable(&nodes, ids, by_rack).ok().map(|all| all.iter().filter(|one| one.rack.is_some()).count())
+        };
+        assert_eq!(racks(&[1, 2, 3], true), None);
+        assert_eq!(racks(&[1, 2, 3], false), Some(0));
+        assert_eq!(racks(&[1, 2], true), Some(2));
+    }
+}

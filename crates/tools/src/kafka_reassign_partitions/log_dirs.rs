@@ -1,0 +1,168 @@
+//! Moves of replicas between the log dirs of a broker (KIP-113).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use ottla_client::Error;
+use ottla_types::{ErrorCode, NodeId, TopicPartition};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    commas, failed,
+    plan::{Assignment, Dirs, Replica},
+    plural, requests,
+};
+use crate::{client::Client, console::Console, exception::Exception};
+
+/// Wait before a broker is asked again to move a replica that it does not have yet.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The log dirs of replicas.
+#[derive(Debug, Default)]
+pub(super) struct Places {
+    /// Log dirs of the replicas that serve requests. Replicas in offline log dirs are missing.
+    pub current: Dirs,
+    /// Log dirs of unfinished copies.
+    pub future: Dirs,
+}
+
+impl Places {
+    /// Asks brokers for the log dirs of their replicas.
+    ///
+    /// # Errors
+    /// A broker does not answer, or its error.
+    pub(super) async fn of<'a>(
+        client: &Client,
+        replicas: impl IntoIterator<Item = &'a Replica>,
+    ) -> Result<Self, Exception> {
+        let mut brokers: BTreeMap<NodeId, Vec<&TopicPartition>> = BTreeMap::new();
+        for replica in replicas {
+            brokers.entry(replica.broker).or_default().push(&replica.at);
+        }
+        let mut places = Self::default();
+        for (broker, partitions) in brokers {
+            places.ask(client, broker, &partitions).await.map_err(Exception::from_future)?;
+        }
+        Ok(places)
+    }
+
+    async fn ask(
+        &mut self,
+        client: &Client,
+        broker: NodeId,
+        wanted: &[&TopicPartition],
+    ) -> Result<(), Error> {
+        for dir in client.log_dirs(broker, Some(wanted)).await? {
+            for topic in &dir.topics {
+                for one in &topic.partitions {
+                    let at = TopicPartition::new(topic.name.as_str(), one.partition_index);
+                    let dirs = if one.is_future_key { &mut self.future } else { &mut self.current };
+                    dirs.insert(Replica { broker, at }, dir.log_dir.to_string());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// True if the replica is in an online log dir, and no copy of it runs.
+    pub(super) fn is_settled(&self, replica: &Replica) -> bool {
+        self.current.contains_key(replica) && !self.future.contains_key(replica)
+    }
+
+    /// Returns a sentence about the move of a replica to the log dir `target`.
+    pub(super) fn progress(&self, replica: &Replica, target: &str) -> String {
+        let Replica { broker, at } = replica;
+        match (self.current.get(replica), self.future.get(replica)) {
+            (None, _) => format!(
+                "Partition {at} is not found in any live log dir on broker {broker}. There is likely an \
+                 offline log directory on the broker."
+            ),
+            (Some(dir), None) if dir == target => {
+                format!("Reassignment of replica {replica} completed successfully.")
+            }
+            (Some(dir), None) => {
+                format!(
+                    "Partition {at} on broker {broker} is not being moved from log dir {dir} to {target}."
+                )
+            }
+            (_, Some(dir)) if dir == target => {
+                format!("Reassignment of replica {replica} is still in progress.")
+            }
+            (_, Some(dir)) => {
+                format!(
+                    "Partition {at} on broker {broker} is being moved to log dir {dir} instead of {target}."
+                )
+            }
+        }
+    }
+}
+
+/// Returns the log dirs of those replicas whose brokers run.
+///
+/// # Errors
+/// The cluster's error.
+pub(super) async fn current(client: &Client, assignment: &Assignment) -> Result<Dirs, Exception> {
+    let running = requests::brokers(client).await?;
+    let all =
+        assignment.iter().flat_map(|(at, ids)| ids.iter().map(|&broker| Replica { broker, at: at.clone() }));
+    let replicas: Vec<_> = all.filter(|replica| running.contains(&replica.broker)).collect();
+    Ok(Places::of(client, &replicas).await?.current)
+}
+
+/// Starts moves to log dirs. Waits for at most `timeout` until brokers have created their new replicas.
+///
+/// # Errors
+/// The time is over, or a broker refuses a move.
+pub(super) async fn start(
+    client: &Client,
+    mut pending: Dirs,
+    timeout: Duration,
+    console: &mut Console,
+) -> Result<(), Exception> {
+    let begin = Instant::now();
+    loop {
+        for broker in pending.keys().map(|replica| replica.broker).collect::<BTreeSet<_>>() {
+            for replica in start_on(client, broker, &pending).await? {
+                if let Some(dir) = pending.remove(&replica) {
+                    let whose = format!("replica {} with broker {broker}", replica.at);
+                    console.line(format_args!(
+                        "Successfully started moving log directory to {dir} for {whose} "
+                    ));
+                }
+            }
+        }
+        if pending.is_empty() {
+            return Ok(());
+        }
+        if begin.elapsed() >= timeout {
+            let (s, left) = (plural(pending.len()), commas(pending.keys()));
+            let text = format!("Timed out before log directory move{s} could be started for: {left}");
+            return Err(Exception::terse(text));
+        }
+        console.flush();
+        sleep(PAUSE).await;
+    }
+}
+
+/// Asks one broker to move its replicas. Returns those that it has accepted.
+async fn start_on(client: &Client, broker: NodeId, wanted: &Dirs) -> Result<BTreeSet<Replica>, Exception> {
+    let own: Vec<_> = wanted.iter().filter(|(replica, _)| replica.broker == broker).collect();
+    let Some((first, _)) = own.first() else { return Ok(BTreeSet::new()) };
+    let dirs: Vec<_> = own.iter().map(|(replica, dir)| (&replica.at, dir.as_str())).collect();
+    let refused = |replica: &Replica, error: Error| {
+        failed(format!("Failed to alter dir for {replica}")).caused_by(Exception::from_future(error))
+    };
+    let mut started = BTreeSet::new();
+    for (at, outcome) in client.move_to_dirs(broker, &dirs).await.map_err(|error| refused(first, error))? {
+        let replica = Replica { broker, at };
+        match outcome {
+            Ok(()) => drop(started.insert(replica)),
+            // The broker remembers the log dir for a replica that it does not have yet.
+            Err(error) if error.code() == ErrorCode::REPLICA_NOT_AVAILABLE => {}
+            Err(error) => return Err(refused(&replica, error)),
+        }
+    }
+    Ok(started)
+}

@@ -1,0 +1,174 @@
+//! The actions that start, show and cancel moves.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::{
+    commas, failed,
+    log_dirs::{self, Places},
+    plan::{Assignment, Dirs, Plan, to_json},
+    plural, requests, throttles,
+};
+use crate::{client::Client, console::Console, exception::Exception, java, options::Given};
+
+/// The option that keeps the number of replicas.
+pub(super) const SAME_FACTOR: &str = "disallow-replication-factor-change";
+
+/// Returns the longest wait for moves between log dirs to begin.
+fn timeout(given: &Given) -> Result<Duration, Exception> {
+    let millis: i64 = given.number("timeout")?.unwrap_or(10_000);
+    Ok(Duration::from_millis(millis.try_into().unwrap_or(0)))
+}
+
+/// Starts the moves of the plan, after it has set their throttles.
+///
+/// # Errors
+/// The plan does not fit the cluster, other reassignments run, or the cluster's error.
+pub(super) async fn execute(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+    let limit = |name| given.number::<i64>(name).map(|rate| rate.filter(|rate| *rate >= 0));
+    let (rate, dir_rate) = (limit("throttle")?, limit("replica-alter-log-dirs-throttle")?);
+    let (timeout, plan) = (timeout(given)?, Plan::read(given)?);
+    plan.check()?;
+    let (wanted, running) = (plan.assignment(), requests::running(client).await?);
+    if !running.is_empty() && !given.has("additional") {
+        return Err(Exception::terse(
+            "Cannot execute because there is an existing partition assignment.  Use --additional to override \
+             this and create a new partition assignment in addition to the existing one. The --additional \
+             flag can also be used to change the throttle by resubmitting the current reassignment.",
+        ));
+    }
+    let now = replaced(client, &wanted).await?;
+    let rollback = to_json(&now, &log_dirs::current(client, &now).await?);
+    console.line(format_args!("Current partition replica assignment\n\n{rollback}\n"));
+    console.line("Save this to use as the --reassignment-json-file option during rollback");
+    if rate.or(dir_rate).is_some() {
+        console.line(
+            "Warning: You must run --verify periodically, until the reassignment completes, to ensure the \
+             throttle is removed.",
+        );
+    }
+    // The operator needs these lines even if the tool is killed after its first change.
+    console.flush();
+    if let Some(rate) = rate {
+        throttles::limit_brokers(client, &running, &wanted, &now, rate).await?;
+        console.line(format_args!("The inter-broker throttle limit was set to {rate} B/s"));
+    }
+    if let Some(rate) = dir_rate {
+        throttles::limit_dirs(client, &plan.dirs, rate).await?;
+        console.line(format_args!("The replica-alter-dir throttle limit was set to {rate} B/s"));
+    }
+    let errors = requests::reassign(client, &wanted, given.has(SAME_FACTOR)).await;
+    if !errors.is_empty() {
+        return Err(Exception::terse(format!("Error reassigning partition(s):\n{}", errors.join("\n"))));
+    }
+    let (s, all) = (plural(wanted.len()), commas(wanted.keys()));
+    console.line(format_args!("Successfully started partition reassignment{s} for {all}"));
+    log_dirs::start(client, plan.dirs, timeout, console).await
+}
+
+/// Returns the replicas that `wanted` replaces. All its brokers must run, and all its partitions must exist.
+async fn replaced(client: &Client, wanted: &Assignment) -> Result<Assignment, Exception> {
+    let brokers = requests::brokers(client).await?;
+    if let Some(id) = wanted.values().flatten().filter(|id| !brokers.contains(id)).min() {
+        return Err(failed(format!("Unknown broker id {id}")));
+    }
+    let mut now = requests::existing_replicas(client, wanted.keys().map(|at| &*at.topic).collect()).await?;
+    now.retain(|at, _| wanted.contains_key(at));
+    let missing: Vec<_> = wanted.keys().filter(|at| !now.contains_key(at)).cloned().collect();
+    if missing.is_empty() {
+        return Ok(now);
+    }
+    let missing = java::join(&java::hash_order(missing, java::DEFAULT_CAPACITY, java::partition_hash), ", ");
+    Err(requests::unknown(&format!("Unable to find partition: {missing}")))
+}
+
+/// Prints the progress of the plan. Removes the throttles once the whole cluster has no reassignment.
+///
+/// # Errors
+/// The plan is malformed, or the cluster's error.
+pub(super) async fn verify(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+    let plan = Plan::read(given)?;
+    let (wanted, running) = (plan.assignment(), requests::running(client).await?);
+    let resting: BTreeSet<_> =
+        wanted.keys().filter(|at| !running.contains_key(at)).map(|at| &*at.topic).collect();
+    let (now, _) = requests::replicas(client, resting).await?;
+    console.line("Status of partition reassignment:");
+    for (at, target) in &wanted {
+        let replicas = now.get(at).map_or(&[][..], Vec::as_slice);
+        if running.contains_key(at) {
+            console.line(format_args!("Reassignment of partition {at} is still in progress."));
+        } else if replicas == target {
+            console.line(format_args!("Reassignment of partition {at} is completed."));
+        } else {
+            let (replicas, target) = (commas(replicas), commas(target));
+            console.line(format_args!(
+                "There is no active reassignment of partition {at}, but replica set is {replicas} rather \
+                 than {target}."
+            ));
+        }
+    }
+    console.flush();
+    let places = Places::of(client, plan.dirs.keys()).await?;
+    let lines: Vec<_> = plan.dirs.iter().map(|(replica, dir)| places.progress(replica, dir)).collect();
+    console.line(lines.join("\n"));
+    let is_done = running.is_empty() && plan.dirs.keys().all(|replica| places.is_settled(replica));
+    if is_done && !given.has("preserve-throttles") {
+        throttles::clear(client, &wanted, console).await?;
+    }
+    Ok(())
+}
+
+/// Cancels the running moves of the plan, and removes the throttles.
+///
+/// # Errors
+/// The plan is malformed, or the cluster's error.
+pub(super) async fn cancel(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+    let (timeout, plan) = (timeout(given)?, Plan::read(given)?);
+    let (wanted, mut running) = (plan.assignment(), requests::running(client).await?);
+    running.retain(|at, one| wanted.contains_key(at) && !(one.adding.is_empty() && one.removing.is_empty()));
+    if running.is_empty() {
+        console.line("None of the specified partition reassignments are active.");
+    } else {
+        let cancelled: Assignment = running.into_keys().map(|at| (at, Vec::new())).collect();
+        let errors = requests::reassign(client, &cancelled, false).await;
+        if !errors.is_empty() {
+            let (s, errors) = (plural(errors.len()), errors.join("\n"));
+            return Err(Exception::terse(format!(
+                "Error cancelling partition reassignment{s} for:\n{errors}"
+            )));
+        }
+        let (s, all) = (plural(cancelled.len()), commas(cancelled.keys()));
+        console.line(format_args!("Successfully cancelled partition reassignment{s} for: {all}"));
+    }
+    console.flush();
+    // A move to the current log dir ends the copy.
+    let Places { current, future } = Places::of(client, plan.dirs.keys()).await?;
+    let back: Dirs = current.into_iter().filter(|(replica, _)| future.contains_key(replica)).collect();
+    if back.is_empty() {
+        // Kafka's tool does not end this line.
+        console.bytes(b"None of the specified partition moves are active.");
+    }
+    log_dirs::start(client, back, timeout, console).await?;
+    if !given.has("preserve-throttles") {
+        throttles::clear(client, &wanted, console).await?;
+    }
+    Ok(())
+}
+
+/// Prints all running reassignments.
+///
+/// # Errors
+/// The cluster's error.
+pub(super) async fn list(client: &Client, console: &mut Console) -> Result<(), Exception> {
+    let running = requests::running(client).await?;
+    console.line(match running.is_empty() {
+        true => "No partition reassignments found.",
+        false => "Current partition reassignments:",
+    });
+    for (at, one) in running {
+        let lists = [("replicas", one.replicas), ("adding", one.adding), ("removing", one.removing)];
+        let lists = lists.iter().filter(|(_, ids)| !ids.is_empty());
+        let lists: Vec<_> = lists.map(|(name, ids)| format!("{name}: {}.", commas(ids))).collect();
+        console.line(format_args!("{at}: {}", lists.join(" ")));
+    }
+    Ok(())
+}

@@ -1,0 +1,131 @@
+//! The file with the wanted places of replicas.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use ottla_client::text;
+use ottla_protocol::persisted::json::Json;
+use ottla_types::{NodeId, TopicPartition};
+
+use super::{PLAN, commas, failed};
+use crate::{
+    exception::Exception,
+    java,
+    options::Given,
+    partition_file::{self, Target},
+};
+
+/// Word for a log dir that the broker may choose.
+const ANY_DIR: &str = "any";
+
+/// Brokers of the replicas of partitions, the preferred leader first.
+pub(super) type Assignment = BTreeMap<TopicPartition, Vec<NodeId>>;
+/// Paths of the log dirs of replicas.
+pub(super) type Dirs = BTreeMap<Replica, String>;
+
+/// A partition on a broker.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Replica {
+    /// Id of the broker.
+    pub broker: NodeId,
+    /// The partition.
+    pub at: TopicPartition,
+}
+
+impl fmt::Display for Replica {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.at, self.broker)
+    }
+}
+
+/// The contents of `--reassignment-json-file`.
+#[derive(Debug)]
+pub(super) struct Plan {
+    /// The entries of the file, which may name a partition twice.
+    pub targets: Vec<Target>,
+    /// The replicas for which the file names a log dir.
+    pub dirs: Dirs,
+}
+
+impl Plan {
+    /// Reads the file.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is malformed.
+    pub(super) fn read(given: &Given) -> Result<Self, Exception> {
+        let targets = partition_file::targets(given.value(PLAN)?.unwrap_or_default())?;
+        let mut dirs = Dirs::new();
+        for Target { at, replicas, log_dirs } in &targets {
+            let Some(log_dirs) = log_dirs else { continue };
+            if log_dirs.len() != replicas.len() {
+                let log_dirs = log_dirs.join(", ");
+                return Err(failed(format!(
+                    "Size of replicas list {replicas:?} is different from size of log dirs list [{log_dirs}] \
+                     for partition {at}"
+                )));
+            }
+            let named = replicas.iter().zip(log_dirs).filter(|(_, dir)| *dir != ANY_DIR);
+            dirs.extend(named.map(|(&broker, dir)| (Replica { broker, at: at.clone() }, dir.clone())));
+        }
+        Ok(Self { targets, dirs })
+    }
+
+    /// Returns the wanted replicas. The last entry of a partition counts.
+    pub(super) fn assignment(&self) -> Assignment {
+        self.targets.iter().map(|target| (target.at.clone(), target.replicas.clone())).collect()
+    }
+
+    /// Checks that the plan can be started.
+    ///
+    /// # Errors
+    /// A list is empty, or has an element twice.
+    pub(super) fn check(&self) -> Result<(), Exception> {
+        if self.targets.is_empty() {
+            return Err(failed("Partition reassignment list cannot be empty"));
+        }
+        if self.targets.iter().any(|target| target.replicas.is_empty()) {
+            return Err(failed("Partition replica list cannot be empty"));
+        }
+        let twice = repeated(self.targets.iter().map(|target| &target.at), |at| java::partition_hash(at));
+        if !twice.is_empty() {
+            let twice = commas(twice);
+            return Err(failed(format!(
+                "Partition reassignment contains duplicate topic partitions: {twice}"
+            )));
+        }
+        let wrong = self.targets.iter().filter_map(|Target { at, replicas, .. }| {
+            let twice = repeated(replicas, |id| **id);
+            (!twice.is_empty()).then(|| format!("{at} contains multiple entries for {}", commas(twice)))
+        });
+        match wrong.collect::<Vec<_>>().join(". ") {
+            wrong if wrong.is_empty() => Ok(()),
+            wrong => {
+                Err(failed(format!("Partition replica lists may not contain duplicate entries: {wrong}")))
+            }
+        }
+    }
+}
+
+/// Returns the elements that occur more than once, in the order of a Java `HashSet`.
+pub(super) fn repeated<T: Ord + Copy>(all: impl IntoIterator<Item = T>, hash: impl Fn(&T) -> i32) -> Vec<T> {
+    let mut seen = BTreeSet::new();
+    let twice: BTreeSet<T> = all.into_iter().filter(|one| !seen.insert(*one)).collect();
+    java::hash_order(twice.into_iter().collect(), java::DEFAULT_CAPACITY, hash)
+}
+
+/// Returns replicas with their log dirs in the format of the file.
+pub(super) fn to_json(assignment: &Assignment, dirs: &Dirs) -> Json {
+    let partitions = assignment.iter().map(|(at, replicas)| {
+        let dir =
+            |&broker: &NodeId| dirs.get(&Replica { broker, at: at.clone() }).map_or(ANY_DIR, String::as_str);
+        Json::Object(vec![
+            ("topic", Json::Text(text(&at.topic))),
+            ("partition", Json::Number(at.partition.into())),
+            ("replicas", Json::Array(replicas.iter().map(|&id| Json::Number(id.into())).collect())),
+            ("log_dirs", Json::Array(replicas.iter().map(|id| Json::Text(text(dir(id)))).collect())),
+        ])
+    });
+    Json::Object(vec![("version", Json::Number(1)), ("partitions", Json::Array(partitions.collect()))])
+}

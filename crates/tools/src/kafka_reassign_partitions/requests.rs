@@ -1,0 +1,79 @@
+//! Requests about replicas and their reassignments. Errors are those of the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt as _, stream};
+use ottla_client::{Error, Reassignment};
+use ottla_types::{ErrorCode, NodeId, TopicPartition};
+
+use super::plan::Assignment;
+use crate::{client::Client, exception::Exception};
+
+/// Number of requests that run at the same time. Further requests wait.
+pub(super) const AT_ONCE: usize = 16;
+/// Number of partitions in one description of a topic. Further partitions need further requests.
+const PARTITIONS_PER_RESPONSE: i32 = 2000;
+
+/// The running reassignments of a cluster.
+pub(super) type Moves = BTreeMap<TopicPartition, Reassignment>;
+
+/// Returns the ids of the running brokers. A client of controllers gets the ids of the controllers.
+pub(super) async fn brokers(client: &Client) -> Result<BTreeSet<NodeId>, Exception> {
+    Ok(client.cluster().await.map_err(Exception::from_future)?.nodes.iter().map(|node| node.id).collect())
+}
+
+/// Returns all running reassignments.
+pub(super) async fn running(client: &Client) -> Result<Moves, Exception> {
+    client.reassignments().await.map_err(Exception::from_future)
+}
+
+/// Returns the replicas of all partitions of these topics, and the first topic that does not exist.
+pub(super) async fn replicas<'a>(
+    client: &Client,
+    topics: BTreeSet<&'a str>,
+) -> Result<(Assignment, Option<&'a str>), Exception> {
+    // One unknown topic fails a whole description, so each topic has its own.
+    let describe = |name: &'a str| async move {
+        (name, client.describe_topics(&[name.to_owned()], PARTITIONS_PER_RESPONSE).await)
+    };
+    let mut answers = stream::iter(topics).map(describe).buffered(AT_ONCE);
+    let (mut found, mut missing) = (Assignment::new(), None);
+    while let Some((name, answer)) = answers.next().await {
+        match answer {
+            Ok(topics) => {
+                let partitions = topics.into_iter().flat_map(|topic| topic.partitions);
+                found.extend(partitions.map(|one| (TopicPartition::new(name, one.index), one.replicas)));
+            }
+            Err(error) if error.code() == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
+                missing = missing.or(Some(name))
+            }
+            Err(error) => return Err(Exception::from_future(error)),
+        }
+    }
+    Ok((found, missing))
+}
+
+/// Same as [`replicas`], but fails if a topic does not exist.
+pub(super) async fn existing_replicas(
+    client: &Client,
+    topics: BTreeSet<&str>,
+) -> Result<Assignment, Exception> {
+    match replicas(client, topics).await? {
+        (found, None) => Ok(found),
+        (_, Some(name)) => Err(unknown(&format!("Topic {name} not found."))),
+    }
+}
+
+/// Returns the exception for a topic or partition that does not exist.
+pub(super) fn unknown(text: &str) -> Exception {
+    Exception::from_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some(text)).in_execution()
+}
+
+/// Starts reassignments. An empty list of replicas cancels one. With `same_factor`, the controller refuses
+/// another number of replicas (KIP-860). Returns a line for each partition that has failed.
+pub(super) async fn reassign(client: &Client, wanted: &Assignment, same_factor: bool) -> Vec<String> {
+    let for_all = |error: Error| wanted.keys().map(|at| (at.clone(), Err(error.clone()))).collect();
+    let outcomes = client.reassign(wanted, same_factor).await.unwrap_or_else(for_all);
+    let errors: BTreeMap<_, _> = outcomes.into_iter().filter_map(|(at, it)| Some((at, it.err()?))).collect();
+    errors.into_iter().map(|(at, error)| format!("{at}: {}", Exception::from(error))).collect()
+}

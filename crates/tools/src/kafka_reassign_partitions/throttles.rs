@@ -1,0 +1,150 @@
+//! Limits for the speed of moves. They are dynamic configurations of topics and brokers (KIP-73).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt as _, stream};
+use ottla_client::{Kind, Resource};
+use ottla_types::{NodeId, TopicPartition, java_string_hash};
+
+use super::{
+    commas,
+    plan::{Assignment, Dirs},
+    plural,
+    requests::{self, AT_ONCE, Moves},
+};
+use crate::{client::Client, console::Console, exception::Exception, java};
+
+/// Keys of a topic: the replicas that send, and those that receive.
+const REPLICAS: [&str; 2] =
+    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+/// Keys of a broker: bytes per second that it sends, and that it receives.
+const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+/// Key of a broker: bytes per second between its log dirs.
+const DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+
+/// A resource with new values. `None` removes a value.
+type Change = (Resource, Vec<(String, Option<String>)>);
+
+/// The brokers that send a partition, and those that receive it.
+type Sides = [BTreeSet<NodeId>; 2];
+
+/// Returns the sides of running and wanted moves. The new replicas of a running move cannot send yet.
+fn sides<'a>(
+    running: &'a Moves,
+    wanted: &'a Assignment,
+    now: &Assignment,
+) -> BTreeMap<&'a TopicPartition, Sides> {
+    let set = |ids: &[NodeId]| ids.iter().copied().collect::<BTreeSet<_>>();
+    let mut all = BTreeMap::new();
+    for (at, one) in running {
+        all.insert(at, [&set(&one.replicas) - &set(&one.adding), set(&one.adding)]);
+    }
+    for (at, replicas) in wanted {
+        let [senders, receivers] = all
+            .entry(at)
+            .or_insert_with(|| [now.get(at).map(|ids| set(ids)).unwrap_or_default(), BTreeSet::new()]);
+        *receivers = &set(replicas) - senders;
+    }
+    all
+}
+
+/// Returns the values of [`REPLICAS`] for each topic.
+fn lists<'a>(sides: &BTreeMap<&'a TopicPartition, Sides>) -> BTreeMap<&'a str, [String; 2]> {
+    let mut topics: BTreeMap<&str, [BTreeSet<String>; 2]> = BTreeMap::new();
+    for (at, sides) in sides {
+        for (list, brokers) in topics.entry(&at.topic).or_default().iter_mut().zip(sides) {
+            list.extend(brokers.iter().map(|broker| format!("{}:{broker}", at.partition)));
+        }
+    }
+    topics.into_iter().map(|(topic, lists)| (topic, lists.map(commas))).collect()
+}
+
+/// Limits running and wanted moves between brokers to `rate` bytes per second. `now` has today's replicas.
+///
+/// # Errors
+/// The cluster's error.
+pub(super) async fn limit_brokers(
+    client: &Client,
+    running: &Moves,
+    wanted: &Assignment,
+    now: &Assignment,
+    rate: i64,
+) -> Result<(), Exception> {
+    let sides = sides(running, wanted, now);
+    let topics = lists(&sides).into_iter().map(|(topic, lists)| {
+        let values = REPLICAS.into_iter().map(str::to_owned).zip(lists.map(Some));
+        (Resource::new(Kind::Topic, topic), values.collect())
+    });
+    apply(client, topics.collect()).await?;
+    let brokers: BTreeSet<_> = sides.values().flatten().flatten().collect();
+    apply(client, changes(Kind::Broker, brokers, &RATES, Some(rate))).await
+}
+
+/// Limits moves between log dirs to `rate` bytes per second, on the brokers of these replicas.
+///
+/// # Errors
+/// The cluster's error.
+pub(super) async fn limit_dirs(client: &Client, wanted: &Dirs, rate: i64) -> Result<(), Exception> {
+    let brokers: BTreeSet<_> = wanted.keys().map(|replica| replica.broker).collect();
+    apply(client, changes(Kind::Broker, brokers, &[DIR_RATE], Some(rate))).await
+}
+
+/// Removes the limits of all running brokers, and of the brokers and topics of an assignment.
+///
+/// # Errors
+/// The cluster's error.
+pub(super) async fn clear(
+    client: &Client,
+    wanted: &Assignment,
+    console: &mut Console,
+) -> Result<(), Exception> {
+    let mut brokers = requests::brokers(client).await?;
+    brokers.extend(wanted.values().flatten());
+    let brokers = java::hash_order(brokers.into_iter().collect(), java::DEFAULT_CAPACITY, |id| *id);
+    let s = plural(brokers.len());
+    console.line(format_args!("Clearing broker-level throttles on broker{s} {}", commas(&brokers)));
+    console.flush();
+    apply(client, changes(Kind::Broker, brokers, &[RATES[0], RATES[1], DIR_RATE], None)).await?;
+    let topics: BTreeSet<&str> = wanted.keys().map(|at| &*at.topic).collect();
+    let topics =
+        java::hash_order(topics.into_iter().collect(), java::DEFAULT_CAPACITY, |name| java_string_hash(name));
+    let s = plural(topics.len());
+    console.line(format_args!("Clearing topic-level throttles on topic{s} {}", commas(&topics)));
+    apply(client, changes(Kind::Topic, topics, &REPLICAS, None)).await
+}
+
+/// Returns changes that give the same value to all keys of all resources.
+fn changes<T: ToString>(
+    kind: Kind,
+    names: impl IntoIterator<Item = T>,
+    keys: &[&str],
+    value: Option<i64>,
+) -> Vec<Change> {
+    let values: Vec<_> =
+        keys.iter().map(|&key| (key.to_owned(), value.map(|value| value.to_string()))).collect();
+    names.into_iter().map(|name| (Resource::new(kind, name.to_string()), values.clone())).collect()
+}
+
+/// Makes all changes, and then returns the first error. So a deleted topic leaves no other one throttled.
+async fn apply(client: &Client, changes: Vec<Change>) -> Result<(), Exception> {
+    let requests = changes.iter().map(|(resource, values)| client.alter_configs(resource, values));
+    let results: Vec<_> = stream::iter(requests).buffered(AT_ONCE).collect().await;
+    results.into_iter().collect::<Result<(), _>>().map_err(Exception::from_future)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ottla_client::Reassignment;
+
+    #[test]
+    fn throttles_old_senders_when_a_running_move_is_redirected() {
+        let at = |partition| TopicPartition::new("a", partition);
+        let to_3 = || Reassignment { replicas: vec![3, 1, 2], adding: vec![3], removing: vec![2] };
+        let running = Moves::from([(at(0), to_3()), (at(2), to_3())]);
+        let wanted = Assignment::from([(at(0), vec![1, 4]), (at(10), vec![2, 5])]);
+        let now = Assignment::from([(at(0), vec![3, 1, 2]), (at(10), vec![2])]);
+        let expected = ["0:1,0:2,10:2,2:1,2:2", "0:4,10:5,2:3"].map(str::to_owned);
+        assert_eq!(lists(&sides(&running, &wanted, &now)), BTreeMap::from([("a", expected)]));
+    }
+}
