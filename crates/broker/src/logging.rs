@@ -2,7 +2,9 @@
 //!
 //! Each line goes to standard output in one write. The logger is the event's target. Events that operators
 //! know from Kafka use Kafka's logger (`target: "kafka.server.KafkaRaftServer"`).
+//! `OTTLA_LOG_FORMAT=json` selects JSON instead.
 
+mod json;
 mod limit;
 
 use std::{
@@ -13,6 +15,7 @@ use std::{
 };
 
 use ottla_config::{LogLevel, LogLevels};
+use ottla_raft::AUDIT_LOGGER;
 use ottla_router::Loggers;
 use ottla_types::Clock;
 use time::{OffsetDateTime, UtcOffset};
@@ -41,17 +44,20 @@ pub(crate) fn loggers() -> Loggers {
 /// INFO. `main` calls this once, before there are other threads, because it reads the local time zone.
 ///
 /// # Errors
-/// A wrong level. Logging then runs at INFO, and the caller prints the error.
+/// A wrong level or a wrong `OTTLA_LOG_FORMAT`. Logging then uses the default, and the caller prints the
+/// error.
 pub fn start(environment: &[(String, String)], clock: Arc<dyn Clock>) -> Result<(), String> {
     let (levels, problem) = match levels(environment) {
         Ok(levels) => (levels, None),
         Err(problem) => (LogLevels::default(), Some(problem)),
     };
+    let is_json = is_json(environment);
     let no_colour = environment.iter().any(|(name, value)| name == "NO_COLOR" && !value.is_empty());
     let lines = KafkaLines {
         clock,
         offset: UtcOffset::current_local_offset().unwrap_or(UtcOffset::UTC),
         colours: io::stdout().is_terminal() && !no_colour,
+        is_json: is_json == Ok(true),
         limits: limit::Limits::default(),
     };
     let (filter, current) = reload::Layer::new(targets(&levels));
@@ -61,7 +67,22 @@ pub fn start(environment: &[(String, String)], clock: Arc<dyn Clock>) -> Result<
         let apply = move |levels: &LogLevels| drop(current.reload(targets(levels)));
         let _ = CURRENT.set(Loggers::new(levels, apply));
     }
-    problem.map_or(Ok(()), Err)
+    problem.or(is_json.err()).map_or(Ok(()), Err)
+}
+
+/// True if the environment selects JSON as the format.
+fn is_json(environment: &[(String, String)]) -> Result<bool, String> {
+    let format = environment.iter().find(|(name, _)| name == "OTTLA_LOG_FORMAT");
+    let format = format.map_or("", |(_, value)| value.as_str());
+    match format.to_ascii_lowercase().as_str() {
+        "" | "text" => Ok(false),
+        "json" => Ok(true),
+        _ => Err(format!("environment variable OTTLA_LOG_FORMAT: '{format}' is no format. Use text or json")),
+    }
+}
+
+fn is_audit(event: &Event<'_>) -> bool {
+    event.metadata().target() == AUDIT_LOGGER
 }
 
 /// Returns a filter for log lines.
@@ -128,11 +149,12 @@ fn own_levels(text: &str) -> Option<LogLevels> {
     Some(levels)
 }
 
-/// Prints events in Kafka's format.
+/// Prints events in Kafka's format, or as JSON.
 struct KafkaLines {
     clock: Arc<dyn Clock>,
     offset: UtcOffset,
     colours: bool,
+    is_json: bool,
     limits: limit::Limits,
 }
 
@@ -151,7 +173,10 @@ impl<S: Subscriber> Layer<S> for KafkaLines {
             let Ok(mut line) = line.try_borrow_mut() else { return };
             line.clear();
             let time = self.clock.wall().0;
-            let written = write_line(&mut line, time, self.offset, self.colours, event);
+            let written = match self.is_json {
+                true => json::write_line(&mut line, time, event),
+                false => write_line(&mut line, time, self.offset, self.colours, event),
+            };
             if let Some(logger) = logger {
                 self.limits.wrote(logger, line.len());
             }
@@ -182,10 +207,13 @@ fn write_line(
         _ if !colours => write!(line, " {level} ")?,
         colour => write!(line, " {colour}{level}\u{1b}[0m ")?,
     }
-    let mut message = Message { line, started: false };
-    event.record(&mut message);
+    write_message(line, event);
     limit::cut(line, event.metadata());
     writeln!(line, " ({})", event.metadata().target())
+}
+
+fn write_message(line: &mut String, event: &Event<'_>) {
+    event.record(&mut Message { line, started: false, has_fields: !is_audit(event) });
 }
 
 /// Writes the time: `[2026-11-22 19:22:48,123]`.
@@ -203,10 +231,15 @@ fn write_time(line: &mut String, wall: i64, offset: UtcOffset) -> fmt::Result {
 struct Message<'a> {
     line: &'a mut String,
     started: bool,
+    /// False for the audit log, whose messages repeat their other fields.
+    has_fields: bool,
 }
 
 impl Message<'_> {
     fn write(&mut self, field: &Field, value: fmt::Arguments<'_>) {
+        if !self.has_fields && field.name() != "message" {
+            return;
+        }
         let separator = if self.started { " " } else { "" };
         self.started = true;
         self.line.push_str(separator);
@@ -296,6 +329,22 @@ mod tests {
         );
         let coloured = lines(&levels(&[]).unwrap(), true, || tracing::error!(target: "a", "x"));
         assert_eq!(coloured, ["[2026-11-22 19:22:48,123] \u{1b}[31mERROR\u{1b}[0m x (a)\n"]);
+    }
+
+    #[test]
+    fn omits_fields_when_an_audit_line_is_text() {
+        let printed = lines(&levels(&[]).unwrap(), false, || {
+            tracing::info!(target: AUDIT_LOGGER, count = 1, "Fenced broker 4");
+        });
+        assert_eq!(printed, ["[2026-11-22 19:22:48,123] INFO Fenced broker 4 (ottla.audit)\n"]);
+        assert!(LogLevels::default().has(AUDIT_LOGGER));
+    }
+
+    #[test]
+    fn refuses_a_format_when_it_is_unknown() {
+        let read = |text: &str| is_json(&environment(&[("OTTLA_LOG_FORMAT", text)]));
+        assert_eq!([is_json(&[]), read("text"), read("JSON")], [Ok(false), Ok(false), Ok(true)]);
+        assert!(read("xml").unwrap_err().ends_with("Use text or json"));
     }
 
     #[test]

@@ -5,11 +5,12 @@ mod refusal;
 mod registration;
 mod soft;
 
-use ottla_metadata::BrokerRegistration;
+use ottla_metadata::{BrokerRegistration, ResourceType};
 use ottla_protocol::{
     messages::{UnregisterBrokerRequest, UnregisterBrokerResponse},
     persisted::metadata::{
-        BrokerRegistrationChangeRecord, FenceBrokerRecord, UnfenceBrokerRecord, UnregisterBrokerRecord,
+        BrokerRegistrationChangeRecord, ConfigRecord, FenceBrokerRecord, UnfenceBrokerRecord,
+        UnregisterBrokerRecord,
     },
 };
 use ottla_types::{ErrorCode, Millis, NodeId};
@@ -19,7 +20,7 @@ pub use registration::check_features;
 pub use soft::SoftState;
 pub(crate) use soft::Timer;
 
-use crate::{DecisionBuilder, partitions::Affected, releases::levels, text};
+use crate::{DecisionBuilder, directories::CORDONED_DIRS, partitions::Affected, releases::levels, text};
 
 /// Maximum partitions that one decision takes from a broker whose session timed out. The rest follows in
 /// further decisions. Kafka has the same limit for the records in one batch.
@@ -54,6 +55,17 @@ impl DecisionBuilder<'_, '_> {
             broker_epoch: broker.epoch,
             ..Default::default()
         });
+        // Only a running broker accepts changes of its settings. So the cordon of a drained broker could not
+        // be removed any more, and would surprise the next broker with this id.
+        if self.image().configs.broker(broker.id).get(CORDONED_DIRS).is_some() {
+            self.add(ConfigRecord {
+                resource_type: ResourceType::BROKER.0,
+                resource_name: text(&broker.id.to_string()),
+                name: text(CORDONED_DIRS),
+                value: None,
+                ..Default::default()
+            });
+        }
         self.soft.forget(broker.id);
         response
     }

@@ -1,5 +1,7 @@
 //! Commands that the controller decides, and its answers.
 
+use std::sync::Arc;
+
 use ottla_machine::{Ask, Rules};
 use ottla_protocol::messages::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterClientQuotasRequest,
@@ -20,7 +22,7 @@ use ottla_protocol::messages::{
 use ottla_security::{Principal, quotas::Requester};
 use ottla_types::{Millis, NodeId};
 
-use crate::Controller;
+use crate::{Asker, Controller};
 
 /// A command. Each command that carries a request gets the [`Answer`] of the same name.
 #[derive(Clone, Debug, PartialEq)]
@@ -99,6 +101,8 @@ pub enum Command {
     /// Carries out a command of a client whose quota limits the creation and deletion of partitions
     /// (KIP-599). The answer has the throttle time.
     Metered(Requester, Box<Self>),
+    /// Carries out a command that came over a connection. The audit log names the sender.
+    Requested(Arc<Asker>, Box<Self>),
     /// Creates a delegation token for a client (KIP-48).
     CreateToken(CreateDelegationTokenRequest, Principal),
     /// Extends the life of a delegation token, on request of a client.
@@ -116,6 +120,9 @@ impl Command {
     /// The number of these records depends on the cluster's partitions. The records of other commands come
     /// from a client's request, and Kafka refuses that request if they are too large.
     pub(crate) fn is_divisible(&self) -> bool {
+        if let Self::Requested(_, command) = self {
+            return command.is_divisible();
+        }
         matches!(
             self,
             Self::Activate
@@ -232,6 +239,27 @@ pub struct FeatureUpdate {
     pub request: UpdateFeaturesRequest,
     /// The current level of `kraft.version`.
     pub kraft_version: i16,
+}
+
+/// A question and its sender. See [`Command::Requested`].
+#[derive(Debug)]
+pub struct Requested<Q> {
+    /// The question.
+    pub question: Q,
+    /// The sender.
+    pub asker: Arc<Asker>,
+}
+
+impl<Q: Ask<Controller>> Ask<Controller> for Requested<Q> {
+    type Answer = Q::Answer;
+
+    fn command(self) -> Command {
+        Command::Requested(self.asker, Box::new(self.question.command()))
+    }
+
+    fn answer(answer: Answer) -> Option<Q::Answer> {
+        Q::answer(answer)
+    }
 }
 
 /// A question that a client's quota may limit. See [`Command::Metered`].

@@ -14,6 +14,9 @@ use uuid::Uuid;
 
 use crate::{DecisionBuilder, State, partitions::Affected, releases::levels};
 
+/// Configuration key for the log dirs of a broker that get no new replicas.
+pub(crate) const CORDONED_DIRS: &str = "cordoned.log.dirs";
+
 /// True if Kafka reserves this directory id: the first hundred have special meanings.
 pub(crate) fn is_reserved(dir: Uuid) -> bool {
     dir.as_u128() < 100
@@ -32,12 +35,19 @@ impl State {
             Some(_) | None => UNASSIGNED,
         }
     }
-}
 
-/// True if a broker has a log dir that accepts new replicas (KIP-1066), or reports no log dirs at all.
-pub(crate) fn takes_replicas(broker: &BrokerRegistration) -> bool {
-    let cordoned = broker.cordoned_log_dirs.as_deref().unwrap_or_default();
-    broker.log_dirs.is_empty() || broker.log_dirs.iter().any(|dir| !cordoned.contains(dir))
+    /// True if a broker has a log dir that accepts new replicas (KIP-1066), or reports no log dirs at all.
+    ///
+    /// The dynamic value `*` counts before the broker reports it. So it works as soon as it is acknowledged,
+    /// also for a broker that is down. Only the broker can tell the ids of paths.
+    pub(crate) fn takes_replicas(&self, broker: &BrokerRegistration) -> bool {
+        let setting = self.image.configs.broker(broker.id).get(CORDONED_DIRS);
+        if self.level() >= levels::CORDONED_DIRS && setting.is_some_and(|dirs| dirs.trim() == "*") {
+            return false;
+        }
+        let cordoned = broker.cordoned_log_dirs.as_deref().unwrap_or_default();
+        broker.log_dirs.is_empty() || broker.log_dirs.iter().any(|dir| !cordoned.contains(dir))
+    }
 }
 
 impl DecisionBuilder<'_, '_> {

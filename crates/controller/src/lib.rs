@@ -28,9 +28,11 @@
 //! | `producer_ids` | blocks of producer ids |
 //! | `quotas` | quotas of clients |
 //! | `bootstrap` | first records of a new cluster |
+//! | `audit` | lines of the audit log about each decision |
 
 mod acls;
 mod alter_partition;
+mod audit;
 mod bootstrap;
 mod brokers;
 mod command;
@@ -53,7 +55,7 @@ mod settings;
 mod tokens;
 mod topics;
 
-use ottla_machine::{Ctx, Decision, Machine, Token};
+use ottla_machine::{AuditLine, Ctx, Decision, Machine, Token};
 use ottla_metadata::{Fact, Image, feature};
 use ottla_protocol::{StrBytes, persisted::metadata::MetadataRecord};
 use ottla_types::{LeaderEpoch, Millis, Offset, show_id};
@@ -62,8 +64,9 @@ use uuid::Uuid;
 
 use partitions::ChangedPartitions;
 
+pub use audit::Asker;
 pub use brokers::{SoftState, check_features, registration_refusal};
-pub use command::{Answer, ByClient, Command, FeatureUpdate, Metered};
+pub use command::{Answer, ByClient, Command, FeatureUpdate, Metered, Requested};
 pub use configs::{apply_config_operation, check_config_operations, named_twice};
 pub use placement::{PlacementSpec, UsableBroker, place};
 pub use producer_ids::BLOCK_LEN as PRODUCER_ID_BLOCK_LEN;
@@ -144,6 +147,7 @@ impl Machine for Controller {
         from: Token,
         command: Command,
     ) -> Decision<Fact, Answer> {
+        let cause = audit::Cause::of(&state.image, &command);
         let mut builder = DecisionBuilder {
             state,
             soft,
@@ -155,7 +159,12 @@ impl Machine for Controller {
         };
         let answer = builder.carry_out(command);
         let answers = answer.map(|answer| (from, answer)).into_iter().collect();
+        builder.soft.audit = audit::describe(state, &cause, &builder.facts);
         Decision { records: builder.facts, answers }
+    }
+
+    fn take_audit(soft: &mut SoftState) -> Vec<AuditLine> {
+        std::mem::take(&mut soft.audit)
     }
 
     fn is_divisible(command: &Command) -> bool {
@@ -294,6 +303,7 @@ impl DecisionBuilder<'_, '_> {
                 Answer::AlterClientQuotas(self.alter_client_quotas(&request))
             }
             Command::Metered(client, command) => return self.carry_out_metered(client, *command),
+            Command::Requested(_, command) => return self.carry_out(*command),
         })
     }
 }

@@ -14,11 +14,13 @@ use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use crate::{DecisionBuilder, leadership::Election, partitions::topics_with, text};
 
-fn is_moving(partition: &Partition) -> bool {
+/// True if the partition has a reassignment in progress.
+pub(crate) fn is_moving(partition: &Partition) -> bool {
     !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
 }
 
-fn without(from: &[NodeId], what: &[NodeId]) -> Vec<NodeId> {
+/// Returns the nodes of `from` that are not in `what`.
+pub(crate) fn without(from: &[NodeId], what: &[NodeId]) -> Vec<NodeId> {
     from.iter().filter(|node| !what.contains(node)).copied().collect()
 }
 

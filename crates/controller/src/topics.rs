@@ -13,9 +13,7 @@ use ottla_types::{ApiError, ErrorCode, NodeId, TopicId};
 
 pub use names::check_topic_name;
 
-use crate::{
-    DecisionBuilder, PlacementSpec, UsableBroker, directories::takes_replicas, place, releases::levels,
-};
+use crate::{DecisionBuilder, PlacementSpec, UsableBroker, place, releases::levels};
 
 /// Maximum partitions that one request may create. Above this, the request fails with POLICY_VIOLATION, as in
 /// Kafka.
@@ -42,7 +40,7 @@ impl DecisionBuilder<'_, '_> {
         let brokers = self.state.image.brokers.values();
         let usable = brokers
             .filter(stays)
-            .filter(|broker| takes_replicas(broker))
+            .filter(|broker| self.state.takes_replicas(broker))
             .map(|broker| UsableBroker { id: broker.id, rack: broker.rack.clone(), fenced: broker.fenced });
         let usable: Vec<UsableBroker> = usable.collect();
         let refuse = |why: &str| {
@@ -72,7 +70,7 @@ impl DecisionBuilder<'_, '_> {
                     "The manual partition assignment includes broker {id}, but no such broker is registered."
                 ));
             };
-            if !takes_replicas(broker) {
+            if !self.state.takes_replicas(broker) {
                 return refuse(format!(
                     "The manual partition assignment includes broker {id}, but all its log directories are cordoned."
                 ));

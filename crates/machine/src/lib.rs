@@ -13,12 +13,14 @@
 //!   state outlives leadership.
 
 mod ask;
+mod audit;
 mod leader;
 mod replicated;
 mod shard;
 mod timers;
 
 pub use ask::{Ask, Rules};
+pub use audit::AuditLine;
 pub use leader::{Core, DecisionOf};
 pub use replicated::{Machine, Replicated};
 pub use shard::{Coordinator, Marker, RecordError, Refusal, Shard, ShardState, Transactional};

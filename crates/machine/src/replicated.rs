@@ -1,8 +1,10 @@
 //! Runs a machine over the log of a quorum, whose members all keep the committed state.
 
+use std::collections::VecDeque;
+
 use ottla_types::Millis;
 
-use crate::{Core, Ctx, Decision, DecisionOf, Token, leader::Leader};
+use crate::{AuditLine, Core, Ctx, Decision, DecisionOf, Token, leader::Leader};
 
 /// A deterministic machine whose state is replicated to every member of a quorum.
 ///
@@ -38,6 +40,11 @@ pub trait Machine {
         false
     }
 
+    /// Takes the audit log's lines about the latest decision.
+    fn take_audit(_soft: &mut Self::SoftState) -> Vec<AuditLine> {
+        Vec::new()
+    }
+
     /// Applies one record. Nothing else changes the state. This cannot fail, because the record is already in
     /// the log.
     fn apply(state: &mut Self::State, record: &Self::Record);
@@ -53,6 +60,8 @@ pub trait Machine {
 struct Ahead<M: Machine> {
     state: M::State,
     soft: M::SoftState,
+    /// Lines of the audit log, each with the position up to which the log must be committed first.
+    audit: VecDeque<(u64, AuditLine)>,
 }
 
 impl<M: Machine> Core for Ahead<M> {
@@ -109,7 +118,8 @@ impl<M: Machine> Replicated<M> {
     /// Call this only after this member has applied a record of its own term. Before that, its committed
     /// state may be incomplete.
     pub fn lead(&mut self, now: Millis) {
-        let ahead = Ahead { soft: M::lead(&self.committed, now), state: self.committed.clone() };
+        let soft = M::lead(&self.committed, now);
+        let ahead = Ahead { soft, state: self.committed.clone(), audit: VecDeque::new() };
         self.leader = Some(Leader::new(ahead, self.applied));
     }
 
@@ -145,6 +155,21 @@ impl<M: Machine> Replicated<M> {
         let leader = self.leader.as_mut().expect("accept follows a draft of the same term");
         // Answers need no deadline: the driver fails them when leadership is lost.
         leader.accept(decision, Millis(i64::MAX));
+    }
+
+    /// Keeps the audit log's lines about the latest draft until its records are committed. Call this after
+    /// all records of the draft were accepted.
+    pub fn hold_audit(&mut self) {
+        let Some(leader) = &mut self.leader else { return };
+        let (position, lines) = (leader.accepted(), M::take_audit(&mut leader.core.soft));
+        leader.core.audit.extend(lines.into_iter().map(|line| (position, line)));
+    }
+
+    /// Takes the next line of the audit log whose decision is committed. Only the member that decided has it.
+    pub fn poll_audit(&mut self) -> Option<AuditLine> {
+        let leader = self.leader.as_mut()?;
+        let committed = leader.committed();
+        leader.core.audit.pop_front_if(|(position, _)| *position <= committed).map(|(_, line)| line)
     }
 
     /// Applies one more committed record.

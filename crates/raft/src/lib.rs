@@ -17,6 +17,7 @@
 //! A *raft id* is raft-rs's number for a member. It is derived from Kafka's node id and the id of the
 //! metadata directory ([`raft_id`]).
 
+mod audit;
 mod bootstrap;
 pub mod checkpoint;
 mod codec;
@@ -42,6 +43,7 @@ mod store;
 mod survey;
 mod wire;
 
+pub use audit::AUDIT_LOGGER;
 pub use bootstrap::{set_aside_damaged_bootstrap, write_bootstrap};
 pub use checkpoint::SnapshotId;
 pub use codec::{Codec, Decoded};

@@ -8,7 +8,7 @@ use std::{marker::PhantomData, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use ottla_cluster::{controller::has_not_controller, quorum};
-use ottla_controller::{Controller, Metered};
+use ottla_controller::{Asker, Controller, Metered, Requested};
 use ottla_machine::Ask;
 use ottla_protocol::{ErrorCodes, Request};
 use ottla_security::acl::{Operation, Resource};
@@ -113,9 +113,19 @@ impl<T: Send + 'static> PendingChange<T> {
     }
 }
 
-/// Submits a question to this node's controller. See [`quorum::submit`].
-pub(crate) fn submit<Q: Ask<Controller>>(quorum: &dyn Quorum, question: Q) -> PendingChange<Q::Answer> {
-    PendingChange::new(quorum::submit(quorum, question))
+/// Returns the sender of a request, for the audit log.
+pub(crate) fn asker(ctx: &RequestContext) -> Arc<Asker> {
+    let (principal, address) = (ctx.principal.clone(), ctx.peer.ip().to_canonical());
+    Arc::new(Asker { principal, address, client_id: ctx.client_id().to_owned() })
+}
+
+/// Submits a client's question to this node's controller. See [`quorum::submit`].
+pub(crate) fn submit<Q: Ask<Controller>>(
+    quorum: &dyn Quorum,
+    ctx: &RequestContext,
+    question: Q,
+) -> PendingChange<Q::Answer> {
+    PendingChange::new(quorum::submit(quorum, Requested { question, asker: asker(ctx) }))
 }
 
 /// Serves an API whose request is one command for this node's controller.
@@ -149,7 +159,7 @@ impl<R: CommandRequest> Handler for OnController<R> {
         }
         let knows_refusals = R::QUOTA_ERRORS_FROM.map(|version| ctx.api_version >= version);
         let client = knows_refusals.and_then(|knows| ctx.requester(knows));
-        submit(&*self.quorum, Metered { question: request.clone(), client })
+        submit(&*self.quorum, ctx, Metered { question: request.clone(), client })
             .reply_to(request, ctx.api_version)
     }
 

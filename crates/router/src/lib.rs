@@ -54,6 +54,7 @@ mod text;
 mod throttled;
 mod tokens;
 mod topics;
+mod unsupported;
 mod work;
 
 pub use access::{Authorization, AuthorizerCell};

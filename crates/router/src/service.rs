@@ -28,6 +28,7 @@ use crate::{
     loopback::LoopbackListeners,
     quotas::Meter,
     request_log::Logged,
+    unsupported::UnsupportedVersions,
 };
 
 /// Reads request headers and calls the handlers.
@@ -40,6 +41,7 @@ pub struct Router {
     authorizer: Option<Arc<AuthorizerCell>>,
     authenticator: Authenticator,
     meter: Arc<Meter>,
+    unsupported: UnsupportedVersions,
 }
 
 impl Router {
@@ -66,6 +68,7 @@ impl Router {
             authorizer,
             authenticator,
             meter,
+            unsupported: UnsupportedVersions::new(metrics.unsupported_versions.clone()),
         }
     }
 
@@ -119,6 +122,7 @@ impl Router {
                 let frame = ottla_protocol::encode_response(key, 0, correlation_id, &answer);
                 return Ok(Outcome::Now(frame.map_err(|e| e.to_string())?.into()));
             }
+            self.unsupported.report(&entry.served, version, &frame, session.peer.ip(), arrived);
             return Err(format!("{} has no version {version}", entry.served.name));
         }
         let head = header::parse(&mut frame).map_err(|e| e.to_string())?;

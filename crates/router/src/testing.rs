@@ -6,7 +6,7 @@ use std::{collections::VecDeque, io, sync::Arc};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use ottla_controller::{Answer, Command};
+use ottla_controller::{Answer, Asker, Command};
 use ottla_metadata::{ControllerRegistration, Endpoint, Fact, Image, ImageCell};
 use ottla_net::{Frame, Part};
 use ottla_protocol::{
@@ -36,7 +36,9 @@ use crate::{Handler, IntoFrame, MetadataLogView, Quorum, Reply, RequestContext, 
 pub(crate) struct FakeQuorum {
     pub(crate) status: watch::Sender<Status>,
     pub(crate) answers: Mutex<VecDeque<Result<Answer, SubmitError>>>,
+    /// The commands, without their senders.
     pub(crate) asked: Mutex<Vec<Command>>,
+    pub(crate) askers: Mutex<Vec<Arc<Asker>>>,
     pub(crate) observers: Mutex<Vec<(NodeId, Uuid, Offset)>>,
     pub(crate) view: Mutex<QuorumView>,
     pub(crate) changes: Mutex<Vec<VoterChange>>,
@@ -52,6 +54,7 @@ impl FakeQuorum {
             status: watch::channel(status).0,
             answers: Mutex::default(),
             asked: Mutex::default(),
+            askers: Mutex::default(),
             observers: Mutex::default(),
             view: Mutex::default(),
             changes: Mutex::default(),
@@ -64,6 +67,13 @@ impl Quorum for FakeQuorum {
     fn request_snapshot(&self) {}
 
     fn submit(&self, command: Command) -> BoxFuture<'static, Result<Answer, SubmitError>> {
+        let command = match command {
+            Command::Requested(asker, command) => {
+                self.askers.lock().push(asker);
+                *command
+            }
+            own => own,
+        };
         self.asked.lock().push(command);
         let leader = self.status.borrow().leader;
         let answer = self.answers.lock().pop_front();

@@ -4,7 +4,7 @@ use std::{marker::PhantomData, ops::RangeInclusive, sync::Arc};
 
 use futures::TryFutureExt;
 use ottla_cluster::quorum::submit;
-use ottla_controller::{ByClient, Controller};
+use ottla_controller::{ByClient, Controller, Requested};
 use ottla_machine::Ask;
 use ottla_net::SecurityProtocol;
 use ottla_security::Principal;
@@ -12,7 +12,7 @@ use ottla_types::ErrorCode;
 
 use crate::{
     Authorization, Handler, IntoFrame, Quorum, Reply, RequestContext,
-    controller_request::{ControllerRequest, PendingChange},
+    controller_request::{ControllerRequest, PendingChange, asker},
     controllers::Forwarded,
 };
 
@@ -76,6 +76,7 @@ where
             return refused;
         }
         let question = ByClient { request: request.clone(), client: ctx.principal.clone() };
+        let question = Requested { question, asker: asker(ctx) };
         let (answer, version) = (submit(&*self.quorum, question), ctx.api_version);
         PendingChange::new(answer.map_ok(move |response| R::fit(response, version)))
             .reply_to(request, version)

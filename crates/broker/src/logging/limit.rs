@@ -6,7 +6,8 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tracing::{Level, Metadata};
 
-/// Prefixes of the loggers whose lines clients can cause at any rate.
+/// Prefixes of the loggers whose lines clients can cause at any rate. The audit log must stay complete,
+/// so its logger does not belong here.
 const LOGGERS: [&str; 5] = [
     "kafka.authorizer.logger",
     "ottla_router",

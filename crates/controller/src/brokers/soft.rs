@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_machine::TimerQueue;
+use ottla_machine::{AuditLine, TimerQueue};
 use ottla_security::quotas::Mutations;
 use ottla_types::{Millis, NodeId, Offset};
 
@@ -50,6 +50,8 @@ pub struct SoftState {
     pub(crate) mutations: Mutations,
     /// Ids of delegation tokens by their index keys. `None` before the first search.
     pub(crate) tokens: Option<BTreeMap<Vec<u8>, String>>,
+    /// The audit log's lines about the latest decision.
+    pub(crate) audit: Vec<AuditLine>,
 }
 
 impl SoftState {
@@ -62,6 +64,7 @@ impl SoftState {
             recovery: Recovery::new(&state.image, now),
             mutations: Mutations::default(),
             tokens: None,
+            audit: Vec::new(),
         };
         for broker in state.image.alive_brokers() {
             // Brokers could not reach this controller before it became active, so each gets a full session

@@ -6,13 +6,13 @@ use std::{error::Error, fmt::Write, sync::Arc};
 use bytes::Bytes;
 use goldenscript::{ArgumentConsumer, Command as Line};
 use ottla_controller::{
-    Command, Controller, Settings, SoftState, State, bootstrap_features, supported_features,
+    Asker, Command, Controller, Settings, SoftState, State, bootstrap_features, supported_features,
 };
 use ottla_machine::{Ctx, Machine, Token};
 use ottla_metadata::Fact;
 use ottla_partition::recovery::{LogReport, Loss, REPORTS_TAG, encode_reports};
 use ottla_protocol::{StrBytes, messages::*, persisted::metadata::BeginTransactionRecord};
-use ottla_security::quotas::Requester;
+use ottla_security::{Principal, quotas::Requester};
 use ottla_types::{Millis, TopicPartitionId};
 use uuid::Uuid;
 
@@ -29,6 +29,8 @@ struct Runner {
     soft: SoftState,
     now: Millis,
     seed: u64,
+    /// True if the output is the audit log, instead of records and answers.
+    shows_audit: bool,
 }
 
 fn text(s: &str) -> StrBytes {
@@ -64,7 +66,7 @@ impl Runner {
             config: Arc::default(),
         }));
         let soft = Controller::lead(&state, Millis(0));
-        Self { state, soft, now: Millis(0), seed: 1 }
+        Self { state, soft, now: Millis(0), seed: 1, shows_audit: false }
     }
 
     /// Decides and applies a command, and writes its records and answers to `out`.
@@ -76,6 +78,14 @@ impl Runner {
         };
         let mut ctx = Ctx { now: self.now, wall: Millis(1_000_000 + self.now.0), rng: &mut rng };
         let decision = Controller::decide(&self.state, &mut self.soft, &mut ctx, Token(1), command);
+        if self.shows_audit {
+            decision.records.iter().for_each(|fact| Controller::apply(&mut self.state, fact));
+            for line in Controller::take_audit(&mut self.soft) {
+                let level = if line.is_warning { "WARN" } else { "INFO" };
+                let _ = writeln!(out, "{level} {} {}: {}", line.event, line.count, line.message);
+            }
+            return;
+        }
         for fact in &decision.records {
             Controller::apply(&mut self.state, fact);
             let _ =
@@ -342,6 +352,8 @@ impl goldenscript::Runner for Runner {
         let mut args = line.consume_args();
         // `as=USER` charges the user's quota. `old=true` stands for a client that does not know the error.
         let payer = args.take_key("as").map(str::to_owned);
+        // `by=USER` names the sender for the audit log.
+        let sender = args.take_key("by").map(Principal::user);
         let is_old = key(&mut args, "old")?.unwrap_or(false);
         let mut out = String::new();
         let command = match line.name.as_str() {
@@ -368,6 +380,10 @@ impl goldenscript::Runner for Runner {
                 // Kafka's controllers write large decisions in metadata transactions.
                 let begin = BeginTransactionRecord::default().with_name(Some(text("cut off")));
                 Controller::apply(&mut self.state, &Fact::at_level(begin, 33));
+                return Ok(out);
+            }
+            "audit" => {
+                self.shows_audit = true;
                 return Ok(out);
             }
             "new_controller" => {
@@ -404,6 +420,13 @@ impl goldenscript::Runner for Runner {
         };
         let command = match payer {
             Some(user) => metered(user, command),
+            None => command,
+        };
+        let command = match sender {
+            Some(principal) => {
+                let asker = Asker { principal, address: [10, 0, 0, 1].into(), client_id: "cli".into() };
+                Command::Requested(Arc::new(asker), Box::new(command))
+            }
             None => command,
         };
         self.decide_and_apply(command, &mut out);

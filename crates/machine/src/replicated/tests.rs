@@ -35,6 +35,9 @@ impl Machine for Counter {
             next => Decision::with(vec![by], from, Answer::Is(next)),
         }
     }
+    fn take_audit(_: &mut Option<Millis>) -> Vec<AuditLine> {
+        vec![AuditLine::default()]
+    }
     fn apply(state: &mut i64, by: &i64) {
         *state += by;
     }
@@ -55,6 +58,7 @@ fn draft(machine: &mut Replicated<Counter>, token: u64, by: i64) -> Option<Vec<i
     let decision = machine.draft(&mut ctx, Token(token), by)?;
     let records = decision.records.clone();
     machine.accept(decision);
+    machine.hold_audit();
     Some(records)
 }
 
@@ -74,6 +78,23 @@ fn answers_in_order_when_earlier_records_are_committed() {
     machine.commit(&-5);
     assert_eq!(machine.poll_answer(), Some((Token(3), Answer::Is(0))));
     assert_eq!(*machine.committed(), 0);
+}
+
+#[test]
+fn gives_an_audit_line_once_when_its_decision_is_committed() {
+    let mut machine = Replicated::<Counter>::new(0);
+    machine.commit(&1);
+    assert_eq!(machine.poll_audit(), None, "a follower has no lines");
+    machine.lead(Millis(0));
+    draft(&mut machine, 1, 5);
+    draft(&mut machine, 2, 7);
+    assert_eq!(machine.poll_audit(), None);
+    machine.commit(&5);
+    assert_eq!((machine.poll_audit(), machine.poll_audit()), (Some(AuditLine::default()), None));
+    machine.stop_leading();
+    machine.lead(Millis(0));
+    machine.commit(&3);
+    assert_eq!(machine.poll_audit(), None, "the second decision was lost");
 }
 
 #[test]

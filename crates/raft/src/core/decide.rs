@@ -38,7 +38,10 @@ impl<M: Machine> Core<M> {
         };
         match refusal {
             Some(error) => answers.into_iter().for_each(|(token, _)| self.answer(token, Err(error))),
-            None => self.machine.accept(Decision { records, answers }),
+            None => {
+                self.machine.accept(Decision { records, answers });
+                self.machine.hold_audit();
+            }
         }
     }
 

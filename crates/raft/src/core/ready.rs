@@ -9,7 +9,7 @@ use raft::{
 
 use super::{Core, Output, Sink, epoch_of, rejoin::mark_uncounted, snapshots::parse_snapshot};
 use crate::{
-    Fault, checkpoint,
+    Fault, audit, checkpoint,
     recover::{CompactionPoints, batch_of, conf_change, restore},
     store::CompactionPoint,
 };
@@ -75,6 +75,9 @@ impl<M: Machine> Core<M> {
             self.mark(entry, offset);
         }
         self.applied = last;
+        while let Some(line) = self.machine.poll_audit() {
+            audit::write(&line);
+        }
         if !stamped.is_empty() {
             self.log.append(&stamped)?;
             out(Output::Committed(self.machine.committed()));

@@ -50,7 +50,7 @@ impl Handler for BrokerHeartbeat {
         let (id, epoch, from) = (request.broker_id.0, request.broker_epoch, ctx.peer.ip());
         self.connections.heartbeat(ctx.connection, id, epoch);
         let warnings = self.warnings.clone();
-        let answer = submit(&*self.quorum, request.clone()).inspect(move |answer| {
+        let answer = submit(&*self.quorum, ctx, request.clone()).inspect(move |answer| {
             if let Ok(response) = answer
                 && is_unknown_broker(ErrorCode(response.error_code))
             {

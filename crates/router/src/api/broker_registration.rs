@@ -77,7 +77,7 @@ impl Handler for BrokerRegistration {
             drop(self.quorum.submit(Command::BrokerLost { id: request.broker_id.0, epoch, since: ctx.now }));
         }
         let (image, from, refused) = (self.image.clone(), ctx.peer.ip(), request.clone());
-        let answer = submit(&*self.quorum, request.clone()).inspect(move |answer| {
+        let answer = submit(&*self.quorum, ctx, request.clone()).inspect(move |answer| {
             if let Ok(response) = answer
                 && response.error_code != ErrorCode::NONE.0
             {

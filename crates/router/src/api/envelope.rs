@@ -282,6 +282,15 @@ mod tests {
         );
     }
 
+    #[tokio::test]
+    async fn names_the_client_when_a_broker_has_forwarded() {
+        let (node, quorum) = node(created());
+        assert_eq!(testing::ask(&node, 0, envelope(create_topics())).await.error_code, 0);
+        let asker = quorum.askers.lock().pop().expect("a sender");
+        assert_eq!((asker.principal.as_str(), asker.client_id.as_str()), ("User:alice", "admin"));
+        assert_eq!(asker.address, IpAddr::from([10, 0, 0, 1]));
+    }
+
     /// Sends an envelope to a controller whose only super user is `super_user`. Returns the error and the
     /// command.
     async fn ask_guarded(super_user: &str) -> (ErrorCode, Option<Command>) {

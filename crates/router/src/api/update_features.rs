@@ -8,7 +8,7 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_cluster::{controller::is_not_controller, quorum::submit};
-use ottla_controller::FeatureUpdate;
+use ottla_controller::{Asker, FeatureUpdate, Requested};
 use ottla_metadata::feature;
 use ottla_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ottla_raft::VoterChange;
@@ -16,7 +16,7 @@ use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
     Authorization, Handler, Quorum, Reply, RequestContext,
-    controller_request::{ControllerRequest, PendingChange},
+    controller_request::{ControllerRequest, PendingChange, asker},
     text::message,
 };
 
@@ -47,14 +47,15 @@ impl Handler for UpdateFeatures {
         let status = self.quorum.status();
         let (current, is_active) = (status.borrow().kraft_version, status.borrow().is_active);
         let wanted = kraft_version(&request).filter(|wanted| *wanted > current && is_active);
+        let asker = asker(ctx);
         let answer = match wanted {
             Some(wanted) => {
                 let (quorum, request) = (self.quorum.clone(), request.clone());
-                PendingChange::new(async move { upgrade(&*quorum, request, (current, wanted)).await })
+                PendingChange::new(async move { upgrade(&*quorum, asker, request, (current, wanted)).await })
             }
             None => {
-                let update = FeatureUpdate { request: request.clone(), kraft_version: current };
-                PendingChange::new(submit(&*self.quorum, update))
+                let question = FeatureUpdate { request: request.clone(), kraft_version: current };
+                PendingChange::new(submit(&*self.quorum, Requested { question, asker }))
             }
         };
         answer.reply_to(request, ctx.api_version)
@@ -81,6 +82,7 @@ fn kraft_version(request: &UpdateFeaturesRequest) -> Option<i16> {
 /// invalid.
 async fn upgrade(
     quorum: &dyn Quorum,
+    asker: Arc<Asker>,
     request: UpdateFeaturesRequest,
     (current, wanted): (i16, i16),
 ) -> Result<UpdateFeaturesResponse, ApiError> {
@@ -95,7 +97,7 @@ async fn upgrade(
     if validate_only {
         return Ok(validated);
     }
-    submit(quorum, FeatureUpdate { request, kraft_version: wanted }).await
+    submit(quorum, Requested { question: FeatureUpdate { request, kraft_version: wanted }, asker }).await
 }
 
 /// Returns the error of the whole request after raft refused `kraft.version`.

@@ -6,8 +6,8 @@ use std::{
 };
 
 use futures::future::join_all;
-use ottla_cluster::connections::Connections;
 use ottla_metadata::Image;
+use ottla_net::peer::Connections;
 use ottla_protocol::messages::{
     BrokerId, ListOffsetsRequest, ListOffsetsResponse, TopicName,
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},

@@ -1,0 +1,117 @@
+//! Describes decisions for the audit log: the change, its reason, and its requester.
+//!
+//! The lines come from the decided records, so a refused request has none. All changes of one kind share a
+//! line. The quorum writes the lines when the records are committed.
+
+mod cause;
+mod event;
+mod partitions;
+mod records;
+
+use std::{
+    collections::BTreeMap,
+    fmt::{self, Write as _},
+};
+
+use ottla_machine::AuditLine;
+use ottla_metadata::Fact;
+use ottla_types::FirstFew;
+
+pub use cause::Asker;
+pub(crate) use cause::Cause;
+use event::Event;
+
+use crate::State;
+
+/// Maximum length in bytes of one text from a client, after escaping. A longer text is cut.
+const MAX_TEXT: usize = 256;
+/// Bytes of names after which a line only counts. Lines about partitions have less room.
+const MAX_NAMES: usize = 2000;
+
+/// Returns the lines about a decision. `state` is the state before `facts`.
+pub(crate) fn describe(state: &State, cause: &Cause, facts: &[Fact]) -> Vec<AuditLine> {
+    if facts.is_empty() {
+        return Vec::new();
+    }
+    let mut changes = Changes::default();
+    for record in facts.iter().filter_map(Fact::record) {
+        records::describe(&state.image, record, &mut changes);
+    }
+    partitions::describe_new(&state.image, facts, &mut changes);
+    partitions::describe_changed(&state.image, cause, facts, &mut changes);
+    changes.0.into_iter().map(|(event, names)| line(state, cause, event, &names)).collect()
+}
+
+/// The changed objects of one decision, by the kind of change.
+#[derive(Default)]
+struct Changes(BTreeMap<Event, FirstFew>);
+
+impl Changes {
+    fn add(&mut self, event: Event, name: impl fmt::Display) {
+        let list = || match event.words().noun {
+            event::PARTITION => FirstFew::default(),
+            _ => FirstFew::new(MAX_NAMES),
+        };
+        self.0.entry(event).or_insert_with(list).push(name);
+    }
+}
+
+fn line(state: &State, cause: &Cause, event: Event, names: &FirstFew) -> AuditLine {
+    let event::Words { name, before, noun, after } = event.words();
+    let change = match names.count() {
+        1 => format!("{before} {noun} {names}{after}"),
+        count => format!("{before} {count} {noun}s{after}: {names}"),
+    };
+    let (reason, principal) = (cause.reason(event), cause.principal(state));
+    let mut message = format!("{change}. Reason: {reason}. Asked by {principal}");
+    let client = cause.asker().map(|asker| (asker.address.to_string(), Safe(&asker.client_id).to_string()));
+    if let Some((address, client_id)) = &client {
+        message += &format!(" at {address} with client id \"{client_id}\"");
+    }
+    let (address, client_id) = client.unzip();
+    // The only broker of a cluster takes its partitions offline at each stop, which is no surprise.
+    let is_outage = event == Event::Offline && state.image.brokers.len() > 1;
+    let is_warning = is_outage || matches!(event, Event::UncleanElection | Event::DirFailed);
+    AuditLine {
+        event: name,
+        is_warning,
+        message,
+        count: names.count(),
+        reason,
+        principal,
+        address,
+        client_id,
+    }
+}
+
+/// Prints a client's text, so that it can neither forge nor flood a line.
+struct Safe<'a>(&'a str);
+
+impl fmt::Display for Safe<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut bytes = 0;
+        for c in self.0.chars() {
+            // Unicode has further line breaks, and marks that change the direction of text.
+            let is_escaped =
+                c.is_control() || matches!(c, '"' | '\\' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+            bytes += if is_escaped { c.escape_default().len() } else { c.len_utf8() };
+            match is_escaped {
+                _ if bytes > MAX_TEXT => return f.write_str("..."),
+                true => write!(f, "{}", c.escape_default())?,
+                false => f.write_char(c)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escapes_and_cuts_a_text_when_it_is_hostile() {
+        assert_eq!(Safe("a\r\n\"é\u{1b}\u{2028}").to_string(), "a\\r\\n\\\"é\\u{1b}\\u{2028}");
+        assert_eq!(Safe(&"\n".repeat(32_000)).to_string(), "\\n".repeat(MAX_TEXT / 2) + "...");
+    }
+}

@@ -1,0 +1,142 @@
+//! The reason and the requester of a decision.
+
+use core::net::IpAddr;
+use std::sync::Arc;
+
+use ottla_metadata::Image;
+use ottla_protocol::messages::BrokerHeartbeatRequest;
+use ottla_security::Principal;
+use ottla_types::NodeId;
+
+use super::{Event, Safe};
+use crate::{Command, State};
+
+/// The client that sent a request. For a forwarded request this is the client, not the forwarding broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Asker {
+    /// Identity of the client.
+    pub principal: Principal,
+    /// Address of the client.
+    pub address: IpAddr,
+    /// Client id of the request; empty if it has none.
+    pub client_id: String,
+}
+
+#[derive(Clone, Copy)]
+enum Reason {
+    /// The controller's own rule.
+    Rule(&'static str),
+    /// The controller's own observation of a broker.
+    Noticed(NodeId, &'static str),
+    /// A broker's message about itself.
+    Broker(NodeId, &'static str),
+    /// A leader's AlterPartition request.
+    InSync(NodeId),
+    /// A request of the API with this name.
+    Request(&'static str),
+}
+
+/// The part of a command that the audit log needs. Making it allocates nothing, so heartbeats stay cheap.
+pub(crate) struct Cause {
+    reason: Reason,
+    asker: Option<Arc<Asker>>,
+}
+
+impl Cause {
+    /// Returns the cause of a command. `image` is the metadata before the decision.
+    pub(crate) fn of(image: &Image, command: &Command) -> Self {
+        let reason = match command {
+            Command::Requested(asker, command) => {
+                return Self { asker: Some(Arc::clone(asker)), ..Self::of(image, command) };
+            }
+            Command::Metered(_, command) => return Self::of(image, command),
+            Command::Activate if image.features.is_empty() => Reason::Rule("the cluster is new"),
+            Command::Activate | Command::RemoveExpiredTokens => Reason::Rule("tokens have expired"),
+            Command::Balance => Reason::Rule("auto.leader.rebalance.enable is on"),
+            Command::ElectLeaderless => Reason::Rule("the periodic check of offline partitions"),
+            Command::Recover => Reason::Rule("the replicas have reported their logs"),
+            Command::WriteNoOp => Reason::Rule("the metadata log is idle"),
+            Command::FenceStale(id) => {
+                Reason::Noticed(*id, "sent no heartbeat within broker.session.timeout.ms")
+            }
+            Command::BrokerLost { id, .. } => Reason::Noticed(*id, "has stopped or refuses connections"),
+            Command::RegisterBroker(request) => Reason::Broker(request.broker_id.0, "has started"),
+            Command::BrokerHeartbeat(request) => Reason::Broker(request.broker_id.0, wish(image, request)),
+            Command::AssignReplicasToDirs(request) => {
+                Reason::Broker(request.broker_id.0, "reported the log dirs of its replicas")
+            }
+            Command::AlterPartition(request) => Reason::InSync(request.broker_id.0),
+            Command::AllocateProducerIds(_) => Reason::Request("AllocateProducerIds"),
+            Command::UnregisterBroker(_) => Reason::Request("UnregisterBroker"),
+            Command::RegisterController(_) => Reason::Request("ControllerRegistration"),
+            Command::UnregisterController(_) => Reason::Request("UnregisterController"),
+            Command::CreateTopics(_) => Reason::Request("CreateTopics"),
+            Command::DeleteTopics(_) => Reason::Request("DeleteTopics"),
+            Command::CreatePartitions(_) => Reason::Request("CreatePartitions"),
+            Command::IncrementalAlterConfigs(_) => Reason::Request("IncrementalAlterConfigs"),
+            Command::AlterConfigs(_) => Reason::Request("AlterConfigs"),
+            Command::ElectLeaders(_) => Reason::Request("ElectLeaders"),
+            Command::AlterPartitionReassignments(_) => Reason::Request("AlterPartitionReassignments"),
+            Command::ListPartitionReassignments(_) => Reason::Request("ListPartitionReassignments"),
+            Command::UpdateFeatures(..) => Reason::Request("UpdateFeatures"),
+            Command::CreateAcls(_) => Reason::Request("CreateAcls"),
+            Command::DeleteAcls(_) => Reason::Request("DeleteAcls"),
+            Command::AlterScramCredentials(_) => Reason::Request("AlterUserScramCredentials"),
+            Command::AlterClientQuotas(_) => Reason::Request("AlterClientQuotas"),
+            Command::CreateToken(..) => Reason::Request("CreateDelegationToken"),
+            Command::RenewToken(..) => Reason::Request("RenewDelegationToken"),
+            Command::ExpireToken(..) => Reason::Request("ExpireDelegationToken"),
+        };
+        Self { reason, asker: None }
+    }
+
+    pub(super) fn asker(&self) -> Option<&Asker> {
+        self.asker.as_deref()
+    }
+
+    /// True if a leader vouches for the new in-sync replicas.
+    pub(super) fn is_from_leader(&self) -> bool {
+        matches!(self.reason, Reason::InSync(_))
+    }
+
+    /// Returns the reason for one kind of change. A heartbeat can have several wishes at once.
+    pub(super) fn reason(&self, event: Event) -> String {
+        match (self.reason, event) {
+            (Reason::Broker(id, _), Event::Cordoned | Event::Uncordoned) => {
+                format!("broker {id} reported its cordoned.log.dirs")
+            }
+            (Reason::Broker(id, _), Event::DirFailed) => format!("broker {id} {FAILED_DIRS}"),
+            (Reason::Broker(id, text) | Reason::Noticed(id, text), _) => format!("broker {id} {text}"),
+            (Reason::InSync(id), _) => format!("leader {id} reported its in-sync replicas"),
+            (Reason::Rule(text), _) => text.to_owned(),
+            (Reason::Request(api), _) => format!("{api} request"),
+        }
+    }
+
+    /// Returns the requester's name. Requests from the controller's own process have no principal.
+    pub(super) fn principal(&self, state: &State) -> String {
+        match (self.asker(), self.reason) {
+            (Some(asker), _) => Safe(asker.principal.as_str()).to_string(),
+            (None, Reason::Rule(_) | Reason::Noticed(..)) => "the controller".to_owned(),
+            (None, Reason::Broker(id, _) | Reason::InSync(id)) => format!("node {id}"),
+            (None, Reason::Request(_)) => format!("node {}", state.settings.node_id),
+        }
+    }
+}
+
+const FAILED_DIRS: &str = "reported failed log dirs";
+
+/// Returns the part of a heartbeat that can change the broker's state or its partitions.
+fn wish(image: &Image, request: &BrokerHeartbeatRequest) -> &'static str {
+    if request.want_shut_down {
+        "shuts down"
+    } else if request.want_fence {
+        "asked to be fenced"
+    } else if image.broker(request.broker_id.0).is_some_and(|broker| broker.fenced) {
+        "sends heartbeats and has caught up with the metadata"
+    } else if request.offline_log_dirs.is_empty() {
+        "sent a heartbeat"
+    } else {
+        FAILED_DIRS
+    }
+}

@@ -1,0 +1,68 @@
+//! The kinds of changes that the audit log knows, and their words.
+
+/// The noun of lines about partitions.
+pub(super) const PARTITION: &str = "partition";
+
+/// The words of a line. The changed objects stand between `before` and `after`.
+pub(super) struct Words {
+    /// Name of the event in JSON. `docs/operations.md` lists these names.
+    pub(super) name: &'static str,
+    pub(super) before: &'static str,
+    pub(super) noun: &'static str,
+    pub(super) after: &'static str,
+}
+
+/// Defines [`Event`]. Each line is `Variant: name, before, noun, after;`.
+macro_rules! events {
+    ($($event:ident: $name:literal, $before:literal, $noun:expr, $after:literal;)*) => {
+        /// A kind of change. The lines of one decision have this order.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(super) enum Event {
+            $($event,)*
+        }
+
+        impl Event {
+            pub(super) fn words(self) -> Words {
+                match self {
+                    $(Self::$event => Words { name: $name, before: $before, noun: $noun, after: $after },)*
+                }
+            }
+        }
+    };
+}
+
+events! {
+    ControllerRegistered: "controller_registered", "Registered", "controller", "";
+    ControllerUnregistered: "controller_unregistered", "Unregistered", "controller", "";
+    Registered: "broker_registered", "Registered", "broker", "";
+    Unregistered: "broker_unregistered", "Unregistered", "broker", "";
+    ShuttingDown: "broker_shutting_down", "Began the controlled shutdown of", "broker", "";
+    Fenced: "broker_fenced", "Fenced", "broker", "";
+    Unfenced: "broker_unfenced", "Unfenced", "broker", "";
+    DirFailed: "log_dir_failed", "Marked", "log dir", " as offline";
+    Cordoned: "log_dir_cordoned", "Cordoned", "log dir", "";
+    Uncordoned: "log_dir_uncordoned", "Uncordoned", "log dir", "";
+    Feature: "feature_changed", "Changed", "feature", "";
+    TopicCreated: "topic_created", "Created", "topic", "";
+    TopicGrown: "topic_grown", "Added partitions to", "topic", "";
+    TopicDeleted: "topic_deleted", "Deleted", "topic", "";
+    Config: "config_changed", "Changed", "config", "";
+    MoveStarted: "reassignment_started", "Started the reassignment of", PARTITION, "";
+    MoveCancelled: "reassignment_cancelled", "Cancelled the reassignment of", PARTITION, "";
+    MoveCompleted: "reassignment_completed", "Completed the reassignment of", PARTITION, "";
+    Election: "leader_elected", "Elected a new leader for", PARTITION, "";
+    UncleanElection: "unclean_leader_elected", "Elected an unclean leader for", PARTITION,
+        ", which may lose records";
+    Offline: "partition_offline", "Marked", PARTITION, " as offline";
+    Online: "partition_online", "Brought", PARTITION, " back online";
+    IsrShrunk: "isr_shrunk", "Shrank the in-sync replicas of", PARTITION, "";
+    IsrExpanded: "isr_expanded", "Expanded the in-sync replicas of", PARTITION, "";
+    AclCreated: "acl_created", "Created", "ACL", "";
+    AclDeleted: "acl_deleted", "Deleted", "ACL", "";
+    CredentialSet: "credential_set", "Set", "credential", "";
+    CredentialDeleted: "credential_deleted", "Deleted", "credential", "";
+    TokenCreated: "token_created", "Created", "delegation token", "";
+    TokenChanged: "token_changed", "Changed the expiry of", "delegation token", "";
+    TokenDeleted: "token_deleted", "Deleted", "delegation token", "";
+    Quota: "quota_changed", "Changed", "quota", "";
+}

@@ -1,0 +1,117 @@
+//! Describes new partitions, elections, in-sync sets and reassignments.
+
+use std::collections::BTreeMap;
+
+use ottla_metadata::{Fact, Image, Partition};
+use ottla_protocol::persisted::metadata::MetadataRecord;
+use ottla_types::TopicId;
+use uuid::Uuid;
+
+use super::{Cause, Changes, Event, Safe};
+use crate::reassign::{is_moving, without};
+
+/// Describes created and grown topics.
+pub(super) fn describe_new(image: &Image, facts: &[Fact], changes: &mut Changes) {
+    // The number of new partitions of each topic, and their replication factor.
+    let mut added: BTreeMap<Uuid, (usize, usize)> = BTreeMap::new();
+    for record in facts.iter().filter_map(Fact::record) {
+        if let MetadataRecord::Partition(partition) = record {
+            added.entry(partition.topic_id).or_insert((0, partition.replicas.len())).0 += 1;
+        }
+    }
+    for record in facts.iter().filter_map(Fact::record) {
+        if let MetadataRecord::Topic(topic) = record {
+            let (name, (count, factor)) =
+                (Safe(&topic.name), added.remove(&topic.topic_id).unwrap_or((0, 0)));
+            let text = format_args!("{name} (partitions {count}, replication factor {factor})");
+            changes.add(Event::TopicCreated, text);
+        }
+    }
+    for (id, (count, _)) in added {
+        let Some(topic) = image.topic_by_id(TopicId(id)) else { continue };
+        let (name, before) = (Safe(&topic.name), topic.partitions.len());
+        changes.add(Event::TopicGrown, format_args!("{name} ({before} -> {})", before + count));
+    }
+}
+
+/// Describes changed partitions. A decision can have several records for a partition, and only their sum
+/// counts.
+pub(super) fn describe_changed(image: &Image, cause: &Cause, facts: &[Fact], changes: &mut Changes) {
+    let mut changed: BTreeMap<(&str, i32), (&Partition, Partition)> = BTreeMap::new();
+    for record in facts.iter().filter_map(Fact::record) {
+        if let MetadataRecord::PartitionChange(change) = record
+            && let Some(topic) = image.topic_by_id(TopicId(change.topic_id))
+            && let Some(old) = topic.partition(change.partition_id)
+        {
+            let entry = changed.entry((&*topic.name, change.partition_id));
+            entry.or_insert_with(|| (&**old, Partition::clone(old))).1.apply(change);
+        }
+    }
+    for ((topic, index), (old, new)) in &changed {
+        let topic = Safe(topic);
+        if let Some(event) = reassignment(old, new) {
+            // A cancellation leads away from the target, and the other events lead to it.
+            let from = match event {
+                Event::MoveCancelled => without(&old.replicas, &old.removing_replicas),
+                _ => without(&old.replicas, &old.adding_replicas),
+            };
+            let to = without(&new.replicas, &new.removing_replicas);
+            changes.add(event, format_args!("{topic}-{index} ({from:?} -> {to:?})"));
+        } else if let Some(event) = in_sync(old, new) {
+            changes.add(event, format_args!("{topic}-{index} ({:?} -> {:?})", old.isr, new.isr));
+        }
+        let (from, to) = (old.leader, new.leader);
+        match election(cause, old, new) {
+            None => {}
+            Some(event) if !new.has_leader() => {
+                changes.add(event, format_args!("{topic}-{index} (last leader {from})"));
+            }
+            Some(event) if !old.has_leader() => {
+                changes.add(event, format_args!("{topic}-{index} (leader {to})"));
+            }
+            Some(event) => changes.add(event, format_args!("{topic}-{index} ({from} -> {to})")),
+        }
+    }
+}
+
+fn election(cause: &Cause, old: &Partition, new: &Partition) -> Option<Event> {
+    if old.leader == new.leader {
+        return None;
+    }
+    // The last step of a reassignment can elect a replica that the same request brings into sync.
+    let is_best = old.is_in_sync(new.leader) || old.elr.contains(&new.leader) || cause.is_from_leader();
+    Some(if !new.has_leader() {
+        Event::Offline
+    } else if !is_best && old.replicas != [new.leader] {
+        Event::UncleanElection
+    } else if old.has_leader() {
+        Event::Election
+    } else {
+        Event::Online
+    })
+}
+
+/// Returns the change of the in-sync set. Partitions that go offline or return have their own lines.
+fn in_sync(old: &Partition, new: &Partition) -> Option<Event> {
+    if !old.has_leader() || !new.has_leader() {
+        None
+    } else if new.isr.iter().any(|node| !old.is_in_sync(*node)) {
+        Some(Event::IsrExpanded)
+    } else {
+        (new.isr.len() < old.isr.len()).then_some(Event::IsrShrunk)
+    }
+}
+
+fn reassignment(old: &Partition, new: &Partition) -> Option<Event> {
+    let is_same = old.replicas == new.replicas
+        && old.adding_replicas == new.adding_replicas
+        && old.removing_replicas == new.removing_replicas;
+    if is_same {
+        return None;
+    }
+    if is_moving(new) {
+        return Some(Event::MoveStarted);
+    }
+    let is_undone = is_moving(old) && new.replicas == without(&old.replicas, &old.adding_replicas);
+    Some(if is_undone { Event::MoveCancelled } else { Event::MoveCompleted })
+}

@@ -1,0 +1,163 @@
+//! Describes the records that are a change on their own: nodes, configs, ACLs, users, tokens and quotas.
+
+use ottla_config::{Scope, table};
+use ottla_metadata::{Image, ResourceType};
+use ottla_protocol::persisted::metadata::{
+    AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
+    DelegationTokenRecord, MetadataRecord,
+};
+use ottla_security::{
+    acl::{Operation, ResourceKind},
+    sasl::scram::Hash,
+};
+use ottla_types::{TopicId, show_id};
+
+use super::{Changes, Event, Safe};
+
+/// Kafka's code of the permission type that allows.
+const ALLOW: i8 = 3;
+/// Kafka's code of the pattern type for prefixes of names.
+const PREFIXED: i8 = 4;
+
+/// Describes one record. `image` is the metadata before the decision.
+pub(super) fn describe(image: &Image, record: &MetadataRecord, changes: &mut Changes) {
+    match record {
+        MetadataRecord::RegisterBroker(it) => {
+            changes.add(Event::Registered, format_args!("{} (epoch {})", it.broker_id, it.broker_epoch));
+        }
+        MetadataRecord::UnregisterBroker(it) => changes.add(Event::Unregistered, it.broker_id),
+        MetadataRecord::FenceBroker(it) => changes.add(Event::Fenced, it.id),
+        MetadataRecord::UnfenceBroker(it) => changes.add(Event::Unfenced, it.id),
+        MetadataRecord::BrokerRegistrationChange(it) => registration(image, it, changes),
+        MetadataRecord::RegisterController(it) => changes.add(Event::ControllerRegistered, it.controller_id),
+        MetadataRecord::UnregisterController(it) => {
+            changes.add(Event::ControllerUnregistered, it.controller_id);
+        }
+        MetadataRecord::FeatureLevel(it) => {
+            let (name, before) = (Safe(&it.name), image.feature_level(&it.name));
+            changes.add(Event::Feature, format_args!("{name} ({before} -> {})", it.feature_level));
+        }
+        MetadataRecord::RemoveTopic(it) => {
+            if let Some(topic) = image.topic_by_id(TopicId(it.topic_id)) {
+                let (name, count) = (Safe(&topic.name), topic.partitions.len());
+                changes.add(Event::TopicDeleted, format_args!("{name} (partitions {count})"));
+            }
+        }
+        MetadataRecord::Config(it) => config(it, changes),
+        MetadataRecord::AccessControlEntry(it) => acl(Event::AclCreated, it, changes),
+        MetadataRecord::RemoveAccessControlEntry(it) => {
+            if let Some(gone) = image.security.acls.get(&it.id) {
+                acl(Event::AclDeleted, gone, changes);
+            }
+        }
+        MetadataRecord::UserScramCredential(it) => {
+            credential(Event::CredentialSet, &it.name, it.mechanism, changes);
+        }
+        MetadataRecord::RemoveUserScramCredential(it) => {
+            credential(Event::CredentialDeleted, &it.name, it.mechanism, changes);
+        }
+        MetadataRecord::DelegationToken(it) => {
+            let exists = image.security.tokens.contains_key(it.token_id.as_str());
+            token(if exists { Event::TokenChanged } else { Event::TokenCreated }, it, changes);
+        }
+        MetadataRecord::RemoveDelegationToken(it) => {
+            if let Some(gone) = image.security.tokens.get(it.token_id.as_str()) {
+                token(Event::TokenDeleted, gone, changes);
+            }
+        }
+        MetadataRecord::ClientQuota(it) => quota(it, changes),
+        // The module `partitions` describes these.
+        MetadataRecord::Topic(_) | MetadataRecord::Partition(_) | MetadataRecord::PartitionChange(_) => {}
+        // These are bookkeeping.
+        MetadataRecord::NoOp(_)
+        | MetadataRecord::ProducerIds(_)
+        | MetadataRecord::ClearElr(_)
+        | MetadataRecord::ZkMigrationState(_)
+        | MetadataRecord::BeginTransaction(_)
+        | MetadataRecord::EndTransaction(_)
+        | MetadataRecord::AbortTransaction(_) => {}
+    }
+}
+
+fn registration(image: &Image, change: &BrokerRegistrationChangeRecord, changes: &mut Changes) {
+    let id = change.broker_id;
+    match change.fenced {
+        1 => changes.add(Event::Fenced, id),
+        -1 => changes.add(Event::Unfenced, id),
+        _ => {}
+    }
+    if change.in_controlled_shutdown == 1 {
+        changes.add(Event::ShuttingDown, id);
+    }
+    let Some(broker) = image.broker(id) else { return };
+    // Only the broker's own dirs are searched for, because a heartbeat can name any number of others.
+    for dir in &broker.log_dirs {
+        let mut add = |event| changes.add(event, format_args!("{} of broker {id}", show_id(*dir)));
+        if !change.log_dirs.is_empty() && !change.log_dirs.contains(dir) {
+            add(Event::DirFailed);
+        }
+        let was_cordoned = broker.cordoned_log_dirs.as_ref().is_some_and(|dirs| dirs.contains(dir));
+        match change.cordoned_log_dirs.as_ref().map(|dirs| dirs.contains(dir)) {
+            Some(true) if !was_cordoned => add(Event::Cordoned),
+            Some(false) if was_cordoned => add(Event::Uncordoned),
+            _ => {}
+        }
+    }
+}
+
+fn config(record: &ConfigRecord, changes: &mut Changes) {
+    let (name, resource) = (record.name.as_str(), record.resource_name.as_str());
+    let (kind, key) = match ResourceType(record.resource_type) {
+        ResourceType::TOPIC => ("topic ", table::find(Scope::Topic, name)),
+        ResourceType::BROKER if resource.is_empty() => ("all brokers", table::find_broker(name)),
+        ResourceType::BROKER => ("broker ", table::find_broker(name)),
+        ResourceType::GROUP => ("group ", table::find(Scope::Group, name)),
+        ResourceType::CLIENT_METRICS => ("subscription ", table::find(Scope::ClientMetrics, name)),
+        _ => ("resource ", None),
+    };
+    // An unknown key may be a plugin's secret. A URL may have a password or a signature.
+    let is_secret = |value: &str| {
+        key.is_none_or(|key| key.kind.is_sensitive()) || (name.ends_with("url") && value.contains(['@', '?']))
+    };
+    let (sign, value) = match record.value.as_deref() {
+        None => (" (deleted)", ""),
+        Some(value) if is_secret(value) => ("=", "[hidden]"),
+        Some(value) => ("=", value),
+    };
+    let (name, value, resource) = (Safe(name), Safe(value), Safe(resource));
+    changes.add(Event::Config, format_args!("{name}{sign}{value} of {kind}{resource}"));
+}
+
+fn acl(event: Event, acl: &AccessControlEntryRecord, changes: &mut Changes) {
+    let permission = if acl.permission_type == ALLOW { "allow" } else { "deny" };
+    let operation = Operation::ALL.into_iter().find(|operation| *operation as i8 == acl.operation);
+    let operation = operation.map_or("ALL", Operation::name);
+    let kind = ResourceKind::ALL.into_iter().find(|kind| *kind as i8 == acl.resource_type);
+    let kind = kind.map_or("Unknown", ResourceKind::name);
+    let pattern = if acl.pattern_type == PREFIXED { "PREFIXED" } else { "LITERAL" };
+    let (principal, host, name) = (Safe(&acl.principal), Safe(&acl.host), Safe(&acl.resource_name));
+    let text = format_args!("({permission} {principal} from {host} to {operation} {kind}:{pattern}:{name})");
+    changes.add(event, text);
+}
+
+fn credential(event: Event, user: &str, mechanism: i8, changes: &mut Changes) {
+    let bits = if mechanism == Hash::Sha256.id() { 256 } else { 512 };
+    changes.add(event, format_args!("SCRAM-SHA-{bits} of user {}", Safe(user)));
+}
+
+/// Describes a token by its id, which is public. The secret is the HMAC, and no record has it.
+fn token(event: Event, token: &DelegationTokenRecord, changes: &mut Changes) {
+    let (id, owner, expiry) = (Safe(&token.token_id), Safe(&token.owner), token.expiration_timestamp);
+    changes.add(event, format_args!("{id} (owner {owner}, expiry timestamp {expiry})"));
+}
+
+fn quota(record: &ClientQuotaRecord, changes: &mut Changes) {
+    let parts = record.entity.iter().map(|part| {
+        format!("{} {}", Safe(&part.entity_type), Safe(part.entity_name.as_deref().unwrap_or("<default>")))
+    });
+    let (key, entity) = (Safe(&record.key), parts.collect::<Vec<_>>().join(" and "));
+    match record.remove {
+        true => changes.add(Event::Quota, format_args!("{key} (deleted) of {entity}")),
+        false => changes.add(Event::Quota, format_args!("{key}={} of {entity}", record.value)),
+    }
+}
