@@ -7,21 +7,23 @@ groups:
         for: 1m
         annotations:
           summary: "{{ $labels.instance }} does not answer"
+      # Only controllers have the metric, so the job must scrape them. The sum is 0 if none of them answers.
       - alert: NoActiveController
-        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
+        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount or 0 * up{job="ottla"}) != 1
         for: 1m
         annotations:
-          summary: "There are {{ $value }} active controllers instead of one, so topics and settings cannot change"
+          summary: "There are {{ $value }} active controllers instead of one. Partitions on failed brokers get no new leaders, and writes to them fail. Start the missing controllers"
+      # The brokers' number also counts dead leaders while no controller is active. A broker that is cut off counts too many.
       - alert: OfflinePartitions
-        expr: max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+        expr: min by (job) (ottla_offline_partitions) > 0 or max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 1m
         annotations:
-          summary: "{{ $value }} partitions have no leader, so clients cannot use them"
+          summary: "{{ $value }} partitions have no leader that runs, so clients cannot use them"
       - alert: PartitionsBelowMinInSyncReplicas
         expr: kafka_server_replicamanager_underminisrpartitioncount > 0
         for: 1m
         annotations:
-          summary: "{{ $labels.instance }} refuses writes with acks=all to {{ $value }} partitions"
+          summary: "{{ $labels.instance }} cannot accept writes with acks=all to {{ $value }} partitions"
       - alert: UnderReplicatedPartitions
         expr: kafka_server_replicamanager_underreplicatedpartitions > 0
         for: 5m
@@ -73,7 +75,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not back up metadata and offsets, so a restore would get old ones. Its log names the cause"
       - alert: ConsumerGroupLags
-        expr: sum by (job, consumergroup, topic) (kafka_consumergroup_lag) > 100000
+        expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_sum) > 100000
         for: 10m
         annotations:
           summary: "Group {{ $labels.consumergroup }} has not read {{ $value }} records of {{ $labels.topic }}"
@@ -110,8 +112,14 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} cannot read __remote_log_metadata, so {{ $value }} tiered replicas wait"
+      - alert: BalancerIsStuck
+        expr: ottla_balancer_stuck == 1
+        for: 30m
+        annotations:
+          summary: "The balancer on {{ $labels.instance }} has work that it cannot do. Its log names the cause"
+      # New clients can wait from 75% on, because a broker keeps the other descriptors for its files.
       - alert: FileDescriptorsRunOut
-        expr: process_open_fds{job="ottla"} / process_max_fds{job="ottla"} > 0.9
+        expr: process_open_fds{job="ottla"} / process_max_fds{job="ottla"} > 0.7
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"

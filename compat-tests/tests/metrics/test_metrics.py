@@ -8,7 +8,7 @@ import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from harness.checks.metrics import Monitored, sample
+from harness.checks.metrics import Monitored, parse, sample
 from harness.clients.rdkafka import commit, create_topic
 from harness.converse.steps import Step
 from harness.converse.talk import Talk
@@ -31,9 +31,19 @@ NOT_OF_KAFKA = ("kafka_topic_", "kafka_consumergroup_", "kafka_broker", "kafka_s
 @pytest.fixture(scope="module")
 def monitored(tmp_path_factory, java):
     broker = Broker(tmp_path_factory.mktemp("monitored"))
-    # The dashboard and the alerts also ask for the metrics of tiered storage. Kafka ignores the key.
+    # The dashboards also ask for the metrics of tiered storage. Kafka ignores the key.
     broker.properties["ottla.remote.storage.url"] = tmp_path_factory.mktemp("bucket").as_uri()
     yield Monitored(broker, java)
+    broker.kill()
+
+
+@pytest.fixture
+def balanced(tmp_path):
+    """A broker with tiered storage and the balancer. The balancer's requests would disturb tests that count."""
+    broker = Broker(tmp_path / "broker", {"ottla.balance.enable": "true"})
+    (tmp_path / "bucket").mkdir()
+    broker.properties["ottla.remote.storage.url"] = (tmp_path / "bucket").as_uri()
+    yield Monitored(broker, java=None)
     broker.kill()
 
 
@@ -67,18 +77,22 @@ def test_dashboards_find_their_metrics(monitored):
 
 
 @pytest.mark.only("ottla", reason="the files are for Ottla")
-def test_own_dashboard_and_alerts_find_their_metrics(monitored):
+def test_own_dashboard_and_alerts_find_their_metrics(balanced):
     panels = json.loads((OWN / "grafana-dashboard.json").read_text())["panels"]
     queries = [target["expr"] for panel in panels for target in panel["targets"]]
     queries += re.findall(r"expr: (.*)", (OWN / "alerts.yml").read_text())
     asked = set(re.findall(r"\b(?:kafka|ottla|process)_\w+", " ".join(queries)))
-    use(monitored.broker, "own")
-    sharing = ShareGroup(Client(monitored.broker), "sharing")
+    use(balanced.broker, "own")
+    sharing = ShareGroup(Client(balanced.broker), "sharing")
     jobs = sharing.client.create("jobs", 1)
     sharing.write(jobs)
     with sharing.consumer(jobs) as session:
         session.take()
-        assert len(asked) > 15 and asked <= {name for name, _ in monitored.samples()}
+        assert len(asked) > 15
+        until("the balancer", lambda: sample("ottla_balancer_active") in balanced.samples())
+        assert asked - {name for name, _ in balanced.samples()} == set()
+        # Large clusters leave out the partitions.
+        assert asked - {name for name, _ in parse(balanced.get("/metrics?detail=topic")[1])} == set()
 
 
 def test_traffic_is_counted_as_in_kafka(monitored):

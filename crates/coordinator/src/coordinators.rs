@@ -149,12 +149,19 @@ impl<C: Kind> Coordinators<C> {
 
     /// Submits a question to the shards of all partitions.
     pub(crate) fn submit_to_all<Q: Ask<C> + Clone>(&self, question: &Q) -> Vec<Pending<Q::Answer>> {
+        self.submit_by_partition(question).into_iter().map(|(_, pending)| pending).collect()
+    }
+
+    /// Submits a question to the shards of all partitions, and returns each outcome with its partition. A
+    /// shard with a stalled disk fails with `COORDINATOR_LOAD_IN_PROGRESS`.
+    #[must_use]
+    pub fn submit_by_partition<Q: Ask<C> + Clone>(&self, question: &Q) -> Vec<(i32, Pending<Q::Answer>)> {
         let shards = self.shards.read().all();
         let submit = |shard: &Arc<Driver<C>>| match shard.is_stuck(DiskState::Stalls) {
             true => Pending::Now(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
             false => shard.submit(question.clone()),
         };
-        shards.iter().map(submit).collect()
+        shards.iter().map(|shard| (shard.partition, submit(shard))).collect()
     }
 
     /// Follows the cluster's metadata. Call this after the replicas have applied the same image.

@@ -5,6 +5,8 @@ use ottla_metrics::{Channel, Labels, Metrics, Rates, Text};
 use ottla_raft::{QuorumView, Status};
 use ottla_types::{Clock, NodeId, Offset};
 
+use crate::running::Running;
+
 /// Prefixes of the quorum's metrics: in Strimzi's rules for jmx_exporter, and in jmx_exporter's own example.
 const PREFIXES: [&str; 2] = ["kafka_server_raftmetrics", "kafka_server_raft_metrics"];
 
@@ -197,7 +199,13 @@ pub(crate) fn write_applied(text: &mut Text, image: &Image, quorum: &Status, clo
 }
 
 /// Writes how far a broker has applied the metadata log, and kafka_exporter's metrics about brokers.
-pub(crate) fn write_broker(text: &mut Text, image: &Image, node: NodeId, clock: &dyn Clock) {
+pub(crate) fn write_broker(
+    text: &mut Text,
+    image: &Image,
+    node: NodeId,
+    running: &Running,
+    clock: &dyn Clock,
+) {
     let position = image.position;
     for (name, help, value) in [
         ("offset", "Offset of the last applied metadata record", position.offset),
@@ -207,7 +215,7 @@ pub(crate) fn write_broker(text: &mut Text, image: &Image, node: NodeId, clock: 
         text.gauge(&format!("kafka_server_brokermetadatametrics_last_applied_record_{name}"), help)
             .value(value);
     }
-    text.gauge("kafka_brokers", "Brokers of the cluster").value(image.alive_brokers().count());
+    text.gauge("kafka_brokers", "Brokers of the cluster that run").value(running.brokers(image).len());
     let mut info = text.gauge("kafka_broker_info", "Address of this broker");
     if let Some(broker) = image.broker(node)
         && let Some(endpoint) = broker.listeners.first()

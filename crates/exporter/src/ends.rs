@@ -1,5 +1,5 @@
-//! High watermarks of partitions, for the lag of consumer groups. If this broker has no replica of a
-//! partition, it asks the leader.
+//! High watermarks of partitions, for the lag of consumer groups. If this broker has no in-sync replica of a
+//! partition, it asks the leader. Without an answer, the last known high watermark counts.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -7,21 +7,22 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, stream::FuturesUnordered};
-use ottla_cluster::connections::Connections;
-use ottla_net::peer::{Peer, PeerOptions};
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use ottla_metadata::Image;
+use ottla_net::peer::{Connections, Peer, PeerOptions};
 use ottla_protocol::{
     StrBytes,
     messages::{
-        BrokerId, ListOffsetsRequest, TopicName,
+        ApiVersionsRequest, BrokerId, ListOffsetsRequest, TopicName,
         list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
     },
 };
 use ottla_replica::ReplicaManager;
-use ottla_types::{NodeId, Offset, TopicPartition};
+use ottla_types::{NodeId, Offset, TopicPartition, TopicPartitionId};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
-/// Timeout for the answers of other brokers. Afterwards, the page shows no lag for their partitions.
+/// Timeout for the answers of other brokers. Afterwards, the page is written without them.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Timestamp in ListOffsets that asks for the end of a partition.
 const LATEST: i64 = -1;
@@ -34,28 +35,76 @@ pub struct Leaders {
     connections: Connections<NodeId>,
     /// Name of the listener for requests between brokers.
     listener: String,
+    /// High watermarks of the last page.
+    known: Mutex<HashMap<TopicPartitionId, Offset>>,
 }
 
 impl Leaders {
     /// Connects to brokers when the first page needs them.
     #[must_use]
     pub fn new(options: PeerOptions, listener: &str) -> Self {
-        Self { connections: Connections::new(options, 0), listener: listener.to_owned() }
+        Self {
+            connections: Connections::new(options, 0),
+            listener: listener.to_owned(),
+            known: Mutex::default(),
+        }
     }
 
-    /// Returns the high watermarks of partitions. Omits partitions whose high watermark is unknown.
+    /// Asks all other unfenced brokers, and returns those that do not answer.
+    pub(crate) async fn unreachable(&self, image: &Image, node: NodeId) -> HashSet<NodeId> {
+        let others = image.alive_brokers().map(|broker| broker.id).filter(|id| *id != node);
+        let mut asked = Vec::new();
+        for id in others {
+            let Some(peer) = self.connections.to_broker(image, id, &self.listener) else { continue };
+            asked.push(async move {
+                let answer = peer.ask_within(TIMEOUT, 0..=2, |_| ApiVersionsRequest::default()).await;
+                answer.is_err().then_some(id)
+            });
+        }
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Returns the high watermarks of partitions. Omits partitions whose high watermark was never known.
     pub(crate) async fn ends(&self, replicas: &ReplicaManager, partitions: HashSet<TopicPartition>) -> Ends {
         let image = replicas.image();
+        let current = self.current_ends(replicas, &image, &partitions).await;
+        let mut known = self.known.lock();
+        let before = std::mem::take(&mut *known);
+        let mut ends = Ends::new();
+        for partition in partitions {
+            let Some(topic) = image.topic(&partition.topic) else { continue };
+            let id = TopicPartitionId { topic: topic.id, partition: partition.partition };
+            let end = current.get(&partition).copied().or_else(|| {
+                let own = replicas.by_id(id).map(|replica| replica.view().high_watermark);
+                own.max(before.get(&id).copied())
+            });
+            if let Some(end) = end {
+                known.insert(id, end);
+                ends.insert(partition, end);
+            }
+        }
+        ends
+    }
+
+    /// Returns the high watermarks that in-sync replicas on this broker have, or that leaders tell in time.
+    async fn current_ends(
+        &self,
+        replicas: &ReplicaManager,
+        image: &Image,
+        partitions: &HashSet<TopicPartition>,
+    ) -> Ends {
         let (mut ends, mut elsewhere) = (Ends::new(), HashMap::<NodeId, Vec<TopicPartition>>::new());
         for partition in partitions {
-            if let Some(replica) = replicas.by_name(&partition) {
-                ends.insert(partition, replica.view().high_watermark);
-            } else if let Some(assigned) = image.partition(&partition.topic, partition.partition) {
-                elsewhere.entry(assigned.leader).or_default().push(partition);
+            let Some(assigned) = image.partition(&partition.topic, partition.partition) else { continue };
+            match replicas.by_name(partition) {
+                Some(replica) if assigned.is_in_sync(replicas.node()) => {
+                    ends.insert(partition.clone(), replica.view().high_watermark);
+                }
+                _ => elsewhere.entry(assigned.leader).or_default().push(partition.clone()),
             }
         }
         let asked = elsewhere.into_iter().filter_map(|(leader, partitions)| {
-            let peer = self.connections.to_broker(&image, leader, &self.listener)?;
+            let peer = self.connections.to_broker(image, leader, &self.listener)?;
             Some(ask(peer, partitions))
         });
         let mut answers: FuturesUnordered<_> = asked.collect();

@@ -1,20 +1,26 @@
 //! Groups of all types that this broker coordinates: Kafka's `group-coordinator-metrics` and
 //! `GroupMetadataManager`, and the metrics of kafka_exporter about groups.
 
-use std::{collections::HashSet, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
+use futures::future::join_all;
 use ottla_coordinator::{
-    Coordinators,
+    Coordinators, Pending,
     groups::{FetchedTopic, GroupType, ListGroups, ListedGroup, OffsetFetch},
 };
 use ottla_metrics::{Labels, Text};
-use ottla_types::TopicPartition;
+use ottla_types::{ErrorCode, TopicPartition};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::{Broker, Detail, ends::Ends};
 
-/// Timeout for the coordinators, whose answers can wait for other replicas. Afterwards, the page has no
-/// groups.
+/// Timeout for each coordinator, whose answers can wait for other replicas. Afterwards, the page shows the
+/// coordinator's last answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// States of classic groups, as in the names of Kafka's metrics.
@@ -30,7 +36,9 @@ const STATES: [(GroupType, &[&str]); 4] = [
 
 /// The groups of this broker, and the high watermarks of the partitions that they read.
 pub(crate) struct Groups {
-    groups: Vec<Group>,
+    groups: Vec<Arc<Group>>,
+    /// Number of groups that come from an earlier answer of their coordinator.
+    stale: usize,
     ends: Ends,
 }
 
@@ -40,32 +48,80 @@ struct Group {
     topics: Vec<FetchedTopic>,
 }
 
-/// Describes all groups, sorted by id. `None` after a timeout.
-pub(crate) async fn describe(broker: &Broker) -> Option<Groups> {
-    let groups = timeout(TIMEOUT, describe_all(&broker.groups)).await.ok()?;
-    let ends = broker.leaders.ends(&broker.replicas, partitions(&groups)).await;
-    Some(Groups { groups, ends })
+/// The groups of one coordinator.
+type Shard = Vec<Arc<Group>>;
+
+/// The last answer of each coordinator of this broker, by partition of `__consumer_offsets`.
+#[derive(Default)]
+pub(crate) struct KnownGroups(Mutex<HashMap<i32, Shard>>);
+
+impl KnownGroups {
+    /// Describes all groups, sorted by id. A slow coordinator does not affect the groups of the others.
+    pub(crate) async fn describe(&self, broker: &Broker) -> Groups {
+        let mut asked = Vec::new();
+        for (partition, listing) in broker.groups.submit_by_partition(&ListGroups::default()) {
+            let answer = timeout(TIMEOUT, describe_shard(&broker.groups, listing));
+            asked.push(async move { (partition, answer.await.ok().flatten()) });
+        }
+        let answers = join_all(asked).await;
+        let (groups, stale) = self.update(answers);
+        let ends = broker.leaders.ends(&broker.replicas, partitions(&groups)).await;
+        Groups { groups, stale, ends }
+    }
+
+    /// Stores the answers, and forgets the coordinators that have moved away. A coordinator without an answer
+    /// keeps its groups. Returns all groups, and the number of the kept ones.
+    fn update(&self, answers: Vec<(i32, Option<Shard>)>) -> (Vec<Arc<Group>>, usize) {
+        let mut known = self.0.lock();
+        let mut before = std::mem::take(&mut *known);
+        let (mut groups, mut stale) = (Vec::new(), 0);
+        for (partition, answer) in answers {
+            let shard = answer.unwrap_or_else(|| {
+                let kept = before.remove(&partition).unwrap_or_default();
+                stale += kept.len();
+                kept
+            });
+            groups.extend(shard.iter().cloned());
+            known.insert(partition, shard);
+        }
+        drop(known);
+        groups.sort_by(|one, other| one.listed.group_id.cmp(&other.listed.group_id));
+        // New partitions of `__consumer_offsets` can put a group into two shards. A page must not repeat it.
+        groups.dedup_by(|one, other| one.listed.group_id == other.listed.group_id);
+        (groups, stale)
+    }
 }
 
-async fn describe_all(coordinators: &Coordinators) -> Vec<Group> {
-    let mut groups = Vec::new();
-    for listed in coordinators.list(ListGroups::default()).await.groups {
-        let id = &listed.group_id;
+/// Returns the groups of one coordinator. `None` if it cannot answer now.
+async fn describe_shard(coordinators: &Coordinators, listing: Pending<Vec<ListedGroup>>) -> Option<Shard> {
+    let listed = listing.outcome().await.ok()?;
+    // Each answer waits for all earlier records. Questions that are submitted together share that wait.
+    let mut asked = Vec::with_capacity(listed.len());
+    for group in listed {
         let fetch = OffsetFetch {
-            group_id: id.clone(),
+            group_id: group.group_id.clone(),
             member_id: None,
             member_epoch: -1,
             topics: None,
             require_stable: false,
         };
-        let Ok(answer) = coordinators.submit(id, fetch).outcome().await else { continue };
-        groups.push(Group { listed, topics: answer.topics });
+        let offsets = coordinators.submit(&group.group_id, fetch);
+        asked.push((group, offsets));
     }
-    groups
+    let mut groups = Vec::with_capacity(asked.len());
+    for (listed, offsets) in asked {
+        match offsets.outcome().await {
+            Ok(answer) if answer.error == ErrorCode::COORDINATOR_NOT_AVAILABLE => return None,
+            Ok(answer) => groups.push(Arc::new(Group { listed, topics: answer.topics })),
+            // Another broker coordinates the group by now.
+            Err(_) => {}
+        }
+    }
+    Some(groups)
 }
 
 /// Returns the partitions with committed offsets.
-fn partitions(groups: &[Group]) -> HashSet<TopicPartition> {
+fn partitions(groups: &[Arc<Group>]) -> HashSet<TopicPartition> {
     let topics = groups.iter().flat_map(|group| &group.topics);
     let partition = |topic: &FetchedTopic, partition| TopicPartition { topic: topic.name.clone(), partition };
     topics.flat_map(|topic| topic.partitions.iter().map(move |one| partition(topic, one.partition))).collect()
@@ -74,6 +130,8 @@ fn partitions(groups: &[Group]) -> HashSet<TopicPartition> {
 impl Groups {
     pub(crate) fn write(&self, text: &mut Text, detail: Detail) {
         self.write_counts(text);
+        text.gauge("ottla_stale_groups", "Groups with old values, because their coordinator does not answer")
+            .value(self.stale);
         if detail < Detail::Topic {
             return;
         }
@@ -158,7 +216,8 @@ fn write_commits(text: &mut Text, commits: &[Commits], detail: Detail) {
     let mut sums =
         text.gauge("kafka_consumergroup_lag_sum", "Records of a topic after the committed offsets");
     for Commits { labels, partitions } in commits {
-        if let Some(lag) = partitions.iter().map(|(.., lag)| *lag).sum::<Option<i64>>() {
+        // A partition whose end was never known must not hide the lag of the others.
+        if let Some(lag) = partitions.iter().filter_map(|(.., lag)| *lag).reduce(i64::saturating_add) {
             sums.sample(labels, lag);
         }
     }

@@ -10,11 +10,13 @@
 //! | `tls` | revocation lists |
 //! | `topics` | traffic by topic |
 //! | `partitions` | logs, replicas, in-sync sets |
+//! | `running` | brokers that run, also without an active controller |
 //! | `groups` | groups of all types, and their lag |
 //! | `shares` | deliveries to share groups |
 //! | `coordinators` | partitions of group and transaction coordinators |
 //! | `logs` | syncs and compaction of logs |
 //! | `backups` | backups of the cluster's state in the bucket |
+//! | `balancer` | the continuous balancer |
 //! | `tiered` | copies to the bucket, remote reads |
 //! | `quotas` | what clients with quotas use |
 //! | `clients` | metrics that clients push, on a page of their own |
@@ -22,6 +24,7 @@
 //! | `process` | CPU, memory, files, disk |
 
 mod backups;
+mod balancer;
 mod clients;
 mod cluster;
 mod coordinators;
@@ -33,6 +36,7 @@ mod partitions;
 mod process;
 mod quotas;
 mod requests;
+mod running;
 mod shares;
 mod tiered;
 mod tls;
@@ -47,6 +51,7 @@ use std::{
 };
 
 pub use ends::Leaders;
+use futures::future::join;
 use ottla_cluster::controller::ControllerAddress;
 use ottla_coordinator::{Coordinators, transactions::Transactions};
 use ottla_delivery::{Deliveries, QueueStatus};
@@ -67,6 +72,8 @@ use tokio::{
 };
 use tracing::{info, warn};
 
+use crate::running::Running;
+
 /// Number of rate updates between two rotations of the histograms. So quantiles cover the last 2.5 to 5
 /// minutes.
 const ROTATE_AFTER: u32 = 30;
@@ -86,6 +93,7 @@ pub struct Exporter {
     controller: OnceLock<Controller>,
     /// Address of the active controller, on a node without the controller role.
     leader: OnceLock<watch::Receiver<Option<ControllerAddress>>>,
+    groups: groups::KnownGroups,
     topic_rates: Mutex<topics::TopicRates>,
     quorum_rates: Mutex<cluster::QuorumRates>,
     /// Busy time of the worker threads, in microseconds.
@@ -172,6 +180,7 @@ impl Exporter {
             broker: OnceLock::new(),
             controller: OnceLock::new(),
             leader: OnceLock::new(),
+            groups: groups::KnownGroups::default(),
             topic_rates: Mutex::default(),
             quorum_rates: Mutex::default(),
             busy: Mutex::default(),
@@ -218,6 +227,8 @@ impl Exporter {
         self.state.store(state as u8, Ordering::Relaxed);
     }
 
+    /// True if the node serves clients. A lost quorum does not count: it would make all nodes unready at
+    /// once, and Kubernetes would keep clients from the partitions that still work.
     fn is_ready(&self) -> bool {
         let hangs = |broker: &Broker| broker.replicas.dir_status().iter().any(|dir| dir.hangs);
         self.state.load(Ordering::Relaxed) == State::Running as u8 && !self.broker.get().is_some_and(hangs)
@@ -258,9 +269,12 @@ impl Exporter {
     /// Begins to write the page of metrics. Returns the parts of the page.
     async fn page(self: &Arc<Self>, detail: Detail) -> mpsc::Receiver<String> {
         let place = self.writing.clone().acquire_owned().await.expect("the semaphore is never closed");
-        let groups = match self.broker.get() {
-            Some(broker) => groups::describe(broker).await,
-            None => None,
+        let (groups, running) = match self.broker.get() {
+            Some(broker) => {
+                let (groups, running) = join(self.groups.describe(broker), self.running(broker)).await;
+                (Some(groups), running)
+            }
+            None => (None, Running::default()),
         };
         let queues = match self.broker.get() {
             Some(broker) if detail >= Detail::Topic => shares::describe(&broker.deliveries).await,
@@ -272,10 +286,23 @@ impl Exporter {
         tokio::task::spawn_blocking(move || {
             // This fails if the client has closed its connection.
             let text = Text::new(move |part| sender.blocking_send(part).is_ok());
-            exporter.write(text, detail, groups.as_ref(), &queues);
+            exporter.write(text, detail, groups.as_ref(), &queues, &running);
             drop(place);
         });
         parts
+    }
+
+    /// Finds out which brokers run. Sends requests only while this node knows no active controller.
+    async fn running(&self, broker: &Broker) -> Running {
+        let has_controller = match self.controller.get() {
+            Some(controller) => controller.quorum.borrow().leader.is_some(),
+            None => self.leader.get().is_some_and(|leader| leader.borrow().is_some()),
+        };
+        if has_controller {
+            return Running::default();
+        }
+        let image = self.node.image.get();
+        Running { unreachable: broker.leaders.unreachable(&image, self.node.id).await }
     }
 
     /// Begins to write the page of the metrics that clients have pushed.
@@ -293,7 +320,14 @@ impl Exporter {
     }
 
     /// Writes the page. A slow client can block this function, so it holds no lock while it writes.
-    fn write(&self, mut text: Text, detail: Detail, groups: Option<&groups::Groups>, queues: &[QueueStatus]) {
+    fn write(
+        &self,
+        mut text: Text,
+        detail: Detail,
+        groups: Option<&groups::Groups>,
+        queues: &[QueueStatus],
+        running: &Running,
+    ) {
         let Node { id, metrics, image, clock } = &self.node;
         let image = image.get();
         process::write(&mut text, &**clock);
@@ -303,6 +337,7 @@ impl Exporter {
             self.controller.get().map(|controller| &controller.connections),
         ];
         requests::write_connections(&mut text, admissions.into_iter().flatten());
+        requests::write_unsupported(&mut text, metrics.unsupported_versions.get());
         requests::write_software(&mut text, &metrics.software);
         tls::write(&mut text, &metrics.revocation_lists, &**clock);
         logs::write_flushes(&mut text, &metrics.log_flushes);
@@ -334,14 +369,15 @@ impl Exporter {
             text.gauge("kafka_server_kafkaserver_brokerstate", "State: 1 starting, 3 running, 6 stopping")
                 .value(state);
             self.write_idle(&mut text);
-            cluster::write_broker(&mut text, &image, *id, &**clock);
-            partitions::write(&mut text, &broker.replicas, metrics, detail);
+            cluster::write_broker(&mut text, &image, *id, running, &**clock);
+            partitions::write(&mut text, &broker.replicas, metrics, running, detail);
             requests::write_waiting(&mut text, &metrics.requests);
             requests::write_sessions(&mut text, &metrics.fetch_sessions);
             if detail >= Detail::Topic {
                 quotas::write(&mut text, &broker.quotas, clock.ticks());
             }
             backups::write(&mut text, &metrics.backups);
+            balancer::write(&mut text, &metrics.balancer);
             logs::write_dirs(&mut text, &broker.replicas);
             logs::write_cleaner(&mut text, &broker.replicas.cleaner_status());
             coordinators::write(&mut text, &broker.groups, &broker.transactions);

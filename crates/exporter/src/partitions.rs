@@ -3,18 +3,20 @@
 
 use std::sync::Arc;
 
-use ottla_metadata::Partition;
+use ottla_metadata::{Image, Partition};
 use ottla_metrics::{Labels, Metrics, Text};
 use ottla_replica::{Replica, ReplicaManager, View};
-use ottla_types::NodeId;
+use ottla_types::{NO_LEADER, NodeId};
 
-use crate::Detail;
+use crate::{Detail, running::Running};
 
 /// A replica on this broker.
 struct Held {
     labels: Labels,
     node: NodeId,
     assigned: Arc<Partition>,
+    /// Number of in-sync replicas on brokers that run.
+    in_sync: usize,
     view: View,
     size: u64,
     segments: usize,
@@ -35,7 +37,7 @@ const OF_REPLICAS: [Gauge<Held>; 10] = [
         held.on_leader(held.replicas() as i64)
     }),
     ("kafka_cluster_partition_insyncreplicascount", "In-sync replicas, on the leader", |held| {
-        held.on_leader(held.assigned.isr.len() as i64)
+        held.on_leader(held.in_sync as i64)
     }),
     ("kafka_cluster_partition_underreplicated", "1 if a replica is not in sync, on the leader", |held| {
         held.is_under_replicated().into()
@@ -52,19 +54,16 @@ const OF_REPLICAS: [Gauge<Held>; 10] = [
 ];
 
 /// Metrics of kafka_exporter. Only the leader has them, so that sums over all brokers are right.
-const OF_LEADERS: [Gauge<Held>; 7] = [
+const OF_LEADERS: [Gauge<Held>; 6] = [
     ("kafka_topic_partition_current_offset", "High watermark", |held| held.view.high_watermark),
     ("kafka_topic_partition_oldest_offset", "First offset", |held| held.view.log_start),
-    ("kafka_topic_partition_leader", "Node id of the leader", |held| held.node.into()),
     ("kafka_topic_partition_leader_is_preferred", "1 if the first replica leads", |held| {
         (held.assigned.preferred_replica() == held.node).into()
     }),
     ("kafka_topic_partition_replicas", "Number of replicas", |held| held.assigned.replicas.len() as i64),
-    ("kafka_topic_partition_in_sync_replica", "Number of in-sync replicas", |held| {
-        held.assigned.isr.len() as i64
-    }),
+    ("kafka_topic_partition_in_sync_replica", "Number of in-sync replicas", |held| held.in_sync as i64),
     ("kafka_topic_partition_under_replicated_partition", "1 if a replica is not in sync", |held| {
-        (held.assigned.isr.len() < held.assigned.replicas.len()).into()
+        (held.in_sync < held.assigned.replicas.len()).into()
     }),
 ];
 
@@ -87,12 +86,13 @@ const OF_BROKER: [Gauge<Held>; 5] = [
 ];
 
 impl Held {
-    fn new(replica: &Replica, assigned: &Arc<Partition>, node: NodeId) -> Self {
+    fn new(replica: &Replica, assigned: &Arc<Partition>, node: NodeId, running: &Running) -> Self {
         let name = replica.name();
         Self {
             labels: Labels::new(&[("topic", &name.topic), ("partition", &name.partition)]),
             node,
             assigned: assigned.clone(),
+            in_sync: running.in_sync(assigned),
             view: replica.view(),
             size: replica.size(),
             segments: replica.segment_count(),
@@ -111,15 +111,15 @@ impl Held {
     }
 
     fn is_under_replicated(&self) -> bool {
-        self.view.is_leader && self.assigned.isr.len() < self.replicas()
+        self.view.is_leader && self.in_sync < self.replicas()
     }
 
     fn is_under_min_isr(&self) -> bool {
-        self.view.is_leader && self.assigned.isr.len() < self.effective_min_isr()
+        self.view.is_leader && self.in_sync < self.effective_min_isr()
     }
 
     fn is_at_min_isr(&self) -> bool {
-        self.view.is_leader && self.assigned.isr.len() == self.effective_min_isr()
+        self.view.is_leader && self.in_sync == self.effective_min_isr()
     }
 
     fn effective_min_isr(&self) -> usize {
@@ -127,15 +127,16 @@ impl Held {
     }
 }
 
-pub(crate) fn write(text: &mut Text, replicas: &ReplicaManager, metrics: &Metrics, detail: Detail) {
+pub(crate) fn write(
+    text: &mut Text,
+    replicas: &ReplicaManager,
+    metrics: &Metrics,
+    running: &Running,
+    detail: Detail,
+) {
     let (image, node) = (replicas.image(), replicas.node());
     let (mut held, mut assigned_here) = (Vec::new(), 0_usize);
-    let mut topics =
-        text.gauge("kafka_topic_partitions", "Partitions of a topic, on the leader of partition 0");
     for topic in image.topics.iter() {
-        if detail >= Detail::Topic && topic.partition(0).is_some_and(|first| first.leader == node) {
-            topics.sample(&Labels::new(&[("topic", &topic.name)]), topic.partition_count());
-        }
         let hosted = replicas.topic_by_id(topic.id);
         for (index, assigned) in topic.iter().filter(|(_, assigned)| assigned.is_replica(node)) {
             assigned_here += 1;
@@ -143,7 +144,7 @@ pub(crate) fn write(text: &mut Text, replicas: &ReplicaManager, metrics: &Metric
             held.extend(
                 replica
                     .filter(|replica| !replica.is_offline())
-                    .map(|replica| Held::new(replica, assigned, node)),
+                    .map(|replica| Held::new(replica, assigned, node, running)),
             );
         }
     }
@@ -169,9 +170,45 @@ pub(crate) fn write(text: &mut Text, replicas: &ReplicaManager, metrics: &Metric
         .value(held.iter().filter(|held| held.has_lost_records).count());
     text.counter("ottla_replica_losses_total", "Replicas that were found with lost records")
         .value(replicas.losses());
+    text.gauge("ottla_replicas_size_bytes", "Bytes of the segments of all replicas")
+        .value(held.iter().map(|held| held.size).sum::<u64>());
+    write_leaders(text, &image, node, running, detail);
     if detail >= Detail::Partition {
         write_each(text, OF_REPLICAS, held.iter());
         write_each(text, OF_LEADERS, held.iter().filter(|held| held.view.is_leader));
+    }
+}
+
+/// Writes the metrics that also cover offline partitions. The leader shows its partitions, and the running
+/// broker with the lowest id shows the offline ones. So each series exists once in the cluster.
+fn write_leaders(text: &mut Text, image: &Image, node: NodeId, running: &Running, detail: Detail) {
+    let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
+    text.gauge("ottla_offline_partitions", "Partitions of the cluster without a leader that runs")
+        .value(partitions.filter(|partition| running.is_offline(partition)).count());
+    if detail < Detail::Topic {
+        return;
+    }
+    let shows_offline = running.brokers(image).into_iter().min().is_none_or(|lowest| lowest == node);
+    let shown_leader = |partition: &Partition| match running.is_offline(partition) {
+        true => shows_offline.then_some(NO_LEADER),
+        false => (partition.leader == node).then_some(node),
+    };
+    let mut counts = text.gauge("kafka_topic_partitions", "Partitions of a topic");
+    for topic in image.topics.iter() {
+        if topic.partition(0).is_some_and(|first| shown_leader(first).is_some()) {
+            counts.sample(&Labels::new(&[("topic", &topic.name)]), topic.partition_count());
+        }
+    }
+    if detail < Detail::Partition {
+        return;
+    }
+    let mut leaders = text.gauge("kafka_topic_partition_leader", "Node id of the leader, or -1 if offline");
+    for topic in image.topics.iter() {
+        for (index, partition) in topic.iter() {
+            if let Some(leader) = shown_leader(partition) {
+                leaders.sample(&Labels::new(&[("topic", &topic.name), ("partition", &index)]), leader);
+            }
+        }
     }
 }
 

@@ -73,6 +73,12 @@ pub(crate) fn write_connections<'a>(text: &mut Text, admissions: impl Iterator<I
     }
 }
 
+/// Writes the number of requests with a version that this node does not serve.
+pub(crate) fn write_unsupported(text: &mut Text, requests: u64) {
+    let help = "Requests whose connection was closed, because their version is not served";
+    text.counter("ottla_unsupported_version_requests_total", help).value(requests);
+}
+
 /// Writes the connections of clients that have named their software.
 pub(crate) fn write_software(text: &mut Text, software: &SoftwareCounts) {
     let name = "kafka_server_socket_server_metrics_connections_software";

@@ -35,6 +35,8 @@ pub use traffic::{Flow, Traffic};
 pub struct Metrics {
     /// Requests by API.
     pub requests: RequestMetrics,
+    /// Requests with a version that this node does not serve. Each one closed its connection.
+    pub unsupported_versions: Arc<Counter>,
     /// Open connections by the software of their clients.
     pub software: Arc<SoftwareCounts>,
     /// Number of times that a leader on this broker made its in-sync set smaller.
@@ -65,6 +67,25 @@ pub struct Metrics {
     pub quorum_channel: Arc<Channel>,
     /// Backups of the cluster's state in the bucket.
     pub backups: BackupCounts,
+    /// The continuous balancer.
+    pub balancer: BalancerCounts,
+}
+
+/// State of the continuous balancer on this broker.
+#[derive(Debug, Default)]
+pub struct BalancerCounts {
+    /// 1 while `ottla.balance.enable` is on.
+    pub enabled: Gauge,
+    /// 1 while this broker runs the balancer.
+    pub active: Gauge,
+    /// Moves that run or wait.
+    pub moves_left: Gauge,
+    /// Bytes that these moves must still copy.
+    pub bytes_left: Gauge,
+    /// Moves that have finished.
+    pub moves: Counter,
+    /// 1 while moves pause, requests fail, or a goal cannot be reached.
+    pub stuck: Gauge,
 }
 
 /// State of this broker's backups.

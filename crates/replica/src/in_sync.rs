@@ -16,7 +16,7 @@ use ottla_protocol::messages::{
     alter_partition_request::{BrokerState, PartitionData, TopicData},
     alter_partition_response,
 };
-use ottla_types::{ErrorCode, Millis, NodeId, TopicId, TopicPartitionId};
+use ottla_types::{ErrorCode, FirstFew, Millis, NodeId, TopicId, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -107,32 +107,37 @@ impl InSync {
         Some(replica)
     }
 
-    /// Passes the controller's answer to the leader.
-    pub(crate) fn answered(&self, id: TopicPartitionId, asked: IsrProposal, answer: IsrAnswer) {
-        let Some(replica) = self.unlocked(id) else { return };
-        match &answer {
-            // The leader has only reported the end of its recovery. After a crash, all partitions may do
-            // that.
-            IsrAnswer::Decided { .. } if asked.isr.len() == asked.members_before => {}
-            IsrAnswer::Decided { partition_epoch, isr, .. } => {
-                tracing::info!(
-                    "{}: the in-sync replicas are now {isr:?} (partition epoch {partition_epoch})",
-                    replica.name
-                );
-                let has_shrunk = asked.isr.len() < asked.members_before;
-                if has_shrunk { &self.metrics.isr_shrinks } else { &self.metrics.isr_expands }.add(1);
+    /// Passes the controller's answers to the leaders. Logs one line for all changes, and one for all
+    /// refusals.
+    pub(crate) fn answered(&self, answers: Vec<(TopicPartitionId, IsrProposal, IsrAnswer)>) {
+        let (mut changed, mut refused) = (FirstFew::default(), FirstFew::default());
+        for (id, asked, answer) in answers {
+            let Some(replica) = self.unlocked(id) else { continue };
+            match &answer {
+                // The leader has only reported the end of its recovery. After a crash, all partitions may do
+                // that.
+                IsrAnswer::Decided { .. } if asked.isr.len() == asked.members_before => {}
+                IsrAnswer::Decided { isr, .. } => {
+                    changed.push(format_args!("{} {isr:?}", replica.name));
+                    let has_shrunk = asked.isr.len() < asked.members_before;
+                    if has_shrunk { &self.metrics.isr_shrinks } else { &self.metrics.isr_expands }.add(1);
+                }
+                IsrAnswer::Refused => refused.push(format_args!("{} {:?}", replica.name, asked.isr)),
             }
-            IsrAnswer::Refused => {
-                tracing::info!("{}: the controller refused the in-sync set {:?}", replica.name, asked.isr);
-            }
+            replica.on(Event::IsrAnswered { asked, answer });
         }
-        replica.on(Event::IsrAnswered { asked, answer });
+        if changed.count() > 0 {
+            tracing::info!("The in-sync replicas are now: {changed}");
+        }
+        if refused.count() > 0 {
+            tracing::info!("The controller refused these in-sync replicas: {refused}");
+        }
     }
 
     /// Processes a response. True if the next request must wait, because a proposal was refused or must be
     /// repeated.
     fn finish(&self, mut proposals: Proposals, response: Result<AlterPartitionResponse, ErrorCode>) -> bool {
-        let mut pause = false;
+        let (mut pause, mut answers) = (false, Vec::new());
         let response = response.and_then(|response| match ErrorCode(response.error_code) {
             ErrorCode::NONE => Ok(response),
             error => Err(error),
@@ -150,7 +155,7 @@ impl InSync {
             match outcome(partition) {
                 Outcome::Answered(answer) => {
                     pause |= answer == IsrAnswer::Refused;
-                    self.answered(id, asked, answer);
+                    answers.push((id, asked, answer));
                 }
                 Outcome::Retry => {
                     proposals.insert(id, asked);
@@ -161,6 +166,7 @@ impl InSync {
                 }
             }
         }
+        self.answered(answers);
         pause |= !proposals.is_empty();
         self.proposals.lock().extend(proposals.into_keys());
         pause

@@ -313,7 +313,7 @@ impl ReplicaManager {
 
     /// Reports the controller's answer to a proposal.
     pub fn isr_answered(&self, id: TopicPartitionId, asked: IsrProposal, answer: IsrAnswer) {
-        self.parts.in_sync.answered(id, asked, answer);
+        self.parts.in_sync.answered(vec![(id, asked, answer)]);
     }
 
     /// Returns the interval in ms between checks of all partitions of a follower's fetch session. Without
@@ -391,6 +391,11 @@ impl ReplicaManager {
     pub fn cordoned_dir_ids(&self) -> Vec<Uuid> {
         let config = self.parts.registry.config();
         self.parts.dirs.ids(|dir| is_cordoned(&config, dir.path()))
+    }
+
+    /// Waits until [`cordoned_dir_ids`](Self::cordoned_dir_ids) may have changed. Only one task may wait.
+    pub async fn cordon_changed(&self) {
+        self.parts.registry.cordon_changed.notified().await;
     }
 
     /// Describes the online log dirs, in the order of `log.dirs`. `wanted` picks the partitions.

@@ -13,6 +13,7 @@ use ottla_config::BrokerConfig;
 use ottla_metadata::Image;
 use ottla_metrics::Traffic;
 use ottla_types::{Clock, MAX_TOPIC_NAME, NodeId, TopicId, TopicPartition, TopicPartitionId};
+use tokio::sync::Notify;
 use uuid::Uuid;
 
 use crate::{Replica, dirs::Dir};
@@ -76,6 +77,8 @@ pub(crate) struct Registry {
     image: ArcSwap<Image>,
     /// The configuration that came with the image.
     config: ArcSwap<BrokerConfig>,
+    /// Notified when `cordoned.log.dirs` changes.
+    pub(crate) cordon_changed: Notify,
     /// Replaced as a whole, so that readers need no lock.
     topics: ArcSwap<Topics>,
     /// Counts changes that replicas' views do not show, such as a failed log dir.
@@ -91,6 +94,7 @@ impl Registry {
             clock,
             image: ArcSwap::from_pointee(Image::new()),
             config: ArcSwap::new(config),
+            cordon_changed: Notify::new(),
             topics: ArcSwap::default(),
             generation: AtomicU64::new(0),
             broker_epoch: AtomicI64::new(-1),
@@ -112,7 +116,11 @@ impl Registry {
 
     /// Replaces the configuration. True if it is another one.
     pub(crate) fn replace_config(&self, config: &Arc<BrokerConfig>) -> bool {
-        !Arc::ptr_eq(&self.config.swap(Arc::clone(config)), config)
+        let before = self.config.swap(Arc::clone(config));
+        if before.dirs.cordoned != config.dirs.cordoned {
+            self.cordon_changed.notify_one();
+        }
+        !Arc::ptr_eq(&before, config)
     }
 
     pub(crate) fn topic(&self, name: &str) -> Option<Arc<HostedTopic>> {

@@ -88,7 +88,10 @@ impl Replica {
             let (before, high_watermark) = (owned.partition.log_end(), owned.partition.high_watermark());
             let has_hole = owned.partition.loss().is_some_and(|loss| loss.hole.is_some());
             let why = if has_hole { "later records follow a hole" } else { "the leader's history differs" };
-            tracing::info!("{}: truncated from {before} to {end}: {why}", self.name);
+            // The histories may differ only in an epoch without records.
+            if end < before {
+                tracing::info!("{}: truncated from {before} to {end}: {why}", self.name);
+            }
             if end < high_watermark && !has_hole {
                 tracing::warn!("{}: truncated below the high watermark {high_watermark}", self.name);
             }
