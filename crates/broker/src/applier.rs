@@ -1,6 +1,8 @@
 //! Applies a new metadata image on this node: first to the replicas, then to the coordinators, then for the
 //! handlers. So a handler that sees a topic in the image also finds its replicas.
 
+mod replicas;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_config::BrokerConfig;
@@ -184,7 +186,15 @@ impl Applier {
         }
         // Add the names before the image is published. A handler that does not find a topic id in the image
         // looks for the name in `deleted_topics`.
-        let TopicsDelta { changed, deleted, .. } = TopicsDelta::between(&self.cell.load(), image);
+        let delta = TopicsDelta::between(&self.cell.load(), image);
+        // The first image after a start has the replicas that the broker had before.
+        if self.followers.is_some()
+            && self.cell.load().position.offset >= 0
+            && let Some(line) = replicas::describe(config.node_id, &delta)
+        {
+            tracing::info!("{line}");
+        }
+        let TopicsDelta { changed, deleted, .. } = delta;
         let unclean = changed.iter().map(|(old, new)| unclean_elections(old, new)).sum();
         self.metrics.unclean_elections.add(unclean);
         if !deleted.is_empty() {

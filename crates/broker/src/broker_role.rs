@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use ottla_backup::{BackupParts, Backups};
+use ottla_balancer::{Balancer, BalancerParts};
 use ottla_cluster::{
     Losses,
     controller::ActiveController,
@@ -109,6 +110,7 @@ pub(crate) struct Serving {
     neighbours: Neighbours,
     /// `None` unless tiered storage is on.
     backups: Option<Backups>,
+    balancer: Balancer,
     _connections: Connections,
 }
 
@@ -245,7 +247,29 @@ impl BrokerRole {
         let interval = Duration::from_millis(config.broker_heartbeat_interval_ms.unsigned_abs().into());
         let heartbeats = tokio::spawn(self.registration.clone().keep_alive(interval, dirs));
         let backups = self.start_backups(shared);
-        Serving { role: self, listeners, heartbeats, neighbours, backups, _connections: connections }
+        let balancer = self.start_balancer(shared, between);
+        Serving {
+            role: self,
+            listeners,
+            heartbeats,
+            neighbours,
+            backups,
+            balancer,
+            _connections: connections,
+        }
+    }
+
+    /// Starts the balancer, as a client of this listener. It waits for `ottla.balance.enable`.
+    fn start_balancer(&self, shared: &Shared, listener: &str) -> Balancer {
+        Balancer::start(BalancerParts {
+            node_id: shared.config.node_id,
+            configs: self.configs.clone(),
+            image: shared.image.clone(),
+            listener: listener.to_owned(),
+            peers: settings::peers(&shared.config, &shared.security.brokers),
+            metrics: shared.exporter.metrics().clone(),
+            clock: shared.clock.clone(),
+        })
     }
 
     /// Starts the backups of the cluster's state, if tiered storage is on.
@@ -300,7 +324,7 @@ impl Serving {
     /// closes coordinators and logs.
     pub(crate) async fn stop(self, shared: &Shared) -> Result<()> {
         self.heartbeats.abort();
-        drop(self.backups);
+        drop((self.backups, self.balancer));
         let BrokerRole { parts, registration, tiering, .. } = self.role;
         if shared.config.controlled_shutdown_enable {
             registration.leave().await;

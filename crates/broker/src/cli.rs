@@ -6,9 +6,14 @@ mod security;
 mod signals;
 mod storage;
 
-use std::{ffi::OsString, path::PathBuf};
+use std::{
+    ffi::OsString,
+    path::{Path, PathBuf},
+};
 
 use lexopt::{Arg, Parser, ValueExt};
+use ottla_config::closest;
+use ottla_tools::TOOLS;
 
 pub use configuration::{check_config, load_config, print_config, try_bucket};
 pub use security::check_security;
@@ -83,8 +88,15 @@ const USAGE: &str = "\
 ottla [-h] [--version] [--check-config [--try-bucket] | --print-config]
              [--auto-format] [--override KEY=VALUE]...
              [SERVER.PROPERTIES]
+       ottla cluster {status,balance,drain,can-stop,completions} ...
        ottla storage {info,format,random-uuid,check,restore} ...
-       ottla tools";
+       ottla {tools,help,version}";
+
+/// First arguments that are commands, beside the names of tools.
+const COMMANDS: [&str; 6] = ["cluster", "storage", "kafka-storage", "tools", "help", "version"];
+/// Long options of a node.
+const OPTIONS: [&str; 7] =
+    ["override", "auto-format", "check-config", "try-bucket", "print-config", "version", "help"];
 
 const HELP: &str = "\
 A broker that speaks Kafka's protocol. Without a file it is a cluster of one
@@ -100,7 +112,7 @@ options:
   --auto-format          Formats log directories that are not formatted yet
                          (the default without a configuration file). The
                          cluster id is CLUSTER_ID of the environment, or a
-                         new one.
+                         new one if this node is the only voter.
   --check-config         Checks the configuration and exits.
   --try-bucket           Like --check-config, but also writes, reads, lists and
                          deletes one object in the store of tiered storage.
@@ -109,13 +121,17 @@ options:
   -h, --help             Prints this help and exits.
 
 commands:
+  cluster                Shows, balances and drains a running cluster; see
+                         ottla cluster --help.
   storage                Formats log directories; see ottla storage --help.
   tools                  Prints the names of Kafka's tools that this binary has.
                          It is such a tool if its own name is that of the
                          tool, or its first argument: ottla kafka-topics --list
+  help, version          Same as --help and --version.
 
 environment:
-  OTTLA_LOG              Log levels, for example info,ottla_raft=debug.";
+  OTTLA_LOG              Log levels, for example info,ottla_raft=debug.
+  OTTLA_LOG_FORMAT       Format of log lines: text (the default) or json.";
 
 /// Parses the arguments. The first one is the program's name: if it is `kafka-storage`, the process is the
 /// storage tool.
@@ -125,12 +141,12 @@ environment:
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, CliError> {
     let mut args = args.into_iter();
     let program = args.next().unwrap_or_default();
-    let stem = std::path::Path::new(&program).file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let stem = Path::new(&program).file_name().and_then(|name| name.to_str()).unwrap_or_default();
     if stem.trim_end_matches(".sh") == "kafka-storage" {
         return storage::parse(Parser::from_args(args));
     }
     let mut args = args.peekable();
-    if args.next_if(|first| first == "storage").is_some() {
+    if args.next_if(|first| first == "storage" || first == "kafka-storage").is_some() {
         return storage::parse(Parser::from_args(args));
     }
     if args.next_if(|first| first == "tools").is_some() {
@@ -139,15 +155,28 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, CliError> 
             Err(CliError::new(USAGE, "ottla tools", format!("unrecognized arguments: '{extra}'")))
         });
     }
-    // Included tools never reach this function.
-    if let Some(tool) =
-        args.peek().and_then(|first| first.to_str()).filter(|first| first.starts_with("kafka-"))
-    {
-        let message =
-            format!("{tool} is not included. `ottla tools` lists the tools that are. Kafka's own work, too");
-        return Err(CliError::new(USAGE, "ottla", message));
+    match args.peek().and_then(|first| first.to_str()) {
+        Some("help") => return Ok(Cli::Help(USAGE, HELP)),
+        Some("version") => return Ok(Cli::Version),
+        Some(word) => check_is_no_command(word).map_err(|message| CliError::new(USAGE, "ottla", message))?,
+        None => {}
     }
     serve(Parser::from_args(args))
+}
+
+/// Refuses a first argument that looks like a command, unless there is such a file. Included tools never
+/// reach this function.
+fn check_is_no_command(word: &str) -> Result<(), String> {
+    if word.starts_with('-') || Path::new(word).is_file() {
+        return Ok(());
+    }
+    match closest(word, COMMANDS.into_iter().chain(TOOLS.iter().map(|tool| tool.name))) {
+        Some(meant) => Err(format!("'{word}' is no command and no file. Did you mean '{meant}'?")),
+        None if word.starts_with("kafka-") => Err(format!(
+            "{word} is not included. `ottla tools` lists the tools that are. Kafka's own work, too"
+        )),
+        None => Ok(()),
+    }
 }
 
 fn serve(mut parser: Parser) -> Result<Cli, CliError> {
@@ -175,7 +204,11 @@ fn serve(mut parser: Parser) -> Result<Cli, CliError> {
             Arg::Value(extra) => {
                 return Err(error(format!("unrecognized arguments: '{}'", extra.to_string_lossy())));
             }
-            other => return Err(error(unrecognized(&other))),
+            Arg::Long(name) => {
+                let hint = closest(name, OPTIONS).map(|meant| format!(". Did you mean '--{meant}'?"));
+                return Err(error(unrecognized(&Arg::Long(name)) + hint.as_deref().unwrap_or_default()));
+            }
+            other @ Arg::Short(_) => return Err(error(unrecognized(&other))),
         }
     }
     Ok(Cli::Serve(serve))

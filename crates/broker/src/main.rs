@@ -15,6 +15,9 @@ fn main() -> ExitCode {
     if let Some((tool, args)) = Tool::called(std::env::args_os()) {
         return tool.run(&args, &environment);
     }
+    if std::env::args_os().nth(1).is_some_and(|word| word == "cluster") {
+        return ottla_tools::cluster::run(std::env::args_os(), &environment);
+    }
     match cli::parse(std::env::args_os()) {
         Ok(cli::Cli::Serve(args)) => serve(&args, &environment),
         Ok(cli::Cli::Storage(command)) => {

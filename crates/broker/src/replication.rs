@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use ottla_cluster::{connections::Connections, controller::ActiveController};
+use ottla_cluster::controller::ActiveController;
 use ottla_config::BrokerConfig;
+use ottla_net::peer::Connections;
 use ottla_replica::{ReplicaManager, ReplicationParts};
 use ottla_types::NodeId;
 

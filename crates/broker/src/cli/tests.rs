@@ -39,15 +39,17 @@ fn does_not_format_when_a_file_is_given() {
 #[test]
 fn names_wrong_arguments() {
     let cases = [
-        ("ottla --overide a=b", "unrecognized arguments: '--overide'"),
+        ("ottla --overide a=b", "unrecognized arguments: '--overide'. Did you mean '--override'?"),
+        ("ottla --other", "unrecognized arguments: '--other'"),
+        ("ottla clsuter status", "'clsuter' is no command and no file. Did you mean 'cluster'?"),
         ("ottla --override", "argument --override: expected KEY=VALUE"),
         ("ottla --override a", "argument --override: expected KEY=VALUE, but read 'a'"),
         ("ottla a b", "unrecognized arguments: 'b'"),
         ("ottla -x", "unrecognized arguments: '-x'"),
         ("ottla tools x", "unrecognized arguments: 'x'"),
         (
-            "ottla kafka-acls --list",
-            "kafka-acls is not included. `ottla tools` lists the tools that are. Kafka's own work, too",
+            "ottla kafka-jmx --help",
+            "kafka-jmx is not included. `ottla tools` lists the tools that are. Kafka's own work, too",
         ),
         ("ottla storage", "too few arguments"),
         (

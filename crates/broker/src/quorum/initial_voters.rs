@@ -50,6 +50,18 @@ pub(super) fn initial_voters(
     Ok(InitialVoters::Join)
 }
 
+/// True if the configuration names no voter but this node.
+pub(crate) fn is_only_voter(config: &BrokerConfig) -> bool {
+    if !config.is_controller {
+        return false;
+    }
+    if !config.quorum.voters.is_empty() {
+        return config.quorum.voters.iter().all(|voter| voter.id == config.node_id);
+    }
+    let endpoints = super::voter_endpoints(config);
+    config.quorum.bootstrap_servers.iter().all(|server| is_own(server, &endpoints))
+}
+
 /// True if the address belongs to one of this node's controller listeners.
 fn is_own((host, port): &(String, u16), endpoints: &[VoterEndpoint]) -> bool {
     let loopback = |host: &str| {

@@ -11,6 +11,7 @@ use rand::RngCore;
 use uuid::Uuid;
 
 use super::{directories, random_id, show_id};
+use crate::quorum::initial_voters::is_only_voter;
 
 /// Explains where to find the id of an existing cluster.
 const FIND_CLUSTER_ID: &str = "It is the cluster.id in meta.properties of the cluster's other nodes";
@@ -29,15 +30,16 @@ pub struct Identity {
 }
 
 /// Reads the log directories when the broker starts. With `format_all`, formats every directory that is not
-/// formatted yet, with the given cluster id or a new one. Otherwise, formats only new directories beside a
-/// formatted metadata directory, as Kafka does after a disk was added or replaced.
+/// formatted yet, with the given cluster id. Only a quorum's only voter may choose a new id. Without
+/// `format_all`, formats only new directories beside a formatted metadata directory, as Kafka does after a
+/// disk was added or replaced.
 ///
 /// The metadata directory is not formatted if another directory is in use. The records there would not belong
 /// to any topic of the new metadata. A directory without an id gets one: Kafka before 3.7 did not write ids.
 ///
 /// # Errors
 /// One line. A directory is not formatted, belongs to another cluster or node, or is listed twice, or the
-/// metadata directory cannot be read. Or a restore is unfinished.
+/// metadata directory cannot be read. Or a restore is unfinished, or the cluster id is unknown.
 pub fn ensure_formatted(
     config: &BrokerConfig,
     format_all: bool,
@@ -102,7 +104,15 @@ pub fn ensure_formatted(
         }
         (Some(known), _) => known,
         (None, Some(given)) => given.to_owned(),
-        (None, None) => show_id(random_id(rng)),
+        (None, None) if is_only_voter(config) => show_id(random_id(rng)),
+        (None, None) => {
+            return Err(format!(
+                "log directory {} is not formatted, and this node needs the same cluster id as the other voters: set \
+                 CLUSTER_ID in the environment. {FIND_CLUSTER_ID}. For a new cluster, give all nodes one id from ottla \
+                 storage random-uuid",
+                dirs[0]
+            ));
+        }
     };
     add_missing_ids(&dirs, &mut found, rng)?;
     let mut formatted = Vec::new();
