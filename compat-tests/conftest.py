@@ -13,6 +13,8 @@ from harness import settings
 from harness.clients.jvm import Jvm
 from harness.clients.member import Member
 from harness.nodes.broker import Broker
+from harness.nodes.cluster import Cluster
+from harness.nodes.secure_cluster import SecureCluster
 from harness.stores.proxy import Proxy
 from harness.stores.s3 import S3
 from harness.stores.server import NoStore
@@ -61,6 +63,28 @@ def new_broker(tmp_path):
         shutil.rmtree(made.data, ignore_errors=True)
         _brokers.remove(made)
     assert not panicked, f"the broker panicked:\n{panicked[0].tail()}"
+
+
+@pytest.fixture
+def new_cluster(tmp_path):
+    """Creates clusters without starting them: `new_cluster("3", namespaces=True).start()`. With `secure`, all
+    listeners have TLS and SASL."""
+    mine: list[Cluster] = []
+
+    def make(layout: str = "3", secure: bool = False, **options) -> Cluster:
+        made = (SecureCluster if secure else Cluster)(tmp_path / f"cluster{len(mine) + 1}", layout, **options)
+        mine.append(made)
+        return made
+
+    yield make
+    logs = {}
+    for made in mine:
+        made.close()
+        logs |= {str(node.log_file): node.log for node in made.nodes.values() if node.target == "ottla"}
+        for node in made.nodes.values():
+            shutil.rmtree(node.data, ignore_errors=True)
+    panicked = [name for name, log in logs.items() if "panicked at" in log]
+    assert not panicked, f"panics: {panicked}"
 
 
 @pytest.fixture

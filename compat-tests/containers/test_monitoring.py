@@ -1,66 +1,39 @@
-"""The dashboard and the alerts: Prometheus finds the series of each panel and each alert, and Grafana's types fit."""
+"""The dashboard: Prometheus finds the series of each panel, and Grafana's types fit."""
 
 import json
-import re
-import shutil
 import subprocess
-import urllib.parse
 
 import pytest
 from confluent_kafka import TopicPartition
 
 from harness import settings
-from harness.checks.metrics import Monitored, get
+from harness.checks.metrics import Monitored
+from harness.checks.prometheus import FILES, Prometheus
 from harness.clients.rdkafka import commit, create_topic
 from harness.nodes.broker import Broker
-from harness.ports import free_port
 from harness.waiting import until
 from harness.wire.connection import Connection
 from harness.wire.groups import Client
 from harness.wire.raw import build_batch, fetch_v4, produce_v8
 from harness.wire.share import ShareGroup
 
-FILES = settings.CHECKOUT / "docs/monitoring"
 NODE = settings.CACHE / "containers/node"
-PROGRAM = settings.CACHE / "containers/prometheus/usr/bin/prometheus"
 
 
 @pytest.fixture(scope="module")
 def monitored(tmp_path_factory):
     broker = Broker(tmp_path_factory.mktemp("monitored"))
-    # The dashboard and the alerts also ask for the metrics of tiered storage. Kafka ignores the key.
+    # The dashboard also asks for the metrics of tiered storage. Kafka ignores the key.
     broker.properties["ottla.remote.storage.url"] = tmp_path_factory.mktemp("bucket").as_uri()
+    broker.properties["ottla.balance.enable"] = "true"
     yield Monitored(broker, java=None)
     broker.kill()
 
 
 @pytest.fixture(scope="module")
 def prometheus(monitored, tmp_path_factory):
-    """Starts Prometheus with the files in docs/monitoring. Returns a function that reads its HTTP API."""
-    directory, port = tmp_path_factory.mktemp("prometheus"), free_port()
-    shutil.copy(FILES / "alerts.yml", directory)
-    text = (FILES / "prometheus.yml").read_text()
-    assert "ottla:9404" in text and "scrape_interval: 5s" in text
-    text = text.replace("ottla:9404", f"127.0.0.1:{monitored.port}").replace(
-        "scrape_interval: 5s", "scrape_interval: 1s"
-    )
-    (directory / "prometheus.yml").write_text(text)
-    options = ["--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address=127.0.0.1:{port}"]
-    with (directory / "log").open("w") as log:
-        process = subprocess.Popen([PROGRAM, *options], cwd=directory, stdout=log, stderr=log)
-
-    def ask(path: str, **parameters: str):
-        status, body = get(port, f"/api/v1/{path}?{urllib.parse.urlencode(parameters)}")
-        assert status == 200, body
-        return json.loads(body)["data"]
-
-    try:
-        until("Prometheus", lambda: process.poll() or "ready to receive" in (directory / "log").read_text())
-        assert process.poll() is None, (directory / "log").read_text()
-        yield ask
-    finally:
-        process.terminate()
-        process.wait()
+    with Prometheus(tmp_path_factory.mktemp("prometheus"), [monitored.broker]) as started:
+        yield started
 
 
 @pytest.fixture(scope="module")
@@ -89,7 +62,7 @@ def found(prometheus, load, query: str) -> None:
 
     def series() -> list:
         load()
-        return prometheus("query", query=query)["result"]
+        return prometheus.query(query)
 
     until(f"series of {query}", series)
 
@@ -123,19 +96,3 @@ def test_each_panel_shows_series(prometheus, load):
     for panel in json.loads((FILES / "grafana-dashboard.json").read_text())["panels"]:
         for target in panel["targets"]:
             found(prometheus, load, target["expr"].replace("$job", "ottla").replace("$__rate_interval", "5s"))
-
-
-def test_each_alert_finds_its_series(prometheus, load):
-    until("all alerts", lambda: all(rule["health"] == "ok" for rule in rules(prometheus)))
-    assert len(rules(prometheus)) > 5
-    for rule in rules(prometheus):
-        for condition in re.split(r" (?:or|and|and on ?\(.*?\)) (?!on\b)", rule["query"]):
-            # Without the comparison, the query has series also while there is nothing to report.
-            value, compared = re.subn(r" (==|!=|<|>) [\d.]+$", "", condition)
-            assert compared == 1, rule["query"]
-            found(prometheus, load, value)
-    assert [rule["name"] for rule in rules(prometheus) if rule["state"] == "firing"] == []
-
-
-def rules(prometheus) -> list[dict]:
-    return [rule for group in prometheus("rules")["groups"] for rule in group["rules"]]

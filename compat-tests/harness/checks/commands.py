@@ -31,6 +31,7 @@ TOOLS = "org.apache.kafka.tools."
 
 #: Kafka's main classes of the scripts.
 MAIN = {
+    "kafka-acls": TOOLS + "AclCommand",
     "kafka-broker-api-versions": TOOLS + "BrokerApiVersionsCommand",
     "kafka-cluster": TOOLS + "ClusterTool",
     "kafka-configs": "kafka.admin.ConfigCommand",
@@ -38,6 +39,7 @@ MAIN = {
     "kafka-console-producer": TOOLS + "ConsoleProducer",
     "kafka-console-share-consumer": TOOLS + "consumer.ConsoleShareConsumer",
     "kafka-consumer-groups": TOOLS + "consumer.group.ConsumerGroupCommand",
+    "kafka-delegation-tokens": TOOLS + "DelegationTokenCommand",
     "kafka-delete-records": TOOLS + "DeleteRecordsCommand",
     "kafka-dump-log": TOOLS + "DumpLogSegments",
     "kafka-features": TOOLS + "FeatureCommand",
@@ -46,6 +48,7 @@ MAIN = {
     "kafka-leader-election": TOOLS + "LeaderElectionCommand",
     "kafka-log-dirs": TOOLS + "LogDirsCommand",
     "kafka-metadata-quorum": TOOLS + "MetadataQuorumCommand",
+    "kafka-reassign-partitions": TOOLS + "reassign.ReassignPartitionsCommand",
     "kafka-share-groups": TOOLS + "consumer.group.ShareGroupCommand",
     "kafka-streams-groups": TOOLS + "streams.StreamsGroupCommand",
     "kafka-topics": TOOLS + "TopicCommand",
@@ -70,6 +73,28 @@ def running(name: str, bootstrap: str, *arguments: str, **streams) -> Iterator[s
             process.kill()
 
 
+class BuiltIn:
+    """Stands in for a `Jvm`. It runs Ottla's tool for one of Kafka's main classes, and Kafka's for the others."""
+
+    def __init__(self, name: str, jvm: Jvm):
+        self.name, self.jvm = name, jvm
+
+    def run(self, main: str, *arguments: str, stdin: str = "") -> Outcome:
+        """Same as `Jvm.run`."""
+        if main != MAIN[self.name]:
+            return self.jvm.run(main, *arguments, stdin=stdin)
+        done = _finished([settings.OTTLA_BIN, self.name, *arguments], stdin)
+        done.err = re.sub(rf"^({HELP}).*\n", "", done.err, flags=re.MULTILINE)
+        return done
+
+
+def _finished(command: list, stdin: str) -> Outcome:
+    done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=settings.PATIENCE)
+    return Outcome(done.returncode, done.stdout, done.stderr)
+
+
+#: Begin of the lines on standard error that only Ottla's tools print: hints, and a word while they wait.
+HELP = r"Hint: |Waiting up to \d+ s more"
 #: Commands with these options only read. They are repeated until the broker has applied an earlier change.
 READS = ("--describe", "--list", "--export")
 
@@ -134,10 +159,7 @@ class Shell:
         link = self.links / name
         if not link.exists():
             link.symlink_to(settings.OTTLA_BIN)
-        done = subprocess.run(
-            [link, *arguments], input=stdin, capture_output=True, text=True, timeout=settings.PATIENCE
-        )
-        return Outcome(done.returncode, done.stdout, done.stderr)
+        return _finished([link, *arguments], stdin)
 
     def _masked(self, text: str) -> str:
         for value, word in [
@@ -148,6 +170,9 @@ class Shell:
             text = text.replace(value, word)
         # In ToolHost, `System.exit` is an exception, which these tools report on standard output.
         text = re.sub(r"\nError: Executing (share|streams) group command failed due to null\n", "", text)
+        # Some tools print stack traces on standard output. Ottla's have no places in the code.
+        text = re.sub(r"^\t(at \S+\(.*\)|\.\.\. \d+ more)\n", "", text, flags=re.MULTILINE)
+        text = re.sub(r"Error while executing ACL command: null\nToolHost\$Ended\n\n", "", text)
         text = re.sub(r"(TopicId: )[\w-]{22}", r"\1TOPIC-ID", text)
         # Kafka's order of a user's credentials changes from one start to the next.
         text = re.sub(r"(SCRAM-SHA-512=iterations=\d+), (SCRAM-SHA-256=iterations=\d+)", r"\2, \1", text)
@@ -218,9 +243,17 @@ def errors(text: str) -> list[str]:
             r"|\s+Suppressed: |\s+\.\.\. \d+ more| \((org\.apache\.)?kafka\.\S+\)$|null$|ToolHost\$Ended"
             r"|com\.fasterxml\.|Caused by: (joptsimple|java\.lang\.NumberFormat)"
         )
-        if not re.match(noise, line):
+        if not re.match(noise, line) and not re.match(HELP, line):
             lines.append(re.sub(r" \((org\.apache\.)?kafka\.\S+\)$", "", line))
     return lines
+
+
+def once(output: list[str]) -> list[str]:
+    """Leaves out each line of standard error that another one quotes at its end. Ottla prints an error only once."""
+    texts = {line: line[3:].removeprefix("Caused by: ") for line in output if line.startswith("2> ")}
+    return [
+        line for line in output if line not in texts or not any(t.endswith(f": {texts[line]}") for t in texts.values())
+    ]
 
 
 def check(shell: Shell, file: Path) -> None:
@@ -247,8 +280,8 @@ def check(shell: Shell, file: Path) -> None:
         return
     expected, printed = [], []
     for step in steps:
-        expected += [step.line, *step.output]
-        printed += [step.line, *repeated(shell, step)]
+        expected += [step.line, *once(step.output)]
+        printed += [step.line, *once(repeated(shell, step))]
     difference = "\n".join(difflib.unified_diff(expected, printed, "Kafka", "this run", n=2, lineterm=""))
     assert not difference, f"{file.name}:\n{difference}"
 
@@ -258,7 +291,7 @@ def repeated(shell: Shell, step: Step) -> list[str]:
     if not step.line.startswith(("$ ", "! ")):
         return []
     seen, deadline = shell.run(step), time.monotonic() + 3
-    while seen != step.output and any(word in step.line for word in READS) and time.monotonic() < deadline:
+    while once(seen) != once(step.output) and any(word in step.line for word in READS) and time.monotonic() < deadline:
         time.sleep(0.1)
         seen = shell.run(step)
     return seen

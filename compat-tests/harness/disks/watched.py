@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from harness.checks import alerts, metrics
+from harness.checks import metrics
 from harness.disks.disk import Disk
 from harness.disks.machines import Machines
 from harness.nodes.cluster import Node
@@ -52,7 +52,8 @@ class WatchedMachines(Machines):
         """Returns the HTTP status of a page."""
         return metrics.get(self._ports[node], page)[0]
 
-    def alerted(self, node: Node, alert: str) -> set[Path]:
-        """Returns the node's log dirs for which the condition of an alert holds."""
-        samples = metrics.parse(metrics.get(self._ports[node], "/metrics")[1])
-        return set(map(Path, alerts.log_dirs(alert, samples)))
+    def flagged(self, node: Node, metric: str) -> set[Path]:
+        """Returns the node's log dirs for which a metric is 1."""
+        values = {labels: value for (name, labels), value in metrics.of(node).items() if name == metric}
+        assert values, f"{node} has no metric {metric}"
+        return {Path(dict(labels)["logDirectory"]) for labels, value in values.items() if value == 1}

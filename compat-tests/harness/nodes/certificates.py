@@ -102,21 +102,34 @@ class CA:
             subprocess.run([*command, "-storepass", password, "-keystore", str(store)], check=True, capture_output=True)
         return store
 
-    def _expired(self, request: Path, extensions: Path, out: Path) -> None:
-        """Signs with `openssl ca`, the only command of OpenSSL 3.0 that takes dates."""
+    def revocation_list(self, hours: int) -> Path:
+        """Writes an empty revocation list that expires after this time. Returns its path."""
+        out = self.directory / f"{hours}-hours.crl"
+        signer = ["-cert", self.certificate, "-keyfile", self.key]
+        self._openssl("ca", "-gencrl", "-config", self._settings(), *signer, "-crlhours", hours, "-out", out)
+        return out
+
+    def _settings(self) -> Path:
+        """Writes the files that `openssl ca` needs. Returns the path of its settings."""
         settings = self.directory / "ca.cnf"
         (self.directory / "index.txt").write_text("")
+        (self.directory / "crlnumber").write_text("01\n")
         settings.write_text(
             f"[ca]\ndefault_ca=own\n[own]\nnew_certs_dir={self.directory}\ndatabase={self.directory}/index.txt\nrand_serial=yes\n"
+            f"crlnumber={self.directory}/crlnumber\n"
             "default_md=sha256\npolicy=any\n[any]\ncommonName=supplied\norganizationName=optional\n"
         )
+        return settings
+
+    def _expired(self, request: Path, extensions: Path, out: Path) -> None:
+        """Signs with `openssl ca`, the only command of OpenSSL 3.0 that takes dates."""
         dates = ["-startdate", "200101000000Z", "-enddate", "210101000000Z"]
         self._openssl(
             "ca",
             "-batch",
             "-notext",
             "-config",
-            settings,
+            self._settings(),
             "-cert",
             self.certificate,
             "-keyfile",

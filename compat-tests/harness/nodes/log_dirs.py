@@ -20,6 +20,14 @@ def start_with_two_dirs(cluster) -> None:
     cluster.start()
 
 
+def take_away(log_dir: Path) -> Path:
+    """Lets a log dir fail at its next use. Returns the new place of its files."""
+    gone = log_dir.rename(log_dir.with_name("gone"))
+    # This prevents the broker from creating the dir again.
+    log_dir.write_text("no directory")
+    return gone
+
+
 def move(broker, topic: str, partitions: list[int], log_dir: Path) -> None:
     """Moves a broker's replicas to one of its log dirs, and waits until they are only there."""
     with Connection(broker) as connection:

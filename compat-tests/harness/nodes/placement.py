@@ -18,7 +18,7 @@ def make_topic_at(cluster, name: str, assignment: dict[int, list[int]], **config
         replica_assignment=[assignment[p] for p in sorted(assignment)],
         config={key.replace("_", "."): value for key, value in config.items()},
     )
-    client = admin(cluster.bootstrap)
+    client = admin(cluster.bootstrap, cluster.login)
     client.create_topics([new])[name].result(settings.PATIENCE)
     view.until_whole(cluster, name, len(assignment))
 

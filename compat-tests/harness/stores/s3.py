@@ -9,19 +9,22 @@ from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 
 from harness.ports import free_port
-from harness.stores.server import Server, exchange, installed
+from harness.stores.server import Server, exchange, from_conda_forge
 
 VERSION = "4.18"
 BUCKET, REGION = "records", "us-east-1"
 KEY_ID, SECRET = "ottla-tests", "Zq7-secret-of-the-bucket"
 
 
+def program() -> Path:
+    """Returns SeaweedFS's binary, which needs no libraries. The first call installs it."""
+    return from_conda_forge("seaweedfs", VERSION) / "bin/weed"
+
+
 class S3(Server):
     """A server with one bucket. Tests share it, each with a prefix of its own."""
 
     def __init__(self, directory: Path):
-        create = ["micromamba", "create", "--quiet", "--yes", "--channel", "conda-forge", f"seaweedfs={VERSION}"]
-        program = installed(f"seaweedfs-{VERSION}", lambda place: [*create, "--prefix", place]) / "bin/weed"
         user = {"name": "tests", "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}], "actions": ["Admin"]}
         (directory / "users.json").write_text(json.dumps({"identities": [user]}))
         parts = ("master", "volume", "filer", "s3")
@@ -39,7 +42,7 @@ class S3(Server):
             "volume.max": 100,
             "volume.minFreeSpace": 0,
         }
-        command = [program, "server", "-s3", *(f"-{flag}={value}" for flag, value in flags.items())]
+        command = [program(), "server", "-s3", *(f"-{flag}={value}" for flag, value in flags.items())]
         super().__init__(directory, self._ports["s3.port"], command)
 
     def __exit__(self, *_) -> None:

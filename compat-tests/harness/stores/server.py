@@ -31,6 +31,12 @@ def installed(name: str, command: Callable[[Path], list]) -> Path:
     return place
 
 
+def from_conda_forge(package: str, version: str) -> Path:
+    """Returns the directory of a package from conda-forge. The first call installs it."""
+    create = ["micromamba", "create", "--quiet", "--yes", "--channel", "conda-forge", f"{package}={version}"]
+    return installed(f"{package}-{version}", lambda place: [*create, "--prefix", place])
+
+
 class Server:
     """A store's process, with its files in `directory`. Use it in a `with` statement."""
 

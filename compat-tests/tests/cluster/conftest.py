@@ -1,12 +1,11 @@
 """Fixtures for the cluster tests."""
 
 import json
-import shutil
 
 import pytest
 
+from harness.checks.commands import BuiltIn
 from harness.nodes.cluster import Cluster
-from harness.nodes.secure_cluster import SecureCluster
 
 
 def pytest_collection_modifyitems(items):
@@ -14,28 +13,6 @@ def pytest_collection_modifyitems(items):
     for item in items:
         if "/tests/cluster/" in str(item.path) and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(600))
-
-
-@pytest.fixture
-def new_cluster(tmp_path):
-    """Creates clusters without starting them: `new_cluster("3", namespaces=True).start()`. With `secure`, all
-    listeners have TLS and SASL."""
-    mine: list[Cluster] = []
-
-    def make(layout: str = "3", secure: bool = False, **options) -> Cluster:
-        made = (SecureCluster if secure else Cluster)(tmp_path / f"cluster{len(mine) + 1}", layout, **options)
-        mine.append(made)
-        return made
-
-    yield make
-    logs = {}
-    for made in mine:
-        made.close()
-        logs |= {str(node.log_file): node.log for node in made.nodes.values() if node.target == "ottla"}
-        for node in made.nodes.values():
-            shutil.rmtree(node.data, ignore_errors=True)
-    panicked = [name for name, log in logs.items() if "panicked at" in log]
-    assert not panicked, f"panics: {panicked}"
 
 
 @pytest.fixture(scope="session")
@@ -66,3 +43,9 @@ def plan_file(tmp_path):
         return str(file)
 
     return write
+
+
+@pytest.fixture(params=["java", "ottla"])
+def reassigning(request, tools):
+    """Kafka's tools, once with their own kafka-reassign-partitions and once with Ottla's."""
+    return tools if request.param == "java" else BuiltIn("kafka-reassign-partitions", tools)

@@ -37,7 +37,7 @@ def test_one_node_shows_each_value(new_cluster):
 
     for partition in (0, 1):
         of_partition = {"topic": "spread", "partition": partition}
-        # A page has no lag if a coordinator or a leader needs more than a second.
+        # The first page has no lag if a coordinator or a leader needs more than a second.
         assert until("the lag", lambda: shown("kafka_consumergroup_lag", consumergroup="watched", **of_partition)) == [
             3
         ]

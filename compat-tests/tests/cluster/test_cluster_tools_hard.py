@@ -248,9 +248,9 @@ def elected_sorted(text: str) -> str:
     return re.sub(r"(for partitions )(.*)", lambda m: m[1] + ", ".join(sorted(m[2].split(", "))), text)
 
 
-def test_reassignment_in_progress(three, tools, tmp_path, plan_file):
+def test_reassignment_in_progress(three, reassigning, tmp_path, plan_file):
     """A strong throttle keeps a reassignment in progress for minutes. The tools describe it and cancel it."""
-    t = Transcript(three, tools)
+    t = Transcript(three, reassigning)
     make_topic_at(three, "slow", {0: [1, 2], 1: [2, 1]})
     # While the quota is not used up, a fetch of any size is allowed. The data therefore needs many fetches.
     value = "x" * 500_000
@@ -301,7 +301,28 @@ def test_reassignment_in_progress(three, tools, tmp_path, plan_file):
     for kind, name in (("topics", "slow"), ("brokers", "1"), ("brokers", "3")):
         t.step(CONFIGS, "--describe", "--entity-type", kind, "--entity-name", name, hide=throttles)
     until("the third node to have deleted its replicas", lambda: not list(three.nodes[3].data.glob("slow-?")))
+    # The next run of this test has the same cluster.
+    reassigning.run(TOPICS, "--bootstrap-server", three.bootstrap, "--delete", "--topic", "slow").ok()
+    until("the topic to be deleted", lambda: not any(list(node.data.glob("slow-?")) for node in three.brokers))
     t.check("reassignment-in-flight")
+
+
+def test_reassigns_with_a_dead_broker_and_by_controllers(frail, reassigning, plan_file):
+    """A follower cannot catch up with a dead leader, so the reassignment stays in progress."""
+    t = Transcript(frail, reassigning)
+    make_topic_at(frail, "stuck", {0: [3]})
+    make_topic_at(frail, "pair", {0: [1, 3]})
+    frail.nodes[3].terminate()
+    until_led(frail, "stuck", 0, -1)
+    until_led(frail, "pair", 0, 1, {1})
+    plan = lambda places: ["--reassignment-json-file", plan_file(places)]
+    t.step(REASSIGN, *plan({("stuck", 0): [3]}), "--execute")
+    t.step(REASSIGN, *plan({("pair", 0): [1]}), "--execute", "--disallow-replication-factor-change")
+    t.step(REASSIGN, *plan({("stuck", 0): [2]}), "--execute", "--disallow-replication-factor-change")
+    t.step(REASSIGN, "--list", controllers=True)
+    t.step(REASSIGN, *plan({("stuck", 0): [2], ("pair", 0): [1]}), "--cancel", controllers=True)
+    t.step(REASSIGN, *plan({("pair", 0): [1, 3]}), "--cancel", controllers=True)
+    t.check("reassignment-by-controllers")
 
 
 def until_in_progress(cluster: Cluster, topic: str, partition: int, replicas: list[int]) -> None:

@@ -6,7 +6,7 @@ from harness import settings
 from harness.checks.transcript import LOG_DIRS, TOPICS
 from harness.clients.rdkafka import produce, read_all
 from harness.nodes import view
-from harness.nodes.log_dirs import second_dir, start_with_two_dirs
+from harness.nodes.log_dirs import second_dir, start_with_two_dirs, take_away
 from harness.nodes.placement import make_topic_at
 from harness.waiting import until
 
@@ -57,9 +57,7 @@ def test_failed_log_dir_takes_only_its_replicas_offline(new_cluster, tools):
     assert stays and goes and stays | goes == set(range(PARTITIONS)), before
     write(cluster, 0)
 
-    gone = second_dir(node).rename(node.directory / "gone")
-    # This prevents the broker from creating the dir again.
-    second_dir(node).write_text("no directory")
+    gone = take_away(second_dir(node))
     write(cluster, ROUND)
 
     def views() -> list[dict]:

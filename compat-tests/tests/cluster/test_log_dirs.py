@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from harness.checks.commands import BuiltIn
 from harness.checks.transcript import LOG_DIRS, REASSIGN, Transcript
 from harness.clients.rdkafka import produce, read_all
 from harness.nodes.placement import make_topic_at
@@ -71,8 +72,8 @@ def two_dirs(new_cluster, tools, tmp_path):
     return TwoDirs(new_cluster("1"), tools, tmp_path)
 
 
-def test_replicas_move_between_log_dirs(two_dirs):
-    t = two_dirs
+def test_replicas_move_between_log_dirs(new_cluster, reassigning, tmp_path):
+    t = TwoDirs(new_cluster("1"), reassigning, tmp_path)
     t.verify(t.here)
     t.execute(t.there)
     until("the replica to be in the new dir", lambda: t.where() == [(t.there, False)])
@@ -87,6 +88,18 @@ def test_replicas_move_between_log_dirs(two_dirs):
     t.transcript.check("log-dirs-moved")
     values = [message.value() for message in read_all(t.cluster.bootstrap, "placed")]
     assert values == [f"{n:01000}".encode() for n in range(RECORDS)]
+
+
+def test_cancels_a_move_between_log_dirs(two_dirs):
+    t = two_dirs
+    t.transcript.tools = BuiltIn("kafka-reassign-partitions", t.tools)
+    t.execute(t.there, "--replica-alter-log-dirs-throttle", "2000")
+    until("the copy to begin", lambda: t.where() == sorted([(t.here, False), (t.there, True)]))
+    printed = t.transcript.step(REASSIGN, "--reassignment-json-file", t.plan(t.there), "--cancel")
+    assert f"Successfully started moving log directory to {t.here} for replica placed-0 with broker 1" in printed
+    until("the copy to be deleted", lambda: t.where() == [(t.here, False)])
+    printed = t.transcript.step(REASSIGN, "--reassignment-json-file", t.plan(t.there), "--verify")
+    assert f"Partition placed-0 on broker 1 is not being moved from log dir {t.here} to {t.there}." in printed
 
 
 def test_move_continues_after_a_restart(two_dirs):

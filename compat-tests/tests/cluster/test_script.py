@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from harness import settings
+from harness.checks import metrics
 from harness.checks.chaos import make_topic
 from harness.clients.rdkafka import produce, read_all
 from harness.nodes.cluster import Cluster
@@ -22,8 +23,8 @@ SCRIPT = settings.CHECKOUT / "scripts/cluster"
 def script(tmp_path):
     """Runs scripts/cluster in the background with its own directory, and stops it after the test."""
     running = []
-    # Brokers use ports from the base port on, and controllers 100 above.
-    base = free_base([*range(6), *range(100, 106)])
+    # Brokers use ports from the base port on, controllers 100 above, and metrics 200 above.
+    base = free_base([*range(6), *range(100, 106), *range(200, 206)])
 
     def run(*arguments: str):
         out = (tmp_path / "out").open("wb")
@@ -59,6 +60,11 @@ def run_command(directory: Path, *words: str) -> str:
 def test_starts_serves_and_ends(script, layout, brokers, nodes):
     process, bootstrap, directory = script(layout)
     assert len(bootstrap.split(",")) == brokers and len(list(directory.glob("node*/server.properties"))) == nodes
+    if settings.TARGET == "ottla":
+        printed = (directory.parent / "out").read_text()
+        ports = set(re.findall(r"http://127\.0\.0\.1:(\d+)/metrics, ", printed))
+        assert len(ports) == nodes and all(metrics.get(int(port), "/metrics")[0] == 200 for port in ports)
+        assert "There are no metrics" not in printed and "has no effect" not in printed
     if layout == "3":
         assert run_command(directory, "kill", "2").startswith("node 2: ended with -9")
         assert "is not running" in run_command(directory, "pause", "2")

@@ -1,23 +1,13 @@
 """Fixtures for faults of disks."""
 
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 
 import pytest
 
 from harness.disks import campaign
-from harness.disks.disk import NoDisks
 from harness.disks.machines import Machines
+from harness.disks.skips import if_applicable
 from harness.disks.watched import WatchedMachines
-
-
-@contextmanager
-def _if_applicable() -> Iterator[None]:
-    """Reports a test as not applicable where even root cannot mount images, for example in most containers."""
-    try:
-        yield
-    except NoDisks as reason:
-        pytest.skip(f"not applicable: {reason}")
 
 
 @pytest.fixture
@@ -26,7 +16,7 @@ def new_machines(tmp_path):
     with ExitStack() as stack:
 
         def make(layout: str, file_system: str | None = None, **options) -> Machines:
-            with _if_applicable():
+            with if_applicable():
                 machines = stack.enter_context(Machines(tmp_path, layout, file_system, **options))
             machines.boot()
             machines.until_voting(*machines.controllers)
@@ -40,7 +30,7 @@ def run_campaign(tmp_path):
     """Runs a campaign and returns its outcome. The test's directory has the evidence."""
 
     def run(plan: campaign.Plan) -> campaign.Outcome:
-        with _if_applicable():
+        with if_applicable():
             return campaign.run(plan, tmp_path)
 
     return run
@@ -52,7 +42,7 @@ def new_watched(tmp_path):
     with ExitStack() as stack:
 
         def make(layout: str, **options) -> WatchedMachines:
-            with _if_applicable():
+            with if_applicable():
                 machines = stack.enter_context(WatchedMachines(tmp_path, layout, **options))
             machines.boot()
             machines.until_voting(*machines.controllers)

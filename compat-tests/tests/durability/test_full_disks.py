@@ -72,15 +72,15 @@ def fill_with_other_file(node, leave: int) -> None:
         other.truncate(max(0, other.tell() - leave))
 
 
-def test_alerts_hold_only_while_the_disk_is_full(new_watched):
+def test_sets_the_metric_only_while_the_disk_is_full(new_watched):
     machines = new_watched("1")
     operator, node = Operator(machines, {}), machines.nodes[1]
-    alerted = lambda: [machines.alerted(node, alert) for alert in ("LogDirectoryFull", "LogDirectoryAlmostFull")]
-    assert alerted() == [set(), set()]
+    full = lambda: machines.flagged(node, "ottla_log_dir_full")
+    assert full() == set()
     operator.fill()
-    machines.until("both alerts", lambda: alerted() == [{node.data}, {node.data}])
+    machines.until("a full dir in the metric", lambda: full() == {node.data})
     operator.client.delete("bulk")
-    machines.until("the end of both alerts", lambda: alerted() == [set(), set()])
+    machines.until("no full dir in the metric", lambda: full() == set())
 
 
 SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": "8192", "metadata.max.retention.bytes": "1"}

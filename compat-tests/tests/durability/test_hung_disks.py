@@ -122,11 +122,11 @@ class Scene:
         print(f"The leaders have moved after {time.monotonic() - began:.1f} s.")
 
     def assert_reported(self) -> None:
-        """The log, the pages and the alert must show the hung dir, and no other one."""
+        """The log, the pages and the metric must show the hung dir, and no other one."""
         machines, victim = self.machines, self.victim
         machines.until("a line about the hung dir", lambda: f"Log dir {self.disk.place}{HANGS}" in victim.log)
         assert (machines.status(victim, "/health/live"), machines.status(victim, "/health/ready")) == (200, 503)
-        assert machines.alerted(victim, "LogDirectoryHangs") == {self.disk.place}
+        assert machines.flagged(victim, "ottla_log_dir_hung") == {self.disk.place}
 
     def assert_recovered(self) -> None:
         """All replicas must be in sync and have each value once. No node may have ended."""
@@ -135,7 +135,7 @@ class Scene:
             with connection:
                 connection.response()
         machines.until("the node to be ready", lambda: machines.status(victim, "/health/ready") == 200)
-        assert machines.alerted(victim, "LogDirectoryHangs") == set()
+        assert machines.flagged(victim, "ottla_log_dir_hung") == set()
         partitions = checks.until_in_sync(machines, self.client, self.topics)
         for partition in list(self.values):
             self.write(partition)
@@ -190,7 +190,7 @@ def test_serves_good_dir_when_hang_is_not_noticed_yet(new_watched):
         scene.send_to_hung_disk()
         # The periodic jobs meet the hung disk in this time, too.
         scene.machines.watch(scene.use_good_dir, seconds=2)
-        assert scene.machines.alerted(scene.victim, "LogDirectoryHangs") == set()
+        assert scene.machines.flagged(scene.victim, "ottla_log_dir_hung") == set()
     scene.repeat_stuck_requests()
     scene.assert_recovered()
 

@@ -124,6 +124,40 @@ def test_auto_format_of_a_single_controller(new_broker):
         assert broker.terminate() == 0
 
 
+@pytest.mark.parametrize(
+    "key, others",
+    [("controller.quorum.voters", "1@127.0.0.1:1,2@127.0.0.1:2"), ("controller.quorum.bootstrap.servers", "other:1")],
+)
+def test_invents_no_cluster_id_when_others_vote(new_broker, key, others):
+    broker = new_broker()
+    del broker.properties["controller.quorum.voters"]
+    broker.properties[key] = others
+    broker.write_config()
+    command = [*broker.command(), "--auto-format"]
+    broker.command = lambda: command
+    broker.spawn()
+    meta = broker.data / "meta.properties"
+    until("the end of the node", lambda: not broker.alive() or meta.exists())
+    assert not meta.exists() and "set CLUSTER_ID" in broker.log
+    broker.command = lambda: ["env", "CLUSTER_ID=theirs", *command]
+    broker.spawn()
+    until("the given id", lambda: meta.exists() and "cluster.id=theirs" in meta.read_text())
+
+
+@pytest.mark.parametrize("word", ["help", "version"])
+def test_takes_help_and_version_as_commands(word):
+    done = ottla(word)
+    assert (done.returncode, done.stdout) == (0, ottla(f"--{word}").stdout)
+
+
+@pytest.mark.parametrize(
+    "typed, meant", [("clsuter", "cluster"), ("kafka-topcis", "kafka-topics"), ("--auto-fromat", "--auto-format")]
+)
+def test_suggests_a_word_when_it_is_mistyped(typed, meant):
+    done = ottla(typed)
+    assert done.returncode == 1 and f"Did you mean '{meant}'?" in done.stderr
+
+
 def test_sigterm_while_no_controller_is_active(new_broker):
     broker = new_broker()
     broker.properties["controller.quorum.voters"] += ",2@127.0.0.1:1"

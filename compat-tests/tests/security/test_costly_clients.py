@@ -2,14 +2,12 @@
 
 import itertools
 import select
-import socket
 from contextlib import ExitStack
 
 import pytest
 
 from harness import settings
 from harness.checks.metrics import get, parse, sample
-from harness.clients.rdkafka import create_topic
 from harness.costs import state, table
 from harness.costs.attack import Attack, Attacker
 from harness.costs.measure import LOG, MEMORY, Cost, memory
@@ -18,7 +16,7 @@ from harness.costs.shapes import SIZE, shapes
 from harness.costs.state import ALLOWED, BROKER, DENIED, Client, StatefulBroker
 from harness.ports import free_port
 from harness.waiting import until
-from harness.wire import raw, requests
+from harness.wire import raw, requests, slow_readers
 from harness.wire.connection import Connection, Request
 
 pytestmark = [
@@ -116,15 +114,10 @@ def test_loses_no_record_when_clients_repeat_the_worst(tmp_path, costs):
 @pytest.mark.long
 def test_bounds_memory_when_clients_read_no_responses(new_broker):
     budget, count = 64 * MIB, 200
-    sizes = {"queued.max.request.bytes": budget, "socket.request.max.bytes": MIB, "socket.send.buffer.bytes": 65536}
     port = free_port()
-    broker = new_broker(sizes | {"ottla.http.address": f"127.0.0.1:{port}"}).start()
+    broker = new_broker(slow_readers.properties(budget) | {"ottla.http.address": f"127.0.0.1:{port}"}).start()
     metric = lambda name: parse(get(port, "/metrics")[1])[sample(name)]
-    # Long values make a large response that is quick to build.
-    config = {"leader.replication.throttled.replicas": ",".join(["1000000000:1000000000"] * 1400)}
-    topics = [create_topic(broker.bootstrap, f"t{number}", config=config) for number in range(35)]
-    resources = [{"ResourceType": 2, "ResourceName": name, "ConfigurationKeys": list(config)} for name in topics]
-    large = Request("DescribeConfigs", 4, {"Resources": resources, "IncludeSynonyms": True})
+    large = slow_readers.large_request(broker)
     with ExitStack() as connections:
         # The broker needs some seconds to disconnect each budget's worth of clients.
         connect = lambda: connections.enter_context(Connection(broker, 5 * settings.PATIENCE))
@@ -135,8 +128,7 @@ def test_bounds_memory_when_clients_read_no_responses(new_broker):
         waiting = select.poll()
         for _ in range(count):
             silent = connect()
-            silent.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
-            silent.send(large)
+            slow_readers.send_unread(silent, large)
             waiting.register(silent.socket, select.POLLIN)
 
         def have_begun() -> bool:
@@ -147,7 +139,7 @@ def test_bounds_memory_when_clients_read_no_responses(new_broker):
         metadata = connect()
         metadata.send(Request("Metadata", 12, {"Topics": None}))
         until("the responses to all silent clients", have_begun, 5 * settings.PATIENCE)
-        assert len(metadata.response()["Topics"]) == len(topics) + 1
+        assert len(metadata.response()["Topics"]) == len(large.body["Resources"]) + 1
         producer.check(broker)
         assert metric("ottla_slow_readers_closed_total") > 0 and metric("ottla_unsent_response_bytes") > 0
         assert "does not take its responses" in broker.log

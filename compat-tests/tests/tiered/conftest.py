@@ -6,7 +6,6 @@ import pytest
 
 from harness import tiering
 from harness.nodes.broker import Broker
-from harness.nodes.cluster import Cluster
 from harness.wire.markers import UNVERIFIED
 
 
@@ -35,22 +34,3 @@ def tiered(tmp_path_factory, shared_store):
     alive = shared.alive()
     shared.kill()
     assert alive and "panicked at" not in shared.log, shared.complaints()
-
-
-@pytest.fixture
-def new_cluster(tmp_path):
-    """Creates clusters without starting them: `new_cluster("3", overrides=tiering.properties(store, 3)).start()`."""
-    mine: list[Cluster] = []
-
-    def make(layout: str = "3", **options) -> Cluster:
-        mine.append(Cluster(tmp_path / f"cluster{len(mine) + 1}", layout, **options))
-        return mine[-1]
-
-    yield make
-    nodes = [node for made in mine for node in made.nodes.values()]
-    for made in mine:
-        made.close()
-    for node in nodes:
-        shutil.rmtree(node.data, ignore_errors=True)
-    panicked = [str(node.log_file) for node in nodes if "panicked at" in node.log]
-    assert not panicked, f"panics: {panicked}"

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness import tiering
-from harness.checks import alerts, metrics
+from harness.checks import metrics
 from harness.disks import logs, rot
 from harness.disks.client import error_in
 from harness.nodes import view
@@ -202,39 +202,7 @@ def test_serves_no_wrong_record_when_downloads_fail(start, proxy, fault):
     assert values(broker, "orders", 35) == [tiering.value(at) for at in range(35)]
 
 
-# ---- alerts
-
-
-def operands(broker, alert: str) -> list[float]:
-    return alerts.operands(alert, metrics.of(broker))
-
-
-@pytest.mark.long
-def test_raises_operands_of_alerts_when_store_fails(start, bucket, proxy, prefix):
-    broker = start({TIMEOUT: "1000", REMOTE_WAIT: "20", "ottla.remote.backup.interval.ms": "100"})
-    tiering.offloaded(broker, "orders")
-    until("a backup", lambda: operands(broker, "BackupIsOld")[1])
-    # A store that has just started can be slow enough for some errors.
-    before, (errors, _) = operands(broker, "RemoteStoreFails"), operands(broker, "BackupIsOld")
-    all_fail = lambda: all(now > old for now, old in zip(operands(broker, "RemoteStoreFails"), before))
-    oldest = lambda: metric(broker, "ottla_remote_oldest_uncopied_record_age_seconds")
-    with proxy.faulty(Fault.REFUSE):
-        tiering.fill(broker, "orders", 10)
-        tiering.delete_records(broker, "orders", 10)
-        until("a failed copy, download and deletion", lambda: tiering.fetch(broker, "orders", 20) and all_fail())
-        until("a failed backup", lambda: operands(broker, "BackupIsOld")[0] > errors)
-        errors, backed_up = operands(broker, "BackupIsOld")
-        # The alert needs 15 minutes. The test only shows that the value grows.
-        until("a growing lag", lambda: 2 <= operands(broker, "RemoteCopyLags")[0] <= oldest() < 900)
-        until("another failed backup", lambda: operands(broker, "BackupIsOld")[0] > errors)
-        assert operands(broker, "BackupIsOld")[1] == backed_up
-    until("the end of the lag", lambda: operands(broker, "RemoteCopyLags") == [0])
-    until("a new backup", lambda: operands(broker, "BackupIsOld")[1] > backed_up)
-
-    tiering.offloaded(broker, "damaged")
-    assert operands(broker, "RemoteObjectsDamaged") == [0]
-    bucket.put(min(name for name in bucket.names(f"{prefix}/damaged-") if name.endswith(".rsm-manifest")), b"{")
-    until("damage", lambda: tiering.fetch(broker, "damaged", 0) and operands(broker, "RemoteObjectsDamaged")[0])
+# ---- metrics
 
 
 @pytest.mark.long

@@ -3,7 +3,7 @@
 import pytest
 
 from harness import tiering
-from harness.checks import alerts, metrics
+from harness.checks import metrics
 from harness.disks import rot
 from harness.disks.client import error_in
 from harness.nodes.mixed import rearrange
@@ -82,14 +82,14 @@ def test_uses_the_listener_of_the_metadata_manager(new_cluster, store):
     tiering.fill(second, tiering.create(second, "orders", replicas=[[2]]), 35)
     until("a warning", lambda: rot.lines(second, "WARN", "broker 1 has no listener TIERING"))
     assert tiering.segments(store, "orders") == []
-    unready = lambda: alerts.operands("RemoteSegmentsUnknown", metrics.of(second))
-    until("a waiting replica", lambda: unready() == [1])
+    unready = lambda: metrics.of(second)[metrics.sample("ottla_remote_unready_partitions")]
+    until("a waiting replica", lambda: unready() == 1)
     first.terminate()
     add_listener(first)
     cluster.start()
     tiering.until_remote(second, "orders", 30)
     assert len(tiering.fetch_batches(second, "orders", 0, 35)) == 7
-    until("no waiting replica", lambda: unready() == [0])
+    until("no waiting replica", lambda: unready() == 0)
 
     starts = metrics.sample("kafka_server_brokertopicmetrics_buildremotelogauxstaterequests_total")
     assert metrics.of(second)[starts] == 0

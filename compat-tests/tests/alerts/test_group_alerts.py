@@ -1,0 +1,87 @@
+"""Alerts about consumer groups and share groups."""
+
+import pytest
+
+from harness import tiering
+from harness.checks.prometheus import Prometheus
+from harness.disks.rot import Rotting
+from harness.wire import dead_letters
+from harness.wire.groups import Client, Group
+from harness.wire.members import Consumer
+from harness.wire.raw import build_batch
+from harness.wire.share import REJECT, ShareGroup, ack, delivered
+
+pytestmark = [
+    pytest.mark.only("ottla", reason="the alerts are for Ottla"),
+    pytest.mark.long,
+    pytest.mark.xdist_group("group-alerts"),
+]
+
+#: Members stay without heartbeats.
+PATIENT = {
+    f"group.{kind}.{bound}session.timeout.ms": "600000" for kind in ("consumer", "share") for bound in ("", "max.")
+}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with Rotting(tmp_path_factory.mktemp("groups"), "1", PATIENT) as machines:
+        yield machines.nodes[1]
+
+
+@pytest.fixture(scope="module")
+def prometheus(node, tmp_path_factory):
+    with Prometheus(tmp_path_factory.mktemp("prometheus"), [node]) as started:
+        yield started
+
+
+def test_fires_when_a_group_stops_reading(node, prometheus):
+    group = Group(Client(node), "readers")
+    topic, batch = group.client.create("unread", 1), build_batch([b"x"] * 10_000)
+    tiering.until_served(node, topic)
+    for _ in range(10):
+        assert tiering.append(node, topic, batch)["ErrorCode"] == 0
+    assert group.commit((topic, 0), 0) == 0
+    prometheus.until_silent("ConsumerGroupLags")
+    assert tiering.append(node, topic, batch)["ErrorCode"] == 0
+    [summary] = prometheus.until_firing("ConsumerGroupLags")
+    assert all(word in summary for word in (group.name, "110000", topic))
+    assert group.commit((topic, 0), 110_000) == 0
+    prometheus.until_silent("ConsumerGroupLags")
+
+
+def test_fires_when_a_member_keeps_a_revoked_partition(node, prometheus):
+    group = Group(Client(node), "stuck")
+    topic = group.client.create("contested", 2)
+    Consumer(group, "hanging", [topic]).join().beat()
+    prometheus.until_silent("GroupStaysRebalancing")
+    Consumer(group, "waiting", [topic]).join()
+    [summary] = prometheus.until_firing("GroupStaysRebalancing")
+    assert group.name in summary
+
+
+def test_fires_when_the_topic_for_dead_letters_is_missing(node, prometheus):
+    group = ShareGroup(Client(node), "rejecting", {dead_letters.TOPIC: "dlq.late"})
+    topic = group.client.create("poisoned", 1)
+    group.write(topic)
+    with group.consumer(topic) as session:
+        assert session.take() == delivered(0, 0)
+        prometheus.until_silent("DeadLettersNotWritten")
+        assert session.acknowledge(ack(0, 0, REJECT)) == 0
+        prometheus.until_firing("DeadLettersNotWritten")
+        dead_letters.create(group, "dlq.late")
+        prometheus.until_silent("DeadLettersNotWritten")
+
+
+def test_fires_when_an_old_record_is_not_acknowledged(node, prometheus):
+    group = ShareGroup(Client(node), "workers")
+    topic = group.client.create("jobs", 1)
+    group.write(topic)
+    with group.consumer(topic) as session:
+        assert session.take() == delivered(0, 0)
+        prometheus.until_silent("ShareRecordStaysOpen")
+        assert session.acknowledge(ack(0, 0)) == 0
+        group.write(topic, timestamp=tiering.minutes_ago(120))
+        assert session.take() == delivered(1, 1)
+        [summary] = prometheus.until_firing("ShareRecordStaysOpen")
+        assert group.name in summary and topic in summary

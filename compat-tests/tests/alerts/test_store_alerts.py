@@ -1,0 +1,60 @@
+"""Alerts about a bucket that fails, or that has wrong objects."""
+
+import pytest
+
+from harness import tiering
+from harness.checks import metrics
+from harness.ports import free_port
+from harness.stores import s3
+from harness.stores.proxy import Fault
+from harness.waiting import until
+
+pytestmark = [
+    pytest.mark.only("ottla", reason="the alerts are for Ottla"),
+    pytest.mark.long,
+    pytest.mark.xdist_group("s3"),
+]
+
+#: The broker repeats failed requests often, because the ranges of the alerts are short.
+QUICK = tiering.QUICK | {
+    "ottla.remote.backup.interval.ms": "1000",
+    "ottla.remote.request.timeout.ms": "1000",
+    "remote.fetch.max.wait.ms": "20",
+    "remote.log.manager.task.retry.backoff.ms": "20",
+    "remote.log.manager.task.retry.backoff.max.ms": "500",
+}
+
+
+@pytest.fixture
+def prefix(unique) -> str:
+    return unique("alerts")
+
+
+@pytest.fixture
+def tiered(new_broker, proxy, prefix):
+    """A broker that tiers through the proxy."""
+    page = {"ottla.http.address": f"127.0.0.1:{free_port()}"}
+    return new_broker(QUICK | s3.properties(proxy.endpoint, prefix) | page).start()
+
+
+def test_fires_when_the_store_is_down(tiered, proxy, watch):
+    prometheus, topic = watch(tiered), tiering.offloaded(tiered, "orders")
+    metric = lambda name: metrics.of(tiered)[metrics.sample(name)]
+    until("a backup", lambda: metric("ottla_backup_timestamp_seconds"))
+    prometheus.until_silent("RemoteStoreFails", "RemoteCopyLags", "BackupIsOld")
+    with proxy.faulty(Fault.REFUSE):
+        tiering.fill(tiered, topic, 10)
+        tiering.delete_records(tiered, topic, 10)
+        read = lambda: tiering.fetch(tiered, topic, 20)
+        prometheus.until_firing("RemoteStoreFails", "RemoteCopyLags", "BackupIsOld", meanwhile=read)
+        until("failed copies, reads and deletions", lambda: read() and all(prometheus.branches("RemoteStoreFails")))
+        until("failed backups and an old one", lambda: all(prometheus.branches("BackupIsOld")))
+        assert metric("ottla_remote_copy_behind_seconds") <= metric("ottla_remote_oldest_uncopied_record_age_seconds")
+    prometheus.until_silent("RemoteStoreFails", "RemoteCopyLags", "BackupIsOld")
+
+
+def test_fires_when_an_object_is_damaged(tiered, bucket, prefix, watch):
+    prometheus, topic = watch(tiered), tiering.offloaded(tiered, "damaged")
+    prometheus.until_silent("RemoteObjectsDamaged")
+    bucket.put(min(name for name in bucket.names(f"{prefix}/{topic}-") if name.endswith(".rsm-manifest")), b"{")
+    prometheus.until_firing("RemoteObjectsDamaged", meanwhile=lambda: tiering.fetch(tiered, topic, 0))

@@ -1,0 +1,174 @@
+"""The recipes of docs/operations.md work as written. The tests do the steps that the page describes in words."""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+import pytest
+
+from harness import balancing, settings
+from harness.checks import balance
+from harness.checks.chaos import collect, make_topic, settled
+from harness.checks.history import anomalies
+from harness.clients.load import Load, Plan
+from harness.nodes import log_dirs, view
+from harness.nodes.cluster import BROKER
+from harness.nodes.restarts import start_again
+from harness.waiting import until
+
+pytestmark = pytest.mark.only("ottla", reason="the recipes use Ottla's own commands")
+
+
+def recipe(title: str, page: str = "operations.md") -> list[str]:
+    """Returns the commands of a section."""
+    section = re.search(rf"^#+ {title}\n(.*?)^#", (settings.CHECKOUT / "docs" / page).read_text(), re.M | re.S)
+    return re.findall(r"^    (\S.*)$", section[1], re.MULTILINE)
+
+
+def shell(cluster, line: str) -> list[str]:
+    """Returns the command line that runs a command of the page in this cluster."""
+    line = line.replace("YOUR_ID", cluster.cluster_id).replace("sleep 5", "sleep 0.1")
+    line = re.sub(r"cluster (balance|drain).*", rf"\g<0> {' '.join(balancing.AGREED)}", line)
+    line = line.replace("ottla cluster", "ottla cluster --bootstrap-server localhost:9092")
+    line = line.replace("localhost:9092", cluster.bootstrap).replace("ottla ", f"{settings.OTTLA_BIN} ")
+    return ["bash", "-c", line]
+
+
+@contextmanager
+def running(cluster, line: str) -> Iterator:
+    """Runs a command, which must succeed after the `with` block. Yields a function that returns its output."""
+    output = cluster.directory / "recipe.out"
+    with output.open("w") as out:
+        process = subprocess.Popen(shell(cluster, line), stdout=out, stderr=out, process_group=0)
+    try:
+        yield output.read_text
+        assert process.wait(timeout=settings.PATIENCE) == 0
+    finally:
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        print(line, output.read_text()[-3000:], sep="\n")
+
+
+def run(cluster, line: str) -> None:
+    with running(cluster, line):
+        pass
+
+
+def start(node, line: str) -> None:
+    """Starts a node with a command of the page. The harness formats nothing."""
+    node.format, node.command = (lambda: None), (lambda: shell(node.cluster, f"exec env {line}"))
+    node.start()
+
+
+def drain(cluster, line: str) -> None:
+    """Runs a command that drains broker 4, and stops that broker when the command says so."""
+    with running(cluster, line) as output:
+        until("the permission to stop", lambda: "It may be stopped now" in output())
+        cluster.nodes[4].terminate()
+    until("the end of the registration", lambda: 4 not in balance.registered(cluster))
+
+
+@pytest.fixture
+def three(new_cluster):
+    """Three nodes with even shares."""
+    cluster = new_cluster("3", overrides=balancing.PROPERTIES).start()
+    return balancing.spread(cluster, cluster.brokers)
+
+
+@pytest.fixture
+def four(new_cluster):
+    """The controller 1, and the brokers 2, 3 and 4 with even shares. Each has two log dirs."""
+    cluster = new_cluster("1+3", overrides=balancing.PROPERTIES)
+    log_dirs.start_with_two_dirs(cluster)
+    return balancing.spread(cluster, cluster.brokers)
+
+
+def test_adds_and_removes_a_broker_when_page_is_followed(three):
+    begin, spread = recipe("Add a broker")
+    start(three.add(4, BROKER, "ottla"), begin)
+    run(three, spread)
+    balance.until_even(three, {1, 2, 3, 4})
+    [remove] = recipe("Remove a broker")
+    drain(three, remove)
+    balance.until_even(three, {1, 2, 3})
+    balancing.check_records(three)
+
+
+@pytest.mark.long
+def test_adds_a_broker_in_one_step_when_setting_is_on(three):
+    view.configure(three.nodes[1], view.BROKER_CONFIGS, "", {"ottla.balance.disk.limit.percent": "100"})
+    [turn_on] = recipe("The setting", "balancing.md")
+    run(three, turn_on)
+    start(three.add(4, BROKER, "ottla"), recipe("Add a broker")[0])
+    balance.until_even(three, {1, 2, 3, 4})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("state", ["running", "dead"])
+def test_replaces_a_broker_when_page_is_followed(four, state):
+    begin, remove = recipe("Replace a broker")
+    if state == "dead":
+        four.nodes[4].kill()
+    start(four.add(5, BROKER, "ottla"), begin)
+    drain(four, remove)
+    balance.until_even(four, {2, 3, 5})
+    balancing.check_records(four)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("lost", [["data"], ["second"], ["data", "second"]], ids="+".join)
+def test_replaces_a_disk_when_page_is_followed(four, lost):
+    may_stop, begin, caught_up, spread = recipe("Replace a disk")
+    node = four.nodes[4]
+    run(four, may_stop)
+    node.terminate()
+    for name in lost:
+        shutil.rmtree(node.directory / name)
+        (node.directory / name).mkdir()
+    start(node, begin)
+    run(four, caught_up)
+    copies = [size for log_dir in balance.log_dirs(node).values() for size in balance.sizes(log_dir).values()]
+    assert len(copies) == 4 and min(copies) > balancing.BATCHES * balancing.VALUE_BYTES
+    run(four, spread)
+    balance.until_even(four, {2, 3, 4})
+    balancing.check_records(four)
+
+
+def restart(cluster) -> None:
+    may_stop, caught_up = recipe("Restart a cluster")
+    for node in cluster.nodes.values():
+        run(cluster, may_stop.replace("can-stop 1", f"can-stop {node.number}"))
+        assert node.terminate() == 0
+        start_again(node)
+        run(cluster, caught_up)
+
+
+@pytest.mark.long
+def test_restarts_and_upgrades_when_page_is_followed(new_cluster):
+    cluster = new_cluster("3", overrides=balancing.PROPERTIES, release="4.3").start()
+    make_topic(cluster, "numbers", 3)
+
+    def level() -> int:
+        software = {"ClientSoftwareName": "test", "ClientSoftwareVersion": "1"}
+        features = balance.ask(cluster.nodes[1], "ApiVersions", 3, software)["FinalizedFeatures"]
+        return next(one["MaxVersionLevel"] for one in features if one["Name"] == "metadata.version")
+
+    load, before = Load(Plan(cluster.bootstrap, "numbers", 3, str(cluster.directory / "load.log"), 1)), level()
+    try:
+        until("the load", load.begun)
+        with balance.Watch(cluster) as watch:
+            restart(cluster)
+        [raise_levels] = recipe("Upgrade a cluster")
+        run(cluster, raise_levels)
+        until("a higher metadata version", lambda: level() > before)
+        history = load.finish()
+    finally:
+        load.process.kill()
+    assert watch.fewest_in_sync >= 2
+    until("equal replicas", lambda: settled(cluster, "numbers", 3))
+    history.replicas = collect(cluster, "numbers", 3)
+    assert [str(anomaly) for anomaly in anomalies(history)] == [], load.words()
