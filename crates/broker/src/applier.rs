@@ -6,7 +6,7 @@ mod replicas;
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_config::BrokerConfig;
-use ottla_metadata::{Image, ImageCell, Partition, QuotaEntity, Topic, TopicsDelta};
+use ottla_metadata::{Image, ImageCell, LeaderRecoveryState, Partition, QuotaEntity, Topic, TopicsDelta};
 use ottla_metrics::Metrics;
 use ottla_protocol::persisted::metadata::{AccessControlEntryRecord, ClientQuotaRecord};
 use ottla_replica::ReplicaManager;
@@ -228,7 +228,10 @@ fn has_registration(image: &Image, broker: NodeId, epoch: i64) -> bool {
 /// Counts the partitions whose new leader was neither in sync nor eligible before.
 fn unclean_elections(before: &Topic, topic: &Topic) -> u64 {
     let is_unclean = |(old, new): &(&Arc<Partition>, &Arc<Partition>)| {
-        new.has_leader() && !old.is_in_sync(new.leader) && !old.elr.contains(&new.leader)
+        // The last new replica of a reassignment joins the in-sync set and may lead, in one change.
+        let is_moved =
+            old.replicas != new.replicas && new.leader_recovery_state == LeaderRecoveryState::Recovered;
+        new.has_leader() && !old.is_in_sync(new.leader) && !old.elr.contains(&new.leader) && !is_moved
     };
     before.partitions.iter().zip(&topic.partitions).filter(is_unclean).count() as u64
 }
@@ -281,6 +284,19 @@ mod tests {
         let register = RegisterBrokerRecord::default().with_broker_id(1).with_broker_epoch(epoch);
         image.apply(&Fact::at_level(register, i16::MAX));
         at(image, epoch)
+    }
+
+    #[test]
+    fn counts_no_unclean_election_when_a_reassignment_ends() {
+        let before = before_restart();
+        let counted = |replicas: &[i32], recovery: i8| {
+            let record = PartitionRecord::default().with_topic_id(Uuid::from_u128(7)).with_partition_id(0);
+            let record = record.with_replicas(replicas.to_vec()).with_isr(vec![3]).with_leader(3);
+            let mut after = before.clone();
+            after.apply(&Fact::at_level(record.with_leader_recovery_state(recovery), i16::MAX));
+            unclean_elections(before.topic("t").expect("exists"), after.topic("t").expect("exists"))
+        };
+        assert_eq!([counted(&[3], 0), counted(&[3], 1)], [0, 1]);
     }
 
     /// Returns the applier of a controller that allows everything without ACLs.
