@@ -193,3 +193,63 @@ def test_drain_keeps_cordon_only_when_broker_stays_known(new_cluster, unregister
     assert balancing.is_cordoned(leaving) != unregister
     balance.until_no_throttle(cluster)
     balancing.check_records(cluster)
+
+
+@pytest.mark.long
+def test_status_describes_brokers_when_quorum_is_lost(new_cluster):
+    cluster = new_cluster("3", overrides=balancing.PROPERTIES).start()
+    balancing.spread(cluster, cluster.brokers)
+    alive = view.active_controller(cluster)
+    for number in {1, 2, 3} - {alive}:
+        cluster.nodes[number].kill()
+    status = run(cluster, "status", "--json")
+    assert (status.status, status.json["quorum"]) == (3, None) and "controller" in status.json["problems"][0]
+    assert [broker["id"] for broker in status.json["brokers"] if broker["state"] == "running"] == [alive]
+    assert len(status.json["partitions"]["offline"]) == 4
+    assert run(cluster, "can-stop", str(alive)).status == 3
+    refused = run(cluster, "balance", *AGREED)
+    assert refused.status == 1 and "No active controller" in refused.text
+
+
+@pytest.mark.long
+def test_can_stop_says_no_when_another_voter_just_died(new_cluster):
+    cluster = new_cluster("3+1", overrides=balancing.PROPERTIES).start()
+    dead, asked = sorted({1, 2, 3} - {view.active_controller(cluster)})
+    assert run(cluster, "can-stop", str(asked)).status == 0
+    cluster.nodes[dead].kill()
+    verdict = run(cluster, "can-stop", str(asked))
+    assert verdict.status == 3 and "majority" in verdict.text
+
+
+@pytest.mark.long
+def test_drain_goes_on_when_repeated_after_ctrl_c(cluster):
+    with Command(cluster, "drain", "2", *AGREED, *CRAWL) as command:
+        crawling(cluster, command)
+        command.until_said(" left, about ")
+        command.process.send_signal(signal.SIGINT)
+        assert command.status == 130 and "cordon stays" in command.text
+    assert not balance.moves(cluster) and balancing.is_cordoned(cluster.nodes[2])
+    balance.until_no_throttle(cluster)
+    assert run(cluster, "drain", "2", *AGREED).status == 0
+    balance.until_even(cluster, {3, 4})
+    balancing.check_records(cluster)
+
+
+@pytest.mark.long
+def test_balance_ends_evenly_when_two_commands_run(cluster):
+    options = (*AGREED, "--throttle", "500KB")
+    with Command(cluster, "balance", *options) as first, Command(cluster, "balance", *options) as second:
+        assert (first.status, second.status) == (0, 0)
+    balance.until_even(cluster, BROKERS)
+    balance.until_no_throttle(cluster)
+    balancing.check_records(cluster)
+
+
+@pytest.mark.long
+def test_balance_plans_anew_when_a_broker_is_cordoned(cluster):
+    with Command(cluster, "balance", *AGREED, "--throttle", "300KB", "--moves-per-broker", "1") as command:
+        crawling(cluster, command)
+        balancing.cordon(cluster.nodes[3])
+        assert command.status == 0
+    balance.until_even(cluster, {2, 4})
+    balancing.check_records(cluster)

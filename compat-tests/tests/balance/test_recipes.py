@@ -122,13 +122,14 @@ def test_replaces_a_broker_when_page_is_followed(four, state):
 @pytest.mark.long
 @pytest.mark.parametrize("lost", [["data"], ["second"], ["data", "second"]], ids="+".join)
 def test_replaces_a_disk_when_page_is_followed(four, lost):
-    may_stop, begin, caught_up, spread = recipe("Replace a disk")
+    may_stop, format_disk, begin, caught_up, spread = recipe("Replace a disk")
     node = four.nodes[4]
     run(four, may_stop)
     node.terminate()
     for name in lost:
         shutil.rmtree(node.directory / name)
         (node.directory / name).mkdir()
+    run(four, f"cd {node.directory} && {format_disk}")
     start(node, begin)
     run(four, caught_up)
     copies = [size for log_dir in balance.log_dirs(node).values() for size in balance.sizes(log_dir).values()]

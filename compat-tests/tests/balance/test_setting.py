@@ -133,6 +133,13 @@ def test_removes_throttle_when_setting_is_turned_off(cluster):
     balancing.check_records(cluster)
 
 
+@pytest.mark.long
+def test_drain_takes_over_when_setting_fills_the_broker(cluster):
+    start_crawling(cluster)
+    assert balancing.run(cluster, "drain", "4", *balancing.AGREED).status == 0
+    until_settled(cluster, {2, 3})
+
+
 @pytest.fixture
 def small_disks(new_cluster):
     """Broker 2 has a file system of 64 MB in memory, and broker 3 has one of 512 MB."""

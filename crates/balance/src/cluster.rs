@@ -159,7 +159,8 @@ impl Broker {
     /// True if the broker runs, and all of its working log dirs are cordoned.
     #[must_use]
     pub fn is_cordoned(&self) -> bool {
-        self.running && self.dirs.iter().all(|dir| dir.cordoned || dir.offline)
+        // A hung disk looks offline for a while, which is no reason to empty its broker.
+        self.dirs.iter().any(|dir| dir.cordoned) && self.dirs.iter().all(|dir| dir.cordoned || dir.offline)
     }
 }
 

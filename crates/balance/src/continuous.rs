@@ -45,6 +45,8 @@ pub struct Report {
     pub ended: Option<End>,
     /// Goals that the latest plan could not reach.
     pub problems: Vec<Problem>,
+    /// See [`Plan::nearly_full`].
+    pub nearly_full: Vec<NodeId>,
     /// Brokers that have been down for too long.
     pub given_up: BTreeSet<NodeId>,
     /// True if the next step should come soon, instead of after an interval.
@@ -64,6 +66,7 @@ pub struct Continuous {
     down_since: BTreeMap<NodeId, Millis>,
     moved: BTreeMap<(TopicId, i32), Millis>,
     problems: Vec<Problem>,
+    nearly_full: Vec<NodeId>,
     /// Moves and bytes of a plan that could not begin.
     postponed: (usize, u64),
 }
@@ -81,6 +84,7 @@ impl Continuous {
         self.notice_members(cluster, &goals, now.plus(policy.interval_ms));
         if !policy.enabled {
             self.mover.stop();
+            (self.postponed, self.problems) = Default::default();
         }
         let (actions, mut progress) = self.mover.step(cluster, &goals, policy.limits, now);
         let (mut begun, mut ended) = (None, None);
@@ -103,14 +107,16 @@ impl Continuous {
         progress.moves_left += self.postponed.0;
         progress.bytes_left = progress.bytes_left.saturating_add(self.postponed.1);
         let is_busy = begun.is_some() || (progress.end.is_none() && progress.pause.is_none());
-        let (problems, given_up) = (self.problems.clone(), goals.leaving);
-        Report { actions, progress, begun, ended, problems, given_up, is_busy }
+        let (problems, nearly_full, given_up) =
+            (self.problems.clone(), self.nearly_full.clone(), goals.leaving);
+        Report { actions, progress, begun, ended, problems, nearly_full, given_up, is_busy }
     }
 
     /// Makes a plan, and begins it unless moves pause.
     fn plan(&mut self, cluster: &Cluster, goals: &Goals, pauses: bool, now: Millis) -> Option<Plan> {
         let plan = plan(cluster, goals);
         self.problems.clone_from(&plan.problems);
+        self.nearly_full.clone_from(&plan.nearly_full);
         self.postponed = if pauses { (plan.moves.len(), plan.bytes()) } else { (0, 0) };
         if pauses || plan.moves.is_empty() {
             return None;
@@ -143,7 +149,8 @@ impl Continuous {
 
     /// Returns the brokers that have been down for too long.
     fn given_up(&mut self, cluster: &Cluster, policy: &Policy, now: Millis) -> BTreeSet<NodeId> {
-        let mut down: BTreeSet<NodeId> = cluster.brokers.iter().filter(|it| !it.running).map(|it| it.id).collect();
+        let mut down: BTreeSet<NodeId> =
+            cluster.brokers.iter().filter(|it| !it.running).map(|it| it.id).collect();
         // A broker with in-sync replicas works, even if it does not answer this node.
         if !down.is_empty() {
             let led = cluster.partitions().filter(|(_, partition)| partition.leader >= 0);

@@ -144,7 +144,9 @@ impl Cluster {
                 if stays().count() == partition.replicas.len() {
                     pause.get_or_insert_with(|| Pause::Offline(topic.name_of(partition)));
                 }
-            } else if let Some(late) = stays().find(|it| !it.in_sync && !partition.adding.contains(&it.broker)) {
+            } else if let Some(late) =
+                stays().find(|it| !it.in_sync && !partition.adding.contains(&it.broker))
+            {
                 pause.get_or_insert_with(|| Pause::NotInSync(topic.name_of(partition), late.broker));
             }
         }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ottla_types::{Millis, NodeId, TopicPartition};
 
-use crate::{Actions, Cluster, Goals, Move, Pause};
+use crate::{Actions, Cluster, Goals, Move, Partition, Pause};
 use running::{Running, Verdict};
 use slots::Slots;
 
@@ -81,7 +81,8 @@ impl Mover {
         }
     }
 
-    /// Drops the moves that wait. The next steps cancel the running ones, where that is safe.
+    /// Drops the moves that wait. The next steps cancel the running ones. A move that cannot be cancelled
+    /// goes on without this mover.
     pub fn stop(&mut self) {
         self.give_up(End::Stopped);
     }
@@ -94,7 +95,8 @@ impl Mover {
     /// Reports that a request of the last step has failed. It may have taken effect nevertheless.
     pub fn failed(&mut self) {
         self.rates.clear();
-        for (_, run) in self.running.extract_if(.., |_, run| run.is_new) {
+        let new: Vec<_> = self.running.extract_if(.., |_, run| run.is_new).collect();
+        for (_, run) in new.into_iter().rev() {
             if self.end == End::Done {
                 self.waiting.push_front(run.planned);
             }
@@ -110,7 +112,7 @@ impl Mover {
         now: Millis,
     ) -> (Actions, Progress) {
         let mut actions = Actions::default();
-        let other = self.adopt(cluster, now);
+        let other = self.adopt(cluster, goals, now);
         let doubts = self.follow(cluster, goals, now, &mut actions);
         let pause = cluster.pause(goals).or(other.map(Pause::OtherMove));
         if pause.is_none() && !doubts {
@@ -132,17 +134,23 @@ impl Mover {
 
     /// Takes over the balancer's moves that this mover does not know. Returns a partition that another tool
     /// moves.
-    fn adopt(&mut self, cluster: &Cluster, now: Millis) -> Option<TopicPartition> {
+    fn adopt(&mut self, cluster: &Cluster, goals: &Goals, now: Millis) -> Option<TopicPartition> {
+        // A move that `failed` has put back may be running.
+        for planned in std::mem::take(&mut self.waiting) {
+            let is_same = |now: &Partition| now.is_moving() && now.target().eq(planned.to.iter().copied());
+            if planned.find(cluster).is_some_and(is_same) && !self.running.contains_key(&planned.name()) {
+                self.running.insert(planned.name(), Running::found(planned, now));
+            } else {
+                self.waiting.push_back(planned);
+            }
+        }
         let mut other = None;
         for (topic, partition) in cluster.partitions().filter(|(_, partition)| partition.is_moving()) {
             let name = topic.name_of(partition);
             if self.running.contains_key(&name) {
                 continue;
             }
-            // A move that `failed` has put back may be running.
-            let is_same = |one: &Move| one.name() == name && partition.target().eq(one.to.iter().copied());
-            let known = self.waiting.iter().position(is_same).and_then(|at| self.waiting.remove(at));
-            match known.or_else(|| running::left_over(topic, partition)) {
+            match running::left_over(cluster, goals, topic, partition) {
                 Some(planned) => drop(self.running.insert(name, Running::found(planned, now))),
                 None => drop(other.get_or_insert(name)),
             }
@@ -170,7 +178,14 @@ impl Mover {
     }
 
     /// Starts the waiting moves for which their brokers have a slot.
-    fn start(&mut self, cluster: &Cluster, goals: &Goals, limits: Limits, now: Millis, actions: &mut Actions) {
+    fn start(
+        &mut self,
+        cluster: &Cluster,
+        goals: &Goals,
+        limits: Limits,
+        now: Millis,
+        actions: &mut Actions,
+    ) {
         let mut slots = Slots::new(cluster, goals, limits.moves_per_broker);
         self.running.values().for_each(|run| slots.occupy(&run.planned));
         for planned in std::mem::take(&mut self.waiting) {

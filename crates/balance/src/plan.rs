@@ -11,7 +11,7 @@ pub struct Goals {
     pub disk_limit_percent: u8,
     /// Brokers that must lose all replicas. They may be down. Cordoned brokers need not be named.
     pub leaving: BTreeSet<NodeId>,
-    /// True if only the replicas of `leaving` are copied. Other partitions may only get another leader.
+    /// True if only partitions with a replica on `leaving` are copied. Others may only get another leader.
     pub only_leaving: bool,
     /// Partitions that must not move for [`Reason::Bytes`] or [`Reason::Traffic`], by topic id and index.
     pub pinned: BTreeSet<(TopicId, i32)>,
@@ -35,6 +35,8 @@ pub struct Plan {
     pub moves: Vec<Move>,
     /// Goals that the plan cannot reach. One entry stands for all partitions with this problem.
     pub problems: Vec<Problem>,
+    /// Brokers that keep fewer replicas than others, because all their disks are close to the limit.
+    pub nearly_full: Vec<NodeId>,
     /// Load of each broker now, sorted by id. Leaders are the current ones.
     pub before: Vec<Load>,
     /// Load of each broker after the moves, sorted by id.

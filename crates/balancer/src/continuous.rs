@@ -159,19 +159,19 @@ impl Active {
     async fn turn(&mut self, parts: &BalancerParts, policy: &Policy) -> Option<Duration> {
         let interval = Duration::from_millis(policy.interval_ms.unsigned_abs());
         let begin = parts.clock.ticks();
-        match self.step(parts, policy).await {
+        let outcome = self.step(parts, policy).await;
+        let soon = rest_after(Duration::from_millis((parts.clock.ticks().0 - begin.0).unsigned_abs()));
+        match outcome {
             Ok(report) => {
                 show(&parts.metrics.balancer, &report);
                 self.lines.succeeded();
-                let soon =
-                    rest_after(Duration::from_millis((parts.clock.ticks().0 - begin.0).unsigned_abs()));
                 let rest = if report.is_busy { soon } else { interval.max(soon) };
                 (policy.enabled || report.progress.end.is_none()).then_some(rest)
             }
             Err(error) => {
                 parts.metrics.balancer.stuck.set(1);
                 self.lines.failed(&error);
-                Some(RETRY)
+                Some(soon.max(RETRY))
             }
         }
     }

@@ -6,19 +6,21 @@
 
 mod act;
 mod continuous;
+mod quorum;
 mod survey;
 
 use std::time::Duration;
 
 pub use act::act;
 pub use continuous::{Balancer, BalancerParts};
-pub use survey::{Survey, quorum};
+pub use quorum::quorum;
+pub use survey::Survey;
 
 /// Timeout for the calls of a survey's client. A node that needs longer counts as down.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the time until the next survey while moves run. Surveys of a large cluster take a fifth of the
-/// time at most.
+/// Returns the time until the next survey while moves run. It grows with the duration of a survey, up to
+/// 10 s.
 #[must_use]
 pub fn rest_after(survey: Duration) -> Duration {
     (Duration::from_millis(200) + survey * 4).min(CALL_TIMEOUT)

@@ -5,15 +5,13 @@ mod brokers;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::{join_all, try_join_all};
-use ottla_balance::{Broker, Cluster, Partition, Quorum, Replica, Throttled, Topic, Voter};
-use ottla_client::{Client, Error, Failure as _, Kind, Node, Reassignment, Resource};
+use ottla_balance::{Broker, Cluster, Partition, Replica, Throttled, Topic};
+use ottla_client::{Client, Error, Kind, Node, Reassignment, Resource};
 use ottla_types::{ErrorCode, TopicPartition};
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 /// Number of topics in one request for their configurations.
 const TOPICS_PER_REQUEST: usize = 1000;
-/// A voter is current if it had all records so many milliseconds ago.
-const CURRENT_MS: i64 = 3_000;
 /// Number of unknown topics that one survey checks for a missing permission.
 const UNKNOWN_TOPICS: usize = 8;
 
@@ -78,6 +76,12 @@ impl Survey {
         Ok(Self { id, nodes, cluster })
     }
 
+    /// Returns the brokers that do not answer, although the controller has not fenced them. They may have
+    /// just died, or only this client cannot reach them.
+    pub fn silent(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| !node.fenced && !self.cluster.runs(node.id))
+    }
+
     /// Finds a registered broker.
     #[must_use]
     pub fn node(&self, id: ottla_types::NodeId) -> Option<&Node> {
@@ -135,24 +139,4 @@ async fn check_visible(client: &Client, names: impl Iterator<Item = &String>) ->
     let asked = names.take(UNKNOWN_TOPICS).map(|name| client.describe_topics(std::slice::from_ref(name), 1));
     let mut errors = join_all(asked).await.into_iter().filter_map(Result::err);
     errors.find(|error| error.code() == ErrorCode::TOPIC_AUTHORIZATION_FAILED).map_or(Ok(()), Err)
-}
-
-/// Asks for the metadata quorum. `None` if no active controller answers.
-///
-/// # Errors
-/// The user lacks a permission, or the login has failed.
-pub async fn quorum(client: &Client) -> Result<Option<Quorum>, Error> {
-    let found = match client.quorum().await.map_err(Error::retriable_if_temporary) {
-        Err(error) if error.is_retriable() => return Ok(None),
-        found => found?,
-    };
-    let leader = &found.leader;
-    let voters = found.state.current_voters.iter().map(|voter| Voter {
-        id: voter.replica_id.0,
-        lag: leader.log_end_offset.saturating_sub(voter.log_end_offset.max(0)),
-        current: voter.last_caught_up_timestamp >= leader.last_caught_up_timestamp.saturating_sub(CURRENT_MS),
-    });
-    let mut voters: Vec<_> = voters.collect();
-    voters.sort_by_key(|voter| voter.id);
-    Ok(Some(Quorum { leader: leader.replica_id.0, voters }))
 }

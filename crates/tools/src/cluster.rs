@@ -16,7 +16,7 @@ use anyhow::{Result, anyhow};
 use clap::{CommandFactory as _, Parser as _};
 use ottla_balance::Quorum;
 use ottla_balancer::{CALL_TIMEOUT, Survey};
-use ottla_client::{Client, ClientOptions};
+use ottla_client::{Client, ClientOptions, Error, Failure as _};
 use ottla_config::Jvm;
 use ottla_types::{FirstFew, NodeId};
 use serde_json::{Value, json};
@@ -84,10 +84,14 @@ fn connect(args: &Args) -> Result<Client> {
 async fn look(client: &Client) -> Result<(Survey, Option<Quorum>)> {
     // A wrong address fails here at once, and is not taken for a lost quorum.
     client.cluster_at_once().await?;
-    Ok(match ottla_balancer::quorum(client).await? {
-        Some(quorum) => (Survey::take(client).await?, Some(quorum)),
-        None => (Survey::without_controller(client).await?, None),
-    })
+    if let Some(quorum) = ottla_balancer::quorum(client).await? {
+        // A controller that has just lost its majority still describes the quorum.
+        match Survey::take(client).await.map_err(Error::retriable_if_temporary) {
+            Err(error) if error.is_retriable() => {}
+            survey => return Ok((survey?, Some(quorum))),
+        }
+    }
+    Ok((Survey::without_controller(client).await?, None))
 }
 
 /// Returns the error for an id that no node has.

@@ -3,7 +3,7 @@
 use ottla_types::{Millis, NodeId, TopicPartition};
 
 use super::End;
-use crate::{Actions, Cluster, Goals, Move, Partition, Reason, Topic, throttle};
+use crate::{Actions, Broker, Cluster, Dir, Goals, Move, Partition, Reason, Topic, throttle};
 
 /// Time in which a survey may still show an earlier state, in milliseconds. A broker's metadata lags behind
 /// the controller's.
@@ -15,12 +15,14 @@ pub(super) struct Running {
     pub(super) planned: Move,
     /// True if the last step has started it.
     pub(super) is_new: bool,
-    /// True if a survey has shown it running.
+    /// True if a survey has shown its target.
     was_seen: bool,
     /// True if this mover has cancelled it.
     is_cancelled: bool,
     /// Time of the start, or of the last survey that showed it running.
     since: Millis,
+    /// Time of the first election.
+    elected: Option<Millis>,
 }
 
 /// The state of a move in a survey.
@@ -76,11 +78,28 @@ impl Partition {
     }
 }
 
-/// Returns the reassignment of a partition, if the balancer's throttle names it.
-pub(super) fn left_over(topic: &Topic, partition: &Partition) -> Option<Move> {
+/// True if a broker must lose its replicas.
+fn leaves(cluster: &Cluster, goals: &Goals, id: NodeId) -> bool {
+    goals.leaving.contains(&id) || cluster.broker(id).is_some_and(Broker::is_cordoned)
+}
+
+/// True if a broker is down and given up. A reassignment to it never ends.
+fn is_lost(cluster: &Cluster, goals: &Goals, id: NodeId) -> bool {
+    goals.leaving.contains(&id) && !cluster.runs(id)
+}
+
+/// Returns the reassignment of a partition, if the balancer's throttle names it. Also returns one of another
+/// tool that waits for a lost broker, because it would pause all moves forever.
+pub(super) fn left_over(
+    cluster: &Cluster,
+    goals: &Goals,
+    topic: &Topic,
+    partition: &Partition,
+) -> Option<Move> {
     let [_, fetching] = &topic.throttled.0;
     let is_own = partition.adding.iter().any(|broker| throttle::has_own(fetching, partition.index, *broker));
-    is_own.then(|| Move {
+    let is_stuck = partition.target().any(|id| is_lost(cluster, goals, id));
+    (is_own || is_stuck).then(|| Move {
         topic: topic.name.clone(),
         topic_id: topic.id,
         index: partition.index,
@@ -92,15 +111,23 @@ pub(super) fn left_over(topic: &Topic, partition: &Partition) -> Option<Move> {
     })
 }
 
-/// Returns the path of the log dir that has a broker's replica.
-fn path_of<'a>(cluster: &'a Cluster, partition: &Partition, broker: NodeId) -> Option<&'a str> {
-    Some(&cluster.broker(broker)?.dirs.get(partition.replica(broker)?.dir?)?.path)
+/// Returns the log dir that has a broker's replica.
+fn dir_of<'a>(cluster: &'a Cluster, partition: &Partition, broker: NodeId) -> Option<&'a Dir> {
+    cluster.broker(broker)?.dirs.get(partition.replica(broker)?.dir?)
+}
+
+/// Returns the log dirs that replicas are leaving, and may stay in. Each comes with its broker.
+fn way_back<'a>(cluster: &'a Cluster, partition: &Partition) -> impl Iterator<Item = (NodeId, &'a Dir)> {
+    let moving = partition.replicas.iter().filter(|replica| replica.future.is_some());
+    let dirs =
+        moving.filter_map(move |replica| Some((replica.broker, dir_of(cluster, partition, replica.broker)?)));
+    dirs.filter(|(_, dir)| !dir.cordoned)
 }
 
 impl Running {
     /// Returns a move that runs already.
     pub(super) fn found(planned: Move, now: Millis) -> Self {
-        Self { planned, is_new: false, was_seen: true, is_cancelled: false, since: now }
+        Self { planned, is_new: false, was_seen: true, is_cancelled: false, since: now, elected: None }
     }
 
     /// Adds the requests that start a move.
@@ -110,7 +137,7 @@ impl Running {
         if !partition.brokers().eq(planned.to.iter().copied()) {
             actions.reassignments.push((planned.name(), Some(planned.to.clone())));
         }
-        Self { planned, is_new: true, was_seen: false, is_cancelled: false, since: now }
+        Self { planned, is_new: true, was_seen: false, is_cancelled: false, since: now, elected: None }
     }
 
     pub(super) fn bytes_left(&self, cluster: &Cluster) -> u64 {
@@ -135,24 +162,33 @@ impl Running {
         let has_target = partition.target().eq(to.iter().copied());
         if partition.is_moving() && has_target {
             (self.was_seen, self.since) = (true, now);
-            if stops || self.is_useless(cluster, goals, partition) {
+            let must_end = stops || self.is_useless(cluster, goals, partition);
+            if must_end && self.may_cancel(cluster, partition) {
                 self.cancel(cluster, partition, actions);
+            } else if stops {
+                return Verdict::Ended(End::Stopped);
+            } else if partition.target().any(|id| is_lost(cluster, goals, id)) {
+                self.redirect(cluster, goals, partition, actions);
             }
             return Verdict::Runs;
         }
         let is_early = now < self.since.plus(GRACE_MS);
         // The dirs of a broker that is down are unknown.
-        let has_dir = |(broker, path)| path_of(cluster, partition, broker).is_none_or(|now| now == path);
+        let has_dir = |(broker, path)| dir_of(cluster, partition, broker).is_none_or(|now| now.path == path);
         if has_target && self.planned.changing_dirs().all(has_dir) {
             let preferred = partition.replicas.first().filter(|first| first.in_sync);
-            if is_early && preferred.is_some_and(|first| first.broker != partition.leader) {
+            if preferred.is_some_and(|first| first.broker != partition.leader)
+                && now < self.elected.get_or_insert(now).plus(GRACE_MS)
+            {
+                self.was_seen = true;
                 actions.elections.push(self.planned.name());
                 return Verdict::Runs;
             }
             return Verdict::Ended(End::Done);
         }
         // A cancelled reassignment leaves the old replicas in another order.
-        let is_undone = partition.replicas.len() == from.len() && partition.brokers().all(|it| from.contains(&it));
+        let is_undone =
+            partition.replicas.len() == from.len() && partition.brokers().all(|it| from.contains(&it));
         match (self.is_cancelled, is_early) {
             (false, true) => Verdict::Doubtful,
             (false, false) if is_undone && self.planned.copies() => Verdict::Ended(End::Cancelled),
@@ -162,29 +198,49 @@ impl Running {
 
     /// True if a new replica must leave again, or if the move waits for a broker that is given up.
     fn is_useless(&self, cluster: &Cluster, goals: &Goals, partition: &Partition) -> bool {
-        partition.target().any(|id| {
-            let leaves = goals.leaving.contains(&id);
-            match partition.adding.contains(&id) {
-                true => leaves || cluster.broker(id).is_some_and(|broker| broker.is_cordoned()),
-                false => leaves && !cluster.runs(id),
-            }
-        })
+        partition.is_reassigned()
+            && partition.target().any(|id| match partition.adding.contains(&id) {
+                true => leaves(cluster, goals, id),
+                false => is_lost(cluster, goals, id),
+            })
     }
 
-    /// Cancels the move, unless the partition needs a new replica for `min.insync.replicas`.
-    fn cancel(&mut self, cluster: &Cluster, partition: &Partition, actions: &mut Actions) {
-        let Some((topic, _)) = cluster.partition(&self.planned.topic, self.planned.index) else { return };
-        let old = partition.replicas.iter().filter(|it| it.in_sync && !partition.adding.contains(&it.broker));
-        if old.count() < topic.minimum(partition).min(partition.in_sync()) {
-            return;
+    /// Replaces the leaving brokers of a move that can neither end nor be cancelled. Brokers that have the
+    /// partition come first. The next plan mends racks and counts.
+    fn redirect(&mut self, cluster: &Cluster, goals: &Goals, partition: &Partition, actions: &mut Actions) {
+        let mut to: Vec<NodeId> = Vec::new();
+        for id in partition.brokers().chain(cluster.brokers.iter().map(|broker| broker.id)) {
+            if cluster.runs(id) && !leaves(cluster, goals, id) && !to.contains(&id) {
+                to.push(id);
+            }
         }
+        if let Some(to) = to.get(..self.planned.to.len()) {
+            self.planned.to = to.to_vec();
+            actions.reassignments.push((self.planned.name(), Some(to.to_vec())));
+        }
+    }
+
+    /// False if the partition needs a new replica for `min.insync.replicas`. Also false for a move out of a
+    /// cordoned log dir, because the broker refuses to keep the replica there.
+    fn may_cancel(&self, cluster: &Cluster, partition: &Partition) -> bool {
+        let Some((topic, _)) = cluster.partition(&self.planned.topic, self.planned.index) else {
+            return false;
+        };
+        if !partition.is_reassigned() {
+            return way_back(cluster, partition).next().is_some();
+        }
+        // The metadata may not know yet that a broker is down.
+        let serving = || partition.replicas.iter().filter(|it| it.in_sync && cluster.runs(it.broker));
+        let old = serving().filter(|it| !partition.adding.contains(&it.broker));
+        old.count() >= topic.minimum(partition).min(serving().count()).max(1)
+    }
+
+    fn cancel(&mut self, cluster: &Cluster, partition: &Partition, actions: &mut Actions) {
         self.is_cancelled = true;
         if partition.is_reassigned() {
             actions.reassignments.push((self.planned.name(), None));
         }
-        for replica in partition.replicas.iter().filter(|replica| replica.future.is_some()) {
-            let path = path_of(cluster, partition, replica.broker);
-            actions.dirs.extend(path.map(|path| (replica.broker, self.planned.name(), path.to_owned())));
-        }
+        let back = way_back(cluster, partition);
+        actions.dirs.extend(back.map(|(broker, dir)| (broker, self.planned.name(), dir.path.clone())));
     }
 }

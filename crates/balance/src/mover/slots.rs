@@ -32,6 +32,11 @@ impl<'a> Slots<'a> {
 
     /// True if the move can start now, and can finish.
     pub(super) fn fit(&self, planned: &Move) -> bool {
+        // The controller refuses a target with a cordoned broker, even if that has the replica.
+        let takes = |id: &NodeId| self.cluster.broker(*id).is_some_and(|it| it.running && !it.is_cordoned());
+        if planned.from != planned.to && !planned.to.iter().all(takes) {
+            return false;
+        }
         if !planned.copies() {
             return self.leader_changes < LEADER_CHANGES;
         }
@@ -44,10 +49,7 @@ impl<'a> Slots<'a> {
                 !dir.cordoned && !dir.offline && (bytes == 0 || room.is_ok_and(|room| bytes <= room))
             })
         };
-        self.busy(planned).all(has_slot)
-            && partition.leader >= 0
-            && planned.to.iter().all(|id| self.cluster.runs(*id))
-            && receivers(planned).all(has_room)
+        self.busy(planned).all(has_slot) && partition.leader >= 0 && receivers(planned).all(has_room)
     }
 
     /// Counts a move that runs.

@@ -18,6 +18,11 @@ pub(super) struct Disk {
 }
 
 impl Disk {
+    /// True if the disk gets no replica that only evens out the load.
+    pub(super) fn is_near_limit(&self) -> bool {
+        self.room < 2 * self.margin
+    }
+
     /// Returns the bytes above the limit after all moves. Negative below the limit.
     pub(super) fn excess(&self) -> i128 {
         -self.room - self.freed

@@ -1,5 +1,7 @@
 //! Turns the final model into a plan.
 
+use ottla_types::NodeId;
+
 use super::{
     model::{Model, Node, Part},
     required::must_leave,
@@ -9,7 +11,16 @@ use crate::{Cluster, Load, Move, Plan, Problem, Reason};
 pub(super) fn report(model: &Model<'_>, cluster: &Cluster) -> Plan {
     let mut moves: Vec<_> = model.parts.iter().filter_map(|part| change(model, part)).collect();
     moves.sort_by_key(|one| one.reason);
-    Plan { moves, problems: problems(model), before: cluster.loads(), after: loads(model) }
+    let (before, after) = (cluster.loads(), loads(model));
+    Plan { moves, problems: problems(model), nearly_full: nearly_full(model, &after), before, after }
+}
+
+fn nearly_full(model: &Model<'_>, loads: &[Load]) -> Vec<NodeId> {
+    let most = loads.iter().map(|load| load.replicas).max().unwrap_or(0);
+    let is_full = |dir| model.disk(Some(dir)).is_none_or(|disk| model.disks[disk].is_near_limit());
+    let lacks =
+        |node: &&usize| loads[**node].replicas + 1 < most && model.nodes[**node].dirs.clone().all(is_full);
+    model.open.iter().filter(lacks).filter(|_| model.all_goals).map(|&node| model.nodes[node].id).collect()
 }
 
 /// Returns the move of a partition, if it needs one.

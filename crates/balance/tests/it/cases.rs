@@ -144,3 +144,24 @@ fn reassigns_nothing_when_a_cordoned_replica_must_stay() {
     let topic = "topic00000".into();
     assert_eq!(planned.problems, [Problem::TooFewBrokers { partitions: 4, topic, factor: 3, brokers: 2 }]);
 }
+
+#[test]
+fn names_an_empty_broker_when_its_disk_is_near_the_limit() {
+    let mut cluster = brokers(2, 1);
+    add_topic(&mut cluster, 6, 1, 0, || (MIB, 0));
+    cluster.brokers.push(broker(2, None, 1));
+    for (used, moves, named) in [(700, 2, vec![]), (820, 0, vec![2])] {
+        set_disk(&mut cluster, 2, 1000, used);
+        let planned = plan(&cluster, &Goals::default());
+        assert_eq!((planned.moves.len(), planned.nearly_full), (moves, named));
+    }
+}
+
+#[test]
+fn keeps_replicas_when_the_only_disk_of_a_broker_hangs() {
+    let mut cluster = brokers(3, 1);
+    add_topic(&mut cluster, 6, 2, 0, || (MIB, 0));
+    cluster.brokers[2].dirs[0].offline = true;
+    assert!(!cluster.brokers[2].is_cordoned());
+    assert!(plan(&cluster, &Goals::default()).moves.iter().all(|one| one.reason != Reason::Leaving));
+}

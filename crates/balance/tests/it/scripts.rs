@@ -117,6 +117,12 @@ impl Script {
             ("cordon", [id]) => {
                 cluster.brokers[id.parse::<usize>()?].dirs.iter_mut().for_each(|dir| dir.cordoned = true);
             }
+            // cordon <broker> <position of a log dir>
+            ("cordon", [id, dir]) => {
+                cluster.brokers[id.parse::<usize>()?].dirs[dir.parse::<usize>()?].cordoned = true
+            }
+            // The broker is dead, and the metadata does not show it yet.
+            ("silent", [id]) => cluster.brokers[id.parse::<usize>()?].running = false,
             _ => return Ok(false),
         }
         Ok(true)

@@ -16,6 +16,7 @@ pub(super) struct Lines {
     pause: Option<Discriminant<Pause>>,
     problems: Vec<Discriminant<Problem>>,
     given_up: BTreeSet<NodeId>,
+    nearly_full: Vec<NodeId>,
     error: Option<ErrorCode>,
 }
 
@@ -28,6 +29,12 @@ impl Lines {
             );
         }
         self.given_up.clone_from(&report.given_up);
+        for id in report.nearly_full.iter().filter(|id| !self.nearly_full.contains(id)) {
+            info!(
+                "Broker {id} gets too few replicas, because its disks are close to ottla.balance.disk.limit.percent"
+            );
+        }
+        self.nearly_full.clone_from(&report.nearly_full);
         for problem in report.problems.iter().filter(|it| !self.problems.contains(&discriminant(it))) {
             warn!("The balancer cannot reach a goal. {problem}");
         }

@@ -1,8 +1,9 @@
 //! `ottla cluster can-stop`: says whether a restart of a node is safe now.
 
 use anyhow::Result;
-use ottla_balance::{Cluster, Quorum};
-use ottla_client::Client;
+use ottla_balance::Quorum;
+use ottla_balancer::Survey;
+use ottla_client::{Client, Node};
 use ottla_types::NodeId;
 use serde_json::json;
 
@@ -14,7 +15,7 @@ pub(super) async fn run(client: &Client, id: NodeId, output: &mut Output) -> Res
     if survey.cluster.broker(id).is_none() && !may_vote {
         return Err(unknown(&survey, id));
     }
-    let reasons = reasons(&survey.cluster, quorum.as_ref(), id);
+    let reasons = reasons(&survey, quorum.as_ref(), id);
     output.object(|| json!({ "broker": id, "safe": reasons.is_empty(), "reasons": reasons }));
     if reasons.is_empty() {
         output.line(format_args!("Node {id} can stop now."));
@@ -26,13 +27,16 @@ pub(super) async fn run(client: &Client, id: NodeId, output: &mut Output) -> Res
 }
 
 /// Returns the reasons why a node must not stop.
-fn reasons(cluster: &Cluster, quorum: Option<&Quorum>, id: NodeId) -> Vec<String> {
-    let hit = cluster.depending_on(id);
+fn reasons(survey: &Survey, quorum: Option<&Quorum>, id: NodeId) -> Vec<String> {
+    let hit = survey.cluster.depending_on(id);
     let effects = [(&hit.offline, "go offline"), (&hit.below_minimum, "fall below min.insync.replicas")];
     let effects = effects.into_iter().filter(|(names, _)| !names.is_empty()).map(|(names, effect)| {
         format!("{} would {effect}: {}.", count(names.len(), "partition"), few(names))
     });
     let mut reasons: Vec<String> = effects.collect();
+    if let Some(Node { address: (host, port), .. }) = survey.silent().find(|node| node.id == id) {
+        reasons.push(format!("The broker may still serve clients, but does not answer at {host}:{port}."));
+    }
     match quorum {
         None => reasons.push(NO_CONTROLLER.to_owned()),
         Some(quorum) if quorum.survives_without(id) => {}

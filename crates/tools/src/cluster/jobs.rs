@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use ottla_balance::{Goals, Pause, Plan, Problem, plan};
 use ottla_balancer::Survey;
-use ottla_client::{Client, Failure as _, Node};
+use ottla_client::{Client, Failure as _, Node, Topic};
 use ottla_types::{ErrorCode, NodeId};
 use tokio::time::sleep;
 
@@ -16,6 +16,7 @@ use super::{
     moves::{Outcome, Run, Watch},
     plan::{confirm, object, print},
     signals::Signals,
+    status::NO_CONTROLLER,
     unknown,
 };
 
@@ -92,7 +93,10 @@ pub(super) async fn drain(
 /// Surveys the cluster and plans. Refuses an unknown broker, and a cluster with a broker that is down.
 async fn prepare(watch: &mut Watch<'_>, goals: &Goals, output: &mut Output) -> Result<(Survey, Plan)> {
     watch.client.cluster_at_once().await?;
-    let mut survey = watch.survey().await?;
+    let mut survey = watch.survey().await.map_err(|error| match error.retriable_if_temporary() {
+        error if error.is_retriable() => anyhow!("{NO_CONTROLLER} The last error: {error}"),
+        error => error.into(),
+    })?;
     if let Some(id) = goals.leaving.iter().find(|id| survey.cluster.broker(**id).is_none()) {
         return Err(unknown(&survey, *id));
     }
@@ -100,8 +104,7 @@ async fn prepare(watch: &mut Watch<'_>, goals: &Goals, output: &mut Output) -> R
         sleep(SAMPLE).await;
         survey = watch.survey().await?;
         // A dead broker still leads its partitions until the controller fences it.
-        let silent = survey.nodes.iter().find(|node| !node.fenced && !survey.cluster.runs(node.id));
-        let Some(Node { id, address: (host, port), .. }) = silent else { break };
+        let Some(Node { id, address: (host, port), .. }) = survey.silent().next() else { break };
         match round {
             1 => output.say(format_args!("Broker {id} does not answer. Waiting until the cluster notices.")),
             FENCING_SURVEYS => {
@@ -117,17 +120,17 @@ async fn prepare(watch: &mut Watch<'_>, goals: &Goals, output: &mut Output) -> R
     Ok((survey, plan))
 }
 
-/// Fails if a plan leaves replicas on a broker that must be drained.
+/// Fails if replicas cannot leave a broker that must be drained.
 pub(super) fn check_drains(plan: &Plan, goals: &Goals) -> Result<()> {
     let keeps = plan.after.iter().find(|load| load.replicas > 0 && goals.leaving.contains(&load.broker));
-    let Some(load) = keeps else { return Ok(()) };
     let blocking = plan.problems.iter().filter(|it| !matches!(it, Problem::DiskAboveLimit { .. }));
     let reasons: Vec<_> = blocking.map(ToString::to_string).collect();
-    let reason = match reasons.is_empty() {
-        true => "Another tool moves its replicas. Wait for these moves, or cancel them.".to_owned(),
-        false => reasons.join(" "),
-    };
-    bail!("broker {} cannot be drained. {reason}", load.broker)
+    match keeps {
+        Some(load) if !reasons.is_empty() => {
+            bail!("broker {} cannot be drained. {}", load.broker, reasons.join(" "))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Waits until a broker has stopped, and unregisters it. False if a signal ends the wait.
@@ -143,6 +146,11 @@ async fn remove(client: &Client, id: NodeId, signals: &mut Signals, output: &mut
             }
             _ => signals.sleep(POLL).await,
         }
+    }
+    // Controllers ignore a cordon before `metadata.version` 4.3.
+    let has_replica = |topic: &Topic| topic.partitions.iter().any(|one| one.replicas.contains(&id));
+    if let Some(topic) = client.topics().await?.into_iter().find(has_replica) {
+        bail!("broker {id} has got a replica of {} meanwhile. Start it, and drain it again", topic.name);
     }
     match client.unregister_broker(id).await {
         Err(error) if error.code() == ErrorCode::BROKER_ID_NOT_REGISTERED => {}

@@ -4,19 +4,17 @@ mod meter;
 
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
-use ottla_balance::{Cluster, End, Goals, Limits, Mover, Plan, Progress, Reason, Traffic, plan};
+use anyhow::{Result, bail, ensure};
+use ottla_balance::{Broker, Cluster, End, Goals, Limits, Mover, Plan, Progress, Reason, Traffic, plan};
 use ottla_balancer::{Survey, act, rest_after};
 use ottla_client::{Client, Error, Failure as _, Kind, Resource};
-use ottla_types::{Clock, ErrorCode, SystemClock};
+use ottla_types::{Clock, ErrorCode, NodeId, SystemClock};
 
 use super::{args::Options, jobs::check_drains, signals::Signals};
 use meter::Meter;
 
-/// Pause after a failed request.
-const RETRY: Duration = Duration::from_millis(500);
 /// Number of steps in a row that the cluster may refuse. A survey that is out of date causes a refusal, too.
-const MAX_REFUSALS: usize = 20;
+const MAX_REFUSALS: usize = 40;
 /// Number of plans in a row that may end without a finished move.
 const MAX_IDLE_PLANS: usize = 5;
 /// Number of further plans after plans that were carried out. New topics could keep a command busy for ever.
@@ -63,6 +61,8 @@ pub(super) struct Run<'a> {
     follow_ups: usize,
     /// Finished moves when the last plan began, and the plans since this number has changed.
     idle: (usize, usize),
+    /// Steps that have only waited for a cordon.
+    unconfirmed: usize,
 }
 
 impl<'a> Run<'a> {
@@ -70,7 +70,17 @@ impl<'a> Run<'a> {
         let limits =
             Limits { throttle: options.throttle.0, moves_per_broker: options.moves_per_broker.into() };
         let (mover, meter) = (Mover::default(), Meter::new());
-        Self { watch, goals, limits, mover, meter, fault: None, follow_ups: MAX_FOLLOW_UPS, idle: (0, 0) }
+        Self {
+            watch,
+            goals,
+            limits,
+            mover,
+            meter,
+            fault: None,
+            follow_ups: MAX_FOLLOW_UPS,
+            idle: (0, 0),
+            unconfirmed: 0,
+        }
     }
 
     /// Carries out the plan, and further ones if the cluster changes meanwhile. Waits while the cluster is
@@ -87,28 +97,26 @@ impl<'a> Run<'a> {
                 self.mover.stop();
             }
             let begin = self.watch.clock.ticks();
-            let error = match self.step(stops).await.map_err(Error::retriable_if_temporary) {
+            match self.step(stops).await.map_err(Error::retriable_if_temporary) {
                 Ok((cluster, progress)) => {
                     if let Some(outcome) = self.review(&cluster, &progress)? {
                         return Ok(outcome);
                     }
                     refusals = 0;
-                    let took = Duration::from_millis((self.watch.clock.ticks().0 - begin.0).unsigned_abs());
-                    signals.sleep(rest_after(took)).await;
-                    continue;
                 }
-                Err(error) => error,
-            };
-            refusals += usize::from(!error.is_retriable());
-            if is_final(&error) || refusals > MAX_REFUSALS {
-                if let Some(first) = self.fault.replace(error.into()) {
-                    return Err(first);
+                Err(error) if is_final(&error) || (!error.is_retriable() && refusals >= MAX_REFUSALS) => {
+                    if let Some(first) = self.fault.replace(error.into()) {
+                        return Err(first);
+                    }
+                    self.mover.stop();
                 }
-                self.mover.stop();
-            } else {
-                self.meter.pause(Some(&error));
+                Err(error) => {
+                    refusals += usize::from(!error.is_retriable());
+                    self.meter.pause(Some(&error));
+                }
             }
-            signals.sleep(RETRY).await;
+            let took = Duration::from_millis((self.watch.clock.ticks().0 - begin.0).unsigned_abs());
+            signals.sleep(rest_after(took)).await;
         }
     }
 
@@ -131,15 +139,17 @@ impl<'a> Run<'a> {
         Ok((cluster, progress))
     }
 
+    /// Returns the leaving brokers that still accept replicas.
+    fn uncordoned(&self, cluster: &Cluster) -> impl Iterator<Item = NodeId> {
+        let accepts = |broker: &&Broker| broker.dirs.iter().any(|dir| !dir.cordoned && !dir.offline);
+        self.goals.leaving.iter().filter_map(|id| cluster.broker(*id)).filter(accepts).map(|broker| broker.id)
+    }
+
     /// Cordons the leaving brokers. One that is down gets its cordon when it returns.
     async fn cordon(&self, cluster: &Cluster) -> Result<(), Error> {
-        let leaving = self.goals.leaving.iter().filter_map(|id| cluster.broker(*id));
-        for broker in leaving.filter(|broker| broker.running && !broker.is_cordoned()) {
+        for id in self.uncordoned(cluster) {
             let cordon = [("cordoned.log.dirs".to_owned(), Some("*".to_owned()))];
-            self.watch
-                .client
-                .alter_configs(&Resource::new(Kind::Broker, broker.id.to_string()), &cordon)
-                .await?;
+            self.watch.client.alter_configs(&Resource::new(Kind::Broker, id.to_string()), &cordon).await?;
         }
         Ok(())
     }
@@ -152,12 +162,21 @@ impl<'a> Run<'a> {
         match progress.end {
             Some(End::Stopped) => return self.fault.take().map_or(Ok(Some(Outcome::Interrupted)), Err),
             Some(End::Cancelled) => bail!("another tool has cancelled a move. Run the same command to go on"),
+            // A topic may be created between a survey and the cordon.
+            Some(_) if self.uncordoned(cluster).next().is_some() => {
+                self.unconfirmed += 1;
+                ensure!(
+                    self.unconfirmed <= MAX_REFUSALS,
+                    "a broker ignores cordoned.log.dirs. Update the broker"
+                );
+                return Ok(None);
+            }
             Some(End::Done) if self.goals.only_leaving && is_drained => return done,
             Some(End::Done) if is_drained && self.follow_ups == 0 => return done,
             _ => self.meter.pause(progress.pause.as_ref()),
         }
         let (Some(end), None) = (progress.end, &progress.pause) else { return Ok(None) };
-        // Sizes and traffic change all the time. Only the plan that the user has seen moves replicas for them.
+        // Sizes and traffic always change. Only the plan that the user has seen moves replicas for them.
         self.goals.pinned =
             cluster.partitions().map(|(topic, partition)| (topic.id, partition.index)).collect();
         let next = plan(cluster, &self.goals);
@@ -167,9 +186,7 @@ impl<'a> Run<'a> {
         }
         self.follow_ups = self.follow_ups.saturating_sub(usize::from(end == End::Done));
         self.idle = (progress.finished, if self.idle.0 == progress.finished { self.idle.1 + 1 } else { 0 });
-        if self.idle.1 > MAX_IDLE_PLANS {
-            return Err(anyhow!("the cluster changes faster than moves begin. Run the same command later"));
-        }
+        ensure!(self.idle.1 <= MAX_IDLE_PLANS, "no planned move can begin. Check ottla cluster status");
         self.meter.note(&format!("The cluster has changed. Moves of the new plan: {}.", next.moves.len()));
         self.begin(&next);
         Ok(None)

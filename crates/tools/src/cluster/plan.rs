@@ -11,7 +11,7 @@ use indicatif::HumanDuration;
 use ottla_balance::{Load, Plan};
 use serde_json::{Value, json};
 
-use super::{Output, args::Options, count, size};
+use super::{Output, args::Options, count, few, size};
 use crate::{
     console,
     java::join,
@@ -62,6 +62,14 @@ pub(super) fn print(plan: &Plan, options: &Options, output: &mut Output) {
     table(["BROKER", "REPLICAS", "LEADERS", "SIZE", "WRITES"], loads, output);
     output.line("");
     plan.problems.iter().for_each(|problem| output.line(format_args!("Warning: {problem}")));
+    if !plan.nearly_full.is_empty() {
+        let brokers = few(&plan.nearly_full);
+        output.line(format_args!(
+            "Warning: Broker {brokers} gets too few replicas, because its disks are close to the limit of {} %. \
+             Free space, or raise --disk-limit.",
+            options.disk_limit
+        ));
+    }
     output.line(summary(plan, options));
     output.console.flush();
 }
@@ -71,10 +79,14 @@ fn summary(plan: &Plan, options: &Options) -> String {
         return "The plan has no moves.".to_owned();
     }
     let copies = plan.moves.iter().filter(|one| one.copies()).count();
+    let leaders = count(plan.moves.len() - copies, "partition");
+    if copies == 0 {
+        return format!("The plan changes the leader of {leaders}, and copies nothing.");
+    }
     let mut text =
         format!("The plan moves {} and copies {}.", count(copies, "partition"), size(plan.bytes()));
-    if let Some(others @ 1..) = plan.moves.len().checked_sub(copies) {
-        text += &format!(" It changes only the leader of {}.", count(others, "partition"));
+    if copies < plan.moves.len() {
+        text += &format!(" It also changes the leader of {leaders}.");
     }
     // The broker that receives the most bytes needs the longest time.
     let mut received = BTreeMap::new();
@@ -124,6 +136,7 @@ pub(super) fn object(result: &str, plan: &Plan) -> Value {
             "moves": Value::from_iter(moves),
             "bytes": plan.bytes(),
             "problems": Value::from_iter(plan.problems.iter().map(ToString::to_string)),
+            "nearly_full": plan.nearly_full,
             "before": Value::from_iter(plan.before.iter().map(load)),
             "after": Value::from_iter(plan.after.iter().map(load)),
         },

@@ -122,6 +122,10 @@ impl Status {
         let left = self.moves().map(|(_, partition)| partition.bytes_left()).fold(0, u64::saturating_add);
         match self.moves().count() {
             0 if self.quorum.is_none() => output.line("Moves:      unknown"),
+            0 if self.survey.cluster.has_own_throttle() => {
+                output
+                    .line("Moves:      none, but a throttle is left. Remove it with: ottla cluster balance");
+            }
             0 => output.line("Moves:      none"),
             moves => output.line(format_args!("Moves:      {moves}, with {} left", size(left))),
         }

@@ -1,4 +1,4 @@
-//! Measures plans for 100,000 partitions: `cargo run --release -p ottla-balance --example large`.
+//! Measures plans for 100,000 partitions: `cargo run --release -p ottla-balance --example large_plan`.
 //!
 //! The bound is the bytes of leaving brokers, plus a mean share for each new one. Racks can make shares
 //! smaller, so a ratio can be below 1.

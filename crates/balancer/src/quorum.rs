@@ -1,0 +1,53 @@
+//! Asks the active controller which voters are up to date.
+
+use std::time::Duration;
+
+use ottla_balance::{Quorum, Voter};
+use ottla_client::{Client, Error, Failure as _};
+use tokio::time::sleep;
+
+/// Time between two requests.
+const POLL: Duration = Duration::from_millis(100);
+/// Number of requests after which a voter counts as down or behind.
+const POLLS: usize = 30;
+
+/// Returns the metadata quorum, or `None` if no active controller answers. A voter is current if it catches
+/// up during this call. So one that has just stopped does not count, and delays the answer by 3 s.
+///
+/// # Errors
+/// The user lacks a permission, or the login has failed.
+pub async fn quorum(client: &Client) -> Result<Option<Quorum>, Error> {
+    match watch(client).await.map_err(Error::retriable_if_temporary) {
+        Err(error) if error.is_retriable() => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+async fn watch(client: &Client) -> Result<Quorum, Error> {
+    let first = client.quorum().await?;
+    let mut quorum = compare(&first, &first);
+    for _ in 0..POLLS {
+        if quorum.voters.iter().all(|voter| voter.current) {
+            break;
+        }
+        sleep(POLL).await;
+        quorum = compare(&first, &client.quorum().await?);
+    }
+    Ok(quorum)
+}
+
+fn compare(first: &ottla_client::Quorum, now: &ottla_client::Quorum) -> Quorum {
+    let leader = now.leader.replica_id;
+    let voters = now.state.current_voters.iter().map(|voter| {
+        let before = first.state.current_voters.iter().find(|before| before.replica_id == voter.replica_id);
+        let before = before.map_or(-1, |before| before.last_caught_up_timestamp);
+        Voter {
+            id: voter.replica_id.0,
+            lag: now.leader.log_end_offset.saturating_sub(voter.log_end_offset.max(0)),
+            current: voter.replica_id == leader || voter.last_caught_up_timestamp > before,
+        }
+    });
+    let mut voters: Vec<_> = voters.collect();
+    voters.sort_by_key(|voter| voter.id);
+    Quorum { leader: leader.0, voters }
+}
