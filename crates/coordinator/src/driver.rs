@@ -169,8 +169,16 @@ impl<C: Kind> Driver<C> {
     ) -> Outcome<Option<C::Answer>> {
         blocking::block_in_place_if(state.shard.is_long(&command), || {
             let decision = self.world.with_ctx(|ctx| state.shard.decide(ctx, token, command))?;
-            Ok(self.carry_out(state, decision, Some(token)))
+            let answer = self.carry_out(state, decision, Some(token));
+            Ok(answer.or(self.confirm_leadership(state, Some(token))))
         })
+    }
+
+    /// Appends a barrier if reads wait for one. Returns the answer to `own` if it is due.
+    fn confirm_leadership(self: &Arc<Self>, state: &mut State<C>, own: Option<Token>) -> Option<C::Answer> {
+        let decision =
+            state.shard.poll_barrier(|epoch| self.world.log.commits_alone(self.partition, epoch))?;
+        self.carry_out(state, decision, own)
     }
 
     /// Decides on an event that no client waits for.
@@ -277,6 +285,7 @@ impl<C: Kind> Driver<C> {
         state.shard.commit(position);
         self.start_work(state);
         state.send_answers(self.world.clock.ticks(), None);
+        self.confirm_leadership(state, None);
     }
 
     fn next_append(&self) -> Option<(u64, Durable)> {

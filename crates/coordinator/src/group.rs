@@ -49,7 +49,7 @@ impl Kind for Groups {
         for record in records {
             match record {
                 Record::Offset { .. } | Record::Pending { .. } => counts.commits.add(1),
-                Record::OffsetTombstone { .. } if asked => counts.deletions.add(1),
+                Record::OffsetTombstone { .. } if asked && !record.is_barrier() => counts.deletions.add(1),
                 Record::Group { value, .. } if !value.members.is_empty() => counts.rebalances.add(1),
                 Record::Consumer(_, Fact::Epoch(Some(_))) => counts.consumer_rebalances.add(1),
                 Record::Streams(_, Fact::Epoch(Some(_))) => counts.streams_rebalances.add(1),

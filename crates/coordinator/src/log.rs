@@ -42,6 +42,11 @@ pub trait TopicLog: Send + Sync + 'static {
     /// If this broker does not lead the partition in that epoch.
     fn settled(&self, partition: i32, epoch: LeaderEpoch) -> Result<Option<Durable>, ErrorCode>;
 
+    /// True if this broker leads a partition in `epoch`, and its records are durable without other brokers.
+    fn commits_alone(&self, _partition: i32, _epoch: LeaderEpoch) -> bool {
+        false
+    }
+
     /// Returns how long a request waits until its records are durable. After that time, the request fails.
     fn commit_timeout(&self) -> Duration;
 

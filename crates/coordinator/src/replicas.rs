@@ -55,6 +55,10 @@ impl TopicLog for ReplicasLog {
         Ok(durable(self.replica(partition)?.settle(epoch)?))
     }
 
+    fn commits_alone(&self, partition: i32, epoch: LeaderEpoch) -> bool {
+        self.replica(partition).is_ok_and(|replica| replica.commits_alone(epoch))
+    }
+
     fn delete_before(&self, partition: i32, offset: Offset) -> Result<(), ErrorCode> {
         let replica = self.replica(partition)?;
         self.replicas.delete_records(&[(&*replica, offset)]).into_iter().try_for_each(|it| it.map(drop))

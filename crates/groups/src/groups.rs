@@ -18,7 +18,7 @@ use ottla_types::{ApiError, ErrorCode, Millis, ProducerId};
 use refusal::Journal;
 
 use crate::{
-    Answer, Command, GroupsConfig, MetadataChange, Record, Timer, Work,
+    Answer, Command, GroupsConfig, MetadataChange, OffsetsCommand, Record, Timer, Work,
     catalog::Catalog,
     consumer::{ConsumerCommand, ConsumerHeartbeat},
     group::{Group, Members},
@@ -290,6 +290,18 @@ impl Coordinator for Groups {
             Some(Members::Share(group)) => group.has_many_units(member_id, instance_id),
             _ => false,
         }
+    }
+
+    /// A transactional producer goes on from a stable offset. Its commits are accepted even if that offset
+    /// was old, so it would write duplicates.
+    fn needs_confirmation(command: &Command) -> bool {
+        matches!(command, Command::Offsets(OffsetsCommand::Fetch(fetch)) if fetch.require_stable)
+    }
+
+    fn barrier(&mut self) -> Vec<Record> {
+        // A refusal of the barrier must not undo the decision before it.
+        self.journal = Journal::default();
+        vec![Record::barrier()]
     }
 
     fn load(

@@ -11,6 +11,9 @@ use crate::{GroupType, consumer::Consumer, modern::Fact, share::Share, streams::
 
 mod format;
 
+/// Topic in the key of a [barrier](Record::barrier). No topic can have this name, because of the space.
+const BARRIER_TOPIC: &str = "leadership check";
+
 /// One record about a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
@@ -124,6 +127,17 @@ pub struct MemberSnapshot {
 }
 
 impl Record {
+    /// Returns a record without effect, also in Kafka: the tombstone of an offset that cannot exist. All
+    /// barriers have the same key, so compaction removes them.
+    pub(crate) fn barrier() -> Self {
+        Self::OffsetTombstone { group: Arc::default(), topic: BARRIER_TOPIC.into(), partition: -1 }
+    }
+
+    /// True if the record only confirms the coordinator's leadership.
+    pub fn is_barrier(&self) -> bool {
+        matches!(self, Self::OffsetTombstone { topic, .. } if &**topic == BARRIER_TOPIC)
+    }
+
     /// Returns the group and its type, if the record is about members. `None` for records about offsets.
     pub(crate) fn about_members(&self) -> Option<(&Arc<str>, GroupType)> {
         match self {

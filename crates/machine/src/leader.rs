@@ -43,6 +43,8 @@ pub(crate) struct Leader<C: Core> {
     accepted: u64,
     committed: u64,
     waiting: VecDeque<Waiting<C::Answer>>,
+    /// Answers that also wait for the next record, which the log has not accepted yet.
+    unconfirmed: VecDeque<Waiting<C::Answer>>,
 }
 
 struct Waiting<A> {
@@ -57,7 +59,8 @@ struct Waiting<A> {
 impl<C: Core> Leader<C> {
     /// Returns the state of a new leader. All records of the log, up to `position`, are committed.
     pub(crate) fn new(core: C, position: u64) -> Self {
-        Self { core, accepted: position, committed: position, waiting: VecDeque::new() }
+        let (waiting, unconfirmed) = (VecDeque::new(), VecDeque::new());
+        Self { core, accepted: position, committed: position, waiting, unconfirmed }
     }
 
     /// Returns the position behind the last accepted record.
@@ -81,8 +84,28 @@ impl<C: Core> Leader<C> {
         self.core.accept(&decision.records);
         self.accepted += decision.records.len() as u64;
         let position = self.accepted;
+        if !decision.records.is_empty() {
+            self.waiting.append(&mut self.unconfirmed);
+        }
         let answers = decision.answers.into_iter();
         self.waiting.extend(answers.map(|(to, answer)| Waiting { position, deadline, to, answer }));
+    }
+
+    /// Holds answers back until the next record is committed, or until `deadline`. A deposed leader cannot
+    /// commit that record.
+    pub(crate) fn hold_until_confirmed(&mut self, answers: Vec<(Token, C::Answer)>, deadline: Millis) {
+        let (position, answers) = (self.accepted + 1, answers.into_iter());
+        self.unconfirmed.extend(answers.map(|(to, answer)| Waiting { position, deadline, to, answer }));
+    }
+
+    /// True if answers wait for a record that the log has not accepted yet.
+    pub(crate) fn has_unconfirmed(&self) -> bool {
+        !self.unconfirmed.is_empty()
+    }
+
+    /// Takes the answers that wait for a record that the log has not accepted yet.
+    pub(crate) fn take_unconfirmed(&mut self) -> Vec<(Token, C::Answer)> {
+        self.unconfirmed.drain(..).map(|held| (held.to, held.answer)).collect()
     }
 
     /// Notes that the log committed all records before `position`.
@@ -93,20 +116,24 @@ impl<C: Core> Leader<C> {
     /// Takes the next answer that is due, in the order of the decisions.
     pub(crate) fn poll_answer(&mut self) -> Option<(Token, C::Answer)> {
         let committed = self.committed;
-        self.pop_if(|first| first.position <= committed)
+        pop_if(&mut self.waiting, |first| first.position <= committed)
     }
 
     /// Takes the next answer that has waited too long.
     pub(crate) fn poll_overdue(&mut self, now: Millis) -> Option<(Token, C::Answer)> {
-        self.pop_if(|first| first.deadline <= now)
+        let is_overdue = |first: &Waiting<C::Answer>| first.deadline <= now;
+        pop_if(&mut self.waiting, is_overdue).or_else(|| pop_if(&mut self.unconfirmed, is_overdue))
     }
 
     /// Returns when the next answer has waited too long.
     pub(crate) fn overdue_at(&self) -> Option<Millis> {
-        self.waiting.front().map(|first| first.deadline)
+        self.waiting.front().into_iter().chain(self.unconfirmed.front()).map(|first| first.deadline).min()
     }
+}
 
-    fn pop_if(&mut self, ready: impl FnOnce(&Waiting<C::Answer>) -> bool) -> Option<(Token, C::Answer)> {
-        self.waiting.pop_front_if(|first| ready(first)).map(|first| (first.to, first.answer))
-    }
+fn pop_if<A>(
+    queue: &mut VecDeque<Waiting<A>>,
+    ready: impl FnOnce(&Waiting<A>) -> bool,
+) -> Option<(Token, A)> {
+    queue.pop_front_if(|first| ready(first)).map(|first| (first.to, first.answer))
 }

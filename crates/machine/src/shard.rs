@@ -41,6 +41,17 @@ pub trait Coordinator: Core {
         false
     }
 
+    /// True if a deposed leader must not answer this read. The answer then waits until a later record is
+    /// durable. A coordinator with such reads also implements [`barrier`](Self::barrier).
+    fn needs_confirmation(_: &Self::Command) -> bool {
+        false
+    }
+
+    /// Decides on records that change no state. They confirm leadership if no request writes a record.
+    fn barrier(&mut self) -> Vec<Self::Record> {
+        Vec::new()
+    }
+
     /// Applies one record of the partition, in the order of the log. `producer` is set for records of a
     /// transaction.
     ///
@@ -118,7 +129,8 @@ pub struct Refusal {
 /// The driver passes each decision's records to the log and reports the result by
 /// [`appended`](Self::appended). When the records are durable, the driver calls [`commit`](Self::commit).
 /// After each call, it sends the answers of [`poll_answer`](Self::poll_answer), and does the work of
-/// [`poll_work`](Self::poll_work).
+/// [`poll_work`](Self::poll_work). After each request and each commit, it also carries out the decision of
+/// [`poll_barrier`](Self::poll_barrier).
 pub struct Shard<C: Coordinator> {
     epoch: LeaderEpoch,
     timeout_ms: i64,
@@ -236,7 +248,13 @@ impl<C: Coordinator> Shard<C> {
         from: Token,
         command: C::Command,
     ) -> Result<DecisionOf<C>, ErrorCode> {
+        let deadline = self.answer_deadline(ctx.now);
         match &mut self.stage {
+            Stage::Leading(leader) if C::needs_confirmation(&command) => {
+                let Decision { records, answers } = leader.core.decide(ctx, from, command);
+                leader.hold_until_confirmed(answers, deadline);
+                Ok(Decision { records, answers: Vec::new() })
+            }
             Stage::Leading(leader) => Ok(leader.core.decide(ctx, from, command)),
             Stage::Loading { failed: true, .. } => Err(ErrorCode::NOT_COORDINATOR),
             Stage::Loading { .. } => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
@@ -253,11 +271,34 @@ impl<C: Coordinator> Shard<C> {
         self.decide(ctx, from, command).ok()
     }
 
+    /// Returns a decision that confirms leadership for all reads that wait for it.
+    ///
+    /// Returns `None` while earlier records are not durable. So reads add at most one record per round of
+    /// replication. No record is needed if the log commits without other brokers: `commits_alone` tells that.
+    pub fn poll_barrier(&mut self, commits_alone: impl FnOnce(LeaderEpoch) -> bool) -> Option<DecisionOf<C>> {
+        let Stage::Leading(leader) = &mut self.stage else { return None };
+        if !leader.has_unconfirmed() {
+            return None;
+        }
+        let records = if commits_alone(self.epoch) {
+            Vec::new()
+        } else if leader.is_committed() {
+            leader.core.barrier()
+        } else {
+            return None;
+        };
+        Some(Decision { records, answers: leader.take_unconfirmed() })
+    }
+
+    /// Returns when an answer that begins to wait at `now` fails.
+    fn answer_deadline(&self, now: Millis) -> Millis {
+        now.plus(if self.stalled { STALLED_WAIT_MS } else { self.timeout_ms })
+    }
+
     /// Takes over the latest decision after the driver passed its records to the log.
     pub fn appended(&mut self, ctx: &mut Ctx<'_>, mut decision: DecisionOf<C>, result: Result<(), Refusal>) {
+        let deadline = self.answer_deadline(ctx.now);
         let Stage::Leading(leader) = &mut self.stage else { return };
-        let wait_ms = if self.stalled { STALLED_WAIT_MS } else { self.timeout_ms };
-        let deadline = ctx.now.plus(wait_ms);
         if let Err(Refusal { accepted, error }) = result {
             let refused = decision.records.split_off(accepted);
             leader.accept(Decision { records: decision.records, answers: Vec::new() }, deadline);

@@ -233,6 +233,11 @@ impl Replica {
         self.with_unless(DiskState::Hangs, ticket).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
+    /// Calls [`ottla_partition::Partition::commits_alone`]. False if the disk hangs.
+    pub fn commits_alone(&self, epoch: LeaderEpoch) -> bool {
+        self.with_unless(DiskState::Hangs, |owned| owned.partition.commits_alone(epoch)).unwrap_or(false)
+    }
+
     /// Returns a ticket that is ready when the readable records before `end` are as safe as with acks=all.
     /// Consumers can read a record before that, if this broker must sync it.
     pub fn secure(&self, end: Offset) -> Ticket {

@@ -71,6 +71,22 @@ async fn fails_later_reads_while_records_are_late() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn answers_stable_reads_when_a_barrier_is_durable() {
+    let log = MemoryLog::new();
+    let shard = open(&log);
+    now(shard.submit(commit(5))).expect("committed");
+    let stable = || shard.submit(OffsetFetch { require_stable: true, ..fetch() });
+    assert_eq!(offset(now(stable())), 5);
+    log.hold();
+    let reads = [later(stable()), later(stable()), later(stable())];
+    log.release();
+    for read in reads {
+        assert_eq!(offset(read.await), 5);
+    }
+    assert_eq!(log.appends.load(Ordering::Acquire), 4, "the last two reads share a barrier");
+}
+
+#[tokio::test(start_paused = true)]
 async fn stays_small_when_clients_retry_during_a_stall() {
     let (log, shard) = stalled().await;
     for at in 1..10 {

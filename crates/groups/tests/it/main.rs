@@ -1,6 +1,7 @@
 //! The integration tests of this crate. They are one program, because each program takes time to link.
 
 mod cluster;
+mod deposed;
 mod golden;
 mod loaded;
 mod runner;

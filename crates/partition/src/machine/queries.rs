@@ -1,6 +1,6 @@
 //! Queries about a partition, and access to its producers and verifications.
 
-use ottla_types::{ErrorCode, Millis, NodeId, Offset};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset};
 
 use super::{Partition, Role, State};
 use crate::{
@@ -121,6 +121,15 @@ impl Partition {
     /// sync.
     pub fn is_alone(&self) -> bool {
         self.leader().is_some_and(Leader::is_alone)
+    }
+
+    /// True if this broker leads in `epoch`, and commits records without any other replica. Only an unclean
+    /// election can then choose another leader.
+    ///
+    /// False below `min.insync.replicas`, because replicas outside of the in-sync set are eligible (KIP-966).
+    pub fn commits_alone(&self, epoch: LeaderEpoch) -> bool {
+        let is_only = self.isr() == [self.node] && self.pending_isr().is_none();
+        self.role() == Role::Leader(epoch) && is_only && self.has_min_isr()
     }
 
     /// Returns the proposed in-sync set that waits for the controller's answer.

@@ -176,6 +176,19 @@ impl Broker {
             Ok(decision) => self.carry_out::<C>(env, disk, partition, decision),
             Err(error) => env.send(to, C::answer(id, Err(error))),
         }
+        self.confirm_leadership::<C>(env, disk, partition);
+    }
+
+    /// Appends a barrier if reads wait for one.
+    fn confirm_leadership<C: Kind>(&mut self, env: &mut Env<'_>, disk: &mut Disk, partition: i32) {
+        let Some((tp, epoch)) = C::shards(self).get(&partition).map(|led| (led.tp, led.shard.epoch())) else {
+            return;
+        };
+        let alone = self.replicas.get(&tp).is_some_and(|replica| replica.partition.commits_alone(epoch));
+        let led = C::shards(self).get_mut(&partition);
+        if let Some(decision) = led.and_then(|led| led.shard.poll_barrier(|_| alone)) {
+            self.carry_out::<C>(env, disk, partition, decision);
+        }
     }
 
     /// Tells a shard that its records up to `position` are durable.
@@ -190,6 +203,7 @@ impl Broker {
             led.shard.commit(position);
             led.send_answers(env);
             self.start_work::<C>(env, disk, shard.0);
+            self.confirm_leadership::<C>(env, disk, shard.0);
         }
     }
 

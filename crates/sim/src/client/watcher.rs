@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
-use ottla_groups::{Answer, FetchTopic};
+use ottla_groups::{Answer, FetchTopic, OffsetFetch};
+use ottla_machine::Ask as _;
 use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC, TopicId};
 
-use super::{Cluster, Known, fetch_offsets};
+use super::{Cluster, Known};
 use crate::{
     broker::coordinator_of,
     env::{Addr, Env, Note},
@@ -62,7 +63,11 @@ impl Watcher {
         };
         let topic =
             FetchTopic { name: self.topic.clone(), topic_id: TopicId::ZERO, partitions: vec![0, 1, 2] };
-        let (id, command) = (env.id(), Box::new(fetch_offsets(self.group.clone(), topic)));
+        // A stable read would write a barrier, which hides answers from records that are not durable.
+        let (group_id, topics) = (self.group.clone(), Some(vec![topic]));
+        let fetch =
+            OffsetFetch { group_id, member_id: None, member_epoch: -1, topics, require_stable: false };
+        let (id, command) = (env.id(), Box::new(fetch.command()));
         env.send(coordinator, Message::Group { id, partition: tp.partition, command });
         env.note(Note::OffsetsAsked { id });
     }

@@ -69,8 +69,8 @@ impl Groups {
     /// Checks a committed offset that a member received. It must be the last one at the time of the request,
     /// or a later one.
     ///
-    /// A former coordinator that does not know of its successor may send an older offset. That is safe,
-    /// because commits based on it are refused.
+    /// A former coordinator that does not know of its successor may send an older offset, but only without
+    /// `require_stable`. The checks of transactions find the duplicates after an old stable offset.
     pub(super) fn fetched(
         &mut self,
         id: u64,
