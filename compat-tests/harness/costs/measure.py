@@ -14,6 +14,8 @@ from harness.wire.connection import Connection
 
 #: The limits for one request. The response counts as memory, so that a response with repetitions is no excuse.
 WORKER_MS, MEMORY, LOG = 20, 64_000_000, 16_000
+#: The limit for the audit log, which must name each change of a request. Its lines do not count for LOG.
+AUDIT_LOG = 2_000_000
 #: The probe needs a single worker. With a fixed threshold, glibc's allocator returns most free memory at once.
 ENVIRONMENT = ("TOKIO_WORKER_THREADS=1", "MALLOC_TRIM_THRESHOLD_=131072")
 #: The broker starts again when it has grown by more bytes. A request could use them unseen, so they count as its own.
@@ -99,7 +101,10 @@ class Meter:
         with self.broker.log_file.open("rb") as file:
             file.seek(log)
             written = file.read()
-        cost.log, cost.failure = len(written), "a panic" if b"panicked at" in written else cost.failure
+        audit = sum(len(line) for line in written.splitlines(keepends=True) if line.endswith(b"(ottla.audit)\n"))
+        if audit > AUDIT_LOG:
+            cost.failure = "too many lines in the audit log"
+        cost.log, cost.failure = len(written) - audit, "a panic" if b"panicked at" in written else cost.failure
         if cost.failure or after["RssAnon"] - self._at_start > _KEPT:
             self._restart()
         return cost

@@ -1,9 +1,11 @@
 """The audit log: the active controller logs each decision once, with its reason and its requester."""
 
 import json
+import subprocess
 
 import pytest
 
+from harness import settings
 from harness.nodes.acls import acl
 from harness.nodes.secure_cluster import SecureCluster
 from harness.waiting import until
@@ -109,6 +111,7 @@ def test_logs_one_line_when_1000_partitions_go_offline(cluster):
     victim = next(node for node in cluster.brokers if node.number != active)
     with connect(cluster, victim) as client:
         create(client, "copied", [[victim.number, active]])
+        create(client, "followed", [[active, victim.number]] * 100)
         create(client, "alone", [[victim.number]] * 1000)
     until("the broker's line", lambda: f"Broker {victim.number} got 1000 replicas (alone-0, " in victim.log)
     victim.pause()
@@ -124,6 +127,14 @@ def test_logs_one_line_when_1000_partitions_go_offline(cluster):
     assert audit(cluster, "broker_fenced", f"Fenced broker {victim.number}.")
     assert len(audit(cluster, "leader_elected", f"copied-0 ({victim.number} -> {active})")) == 1
 
+    def grown() -> list[str]:
+        """Returns the leader's own lines about the partitions whose follower has returned."""
+        messages = (line["message"] for line in lines(cluster.nodes[active]))
+        return [text for text in messages if text.startswith("The in-sync replicas are now") and "followed-" in text]
+
+    until("one line for many partitions", lambda: any(text.endswith(" more") for text in grown()))
+    assert len(grown()) < 50
+
 
 def test_logs_nothing_again_when_a_controller_replays(new_cluster):
     [node] = new_cluster("1").start().nodes.values()
@@ -137,3 +148,18 @@ def test_logs_nothing_again_when_a_controller_replays(new_cluster):
     )
     assert node.log.count(line) == 1 and node.log.count("Registered broker 1 ") == 2
     assert node.log.count("Broker 1 got 1 replica (once-0)") == 1
+
+
+def test_logs_one_line_when_a_tool_throttles_many_topics(new_cluster, tmp_path):
+    [node] = new_cluster("1").start().nodes.values()
+    names = [f"slow{number}" for number in range(5)]
+    with Connection(node) as client:
+        for name in names:
+            create(client, name, [[1]])
+    plan = tmp_path / "plan.json"
+    plan.write_text(json.dumps({"partitions": [{"topic": name, "partition": 0, "replicas": [1]} for name in names]}))
+    tool = [settings.OTTLA_BIN, "kafka-reassign-partitions", "--bootstrap-server", node.bootstrap, "--execute"]
+    options = ["--throttle", "1000", "--reassignment-json-file", plan]
+    subprocess.run([*tool, *options], check=True, timeout=settings.PATIENCE)
+    [line] = [line for line in node.log.splitlines() if "throttled.replicas" in line and "(ottla.audit)" in line]
+    assert all(f"leader.replication.throttled.replicas=0:1 of topic {name}" in line for name in names)

@@ -88,7 +88,7 @@ def test_own_dashboard_and_alerts_find_their_metrics(balanced):
     sharing.write(jobs)
     with sharing.consumer(jobs) as session:
         session.take()
-        assert len(asked) > 15
+        assert len(asked) > 15 and "ottla_stale_groups" in asked
         until("the balancer", lambda: sample("ottla_balancer_active") in balanced.samples())
         assert asked - {name for name, _ in balanced.samples()} == set()
         # Large clusters leave out the partitions.

@@ -20,3 +20,13 @@ def test_warns_once_when_a_client_is_too_old(new_broker):
     first, second = [line for line in broker.log.splitlines() if "ListOffsets with unsupported version 0" in line]
     assert " WARN " in first and '"old" at 127.0.0.1' in first and "Upgrade the client" in first
     assert r'"other\nline"' in second
+
+
+def test_names_each_client_when_many_come_at_once(new_broker):
+    broker, count = new_broker().start(), 200
+    for number in range(count):
+        with Connection(broker) as connection:
+            connection.write(Request("ListOffsets", 0, b"").frame(client_id=f"old{number}"))
+            assert connection.closed()
+    assert broker.terminate() == 0
+    assert broker.log.count("ListOffsets with unsupported version 0") == count

@@ -90,6 +90,13 @@ def test_says_so_when_a_topic_is_created(broker, topic, unique, tool):
     assert "Hint" not in run(broker, f"{tool} --topic {typed}", "two\n").stderr
 
 
+def test_says_so_when_a_share_consumer_creates_a_topic(broker, unique, tmp_path):
+    name = unique("new")
+    line = f"kafka-console-share-consumer --topic {name} --group {unique('group')}"
+    with waiting(broker, line, f"Hint: The topic {name} did not exist", tmp_path) as consumer:
+        assert consumer.poll() is None
+
+
 def test_says_so_when_the_partition_does_not_exist(broker, topic, tmp_path):
     name = topic(2)
     line = f"kafka-console-consumer --topic {name} --partition 2"
@@ -131,3 +138,13 @@ def test_explains_sasl_when_the_listener_has_none(broker, tmp_path):
     )
     done = run(broker, f"kafka-topics --list --command-config {file}")
     assert done.returncode == 1 and "the listener has no SASL, so it refuses PLAIN" in done.stdout + done.stderr
+
+
+def test_says_so_when_a_broker_does_not_answer(new_broker, tmp_path):
+    broker = new_broker().start()
+    broker.pause()
+    try:
+        with waiting(broker, "kafka-topics --list", "has not answered yet", tmp_path) as tool:
+            assert tool.poll() is None
+    finally:
+        broker.resume()

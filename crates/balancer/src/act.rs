@@ -2,13 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ottla_balance::{Actions, Resource as Owner, Setting};
 use ottla_client::{Client, Election, Error, Kind, Outcomes, Resource};
 use ottla_types::ErrorCode;
-
-/// Number of changes of settings that run at the same time.
-const AT_ONCE: usize = 16;
 
 /// Codes that need no second attempt. The next survey shows the result.
 const HARMLESS: &[ErrorCode] = &[
@@ -46,7 +42,7 @@ pub async fn act(client: &Client, actions: &Actions) -> Result<(), Error> {
     Ok(())
 }
 
-/// Sends one request for each topic and broker.
+/// Changes the settings of all topics and brokers, and then returns the first error.
 async fn configure(client: &Client, settings: &[Setting]) -> Result<(), Error> {
     let mut changes: BTreeMap<Resource, Vec<_>> = BTreeMap::new();
     for Setting { resource, key, value } in settings {
@@ -56,10 +52,8 @@ async fn configure(client: &Client, settings: &[Setting]) -> Result<(), Error> {
         };
         changes.entry(resource).or_default().push(((*key).to_owned(), value.clone()));
     }
-    let alter = async |(resource, changes): (Resource, Vec<_>)| {
-        check(client.alter_configs(&resource, &changes).await)
-    };
-    stream::iter(changes).map(alter).buffer_unordered(AT_ONCE).try_collect().await
+    let changes: Vec<_> = changes.into_iter().collect();
+    client.alter_all_configs(&changes).await.into_iter().try_for_each(check)
 }
 
 fn check(outcome: Result<(), Error>) -> Result<(), Error> {

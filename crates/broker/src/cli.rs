@@ -94,10 +94,6 @@ ottla [-h] [--version] [--check-config [--try-bucket] | --print-config]
 
 /// First arguments that are commands, beside the names of tools.
 const COMMANDS: [&str; 6] = ["cluster", "storage", "kafka-storage", "tools", "help", "version"];
-/// Long options of a node.
-const OPTIONS: [&str; 7] =
-    ["override", "auto-format", "check-config", "try-bucket", "print-config", "version", "help"];
-
 const HELP: &str = "\
 A broker that speaks Kafka's protocol. Without a file it is a cluster of one
 node: clients on port 9092, data in ./data.
@@ -204,19 +200,21 @@ fn serve(mut parser: Parser) -> Result<Cli, CliError> {
             Arg::Value(extra) => {
                 return Err(error(format!("unrecognized arguments: '{}'", extra.to_string_lossy())));
             }
-            Arg::Long(name) => {
-                let hint = closest(name, OPTIONS).map(|meant| format!(". Did you mean '--{meant}'?"));
-                return Err(error(unrecognized(&Arg::Long(name)) + hint.as_deref().unwrap_or_default()));
-            }
-            other @ Arg::Short(_) => return Err(error(unrecognized(&other))),
+            other => return Err(error(unrecognized(&other, USAGE))),
         }
     }
     Ok(Cli::Serve(serve))
 }
 
-fn unrecognized(arg: &Arg<'_>) -> String {
+/// Returns the error for an argument. Suggests the option in `usage` that it resembles.
+fn unrecognized(arg: &Arg<'_>, usage: &str) -> String {
     match arg {
-        Arg::Long(name) => format!("unrecognized arguments: '--{name}'"),
+        Arg::Long(name) => {
+            let words = usage.split(|c: char| c != '-' && !c.is_ascii_alphabetic());
+            let options = words.filter_map(|word| word.strip_prefix("--")).chain(["help"]);
+            let hint = closest(name, options).map(|meant| format!(". Did you mean '--{meant}'?"));
+            format!("unrecognized arguments: '--{name}'{}", hint.unwrap_or_default())
+        }
         Arg::Short(name) => format!("unrecognized arguments: '-{name}'"),
         Arg::Value(value) => format!("unrecognized arguments: '{}'", value.to_string_lossy()),
     }

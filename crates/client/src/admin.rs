@@ -9,7 +9,7 @@ mod streams;
 mod topics;
 mod transactions;
 
-pub use configs::{Config, Kind, Resource};
+pub use configs::{Config, ConfigChange, Kind, Resource};
 pub use groups::{Committed, Group, GroupListing, Member, assigned};
 pub use offsets::Spec;
 pub use replicas::{Election, Outcomes, Reassignment};

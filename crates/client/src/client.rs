@@ -3,7 +3,8 @@
 use std::{
     io,
     ops::RangeInclusive,
-    sync::atomic::{AtomicUsize, Ordering},
+    pin::pin,
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     time::Duration,
 };
 
@@ -12,8 +13,15 @@ use ottla_net::peer::{Address, Connections, Peer, PeerError, PeerOptions};
 use ottla_protocol::{Request, api};
 use ottla_types::NodeId;
 use parking_lot::Mutex;
+use tokio::time::timeout;
 
-use crate::{Error, Failure, Node, retries::Retries};
+use crate::{
+    Error, Failure, Node,
+    retries::{NOTICE_AFTER, Retries, waiting},
+};
+
+/// APIs whose responses a healthy node holds back. They wait for records, or for other members of a group.
+const LONG_POLLS: [i16; 4] = [api::FETCH, api::SHARE_FETCH, api::JOIN_GROUP, api::SYNC_GROUP];
 
 /// Bytes of buffers for large responses that are kept for reuse.
 const KEPT_BUFFERS: usize = 64 << 20;
@@ -30,7 +38,8 @@ pub struct ClientOptions {
     /// Timeout of a call with all its attempts.
     pub timeout: Duration,
     /// Receives a line for the user, without a line break, when a node does not answer. Receives another
-    /// line once when a call has been retried for 3 s.
+    /// line once when a call has been retried for 3 s. The first request that waits for 3 s gets a line, too,
+    /// unless it is a long poll.
     pub notice: Option<fn(&str)>,
 }
 
@@ -45,6 +54,8 @@ pub struct Client {
     pub(crate) controllers: bool,
     /// Number of requests without an answer.
     failed: AtomicUsize,
+    /// True after the notice about a slow request. One is enough, because many requests can wait at once.
+    was_slow: AtomicBool,
     /// Chooses the receiver of requests for any node. It grows when that node does not answer.
     turn: AtomicUsize,
     /// Nodes of the cluster, as far as they are known.
@@ -93,6 +104,7 @@ impl Client {
             request_timeout: peers.request_timeout,
             connections: Connections::new(peers, KEPT_BUFFERS),
             failed: AtomicUsize::new(0),
+            was_slow: AtomicBool::new(false),
             turn: AtomicUsize::new(0),
             nodes: Mutex::default(),
         }
@@ -156,12 +168,28 @@ impl Client {
         let turn = self.turn.load(Ordering::Relaxed);
         let peer = self.peer(to).await?;
         let peer = peer.ok_or_else(|| Error::UnknownNode { call: name.to_owned(), id: to.id() })?;
-        let answer = peer.ask_within(left.min(self.request_timeout), versions(R::KEY), request).await;
+        let mut asked = pin!(peer.ask_within(left.min(self.request_timeout), versions(R::KEY), request));
+        let answer = if self.notice.is_none() || LONG_POLLS.contains(&R::KEY) {
+            asked.await
+        } else if let Ok(answer) = timeout(NOTICE_AFTER, &mut asked).await {
+            answer
+        } else {
+            self.report_slow(name, &peer, left.saturating_sub(NOTICE_AFTER));
+            asked.await
+        };
         answer.map_err(|error| self.unanswered(name, &peer, error)).inspect_err(|error| {
             if matches!(error, Error::Unreachable { .. }) && matches!(to, To::Any | To::Controller) {
                 self.turn.fetch_max(turn + 1, Ordering::Relaxed);
             }
         })
+    }
+
+    /// Tells the user that a request waits for its response, and that its call has `left` to go.
+    fn report_slow(&self, name: &str, peer: &Peer, left: Duration) {
+        if let Some(notice) = self.notice.filter(|_| !self.was_slow.swap(true, Ordering::Relaxed)) {
+            let (host, port) = peer.address();
+            notice(&waiting(name, left, Some(format!("{host}:{port} has not answered yet"))));
+        }
     }
 
     /// Returns the error for a request without a response.

@@ -13,9 +13,9 @@ mod error;
 mod retries;
 
 pub use admin::{
-    Abort, Committed, Config, Election, Group, GroupListing, Kind, Member, Outcomes, Partition, Progress,
-    Reassignment, Resource, ShareGroup, Spec, StreamsGroup, Topic, TransactionFilter, assigned, by_topic,
-    text, topic_name,
+    Abort, Committed, Config, ConfigChange, Election, Group, GroupListing, Kind, Member, Outcomes, Partition,
+    Progress, Reassignment, Resource, ShareGroup, Spec, StreamsGroup, Topic, TransactionFilter, assigned,
+    by_topic, text, topic_name,
 };
 pub use client::{Client, ClientOptions, To};
 pub use cluster::{Cluster, Node, Quorum};

@@ -10,8 +10,8 @@ use crate::Failure;
 const BACKOFF: Duration = Duration::from_millis(100);
 /// Longest wait before a request is sent again.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
-/// Time after which the user learns why a call is retried.
-const NOTICE_AFTER: Duration = Duration::from_secs(3);
+/// Time after which the user learns why a call waits.
+pub(crate) const NOTICE_AFTER: Duration = Duration::from_secs(3);
 
 /// The attempts of one call.
 pub(crate) struct Retries<'a> {
@@ -45,11 +45,15 @@ impl<'a> Retries<'a> {
             return Err(error);
         }
         if let Some(notice) = self.notice.take_if(|_| self.start.elapsed() >= NOTICE_AFTER) {
-            let reason = error.reason().map(|reason| format!(": {}", reason.trim_end_matches('.')));
-            let (name, seconds) = (self.name, left.as_millis().div_ceil(1000));
-            notice(&format!("Waiting up to {seconds} s more for {name}{}.", reason.unwrap_or_default()));
+            notice(&waiting(self.name, left, error.reason()));
         }
         self.backoff = (pause * 2).min(MAX_BACKOFF);
         Ok(sleep(pause))
     }
+}
+
+/// Returns the notice about a call that may take `left` more.
+pub(crate) fn waiting(name: &str, left: Duration, reason: Option<String>) -> String {
+    let reason = reason.map(|reason| format!(": {}", reason.trim_end_matches('.'))).unwrap_or_default();
+    format!("Waiting up to {} s more for {name}{reason}.", left.as_millis().div_ceil(1000))
 }

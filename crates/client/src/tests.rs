@@ -2,9 +2,10 @@
 
 use std::{cell::RefCell, sync::Arc, time::Duration};
 
-use ottla_protocol::messages::MetadataRequest;
+use futures::future::join;
+use ottla_protocol::messages::{FetchRequest, JoinGroupRequest, MetadataRequest};
 use ottla_types::ErrorCode;
-use tokio::net::TcpListener;
+use tokio::{net::TcpListener, time::timeout};
 
 use super::*;
 
@@ -48,6 +49,7 @@ async fn runs_calls_when_they_are_spawned() {
             client.describe_topics(&["a".to_owned()], 1).await.err(),
             client.configs(std::slice::from_ref(&topic), false).await.err(),
             client.alter_configs(&topic, &[]).await.err(),
+            client.alter_all_configs(&[(topic.clone(), Vec::new())]).await.remove(0).err(),
         ]
     });
     for error in task.await.expect("no panic") {
@@ -90,4 +92,22 @@ async fn names_the_address_when_a_node_does_not_answer() {
         matches!(&notices[..], [line] if line.starts_with(&format!("127.0.0.1:{port}: "))),
         "{notices:?}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn gives_one_notice_when_requests_are_pending() {
+    // The listener accepts nothing, like a paused broker.
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let port = listener.local_addr().expect("bound").port();
+    let client = client(vec![("127.0.0.1".into(), port)], Duration::from_secs(60));
+    let (left, patience) = (Duration::from_secs(60), Duration::from_secs(4));
+    let polls = join(
+        client.once("fetch", To::Any, left, |_| FetchRequest::default()),
+        client.once("joinGroup", To::Any, left, |_| JoinGroupRequest::default()),
+    );
+    assert!(timeout(patience, polls).await.is_err());
+    assert!(NOTICES.take().is_empty(), "long polls may wait");
+    assert!(timeout(patience, join(client.cluster(), client.cluster())).await.is_err());
+    let line = format!("Waiting up to 57 s more for describeCluster: 127.0.0.1:{port} has not answered yet.");
+    assert_eq!(NOTICES.take(), [line]);
 }

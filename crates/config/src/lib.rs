@@ -14,8 +14,8 @@
 //! This crate reads neither files nor the environment. Callers pass their contents.
 
 mod authorizer;
-mod bearer;
 mod balance;
+mod bearer;
 mod broker;
 mod cleaner;
 mod client_metrics;
@@ -58,10 +58,10 @@ mod validate;
 mod value;
 
 pub use authorizer::AuthorizerConfig;
+pub use balance::BalanceConfig;
 pub use bearer::{
     BearerLogin, BearerRules, Claim, KeySource, TokenProvider, TokenRefresh, TokenSource, WebTimeouts,
 };
-pub use balance::BalanceConfig;
 pub use broker::{
     AcksAllFsync, BrokerConfig, ConnectionLimits, Dirs, NewTopics, OffsetsConfig, Quorum, ReplicaFetch,
     ReplicationThrottle, ShareCoordinatorConfig, Sockets, Voter, WriteMode,

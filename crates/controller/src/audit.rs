@@ -1,7 +1,8 @@
 //! Describes decisions for the audit log: the change, its reason, and its requester.
 //!
 //! The lines come from the decided records, so a refused request has none. All changes of one kind share a
-//! line. The quorum writes the lines when the records are committed.
+//! line. Lists that must be complete go on in further lines. The quorum writes the lines when the
+//! records are committed.
 
 mod cause;
 mod event;
@@ -11,6 +12,7 @@ mod records;
 use std::{
     collections::BTreeMap,
     fmt::{self, Write as _},
+    iter::repeat,
 };
 
 use ottla_machine::AuditLine;
@@ -25,7 +27,8 @@ use crate::State;
 
 /// Maximum length in bytes of one text from a client, after escaping. A longer text is cut.
 const MAX_TEXT: usize = 256;
-/// Bytes of names after which a line only counts. Lines about partitions have less room.
+/// Bytes of names after which a line only counts, or a further line begins. Lines about partitions have less
+/// room.
 const MAX_NAMES: usize = 2000;
 
 /// Returns the lines about a decision. `state` is the state before `facts`.
@@ -39,20 +42,28 @@ pub(crate) fn describe(state: &State, cause: &Cause, facts: &[Fact]) -> Vec<Audi
     }
     partitions::describe_new(&state.image, facts, &mut changes);
     partitions::describe_changed(&state.image, cause, facts, &mut changes);
-    changes.0.into_iter().map(|(event, names)| line(state, cause, event, &names)).collect()
+    let lists = changes.0.into_iter().flat_map(|(event, lists)| repeat(event).zip(lists));
+    lists.map(|(event, names)| line(state, cause, event, &names)).collect()
 }
 
-/// The changed objects of one decision, by the kind of change.
+/// The changed objects of one decision, by the kind of change. Each list becomes a line.
+///
+/// A record adds at most one name of less than 1 kB. So the limits of requests also limit the lines.
 #[derive(Default)]
-struct Changes(BTreeMap<Event, FirstFew>);
+struct Changes(BTreeMap<Event, Vec<FirstFew>>);
 
 impl Changes {
     fn add(&mut self, event: Event, name: impl fmt::Display) {
-        let list = || match event.words().noun {
+        let lists = self.0.entry(event).or_default();
+        if let Some(list) = lists.last_mut().filter(|list| !(list.is_full() && event.names_all())) {
+            return list.push(name);
+        }
+        let mut list = match event.words().noun {
             event::PARTITION => FirstFew::default(),
             _ => FirstFew::new(MAX_NAMES),
         };
-        self.0.entry(event).or_insert_with(list).push(name);
+        list.push(name);
+        lists.push(list);
     }
 }
 
@@ -63,11 +74,14 @@ fn line(state: &State, cause: &Cause, event: Event, names: &FirstFew) -> AuditLi
         count => format!("{before} {count} {noun}s{after}: {names}"),
     };
     let (reason, principal) = (cause.reason(event), cause.principal(state));
-    let mut message = format!("{change}. Reason: {reason}. Asked by {principal}");
-    let client = cause.asker().map(|asker| (asker.address.to_string(), Safe(&asker.client_id).to_string()));
-    if let Some((address, client_id)) = &client {
-        message += &format!(" at {address} with client id \"{client_id}\"");
-    }
+    let requester = cause.asker().map_or_else(
+        || principal.clone(),
+        |Asker { principal, address, client_id }| {
+            format!("{} at {address} with client id \"{}\"", Safe(principal.as_str()), Escaped(client_id))
+        },
+    );
+    let message = format!("{change}. Reason: {reason}. Asked by {requester}");
+    let client = cause.asker().map(|it| (it.address.to_string(), Escaped(&it.client_id).to_string()));
     let (address, client_id) = client.unzip();
     // The only broker of a cluster takes its partitions offline at each stop, which is no surprise.
     let is_outage = event == Event::Offline && state.image.brokers.len() > 1;
@@ -84,10 +98,22 @@ fn line(state: &State, cause: &Cause, event: Event, names: &FirstFew) -> AuditLi
     }
 }
 
-/// Prints a client's text, so that it can neither forge nor flood a line.
+/// Prints a client's text within a sentence. Quotes keep a text with spaces from forging the sentence's rest.
 struct Safe<'a>(&'a str);
 
 impl fmt::Display for Safe<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Many characters outside ASCII look like a space.
+        let is_quoted = self.0.bytes().take(MAX_TEXT).any(|byte| byte == b' ' || !byte.is_ascii());
+        let quote = if is_quoted { "\"" } else { "" };
+        write!(f, "{quote}{}{quote}", Escaped(self.0))
+    }
+}
+
+/// Prints a client's text, so that it can neither end a quotation, nor begin or flood a line.
+struct Escaped<'a>(&'a str);
+
+impl fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut bytes = 0;
         for c in self.0.chars() {
@@ -111,7 +137,26 @@ mod tests {
 
     #[test]
     fn escapes_and_cuts_a_text_when_it_is_hostile() {
-        assert_eq!(Safe("a\r\n\"é\u{1b}\u{2028}").to_string(), "a\\r\\n\\\"é\\u{1b}\\u{2028}");
+        assert_eq!(Escaped("a\r\n\"é\u{1b}\u{2028}").to_string(), "a\\r\\n\\\"é\\u{1b}\\u{2028}");
         assert_eq!(Safe(&"\n".repeat(32_000)).to_string(), "\\n".repeat(MAX_TEXT / 2) + "...");
+    }
+
+    #[test]
+    fn quotes_a_text_when_it_seems_to_have_a_space() {
+        let printed = ["a.b", "a\" b", "a\u{a0}b"].map(|text| Safe(text).to_string());
+        assert_eq!(printed, ["a.b", "\"a\\\" b\"", "\"a\u{a0}b\""]);
+    }
+
+    #[test]
+    fn names_each_acl_when_filler_comes_first() {
+        let mut changes = Changes::default();
+        for event in [Event::AclCreated, Event::Throttle] {
+            (0..8).for_each(|_| changes.add(event, "x".repeat(800)));
+            changes.add(event, "evil");
+        }
+        let acls = &changes.0[&Event::AclCreated];
+        assert_eq!(acls.iter().map(FirstFew::count).collect::<Vec<_>>(), [3, 3, 3]);
+        assert!(acls[2].to_string().ends_with("x, evil"));
+        assert!(matches!(&changes.0[&Event::Throttle][..], [only] if only.to_string().ends_with("6 more")));
     }
 }

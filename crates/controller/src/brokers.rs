@@ -55,8 +55,8 @@ impl DecisionBuilder<'_, '_> {
             broker_epoch: broker.epoch,
             ..Default::default()
         });
-        // Only a running broker accepts changes of its settings. So the cordon of a drained broker could not
-        // be removed any more, and would surprise the next broker with this id.
+        // Only a running broker accepts changes of its settings. So no client could remove the cordon of a
+        // drained broker. The cordon would surprise the next broker with this id.
         if self.image().configs.broker(broker.id).get(CORDONED_DIRS).is_some() {
             self.add(ConfigRecord {
                 resource_type: ResourceType::BROKER.0,

@@ -9,8 +9,8 @@ use std::{
 
 use futures::future::join_all;
 use ottla_coordinator::{
-    Coordinators, Pending,
-    groups::{FetchedTopic, GroupType, ListGroups, ListedGroup, OffsetFetch},
+    Pending,
+    groups::{FetchedTopic, GroupType, ListGroups, ListedGroup, OffsetFetch, OffsetFetchAnswer},
 };
 use ottla_metrics::{Labels, Text};
 use ottla_types::{ErrorCode, TopicPartition};
@@ -19,8 +19,8 @@ use tokio::time::timeout;
 
 use crate::{Broker, Detail, ends::Ends};
 
-/// Timeout for each coordinator, whose answers can wait for other replicas. Afterwards, the page shows the
-/// coordinator's last answer.
+/// Timeout for a coordinator's list of groups, and again for their offsets. Both can wait for other replicas.
+/// Afterwards, the page shows the coordinator's last answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// States of classic groups, as in the names of Kafka's metrics.
@@ -60,8 +60,8 @@ impl KnownGroups {
     pub(crate) async fn describe(&self, broker: &Broker) -> Groups {
         let mut asked = Vec::new();
         for (partition, listing) in broker.groups.submit_by_partition(&ListGroups::default()) {
-            let answer = timeout(TIMEOUT, describe_shard(&broker.groups, listing));
-            asked.push(async move { (partition, answer.await.ok().flatten()) });
+            let answer = describe_shard(listing, |group, fetch| broker.groups.submit(group, fetch));
+            asked.push(async move { (partition, answer.await) });
         }
         let answers = join_all(asked).await;
         let (groups, stale) = self.update(answers);
@@ -92,9 +92,13 @@ impl KnownGroups {
     }
 }
 
-/// Returns the groups of one coordinator. `None` if it cannot answer now.
-async fn describe_shard(coordinators: &Coordinators, listing: Pending<Vec<ListedGroup>>) -> Option<Shard> {
-    let listed = listing.outcome().await.ok()?;
+/// Returns the groups of one coordinator. `None` if it cannot answer in time. `submit` asks for the offsets
+/// of a group.
+async fn describe_shard(
+    listing: Pending<Vec<ListedGroup>>,
+    submit: impl Fn(&str, OffsetFetch) -> Pending<OffsetFetchAnswer>,
+) -> Option<Shard> {
+    let listed = timeout(TIMEOUT, listing.outcome()).await.ok()?.ok()?;
     // Each answer waits for all earlier records. Questions that are submitted together share that wait.
     let mut asked = Vec::with_capacity(listed.len());
     for group in listed {
@@ -105,9 +109,14 @@ async fn describe_shard(coordinators: &Coordinators, listing: Pending<Vec<Listed
             topics: None,
             require_stable: false,
         };
-        let offsets = coordinators.submit(&group.group_id, fetch);
+        let offsets = submit(&group.group_id, fetch);
         asked.push((group, offsets));
     }
+    timeout(TIMEOUT, with_offsets(asked)).await.ok()?
+}
+
+/// Waits for the offsets of groups. `None` if their coordinator is not available.
+async fn with_offsets(asked: Vec<(ListedGroup, Pending<OffsetFetchAnswer>)>) -> Option<Shard> {
     let mut groups = Vec::with_capacity(asked.len());
     for (listed, offsets) in asked {
         match offsets.outcome().await {
@@ -236,6 +245,36 @@ fn write_commits(text: &mut Text, commits: &[Commits], detail: Detail) {
             if let Some(lag) = lag {
                 lags.sample(&labels.clone().with("partition", partition), lag);
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns an answer that comes `ms` from now.
+    fn after<A: Send + 'static>(ms: u64, answer: A) -> Pending<A> {
+        let wait = tokio::time::sleep(Duration::from_millis(ms));
+        Pending::Later(Box::pin(async move {
+            wait.await;
+            Ok(answer)
+        }))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn describes_groups_when_each_step_is_in_time() {
+        for (listing_ms, offsets_ms, expected) in [(600, 600, Some(1)), (1100, 0, None), (0, 1100, None)] {
+            let group = ListedGroup {
+                group_id: "g".into(),
+                protocol_type: "".into(),
+                state: "Empty",
+                group_type: GroupType::Classic,
+                members: 0,
+            };
+            let offsets = || OffsetFetchAnswer { error: ErrorCode::NONE, topics: Vec::new() };
+            let shard = describe_shard(after(listing_ms, vec![group]), |_, _| after(offsets_ms, offsets()));
+            assert_eq!(shard.await.map(|groups| groups.len()), expected);
         }
     }
 }

@@ -180,7 +180,8 @@ pub(crate) fn write(
 }
 
 /// Writes the metrics that also cover offline partitions. The leader shows its partitions, and the running
-/// broker with the lowest id shows the offline ones. So each series exists once in the cluster.
+/// broker with the lowest id shows the offline ones. A broker that is cut off sees only itself, and shows -1
+/// for the partitions of all others. So queries must take the maximum of each partition.
 fn write_leaders(text: &mut Text, image: &Image, node: NodeId, running: &Running, detail: Detail) {
     let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
     text.gauge("ottla_offline_partitions", "Partitions of the cluster without a leader that runs")

@@ -1,5 +1,7 @@
 //! Reports clients that use a version of an API that this node does not serve. Such a client sees only a
 //! closed connection, so the operator needs the log.
+//!
+//! The rate limit of the log exempts this module by its name. [`MAX_CLIENTS`] limits the warnings instead.
 
 use std::{collections::HashSet, net::IpAddr, sync::Arc, time::Duration};
 

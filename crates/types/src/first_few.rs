@@ -30,7 +30,7 @@ impl FirstFew {
     /// Counts a name. Formats the name only if the list has room.
     pub fn push(&mut self, name: impl fmt::Display) {
         self.count += 1;
-        if self.text.len() >= self.max_bytes {
+        if self.is_full() {
             return;
         }
         let (separator, most) = (if self.shown > 0 { ", " } else { "" }, self.text.len() + MAX_NAME);
@@ -41,6 +41,11 @@ impl FirstFew {
             self.text.push_str("...");
         }
         self.shown += 1;
+    }
+
+    /// True if the list keeps no further name.
+    pub fn is_full(&self) -> bool {
+        self.text.len() >= self.max_bytes
     }
 
     /// Returns the number of all names, kept or not.

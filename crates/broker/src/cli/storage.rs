@@ -187,7 +187,7 @@ pub(super) fn parse(mut parser: Parser) -> Result<Cli, CliError> {
                 Err(error(format!("invalid choice: '{other}' {choices}")))
             }
         },
-        Some(other) => Err(error(unrecognized(&other))),
+        Some(other) => Err(error(unrecognized(&other, USAGE))),
     }
 }
 
@@ -214,7 +214,7 @@ fn info(mut parser: Parser) -> Result<Cli, CliError> {
                 config = Some(value(&mut parser, INFO_USAGE, COMMAND, "--config/-c")?);
             }
             Arg::Long("help") | Arg::Short('h') => return Ok(Cli::Help(INFO_USAGE, INFO_HELP)),
-            other => return Err(error(unrecognized(&other))),
+            other => return Err(error(unrecognized(&other, INFO_USAGE))),
         }
     }
     let config = config.ok_or_else(|| error("argument --config/-c is required".into()))?;
@@ -230,7 +230,7 @@ fn check(mut parser: Parser) -> Result<Cli, CliError> {
             Arg::Long("cut") => cut = true,
             Arg::Long("yes") | Arg::Short('y') => yes = true,
             Arg::Long("help") | Arg::Short('h') => return Ok(Cli::Help(CHECK_USAGE, CHECK_HELP)),
-            other => return Err(error(unrecognized(&other))),
+            other => return Err(error(unrecognized(&other, CHECK_USAGE))),
         }
     }
     let dir = dir.ok_or_else(|| error("argument LOG_DIR is required".into()))?;
@@ -264,7 +264,7 @@ fn restore(mut parser: Parser) -> Result<Cli, CliError> {
             Arg::Long("dry-run") => args.dry_run = true,
             Arg::Long("accept-damage") => args.accept_damage = true,
             Arg::Long("help") | Arg::Short('h') => return Ok(Cli::Help(RESTORE_USAGE, RESTORE_HELP)),
-            other => return Err(error(unrecognized(&other))),
+            other => return Err(error(unrecognized(&other, RESTORE_USAGE))),
         }
     }
     Ok(Cli::Restore(args))
@@ -275,7 +275,7 @@ fn random_uuid(mut parser: Parser) -> Result<Cli, CliError> {
     match parser.next().map_err(|fault| error(fault.to_string()))? {
         None => Ok(Cli::Storage(StorageCommand::RandomUuid)),
         Some(Arg::Long("help") | Arg::Short('h')) => Ok(Cli::Help(UUID_USAGE, UUID_HELP)),
-        Some(other) => Err(error(unrecognized(&other))),
+        Some(other) => Err(error(unrecognized(&other, UUID_USAGE))),
     }
 }
 
@@ -298,7 +298,7 @@ fn format(mut parser: Parser) -> Result<Cli, CliError> {
             Arg::Long("no-initial-controllers") | Arg::Short('N') => "--no-initial-controllers/-N",
             Arg::Long("ignore-formatted") | Arg::Short('g') => "--ignore-formatted/-g",
             Arg::Long("help") | Arg::Short('h') => return Ok(Cli::Help(FORMAT_USAGE, FORMAT_HELP)),
-            other => return Err(error(unrecognized(other))),
+            other => return Err(error(unrecognized(other, FORMAT_USAGE))),
         };
         let mut take = || value(&mut parser, FORMAT_USAGE, COMMAND, option);
         let mut first_controllers = |chosen| match quorum.replace((option, chosen)) {

@@ -66,6 +66,7 @@ fn names_wrong_arguments() {
             "argument --no-initial-controllers/-N: not allowed with argument --standalone/-s",
         ),
         ("ottla storage format -t a -c b -x", "unrecognized arguments: '-x'"),
+        ("ottla storage restore --dry-rn", "unrecognized arguments: '--dry-rn'. Did you mean '--dry-run'?"),
         ("ottla storage random-uuid x", "unrecognized arguments: 'x'"),
         ("ottla storage info", "argument --config/-c is required"),
     ];

@@ -15,6 +15,8 @@ const LOGGERS: [&str; 5] = [
     "ottla_coordinator::driver",
     "ottla_cluster::controller::active",
 ];
+/// A logger below these prefixes that limits itself. It names each client once, so no line may be left out.
+const SELF_LIMITED: &str = "ottla_router::unsupported";
 /// Length of a window in ms, and the bytes after which a logger writes no more lines in it.
 const WINDOW: (u128, usize) = (100, 6_000);
 /// Maximum length in bytes of a line of these loggers, and of other lines. Those can quote a client's names,
@@ -36,7 +38,8 @@ struct Output {
 
 /// True if lines of this kind are limited. Operators who ask for DEBUG get all lines of that level.
 pub(super) fn applies(line: &Metadata<'_>) -> bool {
-    *line.level() <= Level::INFO && LOGGERS.iter().any(|prefix| line.target().starts_with(prefix))
+    let is_limited = LOGGERS.iter().any(|prefix| line.target().starts_with(prefix));
+    *line.level() <= Level::INFO && is_limited && line.target() != SELF_LIMITED
 }
 
 /// Cuts a line that is too long.

@@ -31,8 +31,8 @@ pub struct Identity {
 
 /// Reads the log directories when the broker starts. With `format_all`, formats every directory that is not
 /// formatted yet, with the given cluster id. Only a quorum's only voter may choose a new id. Without
-/// `format_all`, formats only new directories beside a formatted metadata directory, as Kafka does after a
-/// disk was added or replaced.
+/// `format_all`, formats only new directories beside a formatted metadata directory. Kafka does the same
+/// after a disk was added or replaced.
 ///
 /// The metadata directory is not formatted if another directory is in use. The records there would not belong
 /// to any topic of the new metadata. A directory without an id gets one: Kafka before 3.7 did not write ids.

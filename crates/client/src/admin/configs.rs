@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 
+use futures::{StreamExt as _, stream};
 use ottla_protocol::messages::{
-    DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
+    DescribeConfigsRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    ListConfigResourcesRequest,
     describe_configs_request::DescribeConfigsResource,
     describe_configs_response::DescribeConfigsResourceResult,
     incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
@@ -12,6 +14,14 @@ use ottla_types::ErrorCode;
 
 use super::text;
 use crate::{Client, Error, Failure as _, To};
+
+/// Most topics in one request that changes configurations. Further topics get another request.
+const MAX_TOPICS: usize = 200;
+/// Most requests of one change that run at the same time.
+const AT_ONCE: usize = 16;
+
+/// A resource with new values for its keys. `None` removes a value.
+pub type ConfigChange = (Resource, Vec<(String, Option<String>)>);
 
 /// Kind of a resource that has a configuration, with Kafka's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -127,23 +137,24 @@ impl Client {
         resource: &Resource,
         changes: &[(String, Option<String>)],
     ) -> Result<(), Error> {
-        let request = |_| {
-            let changes = changes.iter().map(|(key, value)| {
-                let change = AlterableConfig::default().with_name(text(key));
-                match value {
-                    Some(value) => change.with_config_operation(0).with_value(Some(text(value))),
-                    None => change.with_config_operation(1).with_value(Some(text(""))),
-                }
-            });
-            let altered = AlterConfigsResource::default().with_resource_type(resource.kind as i8);
-            let altered = altered.with_resource_name(text(&resource.name)).with_configs(changes.collect());
-            IncrementalAlterConfigsRequest::default().with_resources(vec![altered])
-        };
-        self.call("incrementalAlterConfigs", resource.node(), request, |_, answer| {
-            let results = &answer.responses;
-            results.iter().try_for_each(|one| Error::check(one.error_code, one.error_message.as_deref()))
-        })
-        .await
+        self.alter_batch(&[(resource.clone(), changes.to_vec())]).await.into_iter().collect()
+    }
+
+    /// Changes values of many resources, and returns a result for each, in their order. Topics that follow
+    /// each other share requests, and thus decisions of the controller. No resource may appear twice.
+    pub async fn alter_all_configs(&self, changes: &[ConfigChange]) -> Vec<Result<(), Error>> {
+        let requests: Vec<_> = batches(changes).map(|batch| self.alter_batch(batch)).collect();
+        stream::iter(requests).buffered(AT_ONCE).concat().await
+    }
+
+    /// Sends one request for resources of one kind and one node. Returns a result for each resource.
+    async fn alter_batch(&self, batch: &[ConfigChange]) -> Vec<Result<(), Error>> {
+        let Some((first, _)) = batch.first() else { return Vec::new() };
+        let request =
+            |_| IncrementalAlterConfigsRequest::default().with_resources(batch.iter().map(altered).collect());
+        let results =
+            self.call("incrementalAlterConfigs", first.node(), request, |_, answer| results(batch, &answer));
+        results.await.unwrap_or_else(|error| vec![Err(error); batch.len()])
     }
 
     /// Returns the names of all resources of a kind that have a configuration.
@@ -163,5 +174,76 @@ impl Client {
             Ok(answer.config_resources.iter().map(|resource| resource.resource_name.to_string()).collect())
         })
         .await
+    }
+}
+
+/// Splits changes into requests. Only topics share one, because each broker checks its own configuration.
+fn batches(changes: &[ConfigChange]) -> impl Iterator<Item = &[ConfigChange]> {
+    let runs = changes.chunk_by(|(one, _), (next, _)| one.kind == Kind::Topic && next.kind == Kind::Topic);
+    runs.flat_map(|run| run.chunks(MAX_TOPICS))
+}
+
+fn altered((resource, changes): &ConfigChange) -> AlterConfigsResource {
+    let changes = changes.iter().map(|(key, value)| {
+        let change = AlterableConfig::default().with_name(text(key));
+        match value {
+            Some(value) => change.with_config_operation(0).with_value(Some(text(value))),
+            None => change.with_config_operation(1).with_value(Some(text(""))),
+        }
+    });
+    let altered = AlterConfigsResource::default().with_resource_type(resource.kind as i8);
+    altered.with_resource_name(text(&resource.name)).with_configs(changes.collect())
+}
+
+/// Returns the result of each resource. A retriable error fails all, because repeating a change is harmless.
+fn results(
+    batch: &[ConfigChange],
+    answer: &IncrementalAlterConfigsResponse,
+) -> Result<Vec<Result<(), Error>>, Error> {
+    let by_name: HashMap<_, _> =
+        answer.responses.iter().map(|one| (one.resource_name.as_str(), one)).collect();
+    let result = |(resource, _): &ConfigChange| {
+        let result = match by_name.get(resource.name.as_str()) {
+            Some(one) => Error::check(one.error_code, one.error_message.as_deref()),
+            None => {
+                Err(Error::from_code(ErrorCode::UNKNOWN_SERVER_ERROR, Some("The response has no result.")))
+            }
+        };
+        match result {
+            Err(error) if error.is_retriable() => Err(error),
+            result => Ok(result),
+        }
+    };
+    batch.iter().map(result).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
+
+    use super::*;
+
+    fn changes(kind: Kind, count: usize) -> Vec<ConfigChange> {
+        (0..count).map(|name| (Resource::new(kind, name.to_string()), Vec::new())).collect()
+    }
+
+    #[test]
+    fn shares_requests_when_resources_are_topics() {
+        let all = [changes(Kind::Topic, MAX_TOPICS + 5), changes(Kind::Broker, 2)].concat();
+        assert_eq!(batches(&all).map(<[_]>::len).collect::<Vec<_>>(), [MAX_TOPICS, 5, 1, 1]);
+    }
+
+    #[test]
+    fn gives_each_topic_its_result_when_one_fails() {
+        let codes = |code: ErrorCode| {
+            let one = |name| AlterConfigsResourceResponse::default().with_resource_name(text(name));
+            let responses = vec![one("1").with_error_code(code.0), one("0")];
+            let answer = IncrementalAlterConfigsResponse::default().with_responses(responses);
+            let results = results(&changes(Kind::Topic, 3), &answer).ok()?;
+            Some(results.into_iter().map(|result| result.map_err(|error| error.code())).collect::<Vec<_>>())
+        };
+        let gone = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+        assert_eq!(codes(gone), Some(vec![Ok(()), Err(gone), Err(ErrorCode::UNKNOWN_SERVER_ERROR)]));
+        assert_eq!(codes(ErrorCode::NOT_CONTROLLER), None, "the request is repeated");
     }
 }

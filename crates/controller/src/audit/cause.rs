@@ -8,7 +8,7 @@ use ottla_protocol::messages::BrokerHeartbeatRequest;
 use ottla_security::Principal;
 use ottla_types::NodeId;
 
-use super::{Event, Safe};
+use super::{Escaped, Event};
 use crate::{Command, State};
 
 /// The client that sent a request. For a forwarded request this is the client, not the forwarding broker.
@@ -116,7 +116,7 @@ impl Cause {
     /// Returns the requester's name. Requests from the controller's own process have no principal.
     pub(super) fn principal(&self, state: &State) -> String {
         match (self.asker(), self.reason) {
-            (Some(asker), _) => Safe(asker.principal.as_str()).to_string(),
+            (Some(asker), _) => Escaped(asker.principal.as_str()).to_string(),
             (None, Reason::Rule(_) | Reason::Noticed(..)) => "the controller".to_owned(),
             (None, Reason::Broker(id, _) | Reason::InSync(id)) => format!("node {id}"),
             (None, Reason::Request(_)) => format!("node {}", state.settings.node_id),

@@ -47,9 +47,12 @@ events! {
     TopicGrown: "topic_grown", "Added partitions to", "topic", "";
     TopicDeleted: "topic_deleted", "Deleted", "topic", "";
     Config: "config_changed", "Changed", "config", "";
+    // The lists of throttled replicas. One plan changes them for thousands of topics.
+    Throttle: "config_changed", "Changed", "config", "";
     MoveStarted: "reassignment_started", "Started the reassignment of", PARTITION, "";
     MoveCancelled: "reassignment_cancelled", "Cancelled the reassignment of", PARTITION, "";
     MoveCompleted: "reassignment_completed", "Completed the reassignment of", PARTITION, "";
+    DirChanged: "log_dir_changed", "Changed the log dir of", PARTITION, "";
     Election: "leader_elected", "Elected a new leader for", PARTITION, "";
     UncleanElection: "unclean_leader_elected", "Elected an unclean leader for", PARTITION,
         ", which may lose records";
@@ -65,4 +68,22 @@ events! {
     TokenChanged: "token_changed", "Changed the expiry of", "delegation token", "";
     TokenDeleted: "token_deleted", "Deleted", "delegation token", "";
     Quota: "quota_changed", "Changed", "quota", "";
+}
+
+impl Event {
+    /// True if the log names each changed object. Otherwise a client could hide one behind many others.
+    pub(super) fn names_all(self) -> bool {
+        matches!(
+            self,
+            Self::TopicDeleted
+                | Self::Config
+                | Self::AclCreated
+                | Self::AclDeleted
+                | Self::CredentialSet
+                | Self::CredentialDeleted
+                | Self::TokenCreated
+                | Self::TokenChanged
+                | Self::TokenDeleted
+        )
+    }
 }

@@ -1,14 +1,17 @@
-//! Describes new partitions, elections, in-sync sets and reassignments.
+//! Describes new partitions, elections, in-sync sets, reassignments and moves between log dirs.
 
 use std::collections::BTreeMap;
 
 use ottla_metadata::{Fact, Image, Partition};
 use ottla_protocol::persisted::metadata::MetadataRecord;
-use ottla_types::TopicId;
+use ottla_types::{NodeId, TopicId, show_id};
 use uuid::Uuid;
 
 use super::{Cause, Changes, Event, Safe};
-use crate::reassign::{is_moving, without};
+use crate::{
+    directories::is_reserved,
+    reassign::{is_moving, without},
+};
 
 /// Describes created and grown topics.
 pub(super) fn describe_new(image: &Image, facts: &[Fact], changes: &mut Changes) {
@@ -60,6 +63,10 @@ pub(super) fn describe_changed(image: &Image, cause: &Cause, facts: &[Fact], cha
         } else if let Some(event) = in_sync(old, new) {
             changes.add(event, format_args!("{topic}-{index} ({:?} -> {:?})", old.isr, new.isr));
         }
+        for (node, from, to) in dir_moves(old, new) {
+            let (from, to) = (show_id(from), show_id(to));
+            changes.add(Event::DirChanged, format_args!("{topic}-{index} (broker {node}, {from} -> {to})"));
+        }
         let (from, to) = (old.leader, new.leader);
         match election(cause, old, new) {
             None => {}
@@ -72,6 +79,15 @@ pub(super) fn describe_changed(image: &Image, cause: &Cause, facts: &[Fact], cha
             Some(event) => changes.add(event, format_args!("{topic}-{index} ({from} -> {to})")),
         }
     }
+}
+
+/// Returns the replicas that have changed their log dir, with both dirs. The first dir of a replica is no
+/// move, and neither is its loss.
+fn dir_moves(old: &Partition, new: &Partition) -> impl Iterator<Item = (NodeId, Uuid, Uuid)> {
+    let dirs = |node: &NodeId| Some((*node, old.directory_of(*node)?, new.directory_of(*node)?));
+    let is_move =
+        |(_, from, to): &(NodeId, Uuid, Uuid)| from != to && !is_reserved(*from) && !is_reserved(*to);
+    old.replicas.iter().filter_map(dirs).filter(is_move)
 }
 
 fn election(cause: &Cause, old: &Partition, new: &Partition) -> Option<Event> {

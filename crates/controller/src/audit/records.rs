@@ -18,6 +18,9 @@ use super::{Changes, Event, Safe};
 const ALLOW: i8 = 3;
 /// Kafka's code of the pattern type for prefixes of names.
 const PREFIXED: i8 = 4;
+/// Keys of a topic that list its throttled replicas.
+const THROTTLED_REPLICAS: [&str; 2] =
+    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
 /// Describes one record. `image` is the metadata before the decision.
 pub(super) fn describe(image: &Image, record: &MetadataRecord, changes: &mut Changes) {
@@ -124,8 +127,9 @@ fn config(record: &ConfigRecord, changes: &mut Changes) {
         Some(value) if is_secret(value) => ("=", "[hidden]"),
         Some(value) => ("=", value),
     };
+    let event = if THROTTLED_REPLICAS.contains(&name) { Event::Throttle } else { Event::Config };
     let (name, value, resource) = (Safe(name), Safe(value), Safe(resource));
-    changes.add(Event::Config, format_args!("{name}{sign}{value} of {kind}{resource}"));
+    changes.add(event, format_args!("{name}{sign}{value} of {kind}{resource}"));
 }
 
 fn acl(event: Event, acl: &AccessControlEntryRecord, changes: &mut Changes) {
@@ -159,5 +163,25 @@ fn quota(record: &ClientQuotaRecord, changes: &mut Changes) {
     match record.remove {
         true => changes.add(Event::Quota, format_args!("{key} (deleted) of {entity}")),
         false => changes.add(Event::Quota, format_args!("{key}={} of {entity}", record.value)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hides_a_url_when_it_can_have_a_secret() {
+        let key = "sasl.oauthbearer.jwks.endpoint.url";
+        for (url, shown) in [
+            ("https://host/keys", "https://host/keys"),
+            ("https://ann:hush@host/keys", "[hidden]"),
+            ("https://host/keys?signature=hush", "[hidden]"),
+        ] {
+            let record = ConfigRecord::default().with_resource_type(ResourceType::BROKER.0);
+            let mut changes = Changes::default();
+            config(&record.with_name(key.into()).with_value(Some(url.into())), &mut changes);
+            assert_eq!(changes.0[&Event::Config][0].to_string(), format!("{key}={shown} of all brokers"));
+        }
     }
 }

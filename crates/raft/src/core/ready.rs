@@ -75,12 +75,13 @@ impl<M: Machine> Core<M> {
             self.mark(entry, offset);
         }
         self.applied = last;
-        while let Some(line) = self.machine.poll_audit() {
-            audit::write(&line);
-        }
         if !stamped.is_empty() {
             self.log.append(&stamped)?;
             out(Output::Committed(self.machine.committed()));
+        }
+        // Writing can block, so the commit is published first.
+        while let Some(line) = self.machine.poll_audit() {
+            audit::write(&line);
         }
         if opened && !self.machine.is_active() && self.raw.raft.state == StateRole::Leader {
             self.activate(now);

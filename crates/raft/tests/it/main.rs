@@ -1,6 +1,7 @@
 //! The integration tests of this crate. They are one program, because each program takes time to link.
 
 mod alone;
+mod audit;
 mod damaged_snapshots;
 mod flipped_bits;
 mod members;

@@ -21,6 +21,7 @@ use super::{
 use crate::{
     console_consumers::{PAUSE, REQUEST_TIMEOUT, later},
     exception::Exception,
+    hints,
 };
 
 /// A session that has returned from its leader.
@@ -33,6 +34,8 @@ pub(super) struct Fetcher<'a> {
     leaders: BTreeMap<NodeId, Partitions>,
     /// Time at which the leaders are looked up. `None` while all are known.
     lookup: Option<Instant>,
+    /// True until a lookup finds the topic, if it was missing at first. `None` before the first lookup.
+    is_new: Option<bool>,
     idle: BTreeMap<NodeId, Session<'a>>,
     in_flight: FuturesUnordered<LocalBoxFuture<'a, Returned<'a>>>,
     /// Leaders whose sessions are in `in_flight`.
@@ -47,6 +50,7 @@ impl<'a> Fetcher<'a> {
             leaders: BTreeMap::new(),
             // The first lookup may create the topic.
             lookup: Some(Instant::now()),
+            is_new: None,
             idle: BTreeMap::new(),
             in_flight: FuturesUnordered::new(),
             busy: BTreeSet::new(),
@@ -114,10 +118,18 @@ impl<'a> Fetcher<'a> {
 
     /// Asks for the leaders of the assigned partitions. Plans another lookup if some are still unknown.
     async fn find_leaders(&mut self) -> Result<(), Exception> {
-        let topic = self.member.client.topic_or_new(self.member.topic, REQUEST_TIMEOUT).await;
+        let Member { client, topic: name, .. } = *self.member;
+        if self.is_new.is_none() {
+            self.is_new = Some(hints::is_missing(client, name).await.unwrap_or(false));
+        }
+        let topic = client.topic_or_new(name, REQUEST_TIMEOUT).await;
         let topic = later(topic.map_err(Exception::from))?;
         self.lookup = Some(Instant::now() + PAUSE);
         let Some(topic) = topic else { return Ok(()) };
+        if self.is_new == Some(true) {
+            hints::created(client, name).await;
+            self.is_new = Some(false);
+        }
         let assignment = self.assignment.borrow();
         let assigned = assignment.get(&topic.id).map_or(&[][..], Vec::as_slice);
         let mut unknown: usize = assignment.values().map(Vec::len).sum();

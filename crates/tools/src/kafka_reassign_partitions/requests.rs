@@ -10,7 +10,7 @@ use super::plan::Assignment;
 use crate::{client::Client, exception::Exception};
 
 /// Number of requests that run at the same time. Further requests wait.
-pub(super) const AT_ONCE: usize = 16;
+const AT_ONCE: usize = 16;
 /// Number of partitions in one description of a topic. Further partitions need further requests.
 const PARTITIONS_PER_RESPONSE: i32 = 2000;
 

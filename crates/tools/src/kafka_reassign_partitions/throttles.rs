@@ -2,15 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::{StreamExt as _, stream};
-use ottla_client::{Kind, Resource};
+use ottla_client::{ConfigChange, Kind, Resource};
 use ottla_types::{NodeId, TopicPartition, java_string_hash};
 
 use super::{
     commas,
     plan::{Assignment, Dirs},
     plural,
-    requests::{self, AT_ONCE, Moves},
+    requests::{self, Moves},
 };
 use crate::{client::Client, console::Console, exception::Exception, java};
 
@@ -21,9 +20,6 @@ const REPLICAS: [&str; 2] =
 const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
 /// Key of a broker: bytes per second between its log dirs.
 const DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
-
-/// A resource with new values. `None` removes a value.
-type Change = (Resource, Vec<(String, Option<String>)>);
 
 /// The brokers that send a partition, and those that receive it.
 type Sides = [BTreeSet<NodeId>; 2];
@@ -119,16 +115,15 @@ fn changes<T: ToString>(
     names: impl IntoIterator<Item = T>,
     keys: &[&str],
     value: Option<i64>,
-) -> Vec<Change> {
+) -> Vec<ConfigChange> {
     let values: Vec<_> =
         keys.iter().map(|&key| (key.to_owned(), value.map(|value| value.to_string()))).collect();
     names.into_iter().map(|name| (Resource::new(kind, name.to_string()), values.clone())).collect()
 }
 
 /// Makes all changes, and then returns the first error. So a deleted topic leaves no other one throttled.
-async fn apply(client: &Client, changes: Vec<Change>) -> Result<(), Exception> {
-    let requests = changes.iter().map(|(resource, values)| client.alter_configs(resource, values));
-    let results: Vec<_> = stream::iter(requests).buffered(AT_ONCE).collect().await;
+async fn apply(client: &Client, changes: Vec<ConfigChange>) -> Result<(), Exception> {
+    let results = client.alter_all_configs(&changes).await;
     results.into_iter().collect::<Result<(), _>>().map_err(Exception::from_future)
 }
 
