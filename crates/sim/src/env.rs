@@ -2,6 +2,7 @@
 
 use std::{ops::Range, sync::Arc};
 
+use ottla_balance::Actions;
 use ottla_machine::Ctx;
 use ottla_partition::repair::Copied;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId};
@@ -71,6 +72,8 @@ pub(crate) enum Note {
     Shares { tp: TopicPartitionId, epoch: LeaderEpoch, event: ShareEvent },
     /// A replica has used remote storage.
     Tiers { tp: TopicPartitionId, event: TierEvent },
+    /// The balancer on this broker begins to send these requests.
+    Balances(Actions),
     /// The operator requests an unclean leader election for this topic.
     UncleanAsked { topic: Arc<str> },
     /// A broker with metadata up to `position` answered that the topic does not exist.

@@ -165,6 +165,12 @@ faults! {
     ForgetRemoteStart = "forget-remote-start", seed 0;
     /// Leaders keep the objects of failed copies.
     NeverSweep = "never-sweep", seed 0;
+    /// The balancer never removes a throttle.
+    KeepThrottles = "keep-throttles", seed 0;
+    /// The balancer does not see cordons.
+    MissCordon = "miss-cordon", seed 0;
+    /// A move names only one replica, and may change the replication factor.
+    MoveToOneReplica = "move-to-one-replica", seed 0;
 }
 
 impl Fault {

@@ -18,6 +18,10 @@
 //! segments are stand-ins (`tiering.rs`), and `oracle/tiers.rs` has the promises. These runs delete no
 //! topics, and their disks neither damage batches nor lose single files.
 //!
+//! From [`FIRST_BALANCE_SEED`] on, the continuous balancer runs (`balancer.rs`). Brokers join, get cordoned
+//! and die for good (`nemesis/brokers.rs`). `oracle/balance.rs` has the promises. Brokers have no racks, and
+//! one log dir without a limit.
+//!
 //! The real rules run: coordinators, the fetcher with its sessions, the observer of the metadata quorum, the
 //! recovery of logs, and recovery elections. The drivers of this crate (`replica`, `broker`, `quorum`, `log`)
 //! replace the threads, sockets and files around them. The leader's side of fetch sessions is a stand-in.
@@ -30,6 +34,7 @@
 //!
 //! [`Fault`] plants a fault in the drivers, to show that the checks find it.
 
+mod balancer;
 mod broker;
 mod client;
 mod disk;
@@ -58,10 +63,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use ottla_types::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 
 pub use fault::Fault;
-pub use oracle::Violation;
+pub use oracle::{BalanceCounts, Violation};
 pub use sharing::ShareCounts;
 pub use tiering::TierCounts;
-pub use variant::{FIRST_SHARE_SEED, FIRST_TIERED_SEED};
+pub use variant::{FIRST_BALANCE_SEED, FIRST_SHARE_SEED, FIRST_TIERED_SEED};
 
 use client::{
     Auditor, Client, Copier, Deleter, INPUT, Member, ModernMember, OUTPUT, Operator, Producer, Rereader,
@@ -73,7 +78,8 @@ use world::World;
 /// Options for one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Number of events during which faults happen. Runs with newer groups or tiers take twice as many.
+    /// Number of events during which faults happen. Runs with newer groups, tiers or the balancer take twice
+    /// as many.
     pub steps: u64,
     /// Number of last events to keep for the report of a failure.
     pub trace: usize,
@@ -116,6 +122,8 @@ pub struct Report {
     pub shares: ShareCounts,
     /// The checked events of tiered storage.
     pub tiers: TierCounts,
+    /// The checked events of the balancer.
+    pub balance: BalanceCounts,
     /// Checksum of all events. Equal runs have equal checksums.
     pub sum: u64,
 }
@@ -184,6 +192,7 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
                 downgrades: world.oracle.groups.downgrades,
                 shares: world.oracle.shares.counts,
                 tiers: world.oracle.tiers.counts,
+                balance: world.oracle.balance.counts(&world.oracle.image),
                 sum: world.trace.sum(),
             });
         }
@@ -217,8 +226,9 @@ fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
             return Err(failure(world, "topics could not be created"));
         }
     }
-    // Several sessions must fit into a run with modern groups, and several segments into one with tiers.
-    let is_long = world.variant.modern_groups || world.variant.share_groups || world.variant.tiers;
+    // Several sessions of groups, segments of tiers or plans of the balancer must fit into a run.
+    let variant = world.variant;
+    let is_long = variant.modern_groups || variant.share_groups || variant.tiers || variant.balances;
     let end = world.steps + options.steps * if is_long { 2 } else { 1 };
     world.nemesis_after(100_000);
     while world.steps < end {

@@ -18,7 +18,7 @@ Runs simulated clusters, one per seed. Checks at every step that no record is lo
 Usage: cargo run -p ottla-sim -- [OPTIONS]
 
   --seeds A..B    run these seeds, without B (default: 0..200); from 1000000 on, with a share group;
-                  from 2000000 on, with tiered topics
+                  from 2000000 on, with tiered topics; from 3000000 on, with the balancer
   --seed N        run this seed
   --steps N       number of events during which faults happen (default: 6000)
   --threads N     number of seeds to run at a time (default: number of processors)

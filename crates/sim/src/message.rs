@@ -17,6 +17,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartitionId};
 use uuid::Uuid;
 
 use crate::{
+    balancer::Described,
     broker::{MarkerResult, ShardId, Write},
     log::Batch,
     sharing::ShareRequest,
@@ -230,6 +231,18 @@ pub(crate) enum Message {
         id: u64,
         image: Arc<Image>,
     },
+    /// DescribeLogDirs and DescribeConfigs, from the balancer to a broker.
+    Describe {
+        id: u64,
+    },
+    Described {
+        id: u64,
+        described: Described,
+    },
+    /// From the balancer to a controller. Only an active one answers, with `MetadataIs`.
+    ListReassignments {
+        id: u64,
+    },
     /// From the network: the connection to the sender is broken. Outstanding requests on this connection get
     /// no response.
     Disconnected,
@@ -258,6 +271,7 @@ impl Message {
                 | Self::Shared { .. }
                 | Self::ShareStateAnswer { .. }
                 | Self::MetadataIs { .. }
+                | Self::Described { .. }
         )
     }
 
@@ -391,6 +405,9 @@ impl Message {
             Self::ChangeVoters { change, .. } => format!("{change:?}"),
             Self::VotersChanged { result, .. } => format!("VotersChanged {result:?}"),
             Self::Metadata { .. } => "Metadata".into(),
+            Self::Describe { .. } => "Describe".into(),
+            Self::Described { .. } => "Described".into(),
+            Self::ListReassignments { .. } => "ListReassignments".into(),
             Self::Disconnected => "Disconnected".into(),
             Self::BrokerGone => "BrokerGone".into(),
             Self::MetadataIs { image, .. } => format!("Metadata at {}", image.position.offset),

@@ -1,6 +1,7 @@
 //! Faults of the environment, drawn from the seed. Each run has its own mix: some have mostly crashes, others
 //! mostly network faults.
 
+mod brokers;
 mod rot;
 
 use ottla_types::NodeId;
@@ -26,6 +27,10 @@ pub(crate) struct Nemesis {
     /// Typical time between two faults, in milliseconds.
     every_ms: i64,
     replacement: Replacement,
+    /// Brokers whose cordon was requested.
+    cordoned: Vec<NodeId>,
+    /// A broker that joins gets the id after this one.
+    last_joined: NodeId,
     pub(crate) is_over: bool,
 }
 
@@ -53,6 +58,8 @@ impl Nemesis {
             shutdown,
             every_ms,
             replacement: Replacement::Due,
+            cordoned: Vec::new(),
+            last_joined: 30,
             is_over: false,
         }
     }
@@ -66,6 +73,9 @@ pub(crate) fn cause_fault(world: &mut World) {
     let every = world.nemesis.every_ms / if world.variant.stormy { 3 } else { 1 };
     let pause = world.rng.between(every / 4, every * 2).unsigned_abs() * 1000;
     world.nemesis_after(pause);
+    if world.variant.balances && world.rng.permille(400) {
+        brokers::change(world);
+    }
     let kinds = [
         world.nemesis.kill,
         world.nemesis.power,

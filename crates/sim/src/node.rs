@@ -1,8 +1,9 @@
-//! A node: its disk, and the controller and broker that run on it.
+//! A node: its disk, and the controller, broker and balancer that run on it.
 
 use ottla_types::Millis;
 
 use crate::{
+    balancer::{self, Balancer},
     broker::Broker,
     disk::Disk,
     env::{Addr, Env},
@@ -16,6 +17,7 @@ pub(crate) struct Node {
     pub(crate) has_broker: bool,
     pub(crate) controller: Option<Controller>,
     pub(crate) broker: Option<Broker>,
+    pub(crate) balancer: Option<Balancer>,
     pub(crate) disk: Disk,
     pub(crate) up: bool,
     /// Number of starts.
@@ -38,6 +40,7 @@ impl Node {
             has_broker,
             controller: None,
             broker: None,
+            balancer: None,
             disk: Disk::default(),
             up: false,
             life: 0,
@@ -51,11 +54,17 @@ impl Node {
     }
 
     pub(crate) fn on_message(&mut self, env: &mut Env<'_>, from: Addr, message: Message) {
+        if let (Some(balancer), Some(broker)) = (&mut self.balancer, &self.broker)
+            && balancer.awaits(&message)
+        {
+            return balancer.answered(env, broker, from, message);
+        }
         match message {
             Message::Command { .. }
             | Message::FetchLog { .. }
             | Message::FetchSnapshot { .. }
             | Message::ChangeVoters { .. }
+            | Message::ListReassignments { .. }
             | Message::Raft(..)
             | Message::Announce(..)
             | Message::BrokerGone
@@ -78,11 +87,17 @@ impl Node {
         }
         if let Some(broker) = &mut self.broker {
             broker.on_time(env, &mut self.disk);
+            if env.variant.balances && balancer::is_host(broker) {
+                self.balancer.get_or_insert_with(|| Balancer::new(env.now)).on_time(env, broker);
+            } else {
+                self.balancer = None;
+            }
         }
     }
 
     pub(crate) fn deadline(&self) -> Option<Millis> {
         let controller = self.controller.as_ref().and_then(Controller::deadline);
-        controller.into_iter().chain(self.broker.as_ref().map(Broker::deadline)).min()
+        let balancer = self.balancer.as_ref().map(|balancer| balancer.deadline);
+        controller.into_iter().chain(balancer).chain(self.broker.as_ref().map(Broker::deadline)).min()
     }
 }

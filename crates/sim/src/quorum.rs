@@ -328,6 +328,10 @@ impl Controller {
                     env.with_ctx(|ctx| self.core.command(token, lost, ctx));
                 }
             }
+            Message::ListReassignments { id } if self.core.status().is_active => {
+                let image = Arc::new(self.core.committed().image.clone());
+                env.send(from, Message::MetadataIs { id, image });
+            }
             Message::FetchLog { id, request } => self.fetch_log(env, (from, id), request),
             Message::FetchSnapshot { id, request } => {
                 let response = Box::new(self.fetch_snapshot(&disk.quorum, &request));

@@ -5,8 +5,10 @@ use crate::{Fault, rng::Rng};
 
 /// Runs from this seed up to [`FIRST_TIERED_SEED`] have a share group.
 pub const FIRST_SHARE_SEED: u64 = 1_000_000;
-/// Runs with this seed or a higher one have tiered topics.
+/// Runs from this seed up to [`FIRST_BALANCE_SEED`] have tiered topics.
 pub const FIRST_TIERED_SEED: u64 = 2_000_000;
+/// Runs with this seed or a higher one have the continuous balancer.
+pub const FIRST_BALANCE_SEED: u64 = 3_000_000;
 
 /// The optional behaviour of one run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -65,6 +67,8 @@ pub(crate) struct Variant {
     pub(crate) backs_off: bool,
     /// All topics but the internal ones are tiered.
     pub(crate) tiers: bool,
+    /// The continuous balancer runs. Brokers join, get cordoned and die for good.
+    pub(crate) balances: bool,
 }
 
 impl Variant {
@@ -72,6 +76,7 @@ impl Variant {
     /// the fault needs. Other options would make the fault rarer.
     pub(crate) fn of(seed: u64, fault: Option<Fault>) -> Self {
         match fault {
+            None if seed >= FIRST_BALANCE_SEED => Self::draw_with_balancer(seed),
             None if seed >= FIRST_TIERED_SEED => Self::draw_with_tiers(seed),
             None if seed >= FIRST_SHARE_SEED => Self::draw_with_share_group(seed),
             None => Self::draw(seed),
@@ -125,6 +130,9 @@ impl Variant {
                 | Fault::ForgetRemoteStart
                 | Fault::NeverSweep,
             ) => Self { tiers: true, ..Self::default() },
+            Some(Fault::KeepThrottles | Fault::MissCordon | Fault::MoveToOneReplica) => {
+                Self { balances: true, ..Self::default() }
+            }
             Some(_) => Self::default(),
         }
     }
@@ -167,6 +175,21 @@ impl Variant {
             loses_files: false,
             rots: false,
             ..drawn
+        }
+    }
+
+    fn draw_with_balancer(seed: u64) -> Self {
+        Self {
+            balances: true,
+            single: false,
+            // An allowed loss could hide one that a move has caused.
+            unclean: &[],
+            // A dead node takes a copy of its logs along, and perhaps a vote. No second one may get lost.
+            joiners: 0,
+            loses_files: false,
+            replaces_disks: false,
+            rots: false,
+            ..Self::draw(seed)
         }
     }
 

@@ -153,10 +153,12 @@ impl World {
         self.clients.get(&addr).map(|entry| &entry.client)
     }
 
-    /// Returns what a client or a group still waits for, if any does.
+    /// Returns what a client, a group or the balancer still waits for, if any does.
     pub(crate) fn unfinished(&self) -> Option<String> {
         let of_clients = self.clients.values().find_map(|entry| entry.client.unfinished());
-        of_clients.or_else(|| self.oracle.ownership.unstable(Skew::TRUE.local(self.now), &self.oracle.image))
+        let now = Skew::TRUE.local(self.now);
+        let of_groups = || self.oracle.ownership.unstable(now, &self.oracle.image);
+        of_clients.or_else(of_groups).or_else(|| self.oracle.unbalanced(now))
     }
 
     fn after(&mut self, us: u64, event: Event) {
@@ -316,6 +318,7 @@ impl World {
         let epoch = node.broker.as_ref().map_or(-1, |broker| broker.epoch);
         node.up = false;
         node.broker = None;
+        node.balancer = None;
         node.controller = None;
         match how {
             End::Killed => {}

@@ -1,12 +1,15 @@
-//! Runs fifty seeds, eight with a share group, and eight with tiered topics. Each one is a cluster with
-//! faults.
+//! Runs fifty seeds, eight with a share group, eight with tiered topics, and eight with the balancer. Each
+//! one is a cluster with faults.
 
 use std::{
     ops::Range,
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use ottla_sim::{FIRST_SHARE_SEED, FIRST_TIERED_SEED, Options, Report, ShareCounts, TierCounts, run};
+use ottla_sim::{
+    BalanceCounts, FIRST_BALANCE_SEED, FIRST_SHARE_SEED, FIRST_TIERED_SEED, Options, Report, ShareCounts,
+    TierCounts, run,
+};
 
 /// Number of seeds. `scripts/test seeds` runs later ones.
 const SEEDS: u64 = 50;
@@ -14,6 +17,8 @@ const SEEDS: u64 = 50;
 const SHARE_SEEDS: u64 = 8;
 /// Number of seeds with tiered topics.
 const TIERED_SEEDS: u64 = 8;
+/// Number of seeds with the balancer.
+const BALANCE_SEEDS: u64 = 8;
 
 /// Runs the seeds on all processors. Panics if one fails.
 fn run_all(seeds: Range<u64>) -> Vec<Report> {
@@ -88,8 +93,19 @@ fn keeps_the_promises_of_tiered_storage() {
 }
 
 #[test]
+fn balances_and_stops_when_the_faults_end() {
+    let reports = run_all(FIRST_BALANCE_SEED..FIRST_BALANCE_SEED + BALANCE_SEEDS);
+    let counts: Vec<BalanceCounts> = reports.iter().map(|report| report.balance).collect();
+    let sum = |count: fn(&BalanceCounts) -> usize| counts.iter().map(count).sum::<usize>();
+    assert!(sum(|it| it.moves) > 40, "few partitions were moved: {counts:?}");
+    assert!(sum(|it| it.takeovers) > 1, "few balancers followed another one: {counts:?}");
+    assert!(sum(|it| it.cordoned) > 1, "few brokers were cordoned: {counts:?}");
+    assert!(sum(|it| it.dead) > 1, "few brokers died: {counts:?}");
+}
+
+#[test]
 fn repeats_a_run_when_the_seed_is_equal() {
-    for seed in [3, 17, 42, FIRST_SHARE_SEED + 3, FIRST_TIERED_SEED + 3] {
+    for seed in [3, 17, 42, FIRST_SHARE_SEED + 3, FIRST_TIERED_SEED + 3, FIRST_BALANCE_SEED + 3] {
         let options = Options { steps: 2_000, ..Options::default() };
         let (first, second) = (run(seed, &options), run(seed, &options));
         match (first, second) {

@@ -17,6 +17,8 @@ pub(crate) const LAG_MS: i64 = 800;
 const MIN_ISR: &str = "min.insync.replicas";
 /// The configuration that allows unclean leader elections.
 pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+/// The configuration that keeps new replicas away from a broker. Its only value here is `*`.
+pub(crate) const CORDONED_DIRS: &str = "cordoned.log.dirs";
 
 impl Broker {
     /// Takes new metadata from the feed, or from the controller of this process.
@@ -186,7 +188,7 @@ fn registrations(image: &Image) -> Brokers {
     )
 }
 
-pub(super) fn rules(image: &Image, topic: &str) -> Rules {
+pub(crate) fn rules(image: &Image, topic: &str) -> Rules {
     let own = image.configs.topic_value(topic, MIN_ISR);
     let default = image.configs.broker_default();
     let set = own.or_else(|| default.get(MIN_ISR));

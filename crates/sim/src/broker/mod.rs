@@ -32,6 +32,7 @@ use ottla_types::{ErrorCode, Millis, NodeId, TopicPartitionId};
 use uuid::Uuid;
 
 use crate::{
+    balancer::Described,
     disk::Disk,
     env::{Addr, Env, Note},
     message::Message,
@@ -40,7 +41,7 @@ use crate::{
 
 pub(crate) use coordinator::{ShardId, coordinator_of};
 pub(crate) use deletion::RETENTION_BYTES;
-pub(crate) use hosting::UNCLEAN_ELECTION;
+pub(crate) use hosting::{CORDONED_DIRS, UNCLEAN_ELECTION, rules};
 pub(crate) use life::{CLUSTER, Life, text};
 pub(crate) use transactions::MarkerResult;
 pub(crate) use writes::Write;
@@ -67,7 +68,7 @@ pub(crate) struct Broker {
     /// All nodes with a controller.
     controllers: Vec<NodeId>,
     /// The node that is believed to be the active controller.
-    hint: NodeId,
+    pub(crate) hint: NodeId,
     asked: Option<Asked>,
     next_heartbeat: Millis,
     /// `None` if this process is also a controller, which passes on its metadata.
@@ -213,6 +214,11 @@ impl Broker {
             Message::Metadata { id } => {
                 let image = Arc::clone(&self.image);
                 env.send(from, Message::MetadataIs { id, image });
+            }
+            // A broker listens only when it has its metadata.
+            Message::Describe { id } if self.image.position.offset >= 0 => {
+                let described = Described::new(disk, self.image.configs.broker(self.id));
+                env.send(from, Message::Described { id, described });
             }
             Message::Disconnected => self.disconnected(env, from),
             _ => {}

@@ -199,7 +199,8 @@ impl Operator {
                 let min_isr = env.rng.between(1, 2).to_string();
                 configure(&name, "min.insync.replicas", &min_isr)
             }
-            2 if !is_internal_topic(&name) && partitions < 5 => {
+            // As in Kafka, a new partition gets too many replicas while partition 0 moves.
+            2 if !is_internal_topic(&name) && partitions < 5 && !self.variant.balances => {
                 self.topics[at].partitions += 1;
                 let topic = CreatePartitionsTopic::default()
                     .with_name(TopicName(text(&name)))
@@ -220,7 +221,8 @@ impl Operator {
                 }
                 let index =
                     i32::try_from(env.rng.index(usize::try_from(partitions).expect("few"))).expect("few");
-                let cancels = env.rng.permille(200);
+                // A cancellation may take in-sync replicas away. The checks would blame the balancer.
+                let cancels = env.rng.permille(200) && !self.variant.balances;
                 let partition = ReassignablePartition::default()
                     .with_partition_index(index)
                     .with_replicas((!cancels).then_some(chosen));

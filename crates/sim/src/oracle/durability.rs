@@ -122,12 +122,14 @@ impl Oracle {
         }
     }
 
-    /// Returns a partition without a leader that has lost files. Its election may wait for an operator.
+    /// Returns a partition without a leader that has lost files or a broker. Its election may wait for an
+    /// operator.
     pub(crate) fn needs_operator(&self) -> Option<(Arc<str>, i32)> {
-        let damaged = self.partitions.iter().filter(|(_, history)| history.durability.has_lost_files);
-        damaged.map(|(tp, _)| tp).find_map(|tp| {
+        self.partitions.iter().find_map(|(tp, history)| {
             let topic = self.image.topic_by_id(tp.topic)?;
-            (!topic.partition(tp.partition)?.has_leader()).then(|| (Arc::clone(&topic.name), tp.partition))
+            let partition = topic.partition(tp.partition).filter(|it| !it.has_leader())?;
+            let has_dead = self.balance.dead.iter().any(|node| partition.is_replica(*node));
+            (history.durability.has_lost_files || has_dead).then(|| (Arc::clone(&topic.name), tp.partition))
         })
     }
 

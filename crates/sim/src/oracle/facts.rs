@@ -48,6 +48,7 @@ impl Oracle {
         self.topics.committed(batch);
         self.check_partitions(&before, &batch.facts)?;
         let tps: Vec<_> = touched(&self.image, &batch.facts).into_iter().map(|(tp, _)| tp).collect();
+        self.check_moves(&before, &tps)?;
         self.note_elections(&before, &tps);
         self.note_removed_copies(&before, &tps);
         self.check_registrations(&batch.facts, disks)?;

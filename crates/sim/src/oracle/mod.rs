@@ -19,6 +19,7 @@
 //!
 //! Nothing else excuses a loss: no killed process, restart, pause, network fault or decision of a controller.
 
+mod balance;
 mod deletion;
 mod durability;
 mod facts;
@@ -47,6 +48,8 @@ use crate::{
     quorum::FactBatch,
     variant::Variant,
 };
+
+pub use balance::BalanceCounts;
 
 /// A failed check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +104,7 @@ pub(crate) struct Oracle {
     pub(crate) transactions: transactions::Transactions,
     pub(crate) shares: shares::Shares,
     pub(crate) tiers: tiers::Tiers,
+    pub(crate) balance: balance::Balance,
 }
 
 impl Oracle {
@@ -189,6 +193,10 @@ impl Oracle {
                     let what = format!("controllers {first} and {node} are both active in term {term}");
                     return wrong("one-controller-per-term", what);
                 }
+                Ok(())
+            }
+            Note::Balances(actions) => {
+                self.balance.sent(now, node, actions.reassignments.len());
                 Ok(())
             }
             Note::UncleanAsked { topic } => {

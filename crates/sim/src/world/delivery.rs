@@ -63,7 +63,7 @@ impl World {
         })
     }
 
-    pub(super) fn post(&mut self, from: Addr, to: Addr, message: Message) {
+    pub(crate) fn post(&mut self, from: Addr, to: Addr, message: Message) {
         let (life, sent) = (self.life(to), self.now);
         self.membership_requests.extend(message.membership_request().map(|id| (from, id)));
         if self.hides_decision(&message) {

@@ -63,6 +63,7 @@ impl World {
                 let text = match &note {
                     Note::Trace(text) => text.clone(),
                     Note::Facts { from } => self.describe_records(addr, *from),
+                    Note::Balances(actions) => format!("{actions:?}"),
                     note => {
                         let mut text = format!("{note:?}");
                         text.truncate(text.char_indices().nth(400).map_or(text.len(), |(at, _)| at));

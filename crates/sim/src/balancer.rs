@@ -1,0 +1,167 @@
+//! The continuous balancer: the real [`Continuous`], as a client on the running broker with the lowest id.
+//!
+//! Simulates `ottla-balancer`. Each broker decides by its own metadata whether it is the host. So two
+//! balancers run while metadata is stale. Throttles are set and removed, but slow no fetch.
+
+mod requests;
+mod survey;
+
+use std::{collections::VecDeque, sync::Arc};
+
+use ottla_balance::{Continuous, Limits, Policy, Report};
+use ottla_controller::Command;
+use ottla_types::Millis;
+
+use crate::{
+    Fault,
+    broker::{Broker, REQUEST_TIMEOUT_MS},
+    env::{Addr, Env, Note},
+    message::Message,
+};
+pub(crate) use requests::configure;
+pub(crate) use survey::Described;
+use survey::Survey;
+
+/// `ottla.balance.interval.ms`.
+pub(crate) const INTERVAL_MS: i64 = 100;
+
+/// Some restarts take longer than the timeout, so brokers come back after they were given up.
+const POLICY: Policy = Policy {
+    enabled: true,
+    interval_ms: INTERVAL_MS,
+    broker_timeout_ms: 1_500,
+    disk_limit_percent: 85,
+    limits: Limits { throttle: Some(50 << 20), moves_per_broker: 2 },
+};
+
+/// The thing that the balancer waits for.
+enum Phase {
+    /// The end of an interval.
+    Resting,
+    /// The controller's reassignments, before the metadata is read.
+    Listing,
+    /// The same, after the metadata was read.
+    ListingAgain(Survey),
+    /// The brokers' logs and settings.
+    Describing(Survey),
+    /// The answer to a command. The others follow it.
+    Sending(VecDeque<Command>),
+}
+
+pub(crate) struct Balancer {
+    rules: Continuous,
+    phase: Phase,
+    /// The id of the outstanding requests.
+    asked: Option<u64>,
+    /// The end of the phase, unless answers end it earlier.
+    pub(crate) deadline: Millis,
+}
+
+/// True if this broker runs the balancer, by its own metadata.
+pub(crate) fn is_host(broker: &Broker) -> bool {
+    broker.image.brokers.values().find(|it| it.is_active()).is_some_and(|lowest| lowest.id == broker.id)
+}
+
+impl Balancer {
+    /// Starts without any memory.
+    pub(crate) fn new(now: Millis) -> Self {
+        Self { rules: Continuous::default(), phase: Phase::Resting, asked: None, deadline: now }
+    }
+
+    /// True if the message answers an outstanding request.
+    pub(crate) fn awaits(&self, message: &Message) -> bool {
+        matches!(
+            message,
+            Message::Described { id, .. } | Message::MetadataIs { id, .. } | Message::Answer { id, .. }
+                if self.asked == Some(*id)
+        )
+    }
+
+    /// Takes an answer that it [`awaits`](Self::awaits).
+    pub(crate) fn answered(&mut self, env: &mut Env<'_>, host: &Broker, from: Addr, message: Message) {
+        match (std::mem::replace(&mut self.phase, Phase::Resting), message) {
+            (Phase::Listing, Message::MetadataIs { image, .. }) => {
+                let id = self.wait(env, Phase::ListingAgain(Survey::new(&host.image, image)));
+                env.send(host.hint, Message::ListReassignments { id });
+            }
+            (Phase::ListingAgain(mut survey), Message::MetadataIs { image, .. }) => {
+                survey.listed.push(image);
+                let image = Arc::clone(&survey.image);
+                let id = self.wait(env, Phase::Describing(survey));
+                image.alive_brokers().for_each(|broker| env.send(broker.id, Message::Describe { id }));
+            }
+            (Phase::Describing(mut survey), Message::Described { described, .. }) => {
+                survey.described.insert(from, described);
+                if survey.described.len() == survey.image.alive_brokers().count() {
+                    return self.step(env, host, &survey);
+                }
+                self.phase = Phase::Describing(survey);
+            }
+            (Phase::Sending(rest), Message::Answer { answer: Ok(it), .. }) if requests::succeeded(&it) => {
+                self.send(env, host, rest);
+            }
+            (phase, _) => self.give_up(env, &phase),
+        }
+    }
+
+    /// Ends a phase whose time is over.
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, host: &Broker) {
+        if env.now < self.deadline {
+            return;
+        }
+        match std::mem::replace(&mut self.phase, Phase::Resting) {
+            Phase::Resting => {
+                let id = self.wait(env, Phase::Listing);
+                env.send(host.hint, Message::ListReassignments { id });
+            }
+            // A broker that has not answered counts as down.
+            Phase::Describing(survey) => self.step(env, host, &survey),
+            phase => self.give_up(env, &phase),
+        }
+    }
+
+    fn step(&mut self, env: &mut Env<'_>, host: &Broker, survey: &Survey) {
+        let mut cluster = survey.cluster();
+        if env.has(Fault::MissCordon) {
+            cluster.brokers.iter_mut().flat_map(|it| &mut it.dirs).for_each(|dir| dir.cordoned = false);
+        }
+        let Report { mut actions, progress, problems, .. } = self.rules.step(&cluster, &POLICY, env.now);
+        if env.has(Fault::KeepThrottles) {
+            actions.settings.retain(|setting| setting.value.is_some());
+        }
+        if progress.pause.is_some() || !problems.is_empty() {
+            env.trace_line(|| format!("the balancer waits: {:?}, {problems:?}", progress.pause));
+        }
+        let commands = requests::of(&actions, env.has(Fault::MoveToOneReplica));
+        if !commands.is_empty() {
+            env.note(Note::Balances(actions));
+        }
+        self.send(env, host, commands);
+    }
+
+    /// Sends the first command, or rests if there is none.
+    fn send(&mut self, env: &mut Env<'_>, host: &Broker, mut commands: VecDeque<Command>) {
+        let Some(command) = commands.pop_front() else { return self.rest(env) };
+        let id = self.wait(env, Phase::Sending(commands));
+        env.send(host.hint, Message::Command { id, command: Box::new(command) });
+    }
+
+    /// Begins a phase. Returns the id for its requests.
+    fn wait(&mut self, env: &mut Env<'_>, phase: Phase) -> u64 {
+        (self.phase, self.deadline) = (phase, env.now.plus(REQUEST_TIMEOUT_MS));
+        *self.asked.insert(env.id())
+    }
+
+    /// Ends a step after an error or a timeout. A command may still take effect.
+    fn give_up(&mut self, env: &mut Env<'_>, phase: &Phase) {
+        if matches!(phase, Phase::Sending(_)) {
+            env.trace_line(|| "a request of the balancer has failed".into());
+            self.rules.failed();
+        }
+        self.rest(env);
+    }
+
+    fn rest(&mut self, env: &Env<'_>) {
+        (self.asked, self.deadline) = (None, env.now.plus(INTERVAL_MS));
+    }
+}

@@ -1,0 +1,87 @@
+//! Turns the balancer's actions into commands for the controller, and judges the answers.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ottla_balance::{Actions, Resource, Setting};
+use ottla_controller::{Answer, Command};
+use ottla_metadata::ResourceType;
+use ottla_protocol::messages::{
+    AlterPartitionReassignmentsRequest, BrokerId, ElectLeadersRequest, IncrementalAlterConfigsRequest,
+    TopicName,
+    alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
+    elect_leaders_request::TopicPartitions,
+    incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
+};
+use ottla_types::{ErrorCode, NodeId, TopicPartition};
+
+use crate::broker::text;
+
+/// Returns the commands of one step, in order. `shrinks` is a planted fault: moves keep one replica.
+pub(super) fn of(actions: &Actions, shrinks: bool) -> VecDeque<Command> {
+    let Actions { settings, dirs, reassignments, elections } = actions;
+    assert!(dirs.is_empty(), "each broker has only one log dir: {dirs:?}");
+    let commands = [
+        (!settings.is_empty()).then(|| configure(settings)),
+        (!reassignments.is_empty()).then(|| reassign(reassignments, shrinks)),
+        (!elections.is_empty()).then(|| elect(elections)),
+    ];
+    commands.into_iter().flatten().collect()
+}
+
+/// True if the controller has refused nothing that needs a second attempt.
+pub(super) fn succeeded(answer: &Answer) -> bool {
+    let harmless =
+        [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::NO_REASSIGNMENT_IN_PROGRESS];
+    let is_fine = |code| harmless.contains(&ErrorCode(code));
+    match answer {
+        Answer::IncrementalAlterConfigs(it) => it.responses.iter().all(|it| is_fine(it.error_code)),
+        Answer::AlterPartitionReassignments(it) => {
+            it.responses.iter().flat_map(|topic| &topic.partitions).all(|it| is_fine(it.error_code))
+        }
+        _ => true,
+    }
+}
+
+pub(crate) fn configure(settings: &[Setting]) -> Command {
+    let mut configs: BTreeMap<&Resource, Vec<AlterableConfig>> = BTreeMap::new();
+    for Setting { resource, key, value } in settings {
+        let config = AlterableConfig::default().with_name(text(key)).with_value(value.as_deref().map(text));
+        // Operation 0 sets a key, and 1 deletes it.
+        configs.entry(resource).or_default().push(config.with_config_operation(value.is_none().into()));
+    }
+    let resources = configs.into_iter().map(|(resource, configs)| {
+        let (kind, name) = match resource {
+            Resource::Topic(name) => (ResourceType::TOPIC, text(name)),
+            Resource::Broker(id) => (ResourceType::BROKER, text(&id.to_string())),
+        };
+        AlterConfigsResource::default()
+            .with_resource_type(kind.0)
+            .with_resource_name(name)
+            .with_configs(configs)
+    });
+    let request = IncrementalAlterConfigsRequest::default().with_resources(resources.collect());
+    Command::IncrementalAlterConfigs(request)
+}
+
+fn reassign(reassignments: &[(TopicPartition, Option<Vec<NodeId>>)], shrinks: bool) -> Command {
+    let kept = if shrinks { 1 } else { usize::MAX };
+    let topics = reassignments.iter().map(|(name, replicas)| {
+        let replicas = replicas.as_ref().map(|ids| ids.iter().take(kept).copied().map(BrokerId).collect());
+        let partition =
+            ReassignablePartition::default().with_partition_index(name.partition).with_replicas(replicas);
+        ReassignableTopic::default().with_name(TopicName(text(&name.topic))).with_partitions(vec![partition])
+    });
+    let request = AlterPartitionReassignmentsRequest::default().with_topics(topics.collect());
+    Command::AlterPartitionReassignments(request.with_allow_replication_factor_change(shrinks))
+}
+
+fn elect(elections: &[TopicPartition]) -> Command {
+    let topics = elections.iter().map(|name| {
+        TopicPartitions::default()
+            .with_topic(TopicName(text(&name.topic)))
+            .with_partitions(vec![name.partition])
+    });
+    // Type 0 elects the preferred leaders.
+    let request = ElectLeadersRequest::default().with_election_type(0);
+    Command::ElectLeaders(request.with_topic_partitions(Some(topics.collect())))
+}

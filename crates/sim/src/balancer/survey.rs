@@ -1,0 +1,105 @@
+//! Joins the answers of several nodes to one view of the cluster. Each answer has its own age.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_balance::{Broker, Cluster, Dir, Partition, Rates, Replica, Throttled, Topic};
+use ottla_metadata::{self as metadata, ConfigValues, Image};
+use ottla_types::{NodeId, TopicPartitionId};
+
+use crate::{
+    broker::{CORDONED_DIRS, rules},
+    disk::Disk,
+};
+
+/// Pretended size of a record. Logs then differ enough for moves that even the bytes.
+const RECORD_BYTES: u64 = 1 << 20;
+
+/// A broker's answers to DescribeLogDirs and DescribeConfigs.
+#[derive(Clone, Debug)]
+pub(crate) struct Described {
+    bytes: BTreeMap<TopicPartitionId, u64>,
+    settings: Arc<ConfigValues>,
+}
+
+impl Described {
+    pub(crate) fn new(disk: &Disk, settings: &Arc<ConfigValues>) -> Self {
+        let records = disk.logs.iter().map(|(tp, log)| (*tp, log.end().abs_diff(log.start())));
+        let bytes = records.map(|(tp, records)| (tp, records * RECORD_BYTES)).collect();
+        Self { bytes, settings: Arc::clone(settings) }
+    }
+}
+
+pub(super) struct Survey {
+    /// The host's metadata.
+    pub(super) image: Arc<Image>,
+    /// The controller's metadata, earlier and later. Only its running reassignments are read.
+    pub(super) listed: Vec<Arc<Image>>,
+    pub(super) described: BTreeMap<NodeId, Described>,
+}
+
+impl Survey {
+    pub(super) fn new(image: &Arc<Image>, listed: Arc<Image>) -> Self {
+        Self { image: Arc::clone(image), listed: vec![listed], described: BTreeMap::new() }
+    }
+
+    pub(super) fn cluster(&self) -> Cluster {
+        let mut topics: Vec<Topic> = self.image.topics.iter().map(|topic| self.topic(topic)).collect();
+        topics.sort_by(|one, other| one.name.cmp(&other.name));
+        let mut ids: Vec<NodeId> = self.image.brokers.keys().copied().collect();
+        ids.extend(topics.iter().flat_map(|topic| &topic.partitions).flat_map(Partition::brokers));
+        ids.sort_unstable();
+        ids.dedup();
+        Cluster { brokers: ids.into_iter().map(|id| self.broker(id)).collect(), topics }
+    }
+
+    fn broker(&self, id: NodeId) -> Broker {
+        let Some(Described { settings, .. }) = self.described.get(&id) else {
+            return Broker { id, ..Broker::default() };
+        };
+        let dir = Dir { cordoned: settings.contains_key(CORDONED_DIRS), ..Dir::default() };
+        let rates = Rates(Rates::KEYS.map(|key| settings.get(key)?.parse().ok()));
+        Broker { id, rack: None, running: true, dirs: vec![dir], rates }
+    }
+
+    fn topic(&self, topic: &metadata::Topic) -> Topic {
+        let list = |key| self.image.configs.topic_value(&topic.name, key).map(ToString::to_string);
+        let partitions = topic.iter().map(|(index, known)| {
+            let mut listed = self.listed.iter().filter_map(|image| image.partition(&topic.name, index));
+            let listed =
+                listed.rfind(|it| !it.adding_replicas.is_empty() || !it.removing_replicas.is_empty());
+            self.partition(TopicPartitionId { topic: topic.id, partition: index }, known, listed)
+        });
+        Topic {
+            name: Arc::clone(&topic.name),
+            id: topic.id,
+            min_in_sync: rules(&self.image, &topic.name).min_insync_replicas,
+            throttled: Throttled(Throttled::KEYS.map(|key| list(key).unwrap_or_default())),
+            partitions: partitions.collect(),
+        }
+    }
+
+    fn partition(
+        &self,
+        tp: TopicPartitionId,
+        known: &metadata::Partition,
+        listed: Option<&Arc<metadata::Partition>>,
+    ) -> Partition {
+        let bytes = |broker| self.described.get(&broker)?.bytes.get(&tp).copied();
+        let replicas = listed.map_or(&known.replicas, |it| &it.replicas).iter().map(|&broker| Replica {
+            broker,
+            in_sync: known.is_in_sync(broker),
+            dir: bytes(broker).map(|_| 0),
+            bytes: bytes(broker).unwrap_or(0),
+            future: None,
+        });
+        Partition {
+            index: tp.partition,
+            leader: known.leader,
+            replicas: replicas.collect(),
+            adding: listed.map(|it| it.adding_replicas.clone()).unwrap_or_default(),
+            removing: listed.map(|it| it.removing_replicas.clone()).unwrap_or_default(),
+            bytes: bytes(known.leader).unwrap_or(0),
+            traffic: 0,
+        }
+    }
+}

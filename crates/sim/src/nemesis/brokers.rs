@@ -1,0 +1,63 @@
+//! Work for the balancer: brokers join, get cordoned, or die for good.
+
+use ottla_balance::{Resource, Setting};
+use ottla_types::NodeId;
+
+use crate::{
+    OPERATOR,
+    balancer::configure,
+    broker::CORDONED_DIRS,
+    message::Message,
+    world::{End, World},
+};
+
+/// The replication factor. So many brokers always stay.
+const FEWEST: usize = 3;
+/// Highest number of brokers that are not dead.
+const MOST: usize = 6;
+
+/// Adds, cordons or destroys one broker, if the cluster can bear that.
+pub(super) fn change(world: &mut World) {
+    let mut staying = world.known.brokers.clone();
+    staying.retain(|id| !world.nemesis.cordoned.contains(id));
+    let victim = staying[world.rng.index(staying.len())];
+    match if staying.len() > FEWEST { world.rng.below(3) } else { 0 } {
+        0 if world.known.brokers.len() < MOST => {
+            world.nemesis.last_joined += 1;
+            world.add_node(world.nemesis.last_joined, false, true);
+        }
+        1 => cordon(world, victim),
+        2 if may_die(world, victim) => destroy(world, victim),
+        _ => {}
+    }
+}
+
+/// Sends the setting to all controllers, in the operator's name. It may get lost.
+fn cordon(world: &mut World, id: NodeId) {
+    world.nemesis.cordoned.push(id);
+    world.trace_line(id, "gets cordoned");
+    let settings = [Setting { resource: Resource::Broker(id), key: CORDONED_DIRS, value: Some("*".into()) }];
+    for to in world.known.controllers.clone() {
+        world.post(OPERATOR, to, Message::Command { id: 0, command: Box::new(configure(&settings)) });
+    }
+}
+
+/// True if a majority of the voters stays, and each partition of the broker is in sync on another one. Fewer
+/// brokers die than a partition has replicas.
+fn may_die(world: &World, id: NodeId) -> bool {
+    let (voters, lives) = (&world.known.controllers, |node: &&NodeId| world.nodes.contains_key(node));
+    let others = |nodes: &[NodeId]| nodes.iter().filter(lives).filter(|node| **node != id).count();
+    let mut partitions = world.oracle.image.topics.iter().flat_map(|topic| &topic.partitions);
+    world.oracle.balance.dead.len() + 1 < FEWEST
+        && others(voters) > voters.len() / 2
+        && partitions.all(|it| !it.is_replica(id) || others(&it.isr) > 0)
+}
+
+/// Removes a node with its disk. Messages to it vanish from now on.
+fn destroy(world: &mut World, id: NodeId) {
+    world.end(id, End::Killed);
+    let node = world.nodes.remove(&id).expect("the known brokers exist");
+    world.known.brokers.retain(|other| *other != id);
+    world.oracle.died(id, &node.disk);
+    world.trace_line(id, "dies for good");
+}

@@ -1,0 +1,132 @@
+//! Checks of the balancer. They read the committed metadata, and use no rule of `ottla-balance`.
+//!
+//! - No reassignment takes an in-sync set below `min.insync.replicas`, or changes the replication factor.
+//! - After the faults, dead and cordoned brokers get empty. The others get even numbers of replicas and
+//!   leaders.
+//! - The throttles go. Only a dead broker may keep its rates, because no client can read them.
+//! - The balancer then sends nothing for [`QUIET_MS`].
+
+use std::collections::BTreeSet;
+
+use ottla_metadata::{Image, Partition, ResourceType};
+use ottla_types::{Millis, NodeId, TopicPartitionId};
+
+use super::{Oracle, Violation, wrong};
+use crate::{balancer::INTERVAL_MS, broker::CORDONED_DIRS, disk::Disk};
+
+/// Time without a request after which the balancer has stopped. Its longest rest is 60 intervals.
+const QUIET_MS: i64 = 70 * INTERVAL_MS;
+
+/// Numbers of the checked events of the balancer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BalanceCounts {
+    /// Reassignments that balancers have requested.
+    pub moves: usize,
+    /// Requests that came from another host than the one before.
+    pub takeovers: usize,
+    /// Brokers that were cordoned at the end.
+    pub cordoned: usize,
+    /// Brokers that died for good.
+    pub dead: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct Balance {
+    moves: usize,
+    takeovers: usize,
+    pub(crate) dead: BTreeSet<NodeId>,
+    /// The host and the true time of the last requests.
+    last: Option<(NodeId, Millis)>,
+}
+
+impl Balance {
+    /// Notes the requests of one step, among them so many `moves`.
+    pub(super) fn sent(&mut self, now: Millis, host: NodeId, moves: usize) {
+        self.moves += moves;
+        let before = self.last.replace((host, now));
+        self.takeovers += usize::from(before.is_some_and(|(other, _)| other != host));
+    }
+
+    pub(crate) fn counts(&self, image: &Image) -> BalanceCounts {
+        let cordoned = image.brokers.keys().filter(|id| is_cordoned(image, **id)).count();
+        BalanceCounts { moves: self.moves, takeovers: self.takeovers, cordoned, dead: self.dead.len() }
+    }
+
+    /// Returns work that the balancer has not done, or says that it has not stopped.
+    fn unfinished(&self, now: Millis, image: &Image) -> Option<String> {
+        let busy = self.last.filter(|(_, at)| now < at.plus(QUIET_MS));
+        let busy = busy.map(|(host, at)| format!("the balancer on {host} still sent requests at {at:?}"));
+        self.uneven(image).or_else(|| self.throttle(image)).or(busy)
+    }
+
+    fn uneven(&self, image: &Image) -> Option<String> {
+        let partitions: Vec<_> = image.topics.iter().flat_map(|topic| &topic.partitions).collect();
+        let mut loads = Vec::new();
+        for &id in image.brokers.keys() {
+            let held = partitions.iter().find(|it| it.is_replica(id));
+            if !self.dead.contains(&id) && !is_cordoned(image, id) {
+                let replicas = partitions.iter().filter(|it| it.is_replica(id)).count();
+                loads.push((id, [replicas, partitions.iter().filter(|it| it.leader == id).count()]));
+            } else if let Some(held) = held {
+                return Some(format!("broker {id} is dead or cordoned, but has a replica of {held:?}"));
+            }
+        }
+        let differs = |kind: usize| {
+            let counts = || loads.iter().map(|(_, counts)| counts[kind]);
+            counts().max() > counts().min().map(|low| low + 1)
+        };
+        (differs(0) || differs(1)).then(|| format!("brokers have uneven replicas or leaders: {loads:?}"))
+    }
+
+    fn throttle(&self, image: &Image) -> Option<String> {
+        image.configs.iter().find_map(|(resource, values)| {
+            let is_dead = resource.kind == ResourceType::BROKER
+                && resource.name.parse().is_ok_and(|id| self.dead.contains(&id));
+            let key = values.keys().find(|key| key.contains("throttled") || key.ends_with("per.second"))?;
+            (!is_dead).then(|| format!("{resource:?} still has {key}"))
+        })
+    }
+}
+
+fn is_cordoned(image: &Image, id: NodeId) -> bool {
+    image.configs.broker(id).contains_key(CORDONED_DIRS)
+}
+
+impl Oracle {
+    /// Returns what the balancer still owes, in the runs that have one. Called after all faults are healed.
+    pub(crate) fn unbalanced(&self, now: Millis) -> Option<String> {
+        self.variant.balances.then(|| self.balance.unfinished(now, &self.image))?
+    }
+
+    /// Notes that a node is gone with its disk. For the durability, this counts like a power cut of one node.
+    pub(crate) fn died(&mut self, node: NodeId, disk: &Disk) {
+        self.balance.dead.insert(node);
+        self.damaged.insert(node);
+        self.lost_unsynced(node, &disk.logs.keys().copied().collect::<Vec<_>>());
+    }
+
+    /// Checks the partitions whose replicas a batch of metadata has changed.
+    pub(super) fn check_moves(&self, before: &Image, tps: &[TopicPartitionId]) -> Result<(), Violation> {
+        for tp in tps.iter().filter(|_| self.variant.balances) {
+            let [old, after] = [before, &self.image].map(|it| it.partition_by_id(tp.topic, tp.partition));
+            let (Some(old), Some(after), Some(topic)) = (old, after, before.topic_by_id(tp.topic)) else {
+                continue;
+            };
+            let minimum = before.configs.topic_value(&topic.name, "min.insync.replicas");
+            let minimum = minimum.and_then(|value| value.parse().ok()).unwrap_or(1);
+            let text = || format!("{}-{}: from {old:?} to {after:?}", topic.name, tp.partition);
+            if after.isr.len() < minimum && old.isr.iter().any(|member| !after.is_replica(*member)) {
+                return wrong("moves-keep-minimum", format!("the minimum is {minimum}; {}", text()));
+            }
+            if factor(after) != factor(old) {
+                return wrong("moves-keep-factor", text());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the number of replicas that stay.
+fn factor(partition: &Partition) -> usize {
+    partition.replicas.iter().filter(|id| !partition.removing_replicas.contains(id)).count()
+}
