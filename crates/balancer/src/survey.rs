@@ -73,7 +73,23 @@ impl Survey {
         }
         cluster.brokers = brokers.into_values().collect();
         check_visible(client, unknown.difference(&names)).await?;
-        Ok(Self { id, nodes, cluster })
+        let mut survey = Self { id, nodes, cluster };
+        if survey.silent().next().is_some() {
+            survey.renew_in_sync(&client.topics().await?);
+        }
+        Ok(survey)
+    }
+
+    /// Takes the in-sync sets from newer metadata. They may have changed during the wait for a silent broker,
+    /// and decide whether a move may be cancelled.
+    fn renew_in_sync(&mut self, newer: &[ottla_client::Topic]) {
+        let newer: BTreeMap<_, _> = newer.iter().map(|topic| (topic.id, &topic.partitions)).collect();
+        for topic in &mut self.cluster.topics {
+            let Some(newer) = newer.get(&topic.id) else { continue };
+            for (partition, newer) in topic.partitions.iter_mut().zip(*newer) {
+                partition.replicas.iter_mut().for_each(|it| it.in_sync = newer.isr.contains(&it.broker));
+            }
+        }
     }
 
     /// Returns the brokers that do not answer, although the controller has not fenced them. They may have

@@ -115,7 +115,10 @@ impl Balancer {
                 env.send(host.hint, Message::ListReassignments { id });
             }
             // A broker that has not answered counts as down.
-            Phase::Describing(survey) => self.step(env, host, &survey),
+            Phase::Describing(mut survey) => {
+                survey.renewed = Some(Arc::clone(&host.image));
+                self.step(env, host, &survey);
+            }
             phase => self.give_up(env, &phase),
         }
     }

@@ -229,10 +229,12 @@ impl Running {
         if !partition.is_reassigned() {
             return way_back(cluster, partition).next().is_some();
         }
-        // The metadata may not know yet that a broker is down.
-        let serving = || partition.replicas.iter().filter(|it| it.in_sync && cluster.runs(it.broker));
-        let old = serving().filter(|it| !partition.adding.contains(&it.broker));
-        old.count() >= topic.minimum(partition).min(serving().count()).max(1)
+        // A silent broker may be down or slow. Its new replica counts as lost, its old one not at all.
+        let in_sync = || partition.replicas.iter().filter(|it| it.in_sync);
+        let stay = in_sync().filter(|it| cluster.runs(it.broker) && !partition.adding.contains(&it.broker));
+        let lost = in_sync().filter(|it| partition.adding.contains(&it.broker)).count();
+        let stay = stay.count();
+        stay >= topic.minimum(partition).min(stay + lost).max(1)
     }
 
     fn cancel(&mut self, cluster: &Cluster, partition: &Partition, actions: &mut Actions) {

@@ -35,11 +35,13 @@ pub(super) struct Survey {
     /// The controller's metadata, earlier and later. Only its running reassignments are read.
     pub(super) listed: Vec<Arc<Image>>,
     pub(super) described: BTreeMap<NodeId, Described>,
+    /// The host's metadata after the wait for a silent broker. Only its in-sync sets are read.
+    pub(super) renewed: Option<Arc<Image>>,
 }
 
 impl Survey {
     pub(super) fn new(image: &Arc<Image>, listed: Arc<Image>) -> Self {
-        Self { image: Arc::clone(image), listed: vec![listed], described: BTreeMap::new() }
+        Self { image: Arc::clone(image), listed: vec![listed], described: BTreeMap::new(), renewed: None }
     }
 
     pub(super) fn cluster(&self) -> Cluster {
@@ -85,9 +87,10 @@ impl Survey {
         listed: Option<&Arc<metadata::Partition>>,
     ) -> Partition {
         let bytes = |broker| self.described.get(&broker)?.bytes.get(&tp).copied();
+        let renewed = self.renewed.as_ref().and_then(|image| image.partition_by_id(tp.topic, tp.partition));
         let replicas = listed.map_or(&known.replicas, |it| &it.replicas).iter().map(|&broker| Replica {
             broker,
-            in_sync: known.is_in_sync(broker),
+            in_sync: renewed.map_or(known.is_in_sync(broker), |newer| newer.is_in_sync(broker)),
             dir: bytes(broker).map(|_| 0),
             bytes: bytes(broker).unwrap_or(0),
             future: None,
