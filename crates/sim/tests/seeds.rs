@@ -1,4 +1,4 @@
-//! Runs fifty seeds, eight with a share group, eight with tiered topics, and eight with the balancer. Each
+//! Runs fifty seeds, eight with a share group, eight with tiered topics, and 16 with the balancer. Each
 //! one is a cluster with faults.
 
 use std::{
@@ -18,7 +18,7 @@ const SHARE_SEEDS: u64 = 8;
 /// Number of seeds with tiered topics.
 const TIERED_SEEDS: u64 = 8;
 /// Number of seeds with the balancer.
-const BALANCE_SEEDS: u64 = 8;
+const BALANCE_SEEDS: u64 = 16;
 
 /// Runs the seeds on all processors. Panics if one fails.
 fn run_all(seeds: Range<u64>) -> Vec<Report> {

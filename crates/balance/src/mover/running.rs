@@ -229,6 +229,10 @@ impl Running {
         if !partition.is_reassigned() {
             return way_back(cluster, partition).next().is_some();
         }
+        // After a change of target, earlier new replicas count as old. A cancellation would keep them.
+        if partition.adding.len() != partition.removing.len() {
+            return false;
+        }
         // A silent broker may be down or slow. Its new replica counts as lost, its old one not at all.
         let in_sync = || partition.replicas.iter().filter(|it| it.in_sync);
         let stay = in_sync().filter(|it| cluster.runs(it.broker) && !partition.adding.contains(&it.broker));

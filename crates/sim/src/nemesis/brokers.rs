@@ -20,7 +20,8 @@ const MOST: usize = 6;
 pub(super) fn change(world: &mut World) {
     let mut staying = world.known.brokers.clone();
     staying.retain(|id| !world.nemesis.cordoned.contains(id));
-    let victim = staying[world.rng.index(staying.len())];
+    // The lowest id hosts the balancer, so its death is the hardest case.
+    let victim = staying[if world.rng.permille(500) { 0 } else { world.rng.index(staying.len()) }];
     match if staying.len() > FEWEST { world.rng.below(3) } else { 0 } {
         0 if world.known.brokers.len() < MOST => {
             world.nemesis.last_joined += 1;
