@@ -168,7 +168,7 @@ faults! {
     /// The balancer never removes a throttle.
     KeepThrottles = "keep-throttles", seed 0;
     /// The balancer does not see cordons.
-    MissCordon = "miss-cordon", seed 0;
+    MissCordon = "miss-cordon", seed 1;
     /// A move names only one replica, and may change the replication factor.
     MoveToOneReplica = "move-to-one-replica", seed 0;
 }
