@@ -140,11 +140,13 @@ def test_explains_sasl_when_the_listener_has_none(broker, tmp_path):
     assert done.returncode == 1 and "the listener has no SASL, so it refuses PLAIN" in done.stdout + done.stderr
 
 
-def test_says_so_when_a_broker_does_not_answer(new_broker, tmp_path):
-    broker = new_broker().start()
-    broker.pause()
+def test_says_so_when_a_broker_does_not_answer(tmp_path):
+    cluster = Cluster(tmp_path / "cluster", "1")
     try:
-        with waiting(broker, "kafka-topics --list", "has not answered yet", tmp_path) as tool:
+        node = cluster.start().nodes[1]
+        node.pause()
+        with waiting(node, "kafka-topics --describe", "has not answered yet", tmp_path) as tool:
             assert tool.poll() is None
+        node.resume()
     finally:
-        broker.resume()
+        cluster.close()

@@ -10,7 +10,7 @@ import shutil
 
 import pytest
 
-from harness.checks.commands import Shell, Step
+from harness.checks.commands import Shell, Step, once
 from harness.clients import rdkafka
 from harness.clients.rdkafka import TopicPartition, commit, create_topic
 from harness.nodes import log_files
@@ -240,7 +240,7 @@ def moving(lines: list[str]) -> list[str]:
 def test_prints_the_same_as_kafkas_tool(shells, command):
     broker, java, ottla = shells
     line = command.replace("CONTROLLER", f"127.0.0.1:{broker.controller_port}").replace("CONFIG", str(broker.config))
-    expected, printed = (moving(shell.run(Step(f"$ {line}"))) for shell in (java, ottla))
+    expected, printed = (moving(once(shell.run(Step(f"$ {line}")))) for shell in (java, ottla))
     # Kafka's tool is older than the broker, so it has no name for the newest metadata.version.
     assert printed == [line.replace("UNKNOWN 33", "4.4-IV2   ") for line in expected]
 
