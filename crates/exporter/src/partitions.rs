@@ -123,7 +123,7 @@ impl Held {
     }
 
     fn effective_min_isr(&self) -> usize {
-        self.min_isr.min(self.assigned.replicas.len())
+        self.min_isr.min(self.assigned.replicas.len().saturating_sub(self.assigned.newcomers().count()))
     }
 }
 

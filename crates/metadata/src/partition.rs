@@ -64,6 +64,14 @@ impl Partition {
         self.leader != NO_LEADER
     }
 
+    /// Returns the replicas that a reassignment adds, and that are neither in sync nor eligible to lead.
+    pub fn newcomers(&self) -> impl Iterator<Item = NodeId> {
+        self.adding_replicas
+            .iter()
+            .copied()
+            .filter(|node| !self.is_in_sync(*node) && !self.elr.contains(node))
+    }
+
     /// True if `node` has a replica.
     pub fn is_replica(&self, node: NodeId) -> bool {
         self.replicas.contains(&node)

@@ -246,8 +246,12 @@ impl Partition {
         }
     }
 
+    /// Returns the in-sync replicas that a write needs: `min.insync.replicas`, but at most all replicas.
+    ///
+    /// Unlike in Kafka, newcomers do not count, so a move does not stop writes. Eligible replicas count,
+    /// because nothing may be committed without them (KIP-966).
     fn required(&self, leader: &Leader) -> usize {
-        self.rules.min_insync_replicas.min(leader.remotes.len() + 1)
+        self.rules.min_insync_replicas.min(leader.remotes.iter().filter(|it| !it.is_newcomer).count() + 1)
     }
 
     fn lead(&mut self, now: Millis, term: LeaderTerm, out: &mut Effects) {

@@ -62,6 +62,8 @@ pub struct LeaderTerm {
     pub replicas: Vec<NodeId>,
     /// The in-sync replicas.
     pub isr: Vec<NodeId>,
+    /// Replicas that a reassignment adds, and that are neither in sync nor eligible to lead.
+    pub newcomers: Vec<NodeId>,
     /// True if the leader was elected uncleanly and has not reported its recovery yet (KIP-704).
     pub recovering: bool,
     /// The registered brokers. [`Event::Brokers`](crate::Event::Brokers) replaces them.
@@ -140,6 +142,8 @@ pub struct RemoteReplica {
     broker_epoch: Option<i64>,
     last_fetch: Millis,
     leader_end_at_last_fetch: Offset,
+    /// True for one of [`LeaderTerm::newcomers`], until it joins the in-sync set.
+    pub(crate) is_newcomer: bool,
 }
 
 /// A time before all others.
@@ -157,6 +161,7 @@ impl RemoteReplica {
             broker_epoch: None,
             last_fetch: LONG_AGO,
             leader_end_at_last_fetch: 0,
+            is_newcomer: false,
         }
     }
 
@@ -215,10 +220,11 @@ impl Leader {
         let remotes = others
             .map(|broker| {
                 let in_sync = term.isr.contains(&broker);
-                known(broker).map_or_else(
+                let remote = known(broker).map_or_else(
                     || RemoteReplica::new(broker, in_sync, now),
                     |remote| remote.reelected(in_sync, term_start, now),
-                )
+                );
+                RemoteReplica { is_newcomer: term.newcomers.contains(&broker), ..remote }
             })
             .collect();
         Self {
@@ -250,6 +256,9 @@ impl Leader {
                 self.remotes.push(RemoteReplica::new(broker, term.isr.contains(&broker), now));
             }
         }
+        self.remotes
+            .iter_mut()
+            .for_each(|remote| remote.is_newcomer = term.newcomers.contains(&remote.broker));
         if is_newer {
             // The controller has removed these replicas, so the high watermark need not wait for their
             // return.
@@ -404,6 +413,9 @@ impl Leader {
                 let newer = leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch;
                 if keeps_all && newer {
                     self.partition_epoch = partition_epoch;
+                    self.remotes
+                        .iter_mut()
+                        .for_each(|remote| remote.is_newcomer &= !isr.contains(&remote.broker));
                     self.isr = isr;
                     self.pending = None;
                 }

@@ -410,6 +410,7 @@ impl Hosting {
                 partition_epoch: assigned.partition_epoch,
                 replicas: assigned.replicas.clone(),
                 isr: assigned.isr.clone(),
+                newcomers: assigned.newcomers().collect(),
                 recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
                 brokers: self.brokers.clone(),
                 rules: self.rules(settings),

@@ -141,6 +141,7 @@ impl Broker {
                 partition_epoch: assigned.partition_epoch,
                 replicas: assigned.replicas.clone(),
                 isr: assigned.isr.clone(),
+                newcomers: assigned.newcomers().collect(),
                 recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
                 brokers: registrations(image),
                 rules,
