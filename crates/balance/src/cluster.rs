@@ -67,6 +67,12 @@ impl Throttled {
     /// Configuration keys: replicas that send, and replicas that fetch.
     pub const KEYS: [&str; 2] =
         ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+
+    /// True if the value of such a key has entries of the balancer.
+    #[must_use]
+    pub fn is_own(list: &str) -> bool {
+        crate::throttle::is_own_list(list)
+    }
 }
 
 /// A topic.

@@ -70,9 +70,12 @@ impl Topic {
         TopicPartition { topic: self.name.clone(), partition: partition.index }
     }
 
-    /// Returns the in-sync replicas that a partition needs. As in Kafka, these are at most all replicas.
-    pub(crate) fn minimum(&self, partition: &Partition) -> usize {
-        self.min_in_sync.min(partition.target().count())
+    /// Returns the in-sync replicas that a partition needs. These are at most all replicas, without new ones
+    /// that still catch up.
+    fn minimum(&self, partition: &Partition) -> usize {
+        let counted =
+            partition.replicas.iter().filter(|it| it.in_sync || !partition.adding.contains(&it.broker));
+        self.min_in_sync.min(counted.count())
     }
 }
 

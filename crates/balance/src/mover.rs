@@ -147,7 +147,7 @@ impl Mover {
         let mut other = None;
         for (topic, partition) in cluster.partitions().filter(|(_, partition)| partition.is_moving()) {
             let name = topic.name_of(partition);
-            if self.running.contains_key(&name) {
+            if self.running.contains_key(&name) || running::is_stranded(cluster, goals, partition) {
                 continue;
             }
             match running::left_over(cluster, goals, topic, partition) {

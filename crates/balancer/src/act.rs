@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_balance::{Actions, Resource as Owner, Setting};
-use ottla_client::{Client, Election, Error, Kind, Outcomes, Resource};
+use ottla_client::{Client, Election, Error, Kind, Outcomes, Refuse, Resource};
 use ottla_types::ErrorCode;
 
 /// Codes that need no second attempt. The next survey shows the result.
@@ -33,8 +33,16 @@ pub async fn act(client: &Client, actions: &Actions) -> Result<(), Error> {
     if !actions.reassignments.is_empty() {
         let wanted =
             actions.reassignments.iter().map(|(at, to)| (at.clone(), to.clone().unwrap_or_default()));
-        // A survey that is out of date must not change the replication factor.
-        check_all(client.reassign(&wanted.collect(), true).await?)?;
+        let wanted: BTreeMap<_, _> = wanted.collect();
+        // A survey that is out of date must neither change the replication factor nor cost in-sync replicas.
+        let mut outcomes = client.reassign(&wanted, Refuse::UnsafeCancel).await?;
+        // The next survey shows why a cancellation was refused.
+        outcomes.retain(|(at, outcome)| {
+            let is_refused =
+                outcome.as_ref().is_err_and(|it| it.code() == ErrorCode::INVALID_REPLICA_ASSIGNMENT);
+            !(is_refused && wanted.get(at).is_some_and(Vec::is_empty))
+        });
+        check_all(outcomes)?;
     }
     if !actions.elections.is_empty() {
         check_all(client.elect(Election::Preferred, Some(&actions.elections)).await?)?;

@@ -4,7 +4,7 @@ mod lines;
 
 use std::{sync::Arc, thread, time::Duration};
 
-use ottla_balance::{Continuous, Limits, Policy, Report, Traffic};
+use ottla_balance::{Continuous, Limits, Policy, Report, Throttled, Traffic};
 use ottla_client::{Client, ClientOptions, Error, PeerOptions};
 use ottla_config::{BalanceConfig, BrokerConfig};
 use ottla_metadata::ImageCell;
@@ -87,8 +87,10 @@ async fn run(mut parts: BalancerParts) {
         let config = parts.configs.borrow().balance.clone();
         let counts = &parts.metrics.balancer;
         counts.enabled.set(config.enable.into());
+        // The broker that must remove the throttles may fail before it does.
+        let has_work = config.enable || (active.is_none() && parts.sees_throttle());
         match (parts.own_turn(), &active) {
-            (Some(client), None) if config.enable => {
+            (Some(client), None) if has_work => {
                 info!("This broker runs the balancer, because it has the lowest id of all that run");
                 active = Some(Active::new(Client::new(client)));
             }
@@ -103,7 +105,7 @@ async fn run(mut parts: BalancerParts) {
             Some(active) => active.turn(&parts, &policy(&config)).await,
             None => {
                 show(counts, &Report::default());
-                config.enable.then_some(RETRY)
+                has_work.then_some(RETRY)
             }
         };
         let Some(rest) = rest else { return };
@@ -112,6 +114,13 @@ async fn run(mut parts: BalancerParts) {
 }
 
 impl BalancerParts {
+    /// True if a topic has a throttle of the balancer.
+    fn sees_throttle(&self) -> bool {
+        let image = self.image.get();
+        let mut lists = image.configs.iter().filter_map(|(_, values)| values.get(Throttled::KEYS[1]));
+        lists.any(|list| Throttled::is_own(list))
+    }
+
     /// Returns the settings of the balancer's client, if this broker must run the balancer.
     fn own_turn(&self) -> Option<ClientOptions> {
         let image = self.image.get();

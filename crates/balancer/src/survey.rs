@@ -156,3 +156,42 @@ async fn check_visible(client: &Client, names: impl Iterator<Item = &String>) ->
     let mut errors = join_all(asked).await.into_iter().filter_map(Result::err);
     errors.find(|error| error.code() == ErrorCode::TOPIC_AUTHORIZATION_FAILED).map_or(Ok(()), Err)
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::TopicId;
+
+    use super::*;
+
+    #[test]
+    fn takes_in_sync_sets_only_when_topic_is_the_same() {
+        let known = |id: u8, isr: &[i32]| {
+            let (replicas, isr) = (vec![1, 2], isr.to_vec());
+            let one = ottla_client::Partition {
+                index: 0,
+                leader: 1,
+                replicas,
+                isr,
+                elr: None,
+                last_known_elr: None,
+            };
+            let id = format!("{id}AAAAAAAAAAAAAAAAAAAAA").parse::<TopicId>().expect("an id");
+            ottla_client::Topic { name: "a".into(), id, internal: false, partitions: vec![one] }
+        };
+        let surveyed = |topic: ottla_client::Topic| Topic {
+            partitions: vec![partition(&topic.partitions[0], None)],
+            name: topic.name.into(),
+            id: topic.id,
+            min_in_sync: 2,
+            throttled: Throttled::default(),
+        };
+        let cluster = Cluster {
+            brokers: Vec::new(),
+            topics: [known(1, &[1, 2]), known(2, &[1, 2])].map(surveyed).into(),
+        };
+        let mut survey = Survey { id: String::new(), nodes: Vec::new(), cluster };
+        survey.renew_in_sync(&[known(3, &[1]), known(1, &[2])]);
+        let replicas = survey.cluster.partitions().flat_map(|(_, partition)| &partition.replicas);
+        assert_eq!(replicas.map(|it| it.in_sync).collect::<Vec<_>>(), [false, true, true, true]);
+    }
+}

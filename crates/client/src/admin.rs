@@ -12,7 +12,7 @@ mod transactions;
 pub use configs::{Config, ConfigChange, Kind, Resource};
 pub use groups::{Committed, Group, GroupListing, Member, assigned};
 pub use offsets::Spec;
-pub use replicas::{Election, Outcomes, Reassignment};
+pub use replicas::{Election, Outcomes, Reassignment, Refuse};
 pub use share::{Progress, ShareGroup};
 pub use streams::StreamsGroup;
 pub use topics::{Partition, Topic};

@@ -73,7 +73,9 @@ pub enum Error {
     #[error("{} is not running, or does not belong to the cluster", node_name(*id))]
     UnknownNode { call: String, id: Option<NodeId> },
     /// A node cannot be connected, has closed the connection, or has not answered in time.
-    #[error("no answer from {address} ({reason}). Check the address, and that the node is running")]
+    #[error(
+        "no answer from {address} ({reason}). Check the address, the security protocol, and that the node runs"
+    )]
     Unreachable { call: String, address: String, reason: String },
     /// The TLS handshake has failed.
     #[error("the TLS handshake with {address} failed ({reason}). Check the protocol and the certificates")]

@@ -14,8 +14,8 @@ mod retries;
 
 pub use admin::{
     Abort, Committed, Config, ConfigChange, Election, Group, GroupListing, Kind, Member, Outcomes, Partition,
-    Progress, Reassignment, Resource, ShareGroup, Spec, StreamsGroup, Topic, TransactionFilter, assigned,
-    by_topic, text, topic_name,
+    Progress, Reassignment, Refuse, Resource, ShareGroup, Spec, StreamsGroup, Topic, TransactionFilter,
+    assigned, by_topic, text, topic_name,
 };
 pub use client::{Client, ClientOptions, To};
 pub use cluster::{Cluster, Node, Quorum};

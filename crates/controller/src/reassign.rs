@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_metadata::{Image, Partition, Topic};
+use ottla_protocol::SAFE_CANCEL_TAG;
 use ottla_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
@@ -22,6 +23,21 @@ pub(crate) fn is_moving(partition: &Partition) -> bool {
 /// Returns the nodes of `from` that are not in `what`.
 pub(crate) fn without(from: &[NodeId], what: &[NodeId]) -> Vec<NodeId> {
     from.iter().filter(|node| !what.contains(node)).copied().collect()
+}
+
+/// Checks a cancellation of the balancer, whose survey may be out of date.
+fn check_safe_cancel(partition: &Partition, min_isr: usize) -> Result<(), ApiError> {
+    let factor = without(&partition.replicas, &partition.removing_replicas).len();
+    let in_sync = without(&partition.isr, &partition.adding_replicas).len();
+    // After a change of target, earlier new replicas count as old. A cancellation would keep them.
+    let why = if without(&partition.replicas, &partition.adding_replicas).len() != factor {
+        "The cancellation would change the replication factor."
+    } else if is_moving(partition) && in_sync < min_isr.min(factor).min(partition.isr.len()).max(1) {
+        "The cancellation would leave too few in-sync replicas."
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why))
 }
 
 impl DecisionBuilder<'_, '_> {
@@ -44,7 +60,7 @@ impl DecisionBuilder<'_, '_> {
                 let answer = ReassignablePartitionResponse::default()
                     .with_partition_index(wanted.partition_index)
                     .with_error_message(None);
-                partitions.push(match self.reassign(&topic.name, wanted, may_grow) {
+                partitions.push(match self.reassign(&topic.name, wanted, request) {
                     Ok(()) => answer,
                     Err(error) => answer
                         .with_error_code(error.code.0)
@@ -65,7 +81,7 @@ impl DecisionBuilder<'_, '_> {
         &mut self,
         name: &str,
         wanted: &ReassignablePartition,
-        may_grow: bool,
+        request: &AlterPartitionReassignmentsRequest,
     ) -> Result<(), ApiError> {
         let index = wanted.partition_index;
         let unknown = |why: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
@@ -76,10 +92,15 @@ impl DecisionBuilder<'_, '_> {
         let partition =
             partition.ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
         match &wanted.replicas {
-            None => self.cancel(&topic, index, &partition),
+            None => {
+                if request.unknown_tagged_fields.contains_key(&SAFE_CANCEL_TAG) {
+                    check_safe_cancel(&partition, self.rules(&topic).min_isr)?;
+                }
+                self.cancel(&topic, index, &partition)
+            }
             Some(target) => {
                 let target: Vec<NodeId> = target.iter().map(|id| id.0).collect();
-                self.retarget(&topic, index, &partition, &target, may_grow)
+                self.retarget(&topic, index, &partition, &target, request.allow_replication_factor_change)
             }
         }
     }

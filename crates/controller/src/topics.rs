@@ -127,7 +127,11 @@ impl DecisionBuilder<'_, '_> {
     }
 }
 
-/// Returns the replica count of a topic's first partition, as Kafka does for new partitions.
+/// Returns the replica count of a topic's first partition, as Kafka does for new partitions. Unlike in Kafka,
+/// replicas that a reassignment removes do not count. The balancer starts moves that the sender does not know.
 fn replication_factor(topic: &Topic) -> usize {
-    topic.partitions.first().map_or(1, |partition| partition.replicas.len())
+    topic
+        .partitions
+        .first()
+        .map_or(1, |first| crate::reassign::without(&first.replicas, &first.removing_replicas).len())
 }

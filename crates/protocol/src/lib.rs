@@ -28,7 +28,7 @@ pub use error::{DecodeError, EncodeError};
 pub use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, StrBytes, VersionRange,
 };
-pub use private::OTTLA_RAFT;
+pub use private::{OTTLA_RAFT, SAFE_CANCEL_TAG};
 
 /// A response with error codes.
 pub trait ErrorCodes {

@@ -88,6 +88,13 @@ fn is_lost(cluster: &Cluster, goals: &Goals, id: NodeId) -> bool {
     goals.leaving.contains(&id) && !cluster.runs(id)
 }
 
+/// True if only lost brokers have the records of a partition. Its move can neither end nor be cancelled, and
+/// must not hold up the repair of other partitions.
+pub(super) fn is_stranded(cluster: &Cluster, goals: &Goals, partition: &Partition) -> bool {
+    let mut old = partition.brokers().filter(|id| !partition.adding.contains(id));
+    partition.leader < 0 && old.all(|id| is_lost(cluster, goals, id))
+}
+
 /// Returns the reassignment of a partition, if the balancer's throttle names it. Also returns one of another
 /// tool that waits for a lost broker, because it would pause all moves forever.
 pub(super) fn left_over(
@@ -158,6 +165,9 @@ impl Running {
     ) -> Verdict {
         self.is_new = false;
         let Some(partition) = self.planned.find(cluster) else { return Verdict::Ended(End::Done) };
+        if is_stranded(cluster, goals, partition) {
+            return Verdict::Ended(End::Outdated);
+        }
         let Move { from, to, .. } = &self.planned;
         let has_target = partition.target().eq(to.iter().copied());
         if partition.is_moving() && has_target {
@@ -238,7 +248,7 @@ impl Running {
         let stay = in_sync().filter(|it| cluster.runs(it.broker) && !partition.adding.contains(&it.broker));
         let lost = in_sync().filter(|it| partition.adding.contains(&it.broker)).count();
         let stay = stay.count();
-        stay >= topic.minimum(partition).min(stay + lost).max(1)
+        stay >= topic.min_in_sync.min(partition.target().count()).min(stay + lost).max(1)
     }
 
     fn cancel(&mut self, cluster: &Cluster, partition: &Partition, actions: &mut Actions) {

@@ -44,6 +44,17 @@ pub enum Election {
 /// The result for each partition of a request, in the order of the response.
 pub type Outcomes = Vec<(TopicPartition, Result<(), Error>)>;
 
+/// The changes that the controller refuses in a request for reassignments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refuse {
+    /// Only invalid changes.
+    Invalid,
+    /// Also a target with another number of replicas (KIP-860).
+    OtherFactor,
+    /// Also a cancellation that changes this number, or goes below `min.insync.replicas`. Kafka allows it.
+    UnsafeCancel,
+}
+
 impl Client {
     /// Returns all running reassignments.
     ///
@@ -68,16 +79,16 @@ impl Client {
         .await
     }
 
-    /// Starts reassignments. An empty list of replicas cancels one. With `same_factor`, the controller
-    /// refuses another number of replicas (KIP-860).
+    /// Starts reassignments. An empty list of replicas cancels one.
     ///
     /// # Errors
-    /// The cluster's error for the whole request. Brokers before Kafka 4.1 do not support `same_factor`.
+    /// The cluster's error for the whole request. Brokers before Kafka 4.1 only support [`Refuse::Invalid`].
     pub async fn reassign(
         &self,
         wanted: &BTreeMap<TopicPartition, Vec<NodeId>>,
-        same_factor: bool,
+        refuse: Refuse,
     ) -> Result<Outcomes, Error> {
+        let same_factor = refuse != Refuse::Invalid;
         let topics = by_topic(wanted.keys()).into_iter().map(|(topic, indexes)| {
             let partitions = indexes.into_iter().map(|index| {
                 let replicas = wanted.get(&TopicPartition::new(topic, index)).filter(|ids| !ids.is_empty());
@@ -90,9 +101,12 @@ impl Client {
         // Version 0 cannot protect the replication factor, so such a node gets a request without partitions.
         let is_too_old = |version: i16| same_factor && version == 0;
         let request = |version| {
-            let request = AlterPartitionReassignmentsRequest::default().with_timeout_ms(REASSIGN_TIMEOUT);
+            let mut request = AlterPartitionReassignmentsRequest::default().with_timeout_ms(REASSIGN_TIMEOUT);
             if is_too_old(version) {
                 return request;
+            }
+            if refuse == Refuse::UnsafeCancel {
+                request.unknown_tagged_fields.insert(ottla_protocol::SAFE_CANCEL_TAG, Default::default());
             }
             request.with_allow_replication_factor_change(!same_factor).with_topics(topics.clone())
         };

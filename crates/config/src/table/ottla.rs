@@ -16,7 +16,7 @@ keys! { OTTLA: Broker;
         "Balancer: spreads replicas and leaders continuously, empties cordoned brokers, and relieves full disks."
     done "ottla.balance.interval.ms": Long = "10000", Between(100, 86_400_000), Low, ClusterWide;
         "Balancer: time between two checks of the cluster."
-    done "ottla.balance.moves.per.broker": Int = "4", Between(1, 1000), Low, ClusterWide;
+    done "ottla.balance.moves.per.broker": Int = "4", Between(1, 200), Low, ClusterWide;
         "Balancer: number of copies that a broker sends or receives at a time."
     done "ottla.balance.throttle.bytes.per.second": Long = "52428800", BetweenOr(1000, i64::MAX, -1), Medium, ClusterWide;
         "Balancer: rate at which each broker sends and receives the records of moves; -1 for no limit."

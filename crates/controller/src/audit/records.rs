@@ -108,6 +108,17 @@ fn registration(image: &Image, change: &BrokerRegistrationChangeRecord, changes:
     }
 }
 
+/// Length in bytes up to which a value is never cut, even if each byte needs an escape.
+const SHORT_VALUE: usize = 40;
+
+/// Removes the spaces and zeros that brokers ignore. They could push a value out of its line.
+fn without_padding(value: &str) -> String {
+    let words: Vec<&str> = value.split(|c| c <= ' ').filter(|word| !word.is_empty()).collect();
+    let text = words.join(" ");
+    let number = text.parse::<i64>().map(|it| it.to_string());
+    number.or_else(|_| text.parse::<f64>().map(|it| it.to_string())).unwrap_or(text)
+}
+
 fn config(record: &ConfigRecord, changes: &mut Changes) {
     let (name, resource) = (record.name.as_str(), record.resource_name.as_str());
     let (kind, key) = match ResourceType(record.resource_type) {
@@ -122,7 +133,8 @@ fn config(record: &ConfigRecord, changes: &mut Changes) {
     let is_secret = |value: &str| {
         key.is_none_or(|key| key.kind.is_sensitive()) || (name.ends_with("url") && value.contains(['@', '?']))
     };
-    let (sign, value) = match record.value.as_deref() {
+    let unpadded = record.value.as_deref().filter(|value| value.len() > SHORT_VALUE).map(without_padding);
+    let (sign, value) = match unpadded.as_deref().or(record.value.as_deref()) {
         None => (" (deleted)", ""),
         Some(value) if is_secret(value) => ("=", "[hidden]"),
         Some(value) => ("=", value),
@@ -156,8 +168,9 @@ fn token(event: Event, token: &DelegationTokenRecord, changes: &mut Changes) {
 }
 
 fn quota(record: &ClientQuotaRecord, changes: &mut Changes) {
-    let parts = record.entity.iter().map(|part| {
-        format!("{} {}", Safe(&part.entity_type), Safe(part.entity_name.as_deref().unwrap_or("<default>")))
+    let parts = record.entity.iter().map(|part| match part.entity_name.as_deref() {
+        Some("<default>") => format!("{} \"<default>\"", Safe(&part.entity_type)),
+        name => format!("{} {}", Safe(&part.entity_type), Safe(name.unwrap_or("<default>"))),
     });
     let (key, entity) = (Safe(&record.key), parts.collect::<Vec<_>>().join(" and "));
     match record.remove {
@@ -182,6 +195,13 @@ mod tests {
             let mut changes = Changes::default();
             config(&record.with_name(key.into()).with_value(Some(url.into())), &mut changes);
             assert_eq!(changes.0[&Event::Config][0].to_string(), format!("{key}={shown} of all brokers"));
+        }
+    }
+
+    #[test]
+    fn shows_the_value_when_it_is_padded() {
+        for (padding, value) in [(" ", "true"), ("\u{1}", "true"), ("0", "1"), ("0", "0.5")] {
+            assert_eq!(without_padding(&(padding.repeat(300) + value)), value);
         }
     }
 }

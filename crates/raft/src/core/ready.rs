@@ -75,14 +75,16 @@ impl<M: Machine> Core<M> {
             self.mark(entry, offset);
         }
         self.applied = last;
-        if !stamped.is_empty() {
-            self.log.append(&stamped)?;
-            out(Output::Committed(self.machine.committed()));
-        }
-        // Writing can block, so the commit is published first.
+        let appended = if stamped.is_empty() {
+            Ok(())
+        } else {
+            self.log.append(&stamped).map(|_| out(Output::Committed(self.machine.committed())))
+        };
+        // Writing can block, so the commit is published first. The decisions count even if this disk has failed.
         while let Some(line) = self.machine.poll_audit() {
             audit::write(&line);
         }
+        appended?;
         if opened && !self.machine.is_active() && self.raw.raft.state == StateRole::Leader {
             self.activate(now);
         }

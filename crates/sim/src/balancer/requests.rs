@@ -71,7 +71,8 @@ fn reassign(reassignments: &[(TopicPartition, Option<Vec<NodeId>>)], shrinks: bo
             ReassignablePartition::default().with_partition_index(name.partition).with_replicas(replicas);
         ReassignableTopic::default().with_name(TopicName(text(&name.topic))).with_partitions(vec![partition])
     });
-    let request = AlterPartitionReassignmentsRequest::default().with_topics(topics.collect());
+    let mut request = AlterPartitionReassignmentsRequest::default().with_topics(topics.collect());
+    request.unknown_tagged_fields.insert(ottla_protocol::SAFE_CANCEL_TAG, Default::default());
     Command::AlterPartitionReassignments(request.with_allow_replication_factor_change(shrinks))
 }
 

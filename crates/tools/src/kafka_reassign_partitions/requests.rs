@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
-use ottla_client::{Error, Reassignment};
+use ottla_client::{Error, Reassignment, Refuse};
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use super::plan::Assignment;
@@ -73,7 +73,8 @@ pub(super) fn unknown(text: &str) -> Exception {
 /// another number of replicas (KIP-860). Returns a line for each partition that has failed.
 pub(super) async fn reassign(client: &Client, wanted: &Assignment, same_factor: bool) -> Vec<String> {
     let for_all = |error: Error| wanted.keys().map(|at| (at.clone(), Err(error.clone()))).collect();
-    let outcomes = client.reassign(wanted, same_factor).await.unwrap_or_else(for_all);
+    let refuse = if same_factor { Refuse::OtherFactor } else { Refuse::Invalid };
+    let outcomes = client.reassign(wanted, refuse).await.unwrap_or_else(for_all);
     let errors: BTreeMap<_, _> = outcomes.into_iter().filter_map(|(at, it)| Some((at, it.err()?))).collect();
     errors.into_iter().map(|(at, error)| format!("{at}: {}", Exception::from(error))).collect()
 }

@@ -222,12 +222,15 @@ fn reassign(args: &mut ArgumentConsumer<'_>) -> Result<Command, Box<dyn Error>> 
     use alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
     let to = list(args, "to").map(|ids| ids.into_iter().map(BrokerId).collect::<Vec<_>>());
     let grow = key(args, "grow", true)?;
+    let safe = key(args, "safe", false)?.then(|| (ottla_protocol::SAFE_CANCEL_TAG, Default::default()));
     let topics = partitions(args).into_iter().map(|(name, indexes)| {
         let one =
             |index| ReassignablePartition::default().with_partition_index(index).with_replicas(to.clone());
         ReassignableTopic::default().with_name(name).with_partitions(indexes.into_iter().map(one).collect())
     });
-    let request = AlterPartitionReassignmentsRequest::default().with_allow_replication_factor_change(grow);
+    let mut request =
+        AlterPartitionReassignmentsRequest::default().with_allow_replication_factor_change(grow);
+    request.unknown_tagged_fields.extend(safe);
     Ok(Command::AlterPartitionReassignments(request.with_topics(topics.collect())))
 }
 
