@@ -61,7 +61,7 @@ pub(crate) enum Note {
     /// The broker `from` accepted that commit.
     CommitAccepted { id: u64, from: Addr },
     /// A member requested committed offsets.
-    OffsetsAsked { id: u64 },
+    OffsetsAsked { id: u64, stable: bool },
     /// A member received a committed offset.
     OffsetFetched { id: u64, from: Addr, group: Arc<str>, topic: Arc<str>, partition: i32, offset: Offset },
     /// A client got the outcome of its transaction.

@@ -185,6 +185,7 @@ impl Broker {
             return;
         };
         let alone = self.replicas.get(&tp).is_some_and(|replica| replica.partition.commits_alone(epoch));
+        let alone = alone || env.has(Fault::SkipBarrier);
         let led = C::shards(self).get_mut(&partition);
         if let Some(decision) = led.and_then(|led| led.shard.poll_barrier(|_| alone)) {
             self.carry_out::<C>(env, disk, partition, decision);

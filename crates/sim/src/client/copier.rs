@@ -390,7 +390,7 @@ impl Copier {
                     partitions: vec![self.partition],
                 };
                 let fetch = fetch_offsets(GROUP.into(), topic);
-                env.note(Note::OffsetsAsked { id });
+                env.note(Note::OffsetsAsked { id, stable: true });
                 let command = Box::new(fetch);
                 (group_coordinator, Message::Group { id, partition: group.partition, command })
             }

@@ -352,7 +352,7 @@ impl Member {
         let topic = FetchTopic { name: self.topic.clone(), topic_id: TopicId::ZERO, partitions };
         self.ask(env, why, fetch_offsets(self.group.clone(), topic));
         if let Some((id, _, Asked::Offsets | Asked::Check)) = self.asked {
-            env.note(Note::OffsetsAsked { id });
+            env.note(Note::OffsetsAsked { id, stable: true });
         }
     }
 

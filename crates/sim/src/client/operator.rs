@@ -199,8 +199,7 @@ impl Operator {
                 let min_isr = env.rng.between(1, 2).to_string();
                 configure(&name, "min.insync.replicas", &min_isr)
             }
-            // As in Kafka, a new partition gets too many replicas while partition 0 moves.
-            2 if !is_internal_topic(&name) && partitions < 5 && !self.variant.balances => {
+            2 if !is_internal_topic(&name) && partitions < 5 => {
                 self.topics[at].partitions += 1;
                 let topic = CreatePartitionsTopic::default()
                     .with_name(TopicName(text(&name)))

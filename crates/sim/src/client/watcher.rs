@@ -69,7 +69,7 @@ impl Watcher {
             OffsetFetch { group_id, member_id: None, member_epoch: -1, topics, require_stable: false };
         let (id, command) = (env.id(), Box::new(fetch.command()));
         env.send(coordinator, Message::Group { id, partition: tp.partition, command });
-        env.note(Note::OffsetsAsked { id });
+        env.note(Note::OffsetsAsked { id, stable: false });
     }
 
     pub(crate) fn deadline(&self) -> Millis {

@@ -133,6 +133,12 @@ impl Oracle {
         })
     }
 
+    /// True if a partition of a topic has lost files.
+    pub(super) fn has_lost_files(&self, name: &str) -> bool {
+        let id = self.image.topic(name).map(|topic| topic.id);
+        self.partitions.iter().any(|(tp, history)| Some(tp.topic) == id && history.durability.has_lost_files)
+    }
+
     /// Notes that `node` has lost files of these partitions.
     pub(crate) fn lost_files(&mut self, node: NodeId, tps: &[TopicPartitionId]) {
         for tp in tps {

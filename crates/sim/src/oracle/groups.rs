@@ -17,7 +17,7 @@ pub(crate) struct Groups {
     offsets: BTreeMap<Key, Vec<(usize, i64)>>,
     commits: usize,
     /// Number of commits at the time of each request.
-    asked: BTreeMap<u64, usize>,
+    asked: BTreeMap<u64, (usize, bool)>,
     /// Owner of each partition, by group and generation.
     owners: BTreeMap<(Arc<str>, i32), BTreeMap<i32, Arc<str>>>,
     /// Number of classic groups that became consumer groups.
@@ -62,15 +62,15 @@ impl Groups {
         }
     }
 
-    pub(super) fn asked(&mut self, id: u64) {
-        self.asked.insert(id, self.commits);
+    pub(super) fn asked(&mut self, id: u64, stable: bool) {
+        self.asked.insert(id, (self.commits, stable));
     }
 
     /// Checks a committed offset that a member received. It must be the last one at the time of the request,
     /// or a later one.
     ///
     /// A former coordinator that does not know of its successor may send an older offset, but only without
-    /// `require_stable`. The checks of transactions find the duplicates after an old stable offset.
+    /// `require_stable`.
     pub(super) fn fetched(
         &mut self,
         id: u64,
@@ -78,13 +78,13 @@ impl Groups {
         offset: i64,
         leads: bool,
     ) -> Result<(), Violation> {
-        let Some(asked) = self.asked.get(&id).copied() else { return Ok(()) };
+        let Some((asked, stable)) = self.asked.get(&id).copied() else { return Ok(()) };
         if self.tainted {
             return Ok(());
         }
         let history =
             self.offsets.get(&(group.clone(), topic.clone(), partition)).map_or(&[][..], Vec::as_slice);
-        let oldest = if leads { history.iter().rposition(|(at, _)| *at <= asked) } else { None };
+        let oldest = if leads || stable { history.iter().rposition(|(at, _)| *at <= asked) } else { None };
         let allowed = &history[oldest.unwrap_or(0)..];
         let never = offset == -1 && oldest.is_none();
         if !never && !allowed.iter().any(|(_, known)| *known == offset) {

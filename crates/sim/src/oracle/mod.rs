@@ -174,8 +174,8 @@ impl Oracle {
                 Ok(())
             }
             Note::CommitAccepted { id, from } => self.ownership.committed(*from, *id),
-            Note::OffsetsAsked { id } => {
-                self.groups.asked(*id);
+            Note::OffsetsAsked { id, stable } => {
+                self.groups.asked(*id, *stable);
                 Ok(())
             }
             Note::OffsetFetched { id, from, group, topic, partition, offset } => {

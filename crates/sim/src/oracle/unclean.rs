@@ -194,15 +194,18 @@ impl Oracle {
                 continue;
             }
             let topic = self.image.topic_by_id(tp.topic).expect("the topic of an existing partition exists");
-            let allowed =
-                before.configs.topic_value(&topic.name, UNCLEAN_ELECTION).is_some_and(|it| &**it == "true")
-                    || self.unclean_asked.contains(&topic.name);
+            let allowed = before.configs.topic_value(&topic.name, UNCLEAN_ELECTION).is_some_and(|it| &**it == "true")
+                    // An election that only ends the wait for a dead broker must not excuse a faulty move.
+                    || (self.unclean_asked.contains(&topic.name)
+                        && (!self.variant.balances || self.has_lost_files(&topic.name)));
             let is_away = |node: &NodeId| {
                 !before.broker(*node).is_some_and(|broker| broker.is_active())
                     || old.directory_of(*node) == Some(directory::WITHDRAWN)
             };
             // After the timeout, the election need not wait for a replica that stays away.
-            let is_due = |node: &NodeId| !(self.variant.ends_recovery_wait && is_away(node));
+            let is_due = |node: &NodeId| {
+                !((self.variant.ends_recovery_wait || self.variant.balances) && is_away(node))
+            };
             let due: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();
             let unclean = &mut self.partitions.entry(*tp).or_default().unclean;
             let allowed = allowed || unclean.awaited.iter().any(|earlier| earlier.allowed);
