@@ -253,3 +253,14 @@ def test_balance_plans_anew_when_a_broker_is_cordoned(cluster):
         assert command.status == 0
     balance.until_even(cluster, {2, 4})
     balancing.check_records(cluster)
+
+
+def test_move_allows_writes_when_topic_has_too_few_replicas(new_cluster):
+    cluster = new_cluster("1+3", overrides=balancing.PROPERTIES).start()
+    make_topic_at(cluster, "single", {0: [2]}, min_insync_replicas="2")
+    balancing.fill(cluster, "single")
+    with Command(cluster, "drain", "2", *AGREED, *CRAWL) as command:
+        running = command.until("a running move", lambda: balance.moves(cluster))
+        until("the new replica", lambda: len(view.partitions(cluster, "single")[0].replicas) == 2)
+        balancing.fill(cluster, "single", 3)
+        assert balance.moves(cluster).keys() == running.keys()

@@ -71,6 +71,7 @@ def test_can_stop_says_no_when_a_partition_needs_broker(cluster, broker, endange
     done = run(cluster, "--json", "can-stop", str(broker))
     assert (done.status, done.json["broker"], done.json["safe"]) == (3, broker, False)
     assert endangered in " ".join(done.json["reasons"])
+    assert any(reason.startswith("Waiting does not help") and endangered in reason for reason in done.json["reasons"])
 
 
 def test_can_stop_says_yes_when_other_replicas_suffice(cluster):

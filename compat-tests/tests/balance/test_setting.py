@@ -134,6 +134,19 @@ def test_removes_throttle_when_setting_is_turned_off(cluster):
 
 
 @pytest.mark.long
+def test_cancels_moves_when_host_dies_as_setting_ends(cluster):
+    start_crawling(cluster)
+    host = cluster.nodes[2]
+    host.pause()
+    request = {"Name": "ottla.balance.enable", "ConfigOperation": 0, "Value": "false"}
+    resource = {"ResourceType": 4, "ResourceName": "", "Configs": [request]}
+    balance.ask(cluster.nodes[3], "IncrementalAlterConfigs", 1, {"Resources": [resource]})
+    host.kill()
+    until("the end of the running moves", lambda: not balance.moves(cluster))
+    until("the end of the topic's throttle", lambda: all(owner != TOPIC for owner, _ in balance.throttles(cluster)))
+
+
+@pytest.mark.long
 def test_drain_takes_over_when_setting_fills_the_broker(cluster):
     start_crawling(cluster)
     assert balancing.run(cluster, "drain", "4", *balancing.AGREED).status == 0

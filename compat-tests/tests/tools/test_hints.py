@@ -66,6 +66,11 @@ def test_suggests_a_key_of_brokers_when_it_is_mistyped(new_broker):
     assert done.stderr == "Hint: The key log.retension.ms is unknown. Did you mean log.retention.ms?\n"
 
 
+def test_suggests_a_key_of_topics_when_it_is_mistyped(broker):
+    done = run(broker, "kafka-topics --create --topic never --config retention.mss=1")
+    assert done.returncode == 1 and "Did you mean retention.ms?" in done.stderr
+
+
 def test_shows_the_form_when_a_time_is_malformed(broker, topic, unique):
     name, group = topic(), unique("group")
     commit(broker.bootstrap, group, TopicPartition(name, 0, 0))

@@ -82,7 +82,7 @@ pub(super) struct Options {
     #[arg(long, value_name = "SIZE", default_value = "50MiB", value_parser = throttle)]
     pub throttle: Throttle,
     /// Copies that a broker sends or receives at a time
-    #[arg(long, value_name = "N", default_value_t = 4, value_parser = value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = value_parser!(u16).range(1..=200))]
     pub moves_per_broker: u16,
     /// Highest use of a disk
     #[arg(long, value_name = "PERCENT", default_value_t = 85, value_parser = value_parser!(u8).range(1..=100))]

@@ -4,7 +4,7 @@ use anyhow::Result;
 use ottla_balance::Quorum;
 use ottla_balancer::Survey;
 use ottla_client::{Client, Node};
-use ottla_types::NodeId;
+use ottla_types::{NodeId, TopicPartition};
 use serde_json::json;
 
 use super::{Output, UNHEALTHY, count, few, look, status::NO_CONTROLLER, unknown};
@@ -34,6 +34,17 @@ fn reasons(survey: &Survey, quorum: Option<&Quorum>, id: NodeId) -> Vec<String> 
         format!("{} would {effect}: {}.", count(names.len(), "partition"), few(names))
     });
     let mut reasons: Vec<String> = effects.collect();
+    let has_no_spare = |name: &&TopicPartition| {
+        let found = survey.cluster.partition(&name.topic, name.partition);
+        found.is_some_and(|(topic, partition)| partition.target().count() <= topic.min_in_sync)
+    };
+    let lasting: Vec<_> = hit.offline.iter().chain(&hit.below_minimum).filter(has_no_spare).collect();
+    if !lasting.is_empty() {
+        reasons.push(format!(
+            "Waiting does not help {}: there is no spare replica. Add replicas, or run: ottla cluster drain {id}",
+            few(lasting)
+        ));
+    }
     if let Some(Node { address: (host, port), .. }) = survey.silent().find(|node| node.id == id) {
         reasons.push(format!("The broker may still serve clients, but does not answer at {host}:{port}."));
     }

@@ -69,18 +69,21 @@ pub(super) async fn drain(
     }
     confirm(&format!("Cordon and drain broker {}?", few(&goals.leaving)), options)?;
     let mut signals = Signals::catch()?;
-    if Run::new(watch, goals.clone(), options).carry_out(&plan, &mut signals).await? == Outcome::Interrupted {
+    let outcome = Run::new(watch, goals.clone(), options).carry_out(&plan, &mut signals).await;
+    if !outcome.as_ref().is_ok_and(|outcome| *outcome != Outcome::Interrupted) {
         output.say("The cordon stays. Delete cordoned.log.dirs with kafka-configs to use the broker again.");
+        outcome?;
         return interrupted(&plan, output);
     }
     let voters = ottla_balancer::quorum(client).await?.map(|quorum| quorum.voters).unwrap_or_default();
     for id in &goals.leaving {
-        output.say(format_args!("Broker {id} has no replicas. It may be stopped now."));
-        if voters.iter().any(|voter| voter.id == *id) {
-            output.say(format_args!(
-                "Node {id} is also a voter of the quorum, so ask first: ottla cluster can-stop {id}"
-            ));
-        }
+        let advice = match voters.iter().any(|voter| voter.id == *id) {
+            true => {
+                format!("It is a voter of the quorum, so ask before you stop it: ottla cluster can-stop {id}")
+            }
+            false => "It may be stopped now.".to_owned(),
+        };
+        output.say(format_args!("Broker {id} has no replicas. {advice}"));
     }
     for id in goals.leaving.iter().filter(|_| unregister) {
         if !remove(client, *id, &mut signals, output).await? {

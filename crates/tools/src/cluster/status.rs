@@ -126,6 +126,10 @@ impl Status {
                 output
                     .line("Moves:      none, but a throttle is left. Remove it with: ottla cluster balance");
             }
+            0 if self.brokers().any(|(broker, load)| broker.is_cordoned() && load.replicas > 0) => {
+                output
+                    .line("Moves:      none, but a cordoned broker has replicas. Run: ottla cluster balance");
+            }
             0 => output.line("Moves:      none"),
             moves => output.line(format_args!("Moves:      {moves}, with {} left", size(left))),
         }

@@ -90,7 +90,10 @@ fn configs(values: &[&str]) -> Result<Vec<(String, String)>, Exception> {
         };
         let (key, value) = (key.trim(), value.trim());
         validate_topic_override(key, value).map_err(|text| match text.starts_with("Unknown") {
-            true => Exception::from_code(ErrorCode::INVALID_CONFIG, Some(&text)),
+            true => {
+                crate::hints::key(key, ottla_config::table::nearest(ottla_config::Scope::Topic, key));
+                Exception::from_code(ErrorCode::INVALID_CONFIG, Some(&text))
+            }
             false => Exception::new("org.apache.kafka.common.config.ConfigException", text),
         })?;
         configs.retain(|(known, _)| known != key);
