@@ -132,3 +132,7 @@ groups:
         expr: increase(ottla_slow_readers_closed_total[10m]) > 0
         annotations:
           summary: "{{ $labels.instance }} was short of memory for responses, and closed clients that did not read. Its log names them"
+      - alert: ConsoleLoginsFail
+        expr: increase(ottla_console_failed_logins_total[10m]) >= 9
+        annotations:
+          summary: "Many logins to the console of {{ $labels.instance }} have failed. Its log names the addresses"

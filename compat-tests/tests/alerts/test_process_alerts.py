@@ -9,7 +9,8 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from harness.nodes import chains
+from harness.clients import browser
+from harness.nodes import chains, sasl
 from harness.nodes.certificates import CA
 from harness.ports import free_port
 from harness.wire import requests, slow_readers
@@ -100,3 +101,17 @@ def test_fires_when_requests_leave_no_worker_idle(new_broker, page, watch):
     broker.kill()
     with flooded(broker.start()):
         prometheus.until_firing("BrokerBusy")
+
+
+def test_fires_when_logins_to_the_console_fail(new_broker, page, watch):
+    protocols = {"listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT"}
+    logins = sasl.listener("PLAINTEXT", ("ann", "secret"), {"ann": "secret"}, ("PLAIN",))
+    broker = new_broker(
+        page | browser.address() | protocols | logins | {"sasl.mechanism.inter.broker.protocol": "PLAIN"}
+    )
+    prometheus = watch(broker.start())
+    prometheus.until_silent("ConsoleLoginsFail")
+    form = {"token": browser.token(browser.request(broker, "/login")[2]), "user": "ann", "password": "guess"}
+    for _ in range(10):
+        browser.request(broker, "/login", form, Origin=f"http://{broker.properties[browser.ADDRESS]}")
+    prometheus.until_firing("ConsoleLoginsFail")

@@ -23,8 +23,8 @@ SCRIPT = settings.CHECKOUT / "scripts/cluster"
 def script(tmp_path):
     """Runs scripts/cluster in the background with its own directory, and stops it after the test."""
     running = []
-    # Brokers use ports from the base port on, controllers 100 above, and metrics 200 above.
-    base = free_base([*range(6), *range(100, 106), *range(200, 206)])
+    # Brokers use ports from the base port on, controllers 100 above, metrics 200 above, and consoles 300 above.
+    base = free_base([*range(6), *range(100, 106), *range(200, 206), *range(300, 306)])
 
     def run(*arguments: str):
         out = (tmp_path / "out").open("wb")

@@ -1,12 +1,13 @@
 //! Driver of the balancer (ADR 0033). The rules are in the crate `balance`.
 //!
 //! [`Survey::take`] asks a cluster for its state, and [`act`] sends the requests that the rules want. Both
-//! use only Kafka's admin requests, so ACLs apply. `ottla cluster` calls them, and so does a broker's
+//! use only Kafka's admin requests, so ACLs apply. `ottla cluster` and the console call them in a [`Run`], and so does a broker's
 //! [`Balancer`].
 
 mod act;
 mod continuous;
 mod quorum;
+mod run;
 mod survey;
 
 use std::time::Duration;
@@ -14,6 +15,7 @@ use std::time::Duration;
 pub use act::act;
 pub use continuous::{Balancer, BalancerParts};
 pub use quorum::quorum;
+pub use run::{Operator, Outcome, Run, RunError, Watch, check_drains};
 pub use survey::Survey;
 
 /// Timeout for the calls of a survey's client. A node that needs longer counts as down.

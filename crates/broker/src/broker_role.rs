@@ -207,6 +207,7 @@ impl BrokerRole {
             telemetry: telemetry.clone(),
             check_files: listeners::check(&security, &self.configs),
             loggers: logging::loggers(),
+            reporter: crate::console::reporter(&exporter, Some(shared.controller.clone())),
         };
         let authorizer = self.authorizer.clone();
         let authenticator = Authenticator::new(

@@ -98,6 +98,7 @@ impl ControllerRole {
             clock: clock.clone(),
             broker_connections: presence.clone(),
             loggers: logging::loggers(),
+            reporter: crate::console::reporter(&exporter, None),
             quotas: quotas.clone(),
         };
         let authenticator =

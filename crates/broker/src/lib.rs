@@ -7,6 +7,7 @@
 mod applier;
 mod broker_role;
 pub mod cli;
+mod console;
 mod controller_role;
 mod coordinators;
 mod dynamic_values;

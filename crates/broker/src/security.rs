@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_config::{BrokerConfig, Layers, SaslLogin, SecurityProtocol, TlsConfig};
+use ottla_config::{BrokerConfig, ConsoleConfig, Layers, SaslLogin, SecurityProtocol, TlsConfig};
 use ottla_login::SystemCredentials;
 use ottla_metrics::Metrics;
 use ottla_net::{
@@ -52,7 +52,7 @@ struct Secure {
 
 /// A listener that needs TLS settings.
 struct Wanted<'a> {
-    name: &'a String,
+    name: &'a str,
     protocol: SecurityProtocol,
     /// True if this process has the listener. Otherwise it only connects to the listener on other nodes.
     accepts: bool,
@@ -73,6 +73,10 @@ fn wanted(config: &BrokerConfig) -> Vec<Wanted<'_>> {
             wanted.push(Wanted { name, protocol, accepts });
         }
     }
+    let name = ConsoleConfig::LISTENER;
+    if config.console.is_on && config.console.has_tls && wanted.iter().all(|known| known.name != name) {
+        wanted.push(Wanted { name, protocol: SecurityProtocol::Ssl, accepts: true });
+    }
     wanted
 }
 
@@ -90,8 +94,10 @@ impl Security {
         fixed: &BrokerConfig,
         clock: &Arc<dyn Clock>,
     ) -> Result<Self, TlsError> {
-        let is_fixed =
-            |name: &String| fixed.listeners.listeners.iter().any(|known| known.endpoint.name == *name);
+        let is_fixed = |name: &str| {
+            name == ConsoleConfig::LISTENER
+                || fixed.listeners.listeners.iter().any(|known| known.endpoint.name == *name)
+        };
         let mut listeners: Vec<Arc<Secure>> = Vec::new();
         for wanted in wanted(config) {
             let name = wanted.name;
@@ -207,7 +213,7 @@ impl Secure {
 
     fn with(wanted: &Wanted<'_>, settings: TlsConfig) -> Result<Self, TlsError> {
         let tls = Tls::new(wanted.name, settings, wanted.accepts)?;
-        Ok(Self { name: wanted.name.clone(), protocol: wanted.protocol, tls, refused: Mutex::default() })
+        Ok(Self { name: wanted.name.to_owned(), protocol: wanted.protocol, tls, refused: Mutex::default() })
     }
 
     /// Reads the settings at the start. If a dynamic key store is unusable, uses the fixed one.

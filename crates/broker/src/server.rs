@@ -15,6 +15,7 @@ use ottla_cluster::{
     quorum::Quorum,
 };
 use ottla_config::{BrokerConfig, Loaded};
+use ottla_console::ConsoleParts;
 use ottla_exporter::{Exporter, Node, State};
 use ottla_metadata::{Endpoint, ImageCell};
 use ottla_metrics::Metrics;
@@ -27,6 +28,7 @@ use uuid::Uuid;
 use crate::{
     applier::Applier,
     broker_role::{BrokerParts, BrokerRole, Shared},
+    console,
     controller_role::{ControllerParts, ControllerRole},
     dynamic_values, health, listeners,
     log_dirs::{self, OpenDirs},
@@ -42,6 +44,8 @@ pub struct Server {
     shared: Shared,
     metadata: Metadata,
     broker: Option<BrokerRole>,
+    /// `None` if the console is off.
+    console: Option<ConsoleParts>,
     /// Kept open and locked until the end.
     dirs: OpenDirs,
 }
@@ -102,8 +106,12 @@ impl Server {
             image: image.clone(),
             clock: clock.clone(),
         });
-        if let Some(address) = config.http_address.as_deref().filter(|address| !address.is_empty()) {
+        let http_address = config.http_address.as_deref().filter(|address| !address.is_empty());
+        if let Some(address) = http_address {
             exporter.listen(address).await;
+        }
+        if http_address.is_some() || config.console.is_on {
+            tokio::spawn(exporter.clone().update_rates());
         }
         let cluster_id: Arc<str> = dirs.cluster_id().into();
         info!(
@@ -136,7 +144,8 @@ impl Server {
         if matches!(metadata, Metadata::Quorum(_)) {
             tokio::spawn(register_controller(shared.clone(), applier.incarnation(), endpoints));
         }
-        let mut server = Self { shared, metadata, broker: None, dirs };
+        let console = console::parts(&shared, &applier, &bound.broker);
+        let mut server = Self { shared, metadata, broker: None, console, dirs };
         if let Some(parts) = parts {
             let joining = BrokerRole::join(parts, &server.shared, &server.dirs, bound.broker, &applier);
             let fault = server.metadata.fault();
@@ -165,10 +174,14 @@ impl Server {
     /// # Errors
     /// A log could not be closed cleanly. The next start recovers it.
     async fn serve(self, stop: Stop<'_>) -> Result<()> {
-        let Self { shared, metadata, broker, dirs, .. } = self;
+        let Self { shared, metadata, broker, console, dirs } = self;
         let id = shared.config.node_id;
         let mut serving = match broker {
             Some(broker) => Some(broker.serve(&shared).await),
+            None => None,
+        };
+        let console = match console {
+            Some(parts) => console::start(parts, &shared.exporter).await,
             None => None,
         };
         shared.exporter.set_state(State::Running);
@@ -191,6 +204,7 @@ impl Server {
             why = failure => health::halt(&why),
         }
         shared.exporter.set_state(State::Stopping);
+        drop(console);
         let mut closed = Ok(());
         if let Some(serving) = serving {
             info!("[BrokerServer id={id}] shutting down");

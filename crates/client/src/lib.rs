@@ -6,12 +6,15 @@
 //! The future of [`Client::call`] is `Send` if its closures are `Send` and `Sync`. The compiler cannot always
 //! prove this for [`Client::retry`] and the functions that use it.
 
+mod aborted;
 mod admin;
 mod client;
 mod cluster;
 mod error;
+mod partitioner;
 mod retries;
 
+pub use aborted::Aborted;
 pub use admin::{
     Abort, Committed, Config, ConfigChange, Election, Group, GroupListing, Kind, Member, Outcomes, Partition,
     Progress, Reassignment, Refuse, Resource, ShareGroup, Spec, StreamsGroup, Topic, TransactionFilter,
@@ -21,6 +24,7 @@ pub use client::{Client, ClientOptions, To};
 pub use cluster::{Cluster, Node, Quorum};
 pub use error::{Action, Error, Failure};
 pub use ottla_net::peer::{Address, PeerOptions};
+pub use partitioner::partition_of;
 
 #[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@ use crate::{
     authorizer::AuthorizerConfig,
     balance::BalanceConfig,
     cleaner::CleanerConfig,
+    console::ConsoleConfig,
     controller::{ControllerConfig, DelegationTokens},
     cross,
     fields::{FromValue, fields},
@@ -52,6 +53,8 @@ fields! {
         cleaner: CleanerConfig = { CleanerConfig::read(from) };
         /// `ottla.balance.*`.
         balance: BalanceConfig = { BalanceConfig::read(from) };
+        /// `ottla.console.*`.
+        console: ConsoleConfig = { ConsoleConfig::read(from) };
         /// Tiered storage.
         remote: RemoteConfig = { RemoteConfig::read(from) };
         /// `socket.*`, timeouts and memory for requests.

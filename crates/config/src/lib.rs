@@ -19,6 +19,7 @@ mod bearer;
 mod broker;
 mod cleaner;
 mod client_metrics;
+mod console;
 mod controller;
 mod cross;
 mod describe;
@@ -68,6 +69,7 @@ pub use broker::{
 };
 pub use cleaner::CleanerConfig;
 pub use client_metrics::{ClientCondition, ClientProperty, Subscription};
+pub use console::ConsoleConfig;
 pub use controller::{ControllerConfig, DelegationTokens};
 pub use describe::{
     ConfigEntry, ConfigSource, ConfigSynonym, describe_broker, describe_broker_default,

@@ -45,6 +45,8 @@ pub struct QueueStatus {
     pub in_flight_batches: usize,
     /// Records that were delivered and are not finished.
     pub open: i64,
+    /// Open records whose first delivery has failed.
+    pub retries: i64,
     /// Records that wait until their dead letter is written.
     pub waiting_for_dead_letter: i64,
     /// Records that are not finished, including those that were never delivered.

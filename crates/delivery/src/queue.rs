@@ -234,10 +234,10 @@ impl Queue {
     }
 
     pub(crate) fn status(&self) -> Option<QueueStatus> {
-        let (numbers, known, reader) = {
+        let (numbers, retries, known, reader) = {
             let state = lock(&self.state);
             let state = state.as_ref()?;
-            (state.core.numbers(), state.oldest, reader(state.core.settings()))
+            (state.core.numbers(), state.core.retries(), state.oldest, reader(state.core.settings()))
         };
         let view = self.replica.view();
         let start = numbers.start.max(view.log_start);
@@ -250,6 +250,7 @@ impl Queue {
             in_flight: numbers.end - numbers.start,
             in_flight_batches: numbers.ranges,
             open: numbers.open,
+            retries,
             waiting_for_dead_letter: numbers.archiving,
             lag: numbers.open + (view.high_watermark - numbers.end.max(start)).max(0),
             oldest_open_ms: oldest.map_or(0, |(_, timestamp)| now.saturating_sub(timestamp).max(0)),

@@ -64,12 +64,18 @@ impl Leaders {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Returns the high watermarks of partitions. Omits partitions whose high watermark was never known.
-    pub(crate) async fn ends(&self, replicas: &ReplicaManager, partitions: HashSet<TopicPartition>) -> Ends {
+    /// Returns the high watermarks of partitions. Omits partitions whose high watermark was never known. With
+    /// `are_all`, other partitions are forgotten.
+    pub(crate) async fn ends(
+        &self,
+        replicas: &ReplicaManager,
+        partitions: HashSet<TopicPartition>,
+        are_all: bool,
+    ) -> Ends {
         let image = replicas.image();
         let current = self.current_ends(replicas, &image, &partitions).await;
         let mut known = self.known.lock();
-        let before = std::mem::take(&mut *known);
+        let before = if are_all { std::mem::take(&mut *known) } else { known.clone() };
         let mut ends = Ends::new();
         for partition in partitions {
             let Some(topic) = image.topic(&partition.topic) else { continue };
@@ -79,7 +85,10 @@ impl Leaders {
                 own.max(before.get(&id).copied())
             });
             if let Some(end) = end {
-                known.insert(id, end);
+                // The own replica will know its end at the next look, too.
+                if replicas.by_id(id).is_none_or(|replica| replica.view().high_watermark != end) {
+                    known.insert(id, end);
+                }
                 ends.insert(partition, end);
             }
         }

@@ -12,7 +12,7 @@ use ottla_coordinator::{
     Pending,
     groups::{FetchedTopic, GroupType, ListGroups, ListedGroup, OffsetFetch, OffsetFetchAnswer},
 };
-use ottla_metrics::{Labels, Text};
+use ottla_metrics::{Labels, Text, report::GroupLag};
 use ottla_types::{ErrorCode, TopicPartition};
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -56,16 +56,16 @@ type Shard = Vec<Arc<Group>>;
 pub(crate) struct KnownGroups(Mutex<HashMap<i32, Shard>>);
 
 impl KnownGroups {
-    /// Describes all groups, sorted by id. A slow coordinator does not affect the groups of the others.
-    pub(crate) async fn describe(&self, broker: &Broker) -> Groups {
+    /// Describes all groups or `only` one, sorted by id. A slow coordinator does not affect the others.
+    pub(crate) async fn describe(&self, broker: &Broker, only: Option<&str>) -> Groups {
         let mut asked = Vec::new();
         for (partition, listing) in broker.groups.submit_by_partition(&ListGroups::default()) {
-            let answer = describe_shard(listing, |group, fetch| broker.groups.submit(group, fetch));
+            let answer = describe_shard(listing, only, |group, fetch| broker.groups.submit(group, fetch));
             asked.push(async move { (partition, answer.await) });
         }
         let answers = join_all(asked).await;
         let (groups, stale) = self.update(answers);
-        let ends = broker.leaders.ends(&broker.replicas, partitions(&groups)).await;
+        let ends = broker.leaders.ends(&broker.replicas, partitions(&groups), only.is_none()).await;
         Groups { groups, stale, ends }
     }
 
@@ -96,12 +96,13 @@ impl KnownGroups {
 /// of a group.
 async fn describe_shard(
     listing: Pending<Vec<ListedGroup>>,
+    only: Option<&str>,
     submit: impl Fn(&str, OffsetFetch) -> Pending<OffsetFetchAnswer>,
 ) -> Option<Shard> {
     let listed = timeout(TIMEOUT, listing.outcome()).await.ok()?.ok()?;
     // Each answer waits for all earlier records. Questions that are submitted together share that wait.
     let mut asked = Vec::with_capacity(listed.len());
-    for group in listed {
+    for group in listed.into_iter().filter(|group| only.is_none_or(|id| *group.group_id == *id)) {
         let fetch = OffsetFetch {
             group_id: group.group_id.clone(),
             member_id: None,
@@ -189,20 +190,37 @@ impl Groups {
         text.gauge(&format!("{prefix}_numoffsets"), "Committed offsets").value(offsets);
     }
 
+    /// Returns each group with its lag in each topic.
+    pub(crate) fn lags(&self) -> Vec<GroupLag> {
+        let lag = |topic: &FetchedTopic| {
+            (
+                topic.name.to_string(),
+                self.offsets(topic).filter_map(|(.., lag)| lag).fold(0, i64::saturating_add),
+            )
+        };
+        let groups = self.groups.iter().map(|group| GroupLag {
+            id: group.listed.group_id.to_string(),
+            kind: group.listed.group_type.name().to_owned(),
+            state: group.listed.state.to_owned(),
+            members: group.listed.members,
+            topics: group.topics.iter().map(lag).collect(),
+        });
+        groups.collect()
+    }
+
+    /// Returns each partition with its committed offset, and its lag if that is known.
+    fn offsets(&self, topic: &FetchedTopic) -> impl Iterator<Item = (i32, i64, Option<i64>)> {
+        topic.partitions.iter().filter(|committed| committed.offset >= 0).map(|one| {
+            let end = self.ends.get(&TopicPartition { topic: topic.name.clone(), partition: one.partition });
+            (one.partition, one.offset, end.map(|end| (end - one.offset).max(0)))
+        })
+    }
+
     /// Returns the committed offsets of each group and topic, with the lag.
     fn commits(&self) -> Vec<Commits> {
-        let of_topic = |group: &Group, topic: &FetchedTopic| {
-            let lag = |partition, offset: i64| {
-                let end = self.ends.get(&TopicPartition { topic: topic.name.clone(), partition })?;
-                Some((end - offset).max(0))
-            };
-            let committed = topic.partitions.iter().filter(|committed| committed.offset >= 0);
-            Commits {
-                labels: Labels::new(&[("consumergroup", &group.listed.group_id), ("topic", &topic.name)]),
-                partitions: committed
-                    .map(|one| (one.partition, one.offset, lag(one.partition, one.offset)))
-                    .collect(),
-            }
+        let of_topic = |group: &Group, topic: &FetchedTopic| Commits {
+            labels: Labels::new(&[("consumergroup", &group.listed.group_id), ("topic", &topic.name)]),
+            partitions: self.offsets(topic).collect(),
         };
         let groups = self.groups.iter();
         groups.flat_map(|group| group.topics.iter().map(move |topic| of_topic(group, topic))).collect()
@@ -273,7 +291,8 @@ mod tests {
                 members: 0,
             };
             let offsets = || OffsetFetchAnswer { error: ErrorCode::NONE, topics: Vec::new() };
-            let shard = describe_shard(after(listing_ms, vec![group]), |_, _| after(offsets_ms, offsets()));
+            let shard =
+                describe_shard(after(listing_ms, vec![group]), None, |_, _| after(offsets_ms, offsets()));
             assert_eq!(shard.await.map(|groups| groups.len()), expected);
         }
     }

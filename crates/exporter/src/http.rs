@@ -1,143 +1,67 @@
-//! A small HTTP server without a library. Each connection serves one GET request. Sizes and times are
-//! limited.
+//! The pages for metrics and health.
 
-use std::{collections::VecDeque, io, sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc};
 
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream},
-    sync::{Semaphore, mpsc, oneshot},
-    time::{sleep, timeout},
+use axum::{
+    Router,
+    body::Body,
+    extract::{RawQuery, State},
+    http::{StatusCode, header::CONTENT_TYPE},
+    response::{IntoResponse, Response},
+    routing::get,
 };
-use tracing::warn;
+use futures::stream;
+use tokio::sync::mpsc;
 
 use crate::{Detail, Exporter};
 
-/// Maximum number of connections that have not sent their request yet. Beyond it, the oldest one is closed.
-const MAX_WAITING: usize = 128;
 /// Maximum number of clients that receive metrics at a time. Further ones get an error. Health pages do not
 /// count, so that slow clients cannot make a healthy node look dead.
-const MAX_SCRAPES: usize = 64;
-/// Maximum size of a request in bytes. Longer ones get no answer.
-const MAX_REQUEST: usize = 8 << 10;
-/// Longest time that a client may take to send its request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest time for the page and its transfer. Prometheus waits 10 seconds by default.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const MAX_SCRAPES: usize = 64;
 
-/// A response: status, content type, and the parts of the body.
-type Response = (&'static str, &'static str, mpsc::Receiver<String>);
+/// Returns all pages.
+pub(crate) fn routes(exporter: Arc<Exporter>) -> Router {
+    let pages = "Pages: /metrics, /metrics/clients, /health/live, /health/ready\n";
+    Router::new()
+        .route("/metrics", get(metrics))
+        .route("/metrics/clients", get(clients))
+        .route("/health/live", get(async || "live\n"))
+        .route("/health/ready", get(ready))
+        .fallback(async move || (StatusCode::NOT_FOUND, pages))
+        .with_state(exporter)
+}
 
-const TEXT: &str = "text/plain; charset=utf-8";
-const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
-
-/// Accepts connections until the runtime ends.
-pub(crate) async fn serve(listener: TcpListener, exporter: Arc<Exporter>) {
-    // Dropping a sender closes its connection.
-    let mut waiting: VecDeque<oneshot::Sender<()>> = VecDeque::new();
-    let scrapes = Arc::new(Semaphore::new(MAX_SCRAPES));
-    loop {
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                waiting.retain(|sender| !sender.is_closed());
-                if waiting.len() == MAX_WAITING {
-                    waiting.pop_front();
-                }
-                let (sender, evicted) = oneshot::channel();
-                waiting.push_back(sender);
-                let (exporter, scrapes) = (exporter.clone(), scrapes.clone());
-                tokio::spawn(async move {
-                    // An error means that the client has closed its connection.
-                    let _ = answer(stream, evicted, scrapes, &exporter).await;
-                });
-            }
-            Err(e) => {
-                warn!("Error while accepting an HTTP connection: {e}");
-                sleep(Duration::from_secs(1)).await;
-            }
-        }
+async fn ready(State(exporter): State<Arc<Exporter>>) -> (StatusCode, &'static str) {
+    if exporter.is_ready() {
+        (StatusCode::OK, "ready\n")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "not ready\n")
     }
 }
 
-/// Answers one request. `evicted` ends the wait for it. `scrapes` limits the clients that read metrics.
-async fn answer(
-    mut stream: TcpStream,
-    evicted: oneshot::Receiver<()>,
-    scrapes: Arc<Semaphore>,
-    exporter: &Arc<Exporter>,
-) -> io::Result<()> {
-    let request = tokio::select! {
-        biased;
-        request = timeout(REQUEST_TIMEOUT, read(&mut stream)) => request??,
-        _ = evicted => return Ok(()),
+async fn metrics(State(exporter): State<Arc<Exporter>>, RawQuery(query): RawQuery) -> Response {
+    match detail(&query.unwrap_or_default()) {
+        Some(detail) => scrape(&exporter, exporter.page(detail)).await,
+        None => (StatusCode::BAD_REQUEST, "detail must be broker, topic or partition.\n").into_response(),
+    }
+}
+
+async fn clients(State(exporter): State<Arc<Exporter>>) -> Response {
+    scrape(&exporter, exporter.client_page()).await
+}
+
+/// Sends the parts of a page while they are written.
+async fn scrape(exporter: &Exporter, page: impl Future<Output = mpsc::Receiver<String>>) -> Response {
+    let Ok(place) = exporter.scrapes.clone().try_acquire_owned() else {
+        return (StatusCode::SERVICE_UNAVAILABLE, "Too many clients read metrics. Try again later.\n")
+            .into_response();
     };
-    let wants_metrics = request.split(' ').nth(1).is_some_and(|target| target.starts_with("/metrics"));
-    let place = wants_metrics.then(|| scrapes.try_acquire_owned());
-    let is_refused = matches!(place, Some(Err(_)));
-    let respond = async {
-        let (status, content, mut body) = if is_refused {
-            ("503 Service Unavailable", TEXT, short("Too many clients read metrics. Try again later.\n"))
-        } else {
-            respond(&request, exporter).await
-        };
-        let head = format!(
-            "HTTP/1.1 {status}\r\nContent-Type: {content}\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n"
-        );
-        stream.write_all(head.as_bytes()).await?;
-        if !request.starts_with("HEAD ") {
-            while let Some(part) = body.recv().await {
-                stream.write_all(format!("{:x}\r\n{part}\r\n", part.len()).as_bytes()).await?;
-            }
-            stream.write_all(b"0\r\n\r\n").await?;
-        }
-        stream.shutdown().await
-    };
-    let done = timeout(RESPONSE_TIMEOUT, respond).await?;
-    drop(place);
-    done
-}
-
-/// Reads a request up to the end of its headers.
-async fn read(stream: &mut TcpStream) -> io::Result<String> {
-    let mut request = Vec::new();
-    let mut part = [0; 1024];
-    while !request.windows(4).any(|end| end == b"\r\n\r\n") {
-        let count = stream.read(&mut part).await?;
-        if count == 0 || request.len() + count > MAX_REQUEST {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-        request.extend_from_slice(&part[..count]);
-    }
-    Ok(String::from_utf8_lossy(&request).into_owned())
-}
-
-async fn respond(request: &str, exporter: &Arc<Exporter>) -> Response {
-    let mut words = request.split(' ');
-    let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    if !matches!(method, "GET" | "HEAD") {
-        return ("405 Method Not Allowed", TEXT, short("Use GET.\n"));
-    }
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    match path {
-        "/metrics" => match detail(query) {
-            Some(detail) => ("200 OK", METRICS, exporter.page(detail).await),
-            None => ("400 Bad Request", TEXT, short("detail must be broker, topic or partition.\n")),
-        },
-        "/metrics/clients" => ("200 OK", METRICS, exporter.client_page().await),
-        "/health/live" => ("200 OK", TEXT, short("live\n")),
-        "/health/ready" if exporter.is_ready() => ("200 OK", TEXT, short("ready\n")),
-        "/health/ready" => ("503 Service Unavailable", TEXT, short("not ready\n")),
-        _ => {
-            ("404 Not Found", TEXT, short("Pages: /metrics, /metrics/clients, /health/live, /health/ready\n"))
-        }
-    }
-}
-
-/// Returns a body of one part.
-fn short(text: &str) -> mpsc::Receiver<String> {
-    let (sender, body) = mpsc::channel(1);
-    sender.try_send(text.to_owned()).expect("there is room for one part");
-    body
+    let mut parts = page.await;
+    let body = stream::poll_fn(move |context| {
+        let _held = &place;
+        parts.poll_recv(context).map(|part| part.map(Ok::<_, Infallible>))
+    });
+    ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], Body::from_stream(body)).into_response()
 }
 
 /// Reads the parameter `detail`. Returns `None` if its value is invalid.
@@ -154,6 +78,10 @@ fn detail(query: &str) -> Option<Detail> {
 mod tests {
     use ottla_metadata::ImageCell;
     use ottla_types::SystemClock;
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::{TcpListener, TcpStream},
+    };
 
     use super::*;
     use crate::{Node, State};
@@ -162,7 +90,7 @@ mod tests {
     async fn ask(exporter: &Arc<Exporter>, request: &[u8]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
-        let server = tokio::spawn(serve(listener, exporter.clone()));
+        let server = tokio::spawn(ottla_http::serve(listener, None, routes(exporter.clone())));
         let mut client = TcpStream::connect(address).await.expect("connects");
         client.write_all(request).await.expect("sends");
         let mut answer = Vec::new();
@@ -182,7 +110,8 @@ mod tests {
     }
 
     async fn status(exporter: &Arc<Exporter>, request: &str) -> String {
-        let answer = ask(exporter, format!("{request} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).await;
+        let answer =
+            ask(exporter, format!("{request} HTTP/1.1\r\nConnection: close\r\n\r\n").as_bytes()).await;
         answer.lines().next().unwrap_or_default().to_owned()
     }
 
@@ -196,9 +125,9 @@ mod tests {
         assert_eq!(status(&exporter, "GET /other").await, "HTTP/1.1 404 Not Found");
         assert_eq!(status(&exporter, "POST /metrics").await, "HTTP/1.1 405 Method Not Allowed");
         assert_eq!(status(&exporter, "GET /metrics?detail=x").await, "HTTP/1.1 400 Bad Request");
-        let page = ask(&exporter, b"GET /metrics?a=b HTTP/1.1\r\n\r\n").await;
+        let page = ask(&exporter, b"GET /metrics?a=b HTTP/1.0\r\n\r\n").await;
         assert!(page.contains("\nprocess_open_fds "), "{page}");
-        let head = ask(&exporter, b"HEAD /metrics HTTP/1.1\r\n\r\n").await;
+        let head = ask(&exporter, b"HEAD /metrics HTTP/1.0\r\n\r\n").await;
         assert!(head.ends_with("\r\n\r\n") && !head.contains("process_open_fds"), "{head}");
     }
 
@@ -210,10 +139,13 @@ mod tests {
         let _places = exporter.writing.acquire_many(crate::MAX_PAGES as u32).await.expect("not closed");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
-        let server = tokio::spawn(serve(listener, exporter.clone()));
+        let server = tokio::spawn(ottla_http::serve(listener, None, routes(exporter.clone())));
         let get = async |page: &str| {
             let mut client = TcpStream::connect(address).await.expect("connects");
-            client.write_all(format!("GET {page} HTTP/1.1\r\n\r\n").as_bytes()).await.expect("sends");
+            client
+                .write_all(format!("GET {page} HTTP/1.1\r\nConnection: close\r\n\r\n").as_bytes())
+                .await
+                .expect("sends");
             client
         };
         let mut waiting = Vec::new();
@@ -228,38 +160,5 @@ mod tests {
         };
         assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
         server.abort();
-    }
-
-    #[tokio::test]
-    async fn answers_health_when_many_connections_are_idle() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let address = listener.local_addr().expect("bound");
-        let server = tokio::spawn(serve(listener, exporter()));
-        let mut idle = Vec::new();
-        for _ in 0..MAX_WAITING {
-            idle.push(TcpStream::connect(address).await.expect("connects"));
-        }
-        let health = async |mut client: TcpStream| {
-            client.write_all(b"GET /health/live HTTP/1.1\r\n\r\n").await.expect("sends");
-            let mut answer = String::new();
-            client.read_to_string(&mut answer).await.expect("an answer");
-            assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
-        };
-        health(TcpStream::connect(address).await.expect("connects")).await;
-        // This connection is still open, so the first answer has not waited for timeouts.
-        health(idle.pop().expect("a connection")).await;
-        assert!(idle[0].read_u8().await.is_err(), "the oldest connection is closed");
-        server.abort();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn closes_connections_without_a_valid_request() {
-        let exporter = exporter();
-        assert_eq!(ask(&exporter, &[b'x'; 2 * MAX_REQUEST]).await, "");
-        assert_eq!(
-            ask(&exporter, b"GET /metrics HTTP/1.1\r\n").await,
-            "",
-            "the end of the headers is missing"
-        );
     }
 }

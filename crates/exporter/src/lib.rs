@@ -21,7 +21,9 @@
 //! | `quotas` | what clients with quotas use |
 //! | `clients` | metrics that clients push, on a page of their own |
 //! | `cluster` | the controller, the metadata quorum |
-//! | `process` | CPU, memory, files, disk |
+//! | `process` | CPU, memory, files, disk, the console |
+//!
+//! `history` and `report` give similar facts to the console.
 
 mod backups;
 mod balancer;
@@ -30,11 +32,13 @@ mod cluster;
 mod coordinators;
 mod ends;
 mod groups;
+mod history;
 mod http;
 mod logs;
 mod partitions;
 mod process;
 mod quotas;
+mod report;
 mod requests;
 mod running;
 mod shares;
@@ -100,6 +104,11 @@ pub struct Exporter {
     busy: Mutex<Rates>,
     /// Limits the pages that are written at a time, because each needs memory for all partitions.
     writing: Arc<Semaphore>,
+    /// Limits the clients that wait for a page, or receive one.
+    scrapes: Arc<Semaphore>,
+    /// Limits the reports that are collected at a time.
+    reporting: Semaphore,
+    history: Mutex<history::History>,
 }
 
 /// The parts that every node has.
@@ -185,6 +194,9 @@ impl Exporter {
             quorum_rates: Mutex::default(),
             busy: Mutex::default(),
             writing: Arc::new(Semaphore::new(MAX_PAGES)),
+            scrapes: Arc::new(Semaphore::new(http::MAX_SCRAPES)),
+            reporting: Semaphore::new(MAX_PAGES),
+            history: Mutex::default(),
         })
     }
 
@@ -194,8 +206,7 @@ impl Exporter {
         match TcpListener::bind(address).await {
             Ok(listener) => {
                 info!("Metrics and health are at http://{address}");
-                tokio::spawn(http::serve(listener, self.clone()));
-                tokio::spawn(self.clone().update_rates());
+                tokio::spawn(ottla_http::serve(listener, None, http::routes(self.clone())));
             }
             Err(e) => warn!("There are no metrics: cannot listen on ottla.http.address={address}: {e}"),
         }
@@ -234,7 +245,8 @@ impl Exporter {
         self.state.load(Ordering::Relaxed) == State::Running as u8 && !self.broker.get().is_some_and(hangs)
     }
 
-    async fn update_rates(self: Arc<Self>) {
+    /// Updates rates and quantiles until the runtime ends.
+    pub async fn update_rates(self: Arc<Self>) {
         for update in 1_u32.. {
             tokio::time::sleep(Rates::INTERVAL).await;
             self.busy.lock().update(busy_time().as_micros() as u64);
@@ -271,7 +283,7 @@ impl Exporter {
         let place = self.writing.clone().acquire_owned().await.expect("the semaphore is never closed");
         let (groups, running) = match self.broker.get() {
             Some(broker) => {
-                let (groups, running) = join(self.groups.describe(broker), self.running(broker)).await;
+                let (groups, running) = join(self.groups.describe(broker, None), self.running(broker)).await;
                 (Some(groups), running)
             }
             None => (None, Running::default()),
@@ -331,6 +343,7 @@ impl Exporter {
         let Node { id, metrics, image, clock } = &self.node;
         let image = image.get();
         process::write(&mut text, &**clock);
+        process::write_console(&mut text, &metrics.console);
         requests::write(&mut text, &metrics.requests);
         let admissions = [
             self.broker.get().map(|broker| &broker.connections),

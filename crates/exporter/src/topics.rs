@@ -36,6 +36,11 @@ impl TopicRates {
         }
     }
 
+    /// Returns the bytes per second that a topic receives and sends, as averages of a minute.
+    pub(crate) fn bytes(&self, topic: &str) -> [f32; 2] {
+        self.topics.get(topic).map_or([0.0; 2], |rates| [0, 1].map(|at| rates[at].averages()[0] as f32))
+    }
+
     pub(crate) fn write(&self, text: &mut Text, replicas: &ReplicaManager, detail: Detail) {
         let (mut topics, all) = replicas.traffic();
         topics.retain(|_| detail >= Detail::Topic);

@@ -7,6 +7,7 @@
 mod histogram;
 mod rates;
 mod recent;
+pub mod report;
 mod requests;
 mod samples;
 mod software;
@@ -69,6 +70,23 @@ pub struct Metrics {
     pub backups: BackupCounts,
     /// The continuous balancer.
     pub balancer: BalancerCounts,
+    /// The latest decisions of this controller.
+    pub decisions: report::Decisions,
+    /// The console of this node.
+    pub console: ConsoleCounts,
+}
+
+/// Counters of the console.
+#[derive(Debug, Default)]
+pub struct ConsoleCounts {
+    /// Pages that were served.
+    pub pages: Counter,
+    /// Changes that were made.
+    pub changes: Counter,
+    /// Logins with a wrong name or password.
+    pub failed_logins: Counter,
+    /// Requests that were refused for their host name or origin, or by a limit.
+    pub refused: Counter,
 }
 
 /// State of the continuous balancer on this broker.

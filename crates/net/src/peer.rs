@@ -10,12 +10,12 @@ mod link;
 mod login;
 mod security;
 
-use std::{io, ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use ottla_metrics::Channel;
-use ottla_protocol::{DecodeError, EncodeError, Request};
+use ottla_protocol::{DecodeError, EncodeError, Request, messages::OttlaActAsRequest};
 use rustix::net::sockopt;
 use tokio::{
     net::TcpStream,
@@ -62,6 +62,10 @@ pub struct PeerOptions {
     pub metrics: Arc<Channel>,
     /// Protection of the connection.
     pub security: Arc<PeerSecurity>,
+    /// The user whom each connection acts for, after this node's own login (ADR 0034).
+    pub user: Option<Arc<OttlaActAsRequest>>,
+    /// An advertised address with the socket to use for it. A container may not reach its own advertised port.
+    pub shortcut: Option<Arc<(Address, SocketAddr)>>,
 }
 
 impl Default for PeerOptions {
@@ -76,6 +80,8 @@ impl Default for PeerOptions {
             max_response_bytes: 100 << 20,
             metrics: Arc::default(),
             security: Arc::default(),
+            user: None,
+            shortcut: None,
         }
     }
 }
@@ -269,7 +275,13 @@ impl Peer {
         let doubled = options.setup_timeout.saturating_mul(1 << failed.min(16));
         let limit = options.setup_timeout_max.map_or(options.setup_timeout, |most| doubled.min(most));
         let made = timeout(limit, async {
-            let stream = TcpStream::connect((&**host, *port)).await.map_err(PeerError::Connect)?;
+            let stream = match options.shortcut.as_deref() {
+                Some(((own, at), socket)) if **own == **host && at == port => {
+                    TcpStream::connect(socket).await
+                }
+                _ => TcpStream::connect((&**host, *port)).await,
+            };
+            let stream = stream.map_err(PeerError::Connect)?;
             set_options(&stream, options).map_err(PeerError::Connect)?;
             let stream = options.security.protect(stream, host).await.map_err(PeerError::Connect)?;
             Link::open((host, *port), stream, options, pool.clone()).await

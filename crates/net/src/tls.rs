@@ -163,7 +163,7 @@ impl Tls {
     }
 
     /// Returns the settings for clients that connect now. `None` if this process does not have the listener.
-    pub(crate) fn server(&self) -> Option<Arc<ServerConfig>> {
+    pub fn server(&self) -> Option<Arc<ServerConfig>> {
         self.current.load().server.clone()
     }
 
@@ -188,7 +188,7 @@ impl Tls {
     ///
     /// # Errors
     /// Kafka's message if the certificate is malformed or no rule matches its name.
-    pub(crate) fn user(&self, certificate: &[u8]) -> Result<String, String> {
+    pub fn user(&self, certificate: &[u8]) -> Result<String, String> {
         let names = CertificateNames::read(certificate).ok_or("the certificate's names are malformed")?;
         let name = names.subject;
         self.current.load().stores.rules.user(&name).map_err(|why| {

@@ -1,7 +1,9 @@
-//! Raft's messages between Ottla's nodes, over the controller listener.
+//! Ottla's own messages: those of raft, over the controller listener, and those of the console.
 //!
 //! The API keys of these messages start at 30,000, and ApiVersions does not list them. There is no
 //! negotiation of versions: a node that does not know a version closes the connection.
+
+pub(crate) mod console;
 
 use std::collections::BTreeMap;
 
@@ -24,21 +26,29 @@ pub const OTTLA_RAFT: i16 = 30_000;
 /// changes the replication factor, or leaves fewer than `min.insync.replicas`. Kafka ignores it.
 pub const SAFE_CANCEL_TAG: i32 = 10_000;
 
-static API: Api = Api {
-    key: OTTLA_RAFT,
-    name: "OttlaRaft",
-    min: 0,
-    max: 0,
-    latest_unstable: false,
-    broker: false,
-    controller: true,
-    request_flexible: 0,
-    response_flexible: 0,
-};
+static APIS: [Api; 3] = [
+    private(OTTLA_RAFT, "OttlaRaft", false, true),
+    private(OTTLA_RAFT + 1, "OttlaActAs", true, false),
+    private(OTTLA_RAFT + 2, "OttlaReport", true, true),
+];
+
+const fn private(key: i16, name: &'static str, broker: bool, controller: bool) -> Api {
+    Api {
+        key,
+        name,
+        min: 0,
+        max: 0,
+        latest_unstable: false,
+        broker,
+        controller,
+        request_flexible: 0,
+        response_flexible: 0,
+    }
+}
 
 /// Returns the private API with this key.
 pub(crate) fn by_key(key: i16) -> Option<&'static Api> {
-    (key == OTTLA_RAFT).then_some(&API)
+    APIS.iter().find(|api| api.key == key)
 }
 
 const fn always(kind: Kind) -> Field {
@@ -61,11 +71,11 @@ static REQUEST: MessageShape = MessageShape { min: 0, max: 0, flexible: 0, root:
 static RESPONSE: MessageShape = MessageShape { min: 0, max: 0, flexible: 0, root: &RAFT_RESPONSE };
 
 pub(crate) fn request_shape(key: i16) -> Option<&'static MessageShape> {
-    (key == OTTLA_RAFT).then_some(&REQUEST)
+    [&REQUEST, &console::ACT_AS, &console::REPORT].get(APIS.iter().position(|api| api.key == key)?).copied()
 }
 
 pub(crate) fn response_shape(key: i16) -> Option<&'static MessageShape> {
-    (key == OTTLA_RAFT).then_some(&RESPONSE)
+    by_key(key).map(|_| if key == OTTLA_RAFT { &RESPONSE } else { &console::RESPONSE })
 }
 
 /// An address where the sender listens for other controllers.

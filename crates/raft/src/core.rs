@@ -42,6 +42,8 @@ pub enum Output<'a, M: Machine> {
     Send(Vec<Message>),
     /// The committed state changed.
     Committed(&'a M::State),
+    /// A decision is committed, and this line is in the audit log.
+    Audited(ottla_machine::AuditLine),
     /// Answer to a command. Every token gets exactly one answer, at the latest when the core stops.
     Answer(Token, Result<M::Answer, SubmitError>),
     /// Answer to a change of the voters.

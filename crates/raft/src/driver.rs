@@ -16,7 +16,7 @@ use std::{
 };
 
 use ottla_machine::{Ctx, Machine, Token};
-use ottla_metrics::Metrics;
+use ottla_metrics::{Metrics, report::Decision};
 use ottla_types::{Clock, Millis, NodeId};
 use raft::eraftpb::Message;
 use tokio::sync::watch;
@@ -156,6 +156,10 @@ impl<M: Machine> Effects<M> {
         match output {
             Output::Send(messages) => self.transport.send(messages),
             Output::Committed(state) => (self.publish)(state),
+            Output::Audited(line) => {
+                let (time, is_warning) = (self.clock.wall().0, line.is_warning);
+                self.metrics.decisions.add(Decision { time, is_warning, message: line.message });
+            }
             Output::Addresses(addresses) => self.transport.addresses(addresses),
             // The caller may have dropped the future.
             Output::Answer(token, answer) => {

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::FutureExt;
-use ottla_config::{BrokerConfig, SaslListener, SaslMechanism};
+use ottla_config::{BrokerConfig, PasswordLogin, SaslListener, SaslMechanism};
 use ottla_login::kerberos;
 use ottla_metadata::ImageCell;
 use ottla_net::blocking::block_in_place;
@@ -16,7 +16,10 @@ use ottla_protocol::{
         SaslHandshakeResponse,
     },
 };
-use ottla_security::sasl::{Authentication, Failure, Random, Stage, Surroundings, scram::TokenCredentials};
+use ottla_security::Principal;
+use ottla_security::sasl::{
+    Authentication, Client, Failure, Random, Stage, Surroundings, scram::TokenCredentials,
+};
 use ottla_types::{Clock, ErrorCode};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -86,6 +89,47 @@ impl Authenticator {
         let (mut bytes, mut random) = (Random::default(), self.random.lock());
         bytes.chunks_exact_mut(8).for_each(|chunk| chunk.copy_from_slice(&random().to_le_bytes()));
         bytes
+    }
+
+    /// Checks a password of the console with each mechanism of this node's listeners. An empty `user` makes
+    /// the password an OAuth token. Returns the user, and the lifetime in milliseconds or 0. May block.
+    #[must_use]
+    pub fn log_in(&self, user: &str, password: &str) -> Option<(Principal, i64)> {
+        let config = self.configs.borrow().clone();
+        let own = config.listeners.listeners.iter().map(|listener| self.rules(&listener.endpoint.name));
+        own.into_iter().find_map(|rules| {
+            rules.mechanisms.iter().find_map(|own| {
+                let (client, token) = match own.mechanism {
+                    SaslMechanism::OauthBearer if user.is_empty() => {
+                        Client::with_token(password, &Default::default())
+                    }
+                    SaslMechanism::OauthBearer | SaslMechanism::Gssapi => return None,
+                    other => {
+                        Client::with_password(&PasswordLogin::new(other, user, password), &self.random())
+                    }
+                };
+                self.exchange(&rules, own.mechanism, client, token)
+            })
+        })
+    }
+
+    /// Runs both sides of a login.
+    fn exchange(
+        &self,
+        rules: &SaslListener,
+        mechanism: SaslMechanism,
+        mut client: Client,
+        mut token: Vec<u8>,
+    ) -> Option<(Principal, i64)> {
+        let mut sasl = Authentication::default();
+        sasl.handshake(rules, mechanism.name(), 1).ok()?;
+        loop {
+            let accepted = self.check(&mut sasl, rules, &token).ok()?;
+            if sasl.stage() == Stage::Requests {
+                return Some((sasl.principal()?.clone(), accepted.lifetime_ms));
+            }
+            token = client.answer(&accepted.token).ok()??;
+        }
     }
 
     /// Serves a frame of a client that has not authenticated, or authenticates again.

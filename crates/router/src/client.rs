@@ -26,6 +26,8 @@ pub struct ClientFacts {
     counts: Arc<SoftwareCounts>,
     listener: Arc<str>,
     software: OnceLock<CountedSoftware>,
+    /// The user and the browser that a console acts for (ADR 0034).
+    pub(crate) user: OnceLock<Box<(ottla_security::Principal, std::net::SocketAddr)>>,
     at_close: Mutex<[Option<AtClose>; 2]>,
     /// Monotonic time in milliseconds until which the client's next request must wait.
     paused_until: AtomicI64,
@@ -42,6 +44,7 @@ impl ClientFacts {
             counts,
             listener,
             software: OnceLock::new(),
+            user: OnceLock::new(),
             at_close: Mutex::default(),
             paused_until: AtomicI64::new(0),
             open_until: AtomicI64::new(0),

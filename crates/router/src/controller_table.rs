@@ -43,6 +43,8 @@ pub struct ControllerServices {
     pub broker_connections: Arc<dyn BrokerConnections>,
     /// Levels of this process's loggers.
     pub loggers: Loggers,
+    /// Collects facts for the console.
+    pub reporter: crate::Reporter,
     /// Limits the clients, also those whose requests brokers forward.
     pub quotas: Arc<Quotas>,
 }
@@ -55,7 +57,8 @@ pub fn controller_table(services: &ControllerServices) -> Table {
     let inner = Arc::new(Table::of(inner, services));
     let mut lines = lines();
     lines.push(envelope(inner));
-    // A private API, which ApiVersions does not list.
+    // Private APIs, which ApiVersions does not list.
+    lines.push(line(|s| apis::ottla_report::OttlaReport { reporter: s.reporter.clone() }));
     lines.push(line(|s| apis::ottla_raft::OttlaRaft::new(s.quorum.clone(), s.cluster_id.clone(), s.node_id)));
     Table::of(lines, services)
 }

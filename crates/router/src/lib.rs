@@ -58,6 +58,7 @@ mod unsupported;
 mod work;
 
 pub use access::{Authorization, AuthorizerCell};
+pub use api::ottla_report::Reporter;
 pub use authentication::Authenticator;
 pub use client::ClientFacts;
 pub use context::{RequestContext, Session};

@@ -126,6 +126,9 @@ impl Router {
             return Err(format!("{} has no version {version}", entry.served.name));
         }
         let head = header::parse(&mut frame).map_err(|e| e.to_string())?;
+        if let Some(user) = session.client.user.get() {
+            (session.principal, session.peer) = (Some(user.0.clone()), user.1);
+        }
         let principal = session.principal.as_ref().unwrap_or(&self.anonymous).clone();
         let client_id = head.client_id.as_deref().unwrap_or_default();
         let client = || self.meter.client(&mut session.quotas, &principal, client_id, &session.client);

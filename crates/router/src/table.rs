@@ -84,6 +84,8 @@ pub struct Services {
     pub check_files: CheckFiles,
     /// Levels of this process's loggers.
     pub loggers: Loggers,
+    /// Collects facts for the console.
+    pub reporter: crate::Reporter,
 }
 
 /// An API with its supported versions.
@@ -207,6 +209,11 @@ impl Table {
 pub fn table(services: &Services) -> Table {
     let mut lines = lines();
     lines.retain(|line| is_on(services, line.served.key));
+    // Private APIs, which ApiVersions does not list.
+    let listener =
+        |s: &Services| s.config.listeners.inter_broker.clone().unwrap_or_else(|| "PLAINTEXT".into());
+    lines.push(line(move |s| apis::ottla_act_as::OttlaActAs { listener: listener(s) }));
+    lines.push(line(|s| apis::ottla_report::OttlaReport { reporter: s.reporter.clone() }));
     Table::of(lines, services)
 }
 

@@ -53,7 +53,8 @@ throttled! {
 }
 
 never_throttled! {
-    DescribeQuorumResponse EnvelopeResponse OttlaRaftResponse SaslAuthenticateResponse SaslHandshakeResponse
+    DescribeQuorumResponse EnvelopeResponse OttlaRaftResponse OttlaConsoleResponse
+    SaslAuthenticateResponse SaslHandshakeResponse
     WriteTxnMarkersResponse
     DeleteShareGroupStateResponse InitializeShareGroupStateResponse ReadShareGroupStateResponse
     ReadShareGroupStateSummaryResponse WriteShareGroupStateResponse

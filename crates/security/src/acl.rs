@@ -8,7 +8,7 @@ mod operation;
 mod range;
 mod resource;
 
-pub use authorizer::{Authorizer, AuthorizerOptions, Verdict};
+pub use authorizer::{Authorizer, AuthorizerOptions, Rule, Verdict};
 pub use completeness::Completeness;
 pub use entry::java_address;
 pub use operation::{Operation, Operations};

@@ -162,6 +162,12 @@ impl SharePartition {
         self.records.numbers()
     }
 
+    /// Counts the open records whose first delivery has failed. The cost grows with the ranges.
+    #[must_use]
+    pub fn retries(&self) -> i64 {
+        self.records.retries()
+    }
+
     /// Finishes the unheld records in a range that has nothing to deliver. This needs no write, because the
     /// next leader finds the same in the log.
     fn skip(&mut self, offsets: Range<Offset>) {

@@ -403,7 +403,7 @@ impl Controller {
                 Output::Committed(_) => committed = true,
                 Output::Answer(token, answer) => answers.push((token, answer)),
                 Output::Changed(token, result) => changed.push((token, result)),
-                Output::Addresses(_) => {}
+                Output::Addresses(_) | Output::Audited(_) => {}
             })
         });
         if let Err(fault) = settled {

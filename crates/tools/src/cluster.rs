@@ -5,7 +5,7 @@
 mod args;
 mod can_stop;
 mod jobs;
-mod moves;
+mod meter;
 mod plan;
 mod signals;
 mod status;

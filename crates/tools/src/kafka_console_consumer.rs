@@ -4,7 +4,6 @@ mod classic;
 mod fetcher;
 mod group;
 mod modern;
-mod transactions;
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! `kafka-console-producer`: writes each line of standard input as a record.
 
 mod lines;
-mod partitioner;
 mod sender;
 
 use std::{

@@ -15,11 +15,11 @@ const LAYERS: &[&[&str]] = &[
     &["metadata", "partition", "config"],
     &["controller", "groups", "share", "transactions", "security", "pki", "telemetry", "remote", "balance"],
     &["storage", "raft", "net", "bucket"],
-    &["replica", "login", "client"],
+    &["replica", "login", "client", "http"],
     &["cluster", "balancer"],
     &["coordinator", "tiered"],
     &["delivery", "backup"],
-    &["router", "exporter", "tools"],
+    &["router", "exporter", "tools", "console"],
     &["broker"],
 ];
 

@@ -53,6 +53,26 @@ impl Client {
         .await
     }
 
+    /// Asks one leader once for offsets, as [`offsets`](Self::offsets) does. Omits partitions with an error.
+    ///
+    /// # Errors
+    /// The leader does not answer.
+    pub async fn offsets_at(
+        &self,
+        leader: NodeId,
+        partitions: &[TopicPartition],
+        spec: Spec,
+    ) -> Result<BTreeMap<TopicPartition, i64>, Error> {
+        let (left, mut offsets) = (self.request_timeout, BTreeMap::new());
+        let request = |_| request(partitions, spec, left.as_millis());
+        for topic in self.once("listOffsets", To::Node(leader), left, request).await?.1.topics {
+            for one in topic.partitions.iter().filter(|one| one.error_code == 0) {
+                offsets.insert(TopicPartition::new(topic.name.as_str(), one.partition_index), one.offset);
+            }
+        }
+        Ok(offsets)
+    }
+
     /// Returns the partitions of each leader.
     ///
     /// # Errors

@@ -63,6 +63,25 @@ impl Client {
         Ok(topics)
     }
 
+    /// Returns a result for each of these topics, in any order. Creates none.
+    ///
+    /// # Errors
+    /// No broker answers.
+    pub async fn named_topics(&self, names: &[&str]) -> Result<Vec<Result<Topic, Error>>, Error> {
+        let request = |_| {
+            let wanted =
+                names.iter().map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
+            MetadataRequest::default()
+                .with_topics(Some(wanted.collect()))
+                .with_allow_auto_topic_creation(false)
+        };
+        let checked = |(code, topic)| Error::check(code, None).map(|()| topic);
+        self.call("metadata", To::Any, request, |_, answer| {
+            Ok(from_metadata(answer).into_iter().map(checked).collect())
+        })
+        .await
+    }
+
     /// Returns the leaders of all partitions of a topic. If there is no such topic, the brokers may create
     /// it. Waits until all partitions have leaders.
     ///

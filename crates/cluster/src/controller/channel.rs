@@ -20,6 +20,8 @@ pub enum Channel {
     /// The creation of topics for coordinators. If the quota of this node is used up, the controller delays
     /// this connection.
     Topics,
+    /// Questions of the console. A controller of Kafka closes this connection, because it does not know them.
+    Console,
 }
 
 impl Channel {
@@ -35,7 +37,7 @@ impl Channel {
         match self {
             Self::Membership => self.timeout() * 3 / 4,
             Self::Partitions => self.timeout() / 3,
-            Self::Clients | Self::Topics => self.timeout(),
+            Self::Clients | Self::Topics | Self::Console => self.timeout(),
         }
     }
 }

@@ -20,6 +20,14 @@ keys! { OTTLA: Broker;
         "Balancer: number of copies that a broker sends or receives at a time."
     done "ottla.balance.throttle.bytes.per.second": Long = "52428800", BetweenOr(1000, i64::MAX, -1), Medium, ClusterWide;
         "Balancer: rate at which each broker sends and receives the records of moves; -1 for no limit."
+    done "ottla.console.address": String = "127.0.0.1:9405", Any, Medium, ReadOnly;
+        "Console: host and port. Without logins or ACLs, each visitor of this address may do everything."
+    done "ottla.console.host.names": List = "", Any, Low, ReadOnly;
+        "Console: further names under which browsers reach it. IP addresses, localhost and this node's advertised hosts always work."
+    done "ottla.console.mode": String = "on", OneOf(&["on", "read-only", "off"]), Medium, ReadOnly;
+        "Console: on, read-only, or off."
+    done "ottla.console.ssl.enable": Boolean = "false", Any, Medium, ReadOnly;
+        "Console: uses TLS, with the ssl.* keys. Keys with the prefix listener.name.console. override them."
     done "ottla.http.address": String = "127.0.0.1:9404", Any, Medium, ReadOnly;
         "Host and port of the HTTP server with /metrics, /health/live and /health/ready; empty for none."
     done "ottla.log.dir.hang.timeout.ms": Long = "10000", AtLeast(1000), Medium, ReadOnly;

@@ -135,6 +135,12 @@ impl Link {
             let lifetime = login.authenticate(self, &options.client_id).await?;
             self.renew = lifetime.map(|lifetime| Instant::now() + lifetime.mul_f64(RENEWAL));
         }
+        if let Some(user) = &options.user
+            && self.ask(0, &options.client_id, &**user).await?.error_code != 0
+        {
+            let why = "this node may not act for users. It needs ClusterAction and Alter on the cluster";
+            return Err(PeerError::Refused(why.into()));
+        }
         Ok(())
     }
 

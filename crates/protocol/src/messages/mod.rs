@@ -6,5 +6,8 @@
 
 pub use crate::{
     generated::messages::*,
-    private::{OttlaRaftEndpoint, OttlaRaftRequest, OttlaRaftResponse},
+    private::{
+        OttlaRaftEndpoint, OttlaRaftRequest, OttlaRaftResponse,
+        console::{OttlaActAsRequest, OttlaConsoleResponse, OttlaReportRequest},
+    },
 };

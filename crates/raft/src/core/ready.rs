@@ -83,6 +83,7 @@ impl<M: Machine> Core<M> {
         // Writing can block, so the commit is published first. The decisions count even if this disk has failed.
         while let Some(line) = self.machine.poll_audit() {
             audit::write(&line);
+            out(Output::Audited(line));
         }
         appended?;
         if opened && !self.machine.is_active() && self.raw.raft.state == StateRole::Leader {

@@ -43,14 +43,20 @@ const KINDS: usize = 8;
 pub struct Verdict<'a> {
     /// True if the client may do the operation.
     pub allowed: bool,
-    rule: Rule<'a>,
+    /// The reason.
+    pub rule: Rule<'a>,
 }
 
+/// The reason for a [`Verdict`].
 #[derive(Clone, Copy, Debug)]
-enum Rule<'a> {
+pub enum Rule<'a> {
+    /// `super.users` names the principal.
     SuperUser,
+    /// The node does not know all ACLs yet.
     NotReady,
+    /// No ACL matches.
     Default,
+    /// This ACL matches.
     Acl(&'a AccessControlEntryRecord),
 }
 

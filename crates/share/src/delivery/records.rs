@@ -105,6 +105,16 @@ impl Records {
         self.end
     }
 
+    /// Counts the open records whose first delivery has failed.
+    pub(super) fn retries(&self) -> i64 {
+        let has_failed = |entry: &Entry| match entry.state {
+            State::Available | State::Waiting(_) => entry.count > 0,
+            State::Held(_) => entry.count > 1,
+            State::Archiving(_) | State::Finished(_) => false,
+        };
+        self.iter().filter(|(_, entry)| has_failed(entry)).map(|(offsets, _)| length(offsets)).sum()
+    }
+
     pub(super) fn numbers(&self) -> Numbers {
         let Self { start, end, open, archiving, .. } = *self;
         Numbers { start, end, open, archiving, ranges: self.map.len() }

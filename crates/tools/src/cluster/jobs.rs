@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use ottla_balance::{Goals, Pause, Plan, Problem, plan};
-use ottla_balancer::Survey;
+use ottla_balance::{Goals, Limits, Pause, Plan, plan};
+use ottla_balancer::{Outcome, Run, Survey, Watch, check_drains};
 use ottla_client::{Client, Failure as _, Node, Topic};
-use ottla_types::{ErrorCode, NodeId};
+use ottla_types::{ErrorCode, NodeId, SystemClock};
 use tokio::time::sleep;
 
 use super::{
     INTERRUPTED, Output,
     args::Options,
     count, few,
-    moves::{Outcome, Run, Watch},
+    meter::Meter,
     plan::{confirm, object, print},
     signals::Signals,
     status::NO_CONTROLLER,
@@ -29,7 +29,8 @@ const POLL: Duration = Duration::from_millis(250);
 
 pub(super) async fn balance(client: &Client, options: &Options, output: &mut Output) -> Result<u8> {
     let goals = Goals { disk_limit_percent: options.disk_limit, ..Goals::default() };
-    let mut watch = Watch::new(client);
+    let clock = SystemClock::new();
+    let mut watch = Watch::new(client, &clock);
     let (survey, plan) = prepare(&mut watch, &goals, output).await?;
     print(&plan, options, output);
     if options.dry_run {
@@ -42,7 +43,7 @@ pub(super) async fn balance(client: &Client, options: &Options, output: &mut Out
             options,
         )?;
         let mut signals = Signals::catch()?;
-        match Run::new(watch, goals, options).carry_out(&plan, &mut signals).await? {
+        match carry_out(watch, goals, &plan, options, &mut signals).await? {
             Outcome::Interrupted => return interrupted(&plan, output),
             Outcome::Done(moves) => output.say(format_args!("Finished {}.", count(moves, "move"))),
         }
@@ -60,7 +61,8 @@ pub(super) async fn drain(
     let leaving = ids.iter().copied().collect();
     let goals =
         Goals { disk_limit_percent: options.disk_limit, leaving, only_leaving: true, ..Goals::default() };
-    let mut watch = Watch::new(client);
+    let clock = SystemClock::new();
+    let mut watch = Watch::new(client, &clock);
     let (_, plan) = prepare(&mut watch, &goals, output).await?;
     check_drains(&plan, &goals)?;
     print(&plan, options, output);
@@ -69,7 +71,7 @@ pub(super) async fn drain(
     }
     confirm(&format!("Cordon and drain broker {}?", few(&goals.leaving)), options)?;
     let mut signals = Signals::catch()?;
-    let outcome = Run::new(watch, goals.clone(), options).carry_out(&plan, &mut signals).await;
+    let outcome = carry_out(watch, goals.clone(), &plan, options, &mut signals).await;
     if !outcome.as_ref().is_ok_and(|outcome| *outcome != Outcome::Interrupted) {
         output.say("The cordon stays. Delete cordoned.log.dirs with kafka-configs to use the broker again.");
         outcome?;
@@ -123,17 +125,15 @@ async fn prepare(watch: &mut Watch<'_>, goals: &Goals, output: &mut Output) -> R
     Ok((survey, plan))
 }
 
-/// Fails if replicas cannot leave a broker that must be drained.
-pub(super) fn check_drains(plan: &Plan, goals: &Goals) -> Result<()> {
-    let keeps = plan.after.iter().find(|load| load.replicas > 0 && goals.leaving.contains(&load.broker));
-    let blocking = plan.problems.iter().filter(|it| !matches!(it, Problem::DiskAboveLimit { .. }));
-    let reasons: Vec<_> = blocking.map(ToString::to_string).collect();
-    match keeps {
-        Some(load) if !reasons.is_empty() => {
-            bail!("broker {} cannot be drained. {}", load.broker, reasons.join(" "))
-        }
-        _ => Ok(()),
-    }
+async fn carry_out(
+    watch: Watch<'_>,
+    goals: Goals,
+    plan: &Plan,
+    options: &Options,
+    signals: &mut Signals,
+) -> Result<Outcome> {
+    let limits = Limits { throttle: options.throttle.0, moves_per_broker: options.moves_per_broker.into() };
+    Ok(Run::new(watch, goals, limits, &mut Meter::new(signals)).carry_out(plan).await?)
 }
 
 /// Waits until a broker has stopped, and unregisters it. False if a signal ends the wait.

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{StreamExt as _, future::LocalBoxFuture, stream::FuturesUnordered};
+use ottla_client::Aborted;
 use ottla_protocol::messages::{
     FetchRequest, FetchResponse,
     fetch_request::{FetchPartition, FetchTopic},
@@ -11,7 +12,6 @@ use ottla_protocol::messages::{
 use ottla_records::{BatchError, batches_lenient};
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
-use super::transactions::Aborted;
 use crate::{
     admin::{Spec, by_topic, topic_name},
     client::{Client, To},

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use ottla_client::partition_of;
 use ottla_protocol::messages::{
     InitProducerIdRequest, ProduceRequest,
     produce_request::{PartitionProduceData, TopicProduceData},
@@ -12,7 +13,7 @@ use ottla_records::{BatchBuilder, Codec, Header, Producer};
 use ottla_types::{Clock as _, ErrorCode, NodeId, SystemClock};
 use parking_lot::Mutex;
 
-use super::{lines::Record, partitioner::partition_of};
+use super::lines::Record;
 use crate::{
     admin::topic_name,
     client::{Client, Settings, To},

@@ -159,7 +159,7 @@ impl World {
             Output::Answer(token, answer) => drop(answers.insert(token.0, answer)),
             Output::Changed(token, answer) => drop(changed.insert(token.0, answer)),
             Output::Addresses(known) => *places = known.into_iter().map(|(name, _)| name).collect(),
-            Output::Committed(_) => {}
+            Output::Committed(_) | Output::Audited(_) => {}
         });
         if let Err(fault) = settled {
             let member = self.members.get_mut(&id).expect("a member");

@@ -1,20 +1,22 @@
 //! Progress on standard error: a bar on a terminal, and a line now and then elsewhere.
 
-use std::{fmt::Display, time::Duration};
+use std::time::Duration;
 
 use indicatif::{HumanDuration, ProgressBar, ProgressFinish, ProgressStyle};
 use ottla_balance::Progress;
+use ottla_balancer::Operator;
 use ottla_types::Millis;
 
 use crate::{
-    cluster::{count, size},
+    cluster::{count, signals::Signals, size},
     console,
 };
 
 /// Time between two lines without a terminal, in milliseconds.
 const LINE_MS: i64 = 10_000;
 
-pub(super) struct Meter {
+pub(super) struct Meter<'a> {
+    signals: &'a mut Signals,
     bar: ProgressBar,
     /// Bytes that were left at the last step.
     left: u64,
@@ -23,20 +25,34 @@ pub(super) struct Meter {
     is_paused: bool,
 }
 
-impl Meter {
-    pub(super) fn new() -> Self {
+impl<'a> Meter<'a> {
+    pub(super) fn new(signals: &'a mut Signals) -> Self {
         let style = ProgressStyle::with_template("{bar:24} {wide_msg}").expect("the template is valid");
         let bar = ProgressBar::new(0).with_style(style).with_finish(ProgressFinish::AndClear);
-        Self { bar, left: 0, printed: None, is_paused: false }
+        Self { signals, bar, left: 0, printed: None, is_paused: false }
+    }
+}
+
+impl Operator for Meter<'_> {
+    fn stops(&mut self) -> bool {
+        let stops = self.signals.has_arrived();
+        if stops {
+            self.note("Cancelling the running moves. Press Ctrl-C again to leave them running.");
+        }
+        stops
+    }
+
+    async fn wait(&mut self, time: Duration) {
+        self.signals.sleep(time).await;
     }
 
     /// Prints a line above the bar.
-    pub(super) fn note(&self, text: &str) {
+    fn note(&mut self, text: &str) {
         self.bar.suspend(|| console::error(&format!("{text}\n")));
     }
 
     /// Prints the begin of a pause with its reason, and its end.
-    pub(super) fn pause(&mut self, reason: Option<&impl Display>) {
+    fn pause(&mut self, reason: Option<String>) {
         match (std::mem::replace(&mut self.is_paused, reason.is_some()), reason) {
             (false, Some(reason)) => self.note(&format!("Paused: {reason}")),
             (true, None) => self.note("Going on."),
@@ -44,7 +60,7 @@ impl Meter {
         }
     }
 
-    pub(super) fn show(&mut self, progress: &Progress, now: Millis) {
+    fn show(&mut self, progress: &Progress, now: Millis) {
         // Producers and new plans add bytes, so only a decrease counts as copied.
         self.bar.inc(std::mem::replace(&mut self.left, progress.bytes_left).saturating_sub(self.left));
         self.bar.set_length(self.bar.position().saturating_add(self.left));

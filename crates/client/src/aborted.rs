@@ -4,7 +4,8 @@ use ottla_protocol::{messages::fetch_response::AbortedTransaction, persisted::co
 use ottla_records::{Batch, BatchError};
 
 /// Aborted transactions of a response, and those that are open at the present batch.
-pub(super) struct Aborted {
+#[derive(Debug)]
+pub struct Aborted {
     /// First offset and producer id, the last transaction first.
     later: Vec<(i64, i64)>,
     open: Vec<i64>,
@@ -12,7 +13,7 @@ pub(super) struct Aborted {
 
 impl Aborted {
     /// Takes the list of a partition in a fetch response.
-    pub(super) fn new(transactions: &[AbortedTransaction]) -> Self {
+    pub fn new(transactions: &[AbortedTransaction]) -> Self {
         let mut later: Vec<_> =
             transactions.iter().map(|one| (one.first_offset, one.producer_id.0)).collect();
         later.sort_unstable_by(|a, b| b.cmp(a));
@@ -23,7 +24,7 @@ impl Aborted {
     ///
     /// # Errors
     /// The batch is malformed.
-    pub(super) fn hides(&mut self, batch: &Batch) -> Result<bool, BatchError> {
+    pub fn hides(&mut self, batch: &Batch) -> Result<bool, BatchError> {
         let (last, producer) = (batch.header.last_offset(), batch.header.producer_id);
         while let Some((_, id)) = self.later.pop_if(|(first, _)| *first <= last) {
             self.open.push(id);

@@ -3,7 +3,7 @@
 use ottla_types::murmur2;
 
 /// Returns the partition of a key.
-pub(super) fn partition_of(key: &[u8], partitions: usize) -> usize {
+pub fn partition_of(key: &[u8], partitions: usize) -> usize {
     (murmur2(key) & 0x7fff_ffff) as usize % partitions.max(1)
 }
 

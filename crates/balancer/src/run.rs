@@ -1,17 +1,14 @@
-//! Carries out a plan, and shows the progress.
-
-mod meter;
+//! Carries out a plan for an operator, who watches it on the command line or in the console.
 
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
-use ottla_balance::{Broker, Cluster, End, Goals, Limits, Mover, Plan, Progress, Reason, Traffic, plan};
-use ottla_balancer::{Survey, act, rest_after};
+use ottla_balance::{
+    Broker, Cluster, End, Goals, Limits, Mover, Plan, Problem, Progress, Reason, Traffic, plan,
+};
 use ottla_client::{Client, Error, Failure as _, Kind, Resource};
-use ottla_types::{Clock, ErrorCode, NodeId, SystemClock};
+use ottla_types::{Clock, ErrorCode, Millis, NodeId};
 
-use super::{args::Options, jobs::check_drains, signals::Signals};
-use meter::Meter;
+use crate::{Survey, act, rest_after};
 
 /// Number of steps in a row that the cluster may refuse. A survey that is out of date causes a refusal, too.
 const MAX_REFUSALS: usize = 40;
@@ -20,19 +17,70 @@ const MAX_IDLE_PLANS: usize = 5;
 /// Number of further plans after plans that were carried out. New topics could keep a command busy for ever.
 const MAX_FOLLOW_UPS: usize = 3;
 
+/// The person who has started a run.
+pub trait Operator {
+    /// Shows a line.
+    fn note(&mut self, text: &str);
+    /// Shows the reason why moves pause, or that they do not.
+    fn pause(&mut self, reason: Option<String>);
+    /// Shows the progress.
+    fn show(&mut self, progress: &Progress, now: Millis);
+    /// True if the run must cancel its moves, and end.
+    fn stops(&mut self) -> bool;
+    /// Waits for this time. A wish to stop may end the wait early.
+    fn wait(&mut self, time: Duration) -> impl Future<Output = ()>;
+}
+
+/// The reason why a run has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    /// The cluster refuses a request.
+    #[error(transparent)]
+    Cluster(#[from] Error),
+    /// The goals cannot be reached. The text has the remedy.
+    #[error("{0}")]
+    Impossible(String),
+}
+
+fn impossible<T>(why: impl Into<String>) -> Result<T, RunError> {
+    Err(RunError::Impossible(why.into()))
+}
+
+/// Checks that all replicas can leave the brokers that must be drained.
+///
+/// # Errors
+/// The reasons why some cannot.
+pub fn check_drains(plan: &Plan, goals: &Goals) -> Result<(), RunError> {
+    let keeps = plan.after.iter().find(|load| load.replicas > 0 && goals.leaving.contains(&load.broker));
+    let blocking = plan.problems.iter().filter(|it| !matches!(it, Problem::DiskAboveLimit { .. }));
+    let reasons: Vec<_> = blocking.map(ToString::to_string).collect();
+    match keeps {
+        Some(load) if !reasons.is_empty() => {
+            impossible(format!("broker {} cannot be drained. {}", load.broker, reasons.join(" ")))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Surveys a cluster again and again, and so learns its traffic.
-pub(super) struct Watch<'a> {
+pub struct Watch<'a> {
+    /// The client of all requests.
     pub client: &'a Client,
     traffic: Traffic,
-    clock: SystemClock,
+    clock: &'a dyn Clock,
 }
 
 impl<'a> Watch<'a> {
-    pub(super) fn new(client: &'a Client) -> Self {
-        Self { client, traffic: Traffic::default(), clock: SystemClock::new() }
+    /// Begins without knowledge of the traffic.
+    pub fn new(client: &'a Client, clock: &'a dyn Clock) -> Self {
+        Self { client, traffic: Traffic::default(), clock }
     }
 
-    pub(super) async fn survey(&mut self) -> Result<Survey, Error> {
+    /// Takes a survey, with the traffic since the earlier ones.
+    ///
+    /// # Errors
+    /// Those of [`Survey::take`].
+    pub async fn survey(&mut self) -> Result<Survey, Error> {
         let mut survey = Survey::take(self.client).await?;
         self.traffic.estimate(&mut survey.cluster, self.clock.ticks());
         Ok(survey)
@@ -41,22 +89,22 @@ impl<'a> Watch<'a> {
 
 /// The end of a run without an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub enum Outcome {
     /// The goals are reached, after so many moves.
     Done(usize),
-    /// A signal has ended the run. No move and no throttle is left.
+    /// The operator has ended the run. No move and no throttle is left.
     Interrupted,
 }
 
 /// The moves of one command.
-pub(super) struct Run<'a> {
+pub struct Run<'a, O> {
     watch: Watch<'a>,
     goals: Goals,
     limits: Limits,
     mover: Mover,
-    meter: Meter,
+    operator: &'a mut O,
     /// The error that ends the run, as soon as its moves are cancelled.
-    fault: Option<anyhow::Error>,
+    fault: Option<RunError>,
     /// Further plans that may follow a plan that was carried out.
     follow_ups: usize,
     /// Finished moves when the last plan began, and the plans since this number has changed.
@@ -65,17 +113,15 @@ pub(super) struct Run<'a> {
     unconfirmed: usize,
 }
 
-impl<'a> Run<'a> {
-    pub(super) fn new(watch: Watch<'a>, goals: Goals, options: &Options) -> Self {
-        let limits =
-            Limits { throttle: options.throttle.0, moves_per_broker: options.moves_per_broker.into() };
-        let (mover, meter) = (Mover::default(), Meter::new());
+impl<'a, O: Operator> Run<'a, O> {
+    /// Prepares a run. It sends nothing yet.
+    pub fn new(watch: Watch<'a>, goals: Goals, limits: Limits, operator: &'a mut O) -> Self {
         Self {
             watch,
             goals,
             limits,
-            mover,
-            meter,
+            mover: Mover::default(),
+            operator,
             fault: None,
             follow_ups: MAX_FOLLOW_UPS,
             idle: (0, 0),
@@ -88,12 +134,12 @@ impl<'a> Run<'a> {
     ///
     /// # Errors
     /// The cluster refuses a request, another tool cancels a move, or a broker cannot be drained any more.
-    pub(super) async fn carry_out(mut self, plan: &Plan, signals: &mut Signals) -> Result<Outcome> {
+    pub async fn carry_out(mut self, plan: &Plan) -> Result<Outcome, RunError> {
         self.begin(plan);
         let (mut refusals, mut stops) = (0, false);
         loop {
-            if signals.has_arrived() && !std::mem::replace(&mut stops, true) {
-                self.meter.note("Cancelling the running moves. Press Ctrl-C again to leave them running.");
+            if !stops && self.operator.stops() {
+                stops = true;
                 self.mover.stop();
             }
             let begin = self.watch.clock.ticks();
@@ -112,11 +158,11 @@ impl<'a> Run<'a> {
                 }
                 Err(error) => {
                     refusals += usize::from(!error.is_retriable());
-                    self.meter.pause(Some(&error));
+                    self.operator.pause(Some(error.to_string()));
                 }
             }
             let took = Duration::from_millis((self.watch.clock.ticks().0 - begin.0).unsigned_abs());
-            signals.sleep(rest_after(took)).await;
+            self.operator.wait(rest_after(took)).await;
         }
     }
 
@@ -155,25 +201,26 @@ impl<'a> Run<'a> {
     }
 
     /// Shows the progress. After the end of a plan, returns the outcome or begins another plan.
-    fn review(&mut self, cluster: &Cluster, progress: &Progress) -> Result<Option<Outcome>> {
-        self.meter.show(progress, self.watch.clock.ticks());
+    fn review(&mut self, cluster: &Cluster, progress: &Progress) -> Result<Option<Outcome>, RunError> {
+        self.operator.show(progress, self.watch.clock.ticks());
         let is_drained = self.goals.leaving.iter().all(|id| cluster.replicas_on(*id) == 0);
         let done = Ok(Some(Outcome::Done(progress.finished)));
         match progress.end {
             Some(End::Stopped) => return self.fault.take().map_or(Ok(Some(Outcome::Interrupted)), Err),
-            Some(End::Cancelled) => bail!("another tool has cancelled a move. Run the same command to go on"),
+            Some(End::Cancelled) => {
+                return impossible("another tool has cancelled a move. Run the same command to go on");
+            }
             // A topic may be created between a survey and the cordon.
             Some(_) if self.uncordoned(cluster).next().is_some() => {
                 self.unconfirmed += 1;
-                ensure!(
-                    self.unconfirmed <= MAX_REFUSALS,
-                    "a broker ignores cordoned.log.dirs. Update the broker"
-                );
+                if self.unconfirmed > MAX_REFUSALS {
+                    return impossible("a broker ignores cordoned.log.dirs. Update the broker");
+                }
                 return Ok(None);
             }
             Some(End::Done) if self.goals.only_leaving && is_drained => return done,
             Some(End::Done) if is_drained && self.follow_ups == 0 => return done,
-            _ => self.meter.pause(progress.pause.as_ref()),
+            _ => self.operator.pause(progress.pause.as_ref().map(ToString::to_string)),
         }
         let (Some(end), None) = (progress.end, &progress.pause) else { return Ok(None) };
         // Sizes and traffic always change. Only the plan that the user has seen moves replicas for them.
@@ -186,8 +233,10 @@ impl<'a> Run<'a> {
         }
         self.follow_ups = self.follow_ups.saturating_sub(usize::from(end == End::Done));
         self.idle = (progress.finished, if self.idle.0 == progress.finished { self.idle.1 + 1 } else { 0 });
-        ensure!(self.idle.1 <= MAX_IDLE_PLANS, "no planned move can begin. Check ottla cluster status");
-        self.meter.note(&format!("The cluster has changed. Moves of the new plan: {}.", next.moves.len()));
+        if self.idle.1 > MAX_IDLE_PLANS {
+            return impossible("no planned move can begin. Check ottla cluster status");
+        }
+        self.operator.note(&format!("The cluster has changed. Moves of the new plan: {}.", next.moves.len()));
         self.begin(&next);
         Ok(None)
     }

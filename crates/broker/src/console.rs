@@ -1,0 +1,116 @@
+//! Connects the console to the parts of this node.
+
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{FutureExt as _, future::BoxFuture};
+use ottla_cluster::{
+    controller::{ActiveController, Channel, Question},
+    quorum::Quorum,
+};
+use ottla_console::{Console, ConsoleParts};
+use ottla_exporter::Exporter;
+use ottla_metrics::report::{Decision, Report, part};
+use ottla_net::{
+    Bound,
+    peer::{Peer, PeerError},
+};
+use ottla_protocol::messages::OttlaReportRequest;
+use ottla_router::{Authenticator, Reporter};
+use ottla_types::ErrorCode;
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use crate::{applier::Applier, broker_role::Shared, random::random, settings};
+
+/// Longest wait for the decisions of the active controller. Afterwards, the report has none.
+const DECISIONS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the parts of the console, unless it is off. `bound` are the listeners of the broker.
+pub(crate) fn parts(shared: &Shared, applier: &Applier, bound: &[Bound]) -> Option<ConsoleParts> {
+    let Shared { config, image, clock, security, exporter, cluster_id, .. } = shared;
+    if !config.console.is_on {
+        return None;
+    }
+    let listener = config.listeners.inter_broker.as_deref().unwrap_or("PLAINTEXT");
+    let own =
+        bound.iter().find(|bound| **bound.name() == *listener).and_then(|bound| bound.local_addr().ok());
+    let logins =
+        Authenticator::new(applier.config(), image.clone(), security.keys.clone(), clock.clone(), random());
+    let random = Mutex::new(random());
+    Some(ConsoleParts {
+        cluster_id: cluster_id.clone(),
+        configs: applier.config(),
+        image: image.clone(),
+        authorizer: applier.authorizer(),
+        listener: listener.to_owned(),
+        own_socket: own.map(reachable),
+        peers: settings::peers(config, &security.brokers),
+        tls: config.console.has_tls.then(|| security.tls(ottla_config::ConsoleConfig::LISTENER)).flatten(),
+        log_in: Box::new(move |user, password| logins.log_in(user, password)),
+        metrics: exporter.metrics().clone(),
+        clock: clock.clone(),
+        random: Box::new(move || random.lock()()),
+    })
+}
+
+/// Starts the console, and the history that its charts show.
+pub(crate) async fn start(parts: ConsoleParts, exporter: &Arc<Exporter>) -> Option<Console> {
+    // The console of another node shows this history, too.
+    tokio::spawn(exporter.clone().keep_history());
+    Console::start(parts).await
+}
+
+/// Returns the address at which this machine reaches a listener.
+fn reachable(mut bound: SocketAddr) -> SocketAddr {
+    if bound.ip().is_unspecified() {
+        // A listener on `::` accepts IPv4, too. Many containers have no IPv6.
+        bound.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    bound
+}
+
+/// Returns the source of this node's reports. With `controller`, they have the active controller's decisions.
+pub(crate) fn reporter(exporter: &Arc<Exporter>, controller: Option<ActiveController>) -> Reporter {
+    let exporter = exporter.clone();
+    Arc::new(move |request| {
+        let (exporter, controller) = (exporter.clone(), controller.clone());
+        Box::pin(async move {
+            let mut report = exporter.report(request.parts, request.name.map(|name| name.to_string())).await;
+            if let Some(controller) = controller.filter(|_| request.parts & part::DECISIONS != 0) {
+                let asked = controller.find_answer(Decisions(std::mem::take(&mut report.decisions)));
+                report.decisions =
+                    timeout(DECISIONS_TIMEOUT, asked).await.ok().and_then(Result::ok).unwrap_or_default();
+            }
+            report
+        })
+    })
+}
+
+/// Asks for the latest decisions. Holds those of this node.
+struct Decisions(Vec<Decision>);
+
+impl Question for Decisions {
+    type Answer = Vec<Decision>;
+
+    fn channel(&self) -> Channel {
+        Channel::Console
+    }
+
+    fn changes_metadata(&self) -> bool {
+        false
+    }
+
+    fn ask_here(&self, _: &dyn Quorum) -> BoxFuture<'static, Result<Self::Answer, ErrorCode>> {
+        std::future::ready(Ok(self.0.clone())).boxed()
+    }
+
+    async fn ask_peer(&self, peer: &Peer) -> Result<Result<Self::Answer, ErrorCode>, PeerError> {
+        let request = |_| OttlaReportRequest { parts: part::DECISIONS, name: None };
+        let (_, answer) = peer.ask_within(DECISIONS_TIMEOUT, 0..=0, request).await?;
+        Ok(Ok(serde_json::from_slice::<Report>(&answer.report).unwrap_or_default().decisions))
+    }
+}

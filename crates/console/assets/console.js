@@ -1,0 +1,130 @@
+// Keeps pages up to date. All HTML comes from the server, and pages also work without this script.
+"use strict";
+
+// Time between two updates of a page, and of a page with running moves or a tail, in milliseconds.
+const SLOW = 5000, FAST = 1000;
+// Rows that a tail keeps. Older ones are removed.
+const TAIL_ROWS = 200;
+// Matches after which a search waits for the user.
+const SEARCH_ROWS = 50;
+
+const byId = (id, page = document) => page.getElementById(id);
+const sleep = (ms) => new Promise((wake) => setTimeout(wake, ms));
+
+// Returns the document at a URL, or null after an error. Then a notice says that the page is old.
+async function load(url, options) {
+  try {
+    const response = await fetch(url, options);
+    if (response.redirected) location.reload();
+    const page = new DOMParser().parseFromString(await response.text(), "text/html");
+    const why = page.querySelector("main [role=alert]")?.textContent ?? "The console does not answer.";
+    byId("stale").textContent = `These values are old. ${why}`;
+    byId("stale").hidden = response.ok;
+    return response.ok ? page : null;
+  } catch {
+    byId("stale").hidden = false;
+    return null;
+  }
+}
+
+// Replaces the content of an element, unless it is the same.
+function renew(id, page) {
+  const [old, next] = [byId(id), page && byId(id, page)];
+  if (!next || old.innerHTML === next.innerHTML) return;
+  const scrolled = [...old.querySelectorAll(".table")].map((table) => table.scrollLeft);
+  old.replaceChildren(...next.childNodes);
+  old.querySelectorAll(".table").forEach((table, at) => (table.scrollLeft = scrolled[at] ?? 0));
+}
+
+async function keepLive(live, pause) {
+  let isPaused = false;
+  pause.hidden = false;
+  pause.onclick = () => (pause.textContent = (isPaused = !isPaused) ? "Resume updates" : "Pause updates");
+  // An update would take away the user's selection, or the keyboard's place.
+  const isInUse = () => isPaused || document.hidden || live.querySelector(":focus-visible") || !getSelection().isCollapsed;
+  for (;;) {
+    await sleep(live.querySelector(".job") ? FAST : SLOW);
+    const page = isInUse() ? null : await load(location.href);
+    if (!isInUse()) renew("live", page);
+  }
+}
+
+// Renews the effects and the command of a change while the user types.
+function keepPreview(form) {
+  let latest = 0;
+  form.addEventListener("input", async ({ target }) => {
+    if (target.name === "confirm" || target.type === "password") return;
+    const own = ++latest;
+    await sleep(200);
+    if (own !== latest) return;
+    const body = new URLSearchParams([["preview", ""], ...new FormData(form)]);
+    const page = await load(form.getAttribute("action"), { method: "POST", body });
+    if (page && own === latest) byId("preview").replaceChildren(...page.body.childNodes);
+  });
+}
+
+function addRows(page, where) {
+  const rows = page.querySelectorAll("tbody tr");
+  document.querySelector("#results tbody")[where](...rows);
+  if (rows.length) byId("none")?.remove();
+  return rows.length;
+}
+
+// Asks for the steps of a search until it has a page of matches, or the user stops it.
+async function search(found) {
+  const stop = Object.assign(document.createElement("button"), { textContent: "Stop" });
+  let isStopped = false;
+  stop.onclick = () => (isStopped = stop.disabled = true);
+  byId("progress").after(stop);
+  while (byId("more") && found < SEARCH_ROWS && !isStopped) {
+    byId("more").hidden = true;
+    const page = await load(byId("more").href);
+    byId("more").hidden = false;
+    if (!page) break;
+    found += addRows(page, "append");
+    byId("faults").append(...[...byId("faults", page).children].filter((it) => !byId("faults").innerHTML.includes(it.outerHTML)));
+    renew("progress", page);
+  }
+  stop.remove();
+}
+
+function offerTail(button) {
+  let turn = 0, skipped = 0;
+  button.hidden = false;
+  button.onclick = async () => {
+    const own = ++turn, runs = own % 2 === 1;
+    button.textContent = runs ? "Stop live tail" : "Start live tail";
+    // The link to older records would leave out the rows that the tail removes.
+    document.querySelector("#results .pages")?.remove();
+    while (runs && own === turn) {
+      const page = document.hidden ? null : await load(button.dataset.url);
+      if (page && own === turn) {
+        button.dataset.url = byId("tail", page).dataset.url;
+        skipped += Number(byId("tail", page).dataset.skipped);
+        byId("skipped").textContent = skipped ? `Left out ${skipped.toLocaleString("en")} offsets, to keep up.` : "";
+        addRows(page, "prepend");
+        renew("faults", page);
+        [...document.querySelectorAll("#results tbody tr")].slice(TAIL_ROWS).forEach((row) => row.remove());
+      }
+      await sleep(FAST);
+    }
+  };
+}
+
+document.addEventListener("click", async (event) => {
+  const { target } = event;
+  if (target.id === "more") {
+    event.preventDefault();
+    search(0);
+  } else if (target.matches(".copy")) {
+    const command = target.closest(".command").querySelector("pre");
+    // Only pages with TLS or on localhost may use the clipboard.
+    if (!navigator.clipboard) return getSelection().selectAllChildren(command);
+    await navigator.clipboard.writeText(command.textContent);
+    target.textContent = "Copied";
+  }
+});
+if (byId("live")) keepLive(byId("live"), byId("pause"));
+if (byId("preview")) keepPreview(byId("preview").closest("form"));
+if (byId("more")) search(document.querySelectorAll("#results tbody tr").length);
+if (byId("tail")) offerTail(byId("tail"));

@@ -1,0 +1,144 @@
+//! The steps of every change: the form, the same command, a confirmation, the audit line, and a notice.
+
+use std::collections::VecDeque;
+
+use axum::http::StatusCode;
+use futures::{FutureExt as _, future::LocalBoxFuture};
+use maud::{Markup, html};
+use ottla_security::Principal;
+use tracing::info;
+
+use crate::{
+    html::{self, Tone},
+    visit::{Fault, Reply, Result, Visit},
+};
+
+/// Number of notices that are kept. Beyond it, the oldest one is dropped.
+const MAX_NOTICES: usize = 32;
+/// Maximum number of characters of a command in a notice. A longer one is left out.
+const MAX_COMMAND: usize = 16 << 10;
+/// Maximum number of characters of a change in the audit log. The rest is cut.
+const MAX_LOGGED: usize = 600;
+
+/// A change, as the current values of its form describe it.
+#[derive(Default)]
+pub(crate) struct Change {
+    pub title: String,
+    /// Text of the button.
+    pub action: &'static str,
+    /// Explanations and inputs.
+    pub fields: Markup,
+    /// Effects of the current values. The script renews them after each input.
+    pub preview: Markup,
+    /// The command that does the same. It has no secrets.
+    pub command: String,
+    /// The name that the user must type, because the change destroys something.
+    pub confirm: Option<String>,
+    /// A sentence for the notice and the audit log. It has no secrets and no contents of records.
+    pub done: String,
+    /// The page for a user who cancels.
+    pub back: String,
+    /// The page after the change, if it is another one.
+    pub next: Option<String>,
+}
+
+/// The outcomes of the latest changes, for the pages that follow them.
+#[derive(Default)]
+pub(crate) struct Notices(VecDeque<(String, Option<Principal>, Markup)>);
+
+impl Notices {
+    /// Returns the notice that a page's URL names, if it is for this user.
+    pub(crate) fn of(&self, visit: &Visit) -> Option<Markup> {
+        let found = self.0.iter().find(|(id, user, _)| id == visit.text("done") && *user == visit.user);
+        found.map(|(.., notice)| notice.clone())
+    }
+}
+
+impl Change {
+    /// Shows the form. Runs `make` only if the user has sent the form, and has confirmed it.
+    pub(crate) async fn offer(self, visit: &Visit, make: impl Future<Output = Result<()>>) -> Result<Reply> {
+        self.decide(visit, make.boxed_local()).await
+    }
+
+    async fn decide(self, visit: &Visit, make: LocalBoxFuture<'_, Result<()>>) -> Result<Reply> {
+        if !visit.may_change() {
+            let text = "This console is read-only. Use the tools, or set ottla.console.mode=on.".into();
+            return Err(Fault { status: StatusCode::FORBIDDEN, text });
+        }
+        if !visit.is_post {
+            return Ok(self.form(visit, None));
+        }
+        if visit.given("preview").is_some() {
+            return Ok(Reply::Part(self.effects()));
+        }
+        // An input cannot hold control characters.
+        let is_confirmed = |name: &String| name.replace(char::is_control, "") == visit.text("confirm");
+        let outcome = match self.confirm.as_ref().is_none_or(is_confirmed) {
+            true => make.await,
+            false => Err(Fault::invalid("The name does not match, so nothing was changed. Type it exactly.")),
+        };
+        Ok(match outcome {
+            Ok(()) => self.finish(visit),
+            Err(fault) => self.form(visit, Some(fault)),
+        })
+    }
+
+    fn effects(&self) -> Markup {
+        html! { (self.preview) (html::command("The same on the command line", &self.command)) }
+    }
+
+    fn form(self, visit: &Visit, fault: Option<Fault>) -> Reply {
+        let body = html! {
+            h1 { (self.title) }
+            @if let Some(fault) = &fault { (html::alert(Tone::Bad, &html! { (fault.text) })) }
+            form.card.change method="post" action=(visit.here()) {
+                input type="hidden" name="token" value=(visit.token);
+                (self.fields)
+                div #preview { (self.effects()) }
+                @if let Some(name) = &self.confirm {
+                    label.field {
+                        span { "Type " code { (name) } " to confirm" }
+                        input name="confirm" autocomplete="off" spellcheck="false";
+                    }
+                }
+                div.actions {
+                    button.primary.danger[self.confirm.is_some()] { (self.action) }
+                    a.button href=(self.back) { "Cancel" }
+                }
+            }
+        };
+        Reply::Page { status: fault.map_or(StatusCode::OK, |fault| fault.status), title: self.title, body }
+    }
+
+    fn finish(self, visit: &Visit) -> Reply {
+        audit(visit, &self.done);
+        let notice = html! {
+            p { (self.done) }
+            @if self.command.len() <= MAX_COMMAND { (html::command("The same on the command line", &self.command)) }
+        };
+        let (id, mut notices) = (format!("{:x}", (visit.shared.parts.random)()), visit.shared.notices.lock());
+        notices.0.truncate(MAX_NOTICES - 1);
+        notices.0.push_front((id.clone(), visit.user.clone(), html::alert(Tone::Good, &notice)));
+        let next = self.next.unwrap_or(self.back);
+        Reply::to(format!("{next}{}done={id}", if next.contains('?') { '&' } else { '?' }))
+    }
+}
+
+/// Logs a change. Controllers log only their own decisions, so a purge or a reset would have no line.
+fn audit(visit: &Visit, done: &str) {
+    visit.shared.parts.metrics.console.changes.add(1);
+    let (principal, address) =
+        (visit.user.as_ref().map_or("", Principal::as_str), visit.address.ip().to_string());
+    let done: String = done.chars().take(MAX_LOGGED).collect();
+    // Quotes keep a name from forging the rest of the line.
+    info!(
+        target: "ottla.audit",
+        event = "console_change",
+        count = 1,
+        reason = "requested",
+        principal,
+        address,
+        client_id = "ottla-console",
+        "Changed in the console: {done:?} Asked by {principal:?} at {address}"
+    );
+}

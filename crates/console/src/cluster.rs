@@ -1,0 +1,133 @@
+//! Questions to all brokers. The answers name the brokers that are missing.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use maud::{Markup, html};
+use ottla_client::{Client, Error, Node, Spec, To, Topic, text};
+use ottla_metrics::report::Report;
+use ottla_protocol::{
+    Request,
+    messages::{OttlaConsoleResponse, OttlaReportRequest},
+};
+use ottla_types::{ErrorCode, NodeId, TopicPartition};
+
+use crate::{
+    html::{self, Tone},
+    visit::{Fault, Result},
+};
+
+/// The answers of the brokers to one request.
+pub(crate) struct Answers<T> {
+    /// All registered brokers, sorted by id.
+    pub nodes: Vec<Node>,
+    pub by_node: BTreeMap<NodeId, T>,
+}
+
+impl<T> Answers<T> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &T> {
+        self.by_node.values()
+    }
+
+    /// Returns the brokers without an answer.
+    pub(crate) fn missing(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| !self.by_node.contains_key(&node.id))
+    }
+
+    /// Returns a warning if brokers are missing.
+    pub(crate) fn warning(&self) -> Markup {
+        let missing: Vec<_> = self.missing().map(|node| node.id).collect();
+        let text = html! { "No answer from broker " (html::list(&missing)) ". This page lacks the values from there." };
+        html! { @if !missing.is_empty() { (html::alert(Tone::Warn, &text)) } }
+    }
+}
+
+impl Answers<Report> {
+    /// True if the user lacks the permission for a part.
+    pub(crate) fn denies(&self, part: i32) -> bool {
+        self.all().any(|report| report.denied & part != 0)
+    }
+}
+
+/// Sends a request once to each broker that runs. `read` returns `None` for a useless response.
+pub(crate) async fn ask_all<R: Request, T>(
+    client: &Client,
+    request: impl Fn(i16) -> R,
+    read: impl Fn(R::Response) -> Option<T>,
+) -> Result<Answers<T>> {
+    let mut nodes = client.cluster_with_fenced().await?.nodes;
+    nodes.sort_by_key(|node| node.id);
+    let asked = nodes.iter().filter(|node| !node.fenced).map(async |node| {
+        let answer = client.once("console", To::Node(node.id), ottla_balancer::CALL_TIMEOUT, &request).await;
+        Some((node.id, read(answer.ok()?.1)?))
+    });
+    let by_node = join_all(asked).await.into_iter().flatten().collect();
+    Ok(Answers { nodes, by_node })
+}
+
+/// Returns parts of the reports of all brokers. `name` limits them to one topic or group.
+pub(crate) async fn reports(client: &Client, parts: i32, name: Option<&str>) -> Result<Answers<Report>> {
+    ask_all(client, |_| OttlaReportRequest { parts, name: name.map(text) }, |answer| parse(&answer)).await
+}
+
+/// Returns parts of the report of any broker.
+pub(crate) async fn any_report(client: &Client, parts: i32) -> Option<Report> {
+    let request = |_| OttlaReportRequest { parts, name: None };
+    client.call("report", To::Any, request, |_, answer| Ok::<_, Error>(parse(&answer))).await.ok()?
+}
+
+fn parse(answer: &OttlaConsoleResponse) -> Option<Report> {
+    serde_json::from_slice(&answer.report).ok()
+}
+
+/// Returns one topic.
+pub(crate) async fn topic(client: &Client, name: &str) -> Result<Topic> {
+    let gone = [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::INVALID_TOPIC_EXCEPTION];
+    match client.named_topics(&[name]).await?.pop() {
+        Some(Ok(topic)) => Ok(topic),
+        Some(Err(error)) if !gone.contains(&error.code()) => Err(error.into()),
+        _ => Err(Fault::missing(format!(
+            "The topic {name} does not exist. Check the name, or create the topic."
+        ))),
+    }
+}
+
+/// Partitions with their leaders. The leader of an offline partition is -1.
+pub(crate) type Leaders = BTreeMap<TopicPartition, NodeId>;
+
+pub(crate) fn leaders<'a>(topics: impl IntoIterator<Item = &'a Topic>) -> Leaders {
+    let of_topic = |topic: &'a Topic| {
+        topic.partitions.iter().map(|one| (TopicPartition::new(topic.name.as_str(), one.index), one.leader))
+    };
+    topics.into_iter().flat_map(of_topic).collect()
+}
+
+/// Returns the leaders of these partitions. Omits partitions that are deleted or hidden.
+pub(crate) async fn leaders_of(client: &Client, partitions: &[TopicPartition]) -> Result<Leaders> {
+    let names: Vec<&str> = ottla_client::by_topic(partitions).into_keys().collect();
+    let all = leaders(client.named_topics(&names).await?.iter().flatten());
+    Ok(partitions.iter().filter_map(|at| Some((at.clone(), *all.get(at)?))).collect())
+}
+
+/// Asks the leaders for offsets. Omits partitions without an answer.
+pub(crate) async fn offsets(client: &Client, leaders: &Leaders, spec: Spec) -> BTreeMap<TopicPartition, i64> {
+    let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
+    for (at, leader) in leaders.iter().filter(|(_, leader)| **leader >= 0) {
+        by_leader.entry(*leader).or_default().push(at.clone());
+    }
+    let asked = by_leader.iter().map(|(leader, partitions)| client.offsets_at(*leader, partitions, spec));
+    join_all(asked).await.into_iter().flatten().flatten().collect()
+}
+
+/// Returns the offsets that each partition has. Omits partitions without an answer.
+pub(crate) async fn ranges(
+    client: &Client,
+    leaders: &Leaders,
+) -> BTreeMap<TopicPartition, std::ops::Range<i64>> {
+    let (starts, ends) =
+        futures::join!(offsets(client, leaders, Spec::EARLIEST), offsets(client, leaders, Spec::LATEST));
+    starts
+        .into_iter()
+        .filter_map(|(at, start)| ends.get(&at).map(|end| (at, start..start.max(*end))))
+        .collect()
+}

@@ -1,0 +1,249 @@
+//! The frame of all pages, and the parts that they share. Templates escape every value.
+
+pub(crate) mod chart;
+mod text;
+
+use std::ops::Range;
+
+use maud::{DOCTYPE, Markup, html};
+use ottla_security::Principal;
+pub(crate) use text::*;
+
+use crate::visit::{Fault, Reply, Visit};
+
+/// Number of rows on one page of a list.
+pub(crate) const ROWS: usize = 50;
+/// The content of a cell whose value is not known.
+pub(crate) const UNKNOWN: &str = "–";
+
+const SECTIONS: [(&str, &str); 6] = [
+    ("/", "Overview"),
+    ("/topics", "Topics"),
+    ("/groups", "Groups"),
+    ("/brokers", "Brokers"),
+    ("/transactions", "Transactions"),
+    ("/access", "Access"),
+];
+
+/// The meaning of a colour. Words always say the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Tone {
+    Bad,
+    Warn,
+    Plain,
+    Good,
+}
+
+impl Tone {
+    fn class(self) -> &'static str {
+        ["bad", "warn", "plain", "good"][self as usize]
+    }
+}
+
+/// Returns a whole document.
+pub(crate) fn document(visit: &Visit, title: &str, body: &Markup) -> Markup {
+    let is_current = |path: &str| visit.path == path || (path != "/" && visit.path.starts_with(path));
+    let name = visit.user.as_ref().filter(|user| **user != Principal::anonymous()).map(Principal::name);
+    let notice = visit.shared.notices.lock().of(visit);
+    html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (title) " · Ottla" }
+                link rel="icon" href="/icon.svg";
+                link rel="stylesheet" href="/console.css";
+                script src="/console.js" defer {}
+            }
+            body {
+                header {
+                    a.skip href="#main" { "Skip to content" }
+                    a.brand href="/" { img src="/icon.svg" alt="" width="22" height="22"; "Ottla" }
+                    @if visit.user.is_some() {
+                        nav aria-label="Sections" {
+                            @for (path, name) in SECTIONS {
+                                a href=(path) aria-current=[is_current(path).then_some("page")] { (name) }
+                            }
+                        }
+                    }
+                    div.user {
+                        @if !visit.may_change() { (badge(Tone::Plain, "read-only")) }
+                        @if let Some(name) = name { span { (name) } }
+                        @if name.is_some() && !visit.session.is_empty() {
+                            form method="post" action="/logout" {
+                                input type="hidden" name="token" value=(visit.token);
+                                button { "Log out" }
+                            }
+                        }
+                    }
+                }
+                main #main {
+                    div #stale .alert.warn role="status" hidden { "The console does not answer. These values are old." }
+                    @if let Some(notice) = notice { (notice) }
+                    (body)
+                }
+            }
+        }
+    }
+}
+
+pub(crate) fn error_page(fault: Fault) -> Reply {
+    let title = match fault.status.as_u16() {
+        403 => "Not allowed",
+        404 => "Not found",
+        400 => "Invalid request",
+        _ => "Not available",
+    };
+    let body = html! { h1 { (title) } (alert(Tone::Bad, &html! { (fault.text) })) };
+    Reply::Page { status: fault.status, title: title.into(), body }
+}
+
+/// Returns the first heading of a page, with buttons beside it.
+pub(crate) fn heading(title: &str, actions: &Markup) -> Markup {
+    html! { div.heading { h1 { (title) } div.actions { (actions) } } }
+}
+
+/// Returns a button that leads to the form of a change. A read-only console has none.
+pub(crate) fn action(visit: &Visit, name: &str, url: &str) -> Markup {
+    html! { @if visit.may_change() { a.button href=(url) { (name) } } }
+}
+
+/// Returns links to the views of one object.
+pub(crate) fn tabs(visit: &Visit, tabs: &[(&str, &str)], parameters: &[(&str, &str)]) -> Markup {
+    html! {
+        nav.tabs aria-label="Views" {
+            @for (path, name) in tabs {
+                a href=(url(path, parameters)) aria-current=[(visit.path == *path).then_some("page")] { (name) }
+            }
+        }
+    }
+}
+
+/// Marks a part of a page that the script renews.
+pub(crate) fn live(part: &Markup) -> Markup {
+    html! { div #live { (part) } p.hint { button #pause hidden { "Pause updates" } } }
+}
+
+pub(crate) fn alert(tone: Tone, text: &Markup) -> Markup {
+    html! { div class={ "alert " (tone.class()) } role=(if tone == Tone::Bad { "alert" } else { "status" }) { (text) } }
+}
+
+pub(crate) fn badge(tone: Tone, text: &str) -> Markup {
+    html! { span class={ "badge " (tone.class()) } { (text) } }
+}
+
+/// Returns a command with a button that copies it.
+pub(crate) fn command(label: &str, command: &str) -> Markup {
+    html! { div.command { div { span.hint { (label) } button.copy type="button" { "Copy" } } pre { (command) } } }
+}
+
+/// Returns large figures with their names.
+pub(crate) fn tiles(tiles: &[(&str, String)]) -> Markup {
+    html! { dl.tiles { @for (name, value) in tiles { div { dt { (name) } dd { (value) } } } } }
+}
+
+/// Returns a text in place of an empty list.
+pub(crate) fn empty(text: &str) -> Markup {
+    html! { p.card.empty { (text) } }
+}
+
+/// Returns a table. The name of a column with numbers begins with `#`, and a hidden name with `_`.
+pub(crate) fn table(name: &str, columns: &[&str], rows: &Markup) -> Markup {
+    html! {
+        div.table role="region" aria-label=(name) tabindex="0" {
+            table {
+                thead { tr { @for column in columns {
+                    th.n[column.starts_with('#')] scope="col" {
+                        span.unseen[column.starts_with('_')] { (column.trim_start_matches(['#', '_'])) }
+                    }
+                } } }
+                tbody { (rows) }
+            }
+        }
+    }
+}
+
+/// Returns the rows that the current page shows, and links to the other pages.
+pub(crate) fn pages(visit: &Visit, total: usize) -> (Range<usize>, Markup) {
+    let last = total.div_ceil(ROWS).max(1);
+    let page = visit.number("page").ok().flatten().unwrap_or(1).clamp(1, last);
+    let (rows, link) =
+        ((page - 1) * ROWS..total.min(page * ROWS), |to: usize| visit.with(&[("page", &to.to_string())]));
+    let links = html! {
+        @if last > 1 {
+            nav.pages aria-label="Pages" {
+                span.hint { (number(rows.start + 1)) " to " (number(rows.end)) " of " (number(total)) }
+                @if page > 1 { a.button href=(link(page - 1)) rel="prev" { "Previous" } }
+                @if page < last { a.button href=(link(page + 1)) rel="next" { "Next" } }
+            }
+        }
+    };
+    (rows, links)
+}
+
+/// Returns a form that filters a list by the parameter `q`. It keeps the parameters in `kept`.
+pub(crate) fn filter(visit: &Visit, label: &str, kept: &[&str], more: &Markup) -> Markup {
+    html! {
+        form.filter role="search" action=(visit.path) {
+            @for name in kept { input type="hidden" name=(name) value=(visit.text(name)); }
+            input type="search" name="q" value=(visit.text("q")) aria-label=(label) placeholder=(label);
+            (more)
+            button { "Search" }
+        }
+    }
+}
+
+/// Returns a test for the filter of a list. Case does not matter.
+pub(crate) fn matcher(visit: &Visit) -> impl Fn(&str) -> bool + use<> {
+    let wanted = visit.text("q").trim().to_lowercase();
+    move |name| wanted.is_empty() || name.to_lowercase().contains(&wanted)
+}
+
+/// Returns an input with its label and help.
+pub(crate) fn field(label: &str, name: &str, value: &str, help: &str) -> Markup {
+    html! {
+        label.field {
+            span { (label) }
+            input name=(name) value=(value) autocomplete="off" spellcheck="false";
+            @if !help.is_empty() { span.hint { (help) } }
+        }
+    }
+}
+
+/// Returns a choice among values, each with its name.
+pub(crate) fn choice(visit: &Visit, label: &str, name: &str, options: &[(&str, &str)]) -> Markup {
+    html! {
+        label.field {
+            span { (label) }
+            select name=(name) {
+                @for (value, text) in options { option value=(value) selected[*value == visit.text(name)] { (text) } }
+            }
+        }
+    }
+}
+
+pub(crate) fn check_box(visit: &Visit, label: &str, name: &str) -> Markup {
+    html! { label.check { input type="checkbox" name=(name) checked[visit.given(name).is_some()]; (label) } }
+}
+
+/// Returns a bar for a share from 0 to 1.
+pub(crate) fn bar(share: f64, label: &str) -> Markup {
+    let share = if share.is_finite() { share.clamp(0.0, 1.0) } else { 0.0 };
+    html! { progress value=(format!("{share:.3}")) aria-label=(label) {} }
+}
+
+pub(crate) fn topic_link(name: &str) -> Markup {
+    html! { a href=(url("/topics/show", &[("topic", name)])) { (name) } }
+}
+
+pub(crate) fn group_link(id: &str) -> Markup {
+    html! { a href=(url("/groups/show", &[("group", id)])) { @if id.is_empty() { "(empty id)" } (id) } }
+}
+
+pub(crate) fn record_url(topic: &str, partition: i32, offset: i64) -> String {
+    url(
+        "/topics/record",
+        &[("topic", topic), ("partition", &partition.to_string()), ("offset", &offset.to_string())],
+    )
+}

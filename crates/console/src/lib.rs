@@ -1,0 +1,154 @@
+//! The console in the browser (ADR 0034, docs/console.md).
+//!
+//! Each page is a Kafka client that acts as its user. So brokers apply ACLs and quotas, and this crate decides
+//! no permission. Pages are rendered here, and a small script keeps them up to date.
+//!
+//! | Module | Task |
+//! |---|---|
+//! | `server` | the table of pages; runs each request on a thread of its own |
+//! | `guard`, `sessions` | refuse other web pages; remember logins |
+//! | `visit` | one request: its parameters, its user and its client |
+//! | `cluster` | asks all brokers, and tolerates those that do not answer |
+//! | `change` | the form, the command and the audit line of each change |
+//! | `records` | reads and searches partitions |
+//! | `pages`, `html` | the views, and their shared parts |
+
+mod change;
+mod cluster;
+mod guard;
+mod html;
+mod pages;
+mod records;
+mod server;
+mod sessions;
+mod visit;
+
+use std::{hash::RandomState, net::SocketAddr, sync::Arc};
+
+use arc_swap::ArcSwap;
+use ottla_config::BrokerConfig;
+use ottla_metadata::ImageCell;
+use ottla_metrics::Metrics;
+use ottla_net::{Tls, peer::PeerOptions};
+use ottla_security::{Principal, acl::Authorizer};
+use ottla_types::Clock;
+use parking_lot::Mutex;
+use tokio::{
+    net::TcpListener,
+    runtime::Handle,
+    sync::{Semaphore, watch},
+    task::JoinHandle,
+};
+use tracing::{info, warn};
+
+/// Checks a name and a password. Returns the user, and the login's lifetime in milliseconds or 0. May block.
+pub type LogIn = Box<dyn Fn(&str, &str) -> Option<(Principal, i64)> + Send + Sync>;
+
+/// Parts of a node that the console uses.
+pub struct ConsoleParts {
+    /// Id of the cluster.
+    pub cluster_id: Arc<str>,
+    /// The configuration, with its dynamic values.
+    pub configs: watch::Receiver<Arc<BrokerConfig>>,
+    /// The metadata of this node. The console only reads the brokers' listeners from it.
+    pub image: Arc<ImageCell>,
+    /// The ACLs, for the question whether a user may do something. `None` if the node has no authorizer.
+    pub authorizer: Option<Arc<ArcSwap<Authorizer>>>,
+    /// Name of the inter-broker listener.
+    pub listener: String,
+    /// The socket of this listener. `None` on a node without the broker role.
+    pub own_socket: Option<SocketAddr>,
+    /// Settings of connections to this listener.
+    pub peers: PeerOptions,
+    /// TLS settings of the console. `None` for plain HTTP.
+    pub tls: Option<Arc<Tls>>,
+    /// Checks logins.
+    pub log_in: LogIn,
+    /// Counters of the node.
+    pub metrics: Arc<Metrics>,
+    /// Source of time.
+    pub clock: Arc<dyn Clock>,
+    /// Returns random numbers that nobody can predict.
+    pub random: Box<dyn Fn() -> u64 + Send + Sync>,
+}
+
+/// A running console. A drop ends its pages and its job. Running moves go on.
+#[derive(Debug)]
+pub struct Console {
+    server: JoinHandle<()>,
+    _runs: watch::Sender<()>,
+}
+
+/// The state that all requests share.
+struct Shared {
+    parts: ConsoleParts,
+    /// Name of the session's cookie. It has the port, because browsers share cookies among ports.
+    cookie: String,
+    /// The secret key of the forms' tokens.
+    tokens: RandomState,
+    sessions: Mutex<sessions::Sessions>,
+    notices: Mutex<change::Notices>,
+    job: Mutex<Option<pages::balance::Job>>,
+    pages: Semaphore,
+    uploads: Semaphore,
+    searches: Semaphore,
+    runs: watch::Receiver<()>,
+}
+
+impl Console {
+    /// Begins to serve. If the address cannot be used, only logs a warning.
+    pub async fn start(parts: ConsoleParts) -> Option<Self> {
+        let config = parts.configs.borrow().console.clone();
+        let address = config.address.unwrap_or_default();
+        let bound = TcpListener::bind(&address).await.and_then(|it| Ok((it.local_addr()?, it)));
+        let (local, listener) = bound
+            .inspect_err(|why| {
+                warn!("There is no console: cannot listen on ottla.console.address={address}: {why}")
+            })
+            .ok()?;
+        let (tls, (sender, runs)) = (parts.tls.clone(), watch::channel(()));
+        let shown = if local.ip().is_unspecified() {
+            format!("localhost:{}", local.port())
+        } else {
+            local.to_string()
+        };
+        info!("The console is at {}://{shown}", if tls.is_some() { "https" } else { "http" });
+        let shared = Arc::new(Shared {
+            parts,
+            cookie: format!("ottla-{}", local.port()),
+            tokens: RandomState::new(),
+            sessions: Mutex::default(),
+            notices: Mutex::default(),
+            job: Mutex::default(),
+            pages: Semaphore::new(server::MAX_PAGES),
+            uploads: Semaphore::new(server::MAX_UPLOADS),
+            searches: Semaphore::new(1),
+            runs,
+        });
+        if !local.ip().is_loopback() && tls.is_none() && shared.needs_login() {
+            warn!("Passwords reach the console without encryption. Set ottla.console.ssl.enable=true");
+        }
+        let server = tokio::spawn(ottla_http::serve(listener, tls, server::routes(shared)));
+        Some(Self { server, _runs: sender })
+    }
+}
+
+impl Drop for Console {
+    fn drop(&mut self) {
+        self.server.abort();
+    }
+}
+
+impl Shared {
+    fn config(&self) -> Arc<BrokerConfig> {
+        self.parts.configs.borrow().clone()
+    }
+
+    /// Runs work on this thread, which must not be a worker. `None` if the console ends first.
+    fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut runs = self.runs.clone();
+        Handle::current().block_on(async {
+            tokio::select! { biased; _ = runs.changed() => None, done = work => Some(done) }
+        })
+    }
+}

@@ -1,0 +1,20 @@
+//! The views and their changes. `server.rs` gives each one its path.
+
+pub(crate) mod acls;
+pub(crate) mod balance;
+pub(crate) mod brokers;
+pub(crate) mod configs;
+pub(crate) mod group;
+pub(crate) mod group_changes;
+pub(crate) mod groups;
+pub(crate) mod login;
+pub(crate) mod overview;
+pub(crate) mod problems;
+pub(crate) mod quotas;
+pub(crate) mod record;
+pub(crate) mod record_changes;
+pub(crate) mod records;
+pub(crate) mod topic_changes;
+pub(crate) mod topics;
+pub(crate) mod transactions;
+pub(crate) mod users;

@@ -1,0 +1,372 @@
+//! ACLs, and the answer to the question whether a user may do something.
+
+use maud::{Markup, html};
+use ottla_client::{Client, Error, To, text};
+use ottla_protocol::messages::{
+    CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, create_acls_request::AclCreation,
+    delete_acls_request::DeleteAclsFilter,
+};
+use ottla_security::{
+    Principal,
+    acl::{Operation, Resource, ResourceKind, Rule},
+};
+
+use crate::{
+    change::Change,
+    html::{self, Tone, choice, field},
+    visit::{Fault, Reply, Result, Visit},
+};
+
+/// Kafka's numbers: the filter for any value, the operation All, the permissions, and the pattern types.
+const ANY: i8 = 1;
+const ALL: i8 = 2;
+const DENY: i8 = 2;
+const ALLOW: i8 = 3;
+const LITERAL: i8 = 3;
+const PREFIXED: i8 = 4;
+
+/// The kinds of resources, each with its option of `kafka-acls`.
+const KINDS: [(ResourceKind, &str); 6] = [
+    (ResourceKind::Topic, "--topic"),
+    (ResourceKind::Group, "--group"),
+    (ResourceKind::Cluster, "--cluster"),
+    (ResourceKind::TransactionalId, "--transactional-id"),
+    (ResourceKind::DelegationToken, "--delegation-token"),
+    (ResourceKind::User, "--user-principal"),
+];
+
+/// One ACL.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Acl {
+    principal: String,
+    kind: ResourceKind,
+    name: String,
+    is_prefix: bool,
+    operation: i8,
+    allows: bool,
+    host: String,
+}
+
+/// Returns the name of an operation as tools write it, such as `ClusterAction`.
+fn operation_name(code: i8) -> String {
+    let name = Operation::ALL.into_iter().find(|it| *it as i8 == code).map_or("ALL", Operation::name);
+    name.split('_').map(|word| word[..1].to_owned() + &word[1..].to_lowercase()).collect()
+}
+
+fn kind_of(code: i8) -> ResourceKind {
+    ResourceKind::ALL.into_iter().find(|kind| *kind as i8 == code).unwrap_or(ResourceKind::Topic)
+}
+
+impl Acl {
+    fn given(visit: &Visit) -> Result<Self> {
+        let (kind, principal) = (kind_of(visit.number("kind")?.unwrap_or(0)), visit.or("principal", "NAME"));
+        Ok(Self {
+            principal: if principal.contains(':') {
+                principal.to_owned()
+            } else {
+                format!("User:{principal}")
+            },
+            kind,
+            name: if kind == ResourceKind::Cluster && visit.text("name").is_empty() {
+                Resource::CLUSTER.name
+            } else {
+                visit.text("name")
+            }
+            .into(),
+            is_prefix: visit.given("prefix").is_some(),
+            operation: visit.number("operation")?.unwrap_or(Operation::Read as i8),
+            allows: visit.text("permission") != "deny",
+            host: visit.or("host", "*").into(),
+        })
+    }
+
+    fn permission(&self) -> &'static str {
+        if self.allows { "allow" } else { "deny" }
+    }
+
+    /// Returns the pattern type and the permission as Kafka's numbers.
+    fn codes(&self) -> (i8, i8) {
+        (if self.is_prefix { PREFIXED } else { LITERAL }, if self.allows { ALLOW } else { DENY })
+    }
+
+    fn words(&self) -> String {
+        let (operation, prefix) =
+            (operation_name(self.operation), if self.is_prefix { " with the prefix" } else { "" });
+        format!(
+            "{} {} {operation} on {}{prefix} {} from host {}",
+            self.permission(),
+            self.principal,
+            self.kind.name(),
+            self.name,
+            self.host
+        )
+    }
+
+    fn command(&self, visit: &Visit, verb: &[&str]) -> String {
+        let (who, from) =
+            (format!("--{}-principal", self.permission()), format!("--{}-host", self.permission()));
+        let (operation, option) =
+            (operation_name(self.operation), KINDS.iter().find(|it| it.0 == self.kind).map_or("", |it| it.1));
+        let mut words =
+            [verb, &[&who, &self.principal, &from, &self.host, "--operation", &operation, option]].concat();
+        words.extend((self.kind != ResourceKind::Cluster).then_some(self.name.as_str()));
+        words.extend(["--resource-pattern-type", "prefixed"].into_iter().filter(|_| self.is_prefix));
+        visit.command("kafka-acls", &words)
+    }
+
+    fn removal_url(&self) -> String {
+        let (kind, operation) = ((self.kind as i8).to_string(), self.operation.to_string());
+        let mut parameters = vec![
+            ("principal", &*self.principal),
+            ("kind", &kind),
+            ("name", &self.name),
+            ("operation", &operation),
+        ];
+        parameters.extend([("permission", self.permission()), ("host", &self.host)]);
+        parameters.extend(self.is_prefix.then_some(("prefix", "on")));
+        html::url("/access/remove-acl", &parameters)
+    }
+}
+
+/// Returns the heading and the tabs of all views about access.
+pub(crate) fn head(visit: &Visit, action: &Markup) -> Markup {
+    let tabs = [
+        ("/access", "ACLs"),
+        ("/access/check", "Check a permission"),
+        ("/access/users", "Users"),
+        ("/access/quotas", "Quotas"),
+    ];
+    html! { (html::heading("Access", action)) (html::tabs(visit, &tabs, &[])) }
+}
+
+const NO_AUTHORIZER: &str = "This cluster has no authorizer, so each client may do everything. Set authorizer.class.name to use ACLs.";
+
+async fn describe(client: &Client) -> Result<Vec<Acl>> {
+    let request = |_| {
+        let any = DescribeAclsRequest::default().with_resource_type_filter(ANY).with_pattern_type_filter(ANY);
+        let any = any.with_resource_name_filter(None).with_principal_filter(None).with_host_filter(None);
+        any.with_operation(ANY).with_permission_type(ANY)
+    };
+    let described = client.call("describeAcls", To::Any, request, |_, answer| {
+        Error::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer.resources)
+    });
+    let mut acls = Vec::new();
+    for resource in described.await? {
+        acls.extend(resource.acls.iter().map(|it| Acl {
+            principal: it.principal.to_string(),
+            kind: kind_of(resource.resource_type),
+            name: resource.resource_name.to_string(),
+            is_prefix: resource.pattern_type == PREFIXED,
+            operation: it.operation,
+            allows: it.permission_type == ALLOW,
+            host: it.host.to_string(),
+        }));
+    }
+    acls.sort();
+    Ok(acls)
+}
+
+pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
+    let found = match visit.shared.parts.authorizer {
+        Some(_) => describe(visit.client()).await.map_err(|fault| fault.text),
+        None => Err(NO_AUTHORIZER.to_owned()),
+    };
+    let mut acls = match found {
+        Ok(acls) => acls,
+        Err(why) => return Reply::page("ACLs", html! { (head(visit, &html! {})) (html::empty(&why)) }),
+    };
+    let matches = html::matcher(visit);
+    acls.retain(|acl| matches(&acl.principal) || matches(&acl.name));
+    let (shown, pages) = html::pages(visit, acls.len());
+    let rows = html! {
+        @for acl in &acls[shown] {
+            tr {
+                td.name { (acl.principal) }
+                td { (html::badge(if acl.allows { Tone::Good } else { Tone::Bad }, acl.permission())) }
+                td { (operation_name(acl.operation)) }
+                td.name { (acl.kind.name()) " " code { (acl.name) } @if acl.is_prefix { " " (html::badge(Tone::Plain, "prefix")) } }
+                td.name { (acl.host) }
+                td { @if visit.may_change() { a href=(acl.removal_url()) aria-label={ "Remove: " (acl.words()) } { "Remove" } } }
+            }
+        }
+    };
+    Reply::page(
+        "ACLs",
+        html! {
+            (head(visit, &html::action(visit, "Add an ACL", "/access/add-acl")))
+            (html::filter(visit, "Principal or resource", &[], &html! {}))
+            @if acls.is_empty() { (html::empty("No ACL was found.")) }
+            @else { (html::table("ACLs", &["Principal", "Permission", "Operation", "Resource", "Host", "_Action"], &rows)) (pages) }
+        },
+    )
+}
+
+/// Returns the inputs for a principal, an operation and a resource.
+fn fields(visit: &Visit, has_all: bool) -> Markup {
+    let options = |label, name, all: Vec<(i8, String)>| {
+        let all: Vec<_> = all.into_iter().map(|(code, name)| (code.to_string(), name)).collect();
+        choice(
+            visit,
+            label,
+            name,
+            &Vec::from_iter(all.iter().map(|(code, name)| (code.as_str(), name.as_str()))),
+        )
+    };
+    let operations = Operation::ALL.map(|it| it as i8).into_iter().chain(has_all.then_some(ALL));
+    html! {
+        (field("Principal", "principal", visit.text("principal"), "A user's name, or a principal such as User:ann."))
+        (options("Operation", "operation", operations.map(|code| (code, operation_name(code))).collect()))
+        (options("Kind of resource", "kind", KINDS.map(|(kind, _)| (kind as i8, kind.name().to_owned())).into()))
+        (field("Name of the resource", "name", visit.text("name"), "Empty for the cluster."))
+    }
+}
+
+pub(crate) async fn check(visit: &Visit) -> Result<Reply> {
+    let verdict = match &visit.shared.parts.authorizer {
+        None => html::empty(NO_AUTHORIZER),
+        Some(_) if visit.text("principal").is_empty() => html! {},
+        Some(authorizer) => {
+            // The answer tells as much as the ACLs, so the user must be allowed to read them.
+            describe(visit.client()).await?;
+            let (asked, authorizer) = (Acl::given(visit)?, authorizer.load());
+            let host = visit
+                .or("host", "127.0.0.1")
+                .trim()
+                .parse()
+                .map_err(|_| Fault::invalid("Enter an IP address as the host."))?;
+            let operation =
+                Operation::ALL.into_iter().find(|it| *it as i8 == asked.operation).unwrap_or(Operation::Read);
+            let (kind, name) = asked.principal.split_once(':').unwrap_or_default();
+            let verdict = authorizer.decide(
+                &Principal::new(kind, name),
+                host,
+                operation,
+                Resource { kind: asked.kind, name: &asked.name },
+            );
+            let reason = match verdict.rule {
+                Rule::SuperUser => "The setting super.users names this principal.".to_owned(),
+                Rule::NotReady => "This node does not know all ACLs yet.".into(),
+                Rule::Default if verdict.allowed => {
+                    "The resource has no ACL, and allow.everyone.if.no.acl.found is true.".into()
+                }
+                Rule::Default => "No ACL allows it.".into(),
+                Rule::Acl(it) => {
+                    let (principal, name, host) =
+                        (it.principal.to_string(), it.resource_name.to_string(), it.host.to_string());
+                    let (is_prefix, allows) = (it.pattern_type == PREFIXED, verdict.allowed);
+                    let acl = Acl {
+                        principal,
+                        kind: asked.kind,
+                        name,
+                        is_prefix,
+                        operation: it.operation,
+                        allows,
+                        host,
+                    };
+                    format!("The rule is: {}.", acl.words())
+                }
+            };
+            let (tone, answer) = if verdict.allowed { (Tone::Good, "Yes.") } else { (Tone::Warn, "No.") };
+            html::alert(tone, &html! { strong { (answer) } " " (reason) })
+        }
+    };
+    Reply::page(
+        "Check a permission",
+        html! {
+            (head(visit, &html! {}))
+            (verdict)
+            @if visit.shared.parts.authorizer.is_some() {
+                form.card.narrow action="/access/check" {
+                    (fields(visit, false))
+                    (field("Host", "host", visit.or("host", "127.0.0.1"), "The IP address of the client."))
+                    div.actions { button.primary { "May this user do that?" } }
+                }
+            }
+        },
+    )
+}
+
+pub(crate) async fn add(visit: &Visit) -> Result<Reply> {
+    let acl = Acl::given(visit)?;
+    let change = Change {
+        title: "Add an ACL".into(),
+        action: "Add ACL",
+        fields: html! {
+            (choice(visit, "Permission", "permission", &[("allow", "Allow"), ("deny", "Deny")]))
+            (fields(visit, true))
+            (html::check_box(visit, "All resources whose names begin like this", "prefix"))
+            (field("Host", "host", &acl.host, "The IP address of the client, or * for all."))
+        },
+        command: acl.command(visit, &["--add"]),
+        done: format!("Added the ACL: {}.", acl.words()),
+        back: "/access".into(),
+        ..Change::default()
+    };
+    change
+        .offer(visit, async {
+            visit
+                .given("principal")
+                .filter(|it| !it.is_empty())
+                .ok_or_else(|| Fault::invalid("Enter a principal."))?;
+            let creation =
+                AclCreation::default().with_resource_type(acl.kind as i8).with_resource_name(text(&acl.name));
+            let creation = creation
+                .with_principal(text(&acl.principal))
+                .with_host(text(&acl.host))
+                .with_operation(acl.operation);
+            let creation =
+                creation.with_resource_pattern_type(acl.codes().0).with_permission_type(acl.codes().1);
+            let request = |_| CreateAclsRequest::default().with_creations(vec![creation.clone()]);
+            let created = visit.client().call("createAcls", To::Controller, request, |_, answer| {
+                answer
+                    .results
+                    .iter()
+                    .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+            });
+            Ok(created.await?)
+        })
+        .await
+}
+
+pub(crate) async fn remove(visit: &Visit) -> Result<Reply> {
+    let acl = Acl::given(visit)?;
+    if acl.operation <= ANY {
+        return Err(Fault::invalid("The link names no operation. Choose the ACL from the list."));
+    }
+    let change = Change {
+        title: "Remove an ACL".into(),
+        action: "Remove ACL",
+        fields: html! { p { "This removes the ACL: " (acl.words()) "." } },
+        command: acl.command(visit, &["--remove", "--force"]),
+        confirm: Some(acl.principal.clone()),
+        done: format!("Removed the ACL: {}.", acl.words()),
+        back: "/access".into(),
+        ..Change::default()
+    };
+    change
+        .offer(visit, async {
+            let filter = DeleteAclsFilter::default()
+                .with_resource_type_filter(acl.kind as i8)
+                .with_resource_name_filter(Some(text(&acl.name)));
+            let filter = filter
+                .with_principal_filter(Some(text(&acl.principal)))
+                .with_host_filter(Some(text(&acl.host)));
+            let filter = filter
+                .with_operation(acl.operation)
+                .with_pattern_type_filter(acl.codes().0)
+                .with_permission_type(acl.codes().1);
+            let request = |_| DeleteAclsRequest::default().with_filters(vec![filter.clone()]);
+            let deleted = visit.client().call("deleteAcls", To::Controller, request, |_, answer| {
+                answer
+                    .filter_results
+                    .iter()
+                    .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))?;
+                Ok::<_, Error>(answer.filter_results.iter().any(|it| !it.matching_acls.is_empty()))
+            });
+            deleted
+                .await?
+                .then_some(())
+                .ok_or_else(|| Fault::missing("There is no such ACL. Look at the list again."))
+        })
+        .await
+}

@@ -1,0 +1,224 @@
+//! Balances a cluster or drains a broker. The moves run in this node, as those of `ottla cluster` do in a terminal.
+
+use std::{sync::Arc, time::Duration};
+
+use maud::{Markup, html};
+use ottla_balance::{Goals, Limits, Load, Pause, Plan, Progress, plan};
+use ottla_balancer::{CALL_TIMEOUT, Operator, Outcome, Run, Survey, Watch, check_drains};
+use ottla_security::Principal;
+use ottla_types::{Millis, NodeId};
+
+use crate::{
+    Shared,
+    change::Change,
+    html::{self, Tone, count, number, size},
+    visit::{Fault, Reply, Result, Visit},
+};
+
+/// The moves that a user has started here. One job runs at a time.
+#[derive(Default)]
+pub(crate) struct Job {
+    title: String,
+    owner: Option<Principal>,
+    progress: Progress,
+    /// Bytes that were copied, and the milliseconds without a pause that this has taken.
+    copied: (u64, i64),
+    shown: Option<Millis>,
+    pause: Option<String>,
+    stops: bool,
+    /// The result, after the end.
+    end: Option<(Tone, String)>,
+}
+
+/// Shows the steps of a run in the job.
+struct Onlooker(Arc<Shared>);
+
+impl Onlooker {
+    fn with<T>(&self, change: impl FnOnce(&mut Job) -> T) -> T {
+        change(self.0.job.lock().get_or_insert_default())
+    }
+}
+
+impl Operator for Onlooker {
+    fn note(&mut self, text: &str) {
+        tracing::info!("Moves of the console: {text}");
+    }
+
+    fn pause(&mut self, reason: Option<String>) {
+        self.with(|job| job.pause = reason);
+    }
+
+    fn show(&mut self, progress: &Progress, now: Millis) {
+        self.with(|job| {
+            if let Some(before) = job.shown.replace(now).filter(|_| job.pause.is_none()) {
+                job.copied.1 += now.since(before);
+            }
+            job.copied.0 += job.progress.bytes_left.saturating_sub(progress.bytes_left);
+            job.progress = progress.clone();
+        });
+    }
+
+    fn stops(&mut self) -> bool {
+        self.with(|job| job.stops)
+    }
+
+    async fn wait(&mut self, time: Duration) {
+        tokio::time::sleep(time).await;
+    }
+}
+
+/// Returns the progress of the job, or its result.
+pub(crate) fn progress(visit: &Visit) -> Markup {
+    let job = visit.shared.job.lock();
+    let Some(job) = job.as_ref() else { return html! {} };
+    if let Some((tone, text)) = &job.end {
+        // An error may name a topic that other users may not see.
+        return html! { @if job.owner == visit.user { (html::alert(*tone, &html! { (text) })) } };
+    }
+    let (Progress { finished, moves_left, bytes_left, .. }, (copied, took_ms)) = (&job.progress, job.copied);
+    let share = if copied + bytes_left > 0 {
+        copied as f64 / (copied + bytes_left) as f64
+    } else {
+        *finished as f64 / (finished + moves_left) as f64
+    };
+    html! {
+        section.card.job {
+            h2 { (job.title) }
+            (html::bar(share, "Progress of the moves"))
+            p {
+                (number(finished)) " of " (count(finished + moves_left, "move")) " done, " (size(*bytes_left)) " left"
+                @if copied > 0 && *bytes_left > 0 { ", about " (html::duration((*bytes_left as f64 / copied as f64 * took_ms as f64) as i64)) }
+                "." @if job.stops { " Stopping." }
+            }
+            @if job.owner == visit.user {
+                @if let Some(reason) = &job.pause { p { (html::badge(Tone::Warn, "paused")) " " (html::sentence(reason)) } }
+                div.actions { (html::action(visit, "Stop the moves", "/brokers/stop-moves")) }
+            }
+        }
+    }
+}
+
+pub(crate) async fn start(visit: &Visit) -> Result<Reply> {
+    let (drained, throttle) =
+        (visit.number::<NodeId>("drain")?, visit.given("throttle").unwrap_or("50MiB").trim());
+    let limit = visit.given("limit").unwrap_or("85").trim();
+    let percent = limit.parse().ok().filter(|percent| (1..=100).contains(percent));
+    let goals = Goals {
+        disk_limit_percent: percent.unwrap_or(85),
+        leaving: drained.into_iter().collect(),
+        only_leaving: drained.is_some(),
+        ..Goals::default()
+    };
+    let survey = Survey::take(visit.client()).await?;
+    if drained.is_some_and(|id| survey.cluster.broker(id).is_none()) {
+        return Err(Fault::missing("The cluster has no such broker. Choose one from the list."));
+    }
+    let planned = plan(&survey.cluster, &goals);
+    let obstacle = match survey.cluster.pause(&goals) {
+        Some(pause @ Pause::BrokerDown(_)) => Some(pause.to_string()),
+        _ => check_drains(&planned, &goals).err().map(|why| why.to_string()),
+    };
+    let (id, obstacle) = (drained.map(|id| id.to_string()), obstacle.map(|why| html::sentence(&why)));
+    let title = id.as_ref().map_or("Balance the cluster".into(), |id| format!("Drain broker {id}"));
+    let job = id.as_ref().map_or(vec!["balance"], |id| vec!["drain", id]);
+    let change = Change {
+        title: title.clone(),
+        action: "Start the moves",
+        fields: html! {
+            p { @if drained.is_some() { "This cordons the broker, and moves all its replicas away." } @else { "This evens out replicas, bytes and leaders." } " Clients go on meanwhile." }
+            (html::field("Throttle", "throttle", throttle, "Bytes per second that each broker may copy, or none."))
+            (html::field("Disk limit", "limit", limit, "Highest use of a disk, in percent."))
+        },
+        preview: html! { @if let Some(why) = &obstacle { (html::alert(Tone::Bad, &html! { (why) })) } @else { (preview(&planned)) } },
+        command: visit
+            .command("cluster", &[&job[..], &["--throttle", throttle, "--disk-limit", limit]].concat()),
+        confirm: id.clone(),
+        done: format!("Started {}: {}.", count(planned.moves.len(), "move"), title.to_lowercase()),
+        back: "/brokers".into(),
+        ..Change::default()
+    };
+    change
+        .offer(visit, async {
+            obstacle.map_or(Ok(()), |why| Err(Fault::invalid(why)))?;
+            percent.ok_or_else(|| Fault::invalid("Enter a disk limit from 1 to 100."))?;
+            let rate =
+                throttle.parse::<bytesize::ByteSize>().ok().map(|size| size.0).filter(|rate| *rate >= 1000);
+            if rate.is_none() && throttle != "none" {
+                return Err(Fault::invalid("Enter a throttle of at least 1kB, such as 50MB, or none."));
+            }
+            spawn(visit, title, goals, Limits { throttle: rate, moves_per_broker: 4 }, planned)
+        })
+        .await
+}
+
+fn preview(plan: &Plan) -> Markup {
+    let columns: [fn(&Load) -> String; 3] =
+        [|it| number(it.replicas), |it| number(it.leaders), |it| size(it.bytes)];
+    let rows = html! {
+        @for (before, after) in plan.before.iter().zip(&plan.after) {
+            tr { td { "Broker " (before.broker) } @for show in columns { td.n { (show(before)) @if show(before) != show(after) { " → " b { (show(after)) } } } } }
+        }
+    };
+    html! {
+        p { strong { @if plan.moves.is_empty() { "Nothing needs to move." } @else { "The plan has " (count(plan.moves.len(), "move")) ", and copies " (size(plan.bytes())) "." } } }
+        @for problem in &plan.problems { (html::alert(Tone::Warn, &html! { (problem) })) }
+        (html::table("Plan", &["Broker", "#Replicas", "#Leaders", "#On disks"], &rows))
+    }
+}
+
+fn spawn(visit: &Visit, title: String, goals: Goals, limits: Limits, plan: Plan) -> Result<()> {
+    let mut job = visit.shared.job.lock();
+    if job.as_ref().is_some_and(|job| job.end.is_none()) {
+        return Err(Fault::busy("Other moves are running. Wait for their end, or stop them."));
+    }
+    let progress = Progress { moves_left: plan.moves.len(), bytes_left: plan.bytes(), ..Progress::default() };
+    *job = Some(Job { title, owner: visit.user.clone(), progress, ..Job::default() });
+    let (shared, client, drained) =
+        (visit.shared.clone(), visit.new_client(CALL_TIMEOUT), goals.leaving.first().copied());
+    tokio::task::spawn_blocking(move || {
+        let (mut onlooker, watch) = (Onlooker(shared.clone()), Watch::new(&client, &*shared.parts.clock));
+        let Some(outcome) = shared.run(Run::new(watch, goals, limits, &mut onlooker).carry_out(&plan)) else {
+            return;
+        };
+        let cordon = if drained.is_some() {
+            " If the broker was cordoned, remove cordoned.log.dirs from its settings to use it again."
+        } else {
+            ""
+        };
+        let end = match (outcome, drained) {
+            (Ok(Outcome::Done(_)), Some(id)) => (
+                Tone::Good,
+                format!("Broker {id} has no replicas. Before you stop it, ask: ottla cluster can-stop {id}"),
+            ),
+            (Ok(Outcome::Done(moves)), None) => (Tone::Good, format!("Finished {}.", count(moves, "move"))),
+            (Ok(Outcome::Interrupted), _) => {
+                (Tone::Plain, format!("The moves were stopped. Finished ones stay.{cordon}"))
+            }
+            (Err(error), _) => {
+                (Tone::Bad, format!("The moves have failed. {}{cordon}", html::sentence(&error.to_string())))
+            }
+        };
+        onlooker.with(|job| job.end = Some(end));
+    });
+    Ok(())
+}
+
+pub(crate) async fn stop(visit: &Visit) -> Result<Reply> {
+    let change = Change {
+        title: "Stop the moves".into(),
+        action: "Stop the moves",
+        fields: html! { p { "This cancels the running moves, and removes their throttle. Finished moves stay." } },
+        command: "# Press Ctrl-C while ottla cluster runs.".into(),
+        done: "Asked the moves to stop.".into(),
+        back: "/brokers".into(),
+        ..Change::default()
+    };
+    change
+        .offer(visit, async {
+            let mut job = visit.shared.job.lock();
+            let own = job.as_mut().filter(|job| job.end.is_none() && job.owner == visit.user);
+            own.map(|job| job.stops = true)
+                .ok_or_else(|| Fault::invalid("You have no running moves on this node."))
+        })
+        .await
+}

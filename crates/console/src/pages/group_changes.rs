@@ -1,0 +1,171 @@
+//! Resets the offsets of a group, or deletes the group.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use maud::{Markup, html};
+use ottla_client::{Spec, by_topic};
+use ottla_types::TopicPartition;
+
+use super::group::{Facts, Position};
+use crate::{
+    change::Change,
+    cluster,
+    html::{self, ROWS, Tone, count, number},
+    visit::{Fault, Reply, Result, Visit},
+};
+
+fn page_of(id: &str) -> String {
+    html::url("/groups/show", &[("group", id)])
+}
+
+pub(crate) async fn reset(visit: &Visit) -> Result<Reply> {
+    let (client, id) = (visit.client(), visit.text("group"));
+    let facts = Facts::gather(client, id).await?;
+    let plan = plan(visit, &facts).await;
+    let topics = BTreeSet::from_iter(facts.positions.iter().map(|position| &*position.at.topic));
+    let topics: Vec<_> = [("", "All topics of the group")]
+        .into_iter()
+        .chain(topics.into_iter().map(|name| (name, name)))
+        .collect();
+    let targets = [
+        ("earliest", "The oldest record"),
+        ("latest", "The end: skip all records"),
+        ("time", "A time"),
+        ("offset", "An offset"),
+    ];
+    let change = Change {
+        title: format!("Reset the offsets of {id}"),
+        action: "Reset offsets",
+        fields: html! {
+            @if facts.listed.members > 0 {
+                (html::alert(Tone::Warn, &html! { "The group has " (count(facts.listed.members, "member")) ". Stop all of them first." }))
+            }
+            (html::choice(visit, "Topic", "topic", &topics))
+            // The tool for share groups has no option for a partition or an offset.
+            @if !facts.is_queue() { (html::field("Partition", "partition", visit.text("partition"), "Empty for all.")) }
+            (html::choice(visit, "Continue at", "to", &targets[..if facts.is_queue() { 3 } else { 4 }]))
+            (html::field("Time or offset", "at", visit.text("at"), "A time is in UTC, such as 2026-01-31 14:30."))
+        },
+        preview: plan
+            .as_ref()
+            .map_or_else(|fault| html! { p.hint { (fault.text) } }, |plan| preview(&facts, plan)),
+        command: command(visit, &facts, plan.as_ref().unwrap_or(&BTreeMap::new())),
+        confirm: Some(id.into()),
+        done: format!(
+            "Reset the offsets of the group {id} in {}.",
+            count(plan.as_ref().map_or(0, BTreeMap::len), "partition")
+        ),
+        back: page_of(id),
+        ..Change::default()
+    };
+    change
+        .offer(visit, async {
+            let plan = plan?;
+            Ok(if facts.is_queue() {
+                client.set_start_offsets(id, &plan).await
+            } else {
+                client.commit(id, None, &plan).await
+            }?)
+        })
+        .await
+}
+
+/// Returns the new offsets.
+async fn plan(visit: &Visit, facts: &Facts) -> Result<BTreeMap<TopicPartition, i64>> {
+    let (topic, partition) = (visit.text("topic"), visit.number::<i32>("partition")?);
+    let is_chosen = |it: &&Position| {
+        (topic.is_empty() || *it.at.topic == *topic) && partition.is_none_or(|only| only == it.at.partition)
+    };
+    let chosen: Vec<&Position> = facts.positions.iter().filter(is_chosen).collect();
+    if chosen.is_empty() {
+        return Err(Fault::invalid("The group has no offset in such a partition. Choose another one."));
+    }
+    let leaders = chosen.iter().map(|it| (it.at.clone(), it.leader)).collect();
+    let everywhere = |offset: i64| chosen.iter().map(|it| (it.at.clone(), offset)).collect();
+    let wanted: BTreeMap<TopicPartition, i64> = match visit.or("to", "earliest") {
+        "earliest" => everywhere(0),
+        "latest" => everywhere(i64::MAX),
+        "time" => {
+            cluster::offsets(visit.client(), &leaders, Spec(html::parse_moment(visit.text("at"))?)).await
+        }
+        _ => everywhere(
+            visit
+                .text("at")
+                .replace(',', "")
+                .trim()
+                .parse::<u64>()
+                .map_err(|_| Fault::invalid("Enter an offset."))?
+                .min(i64::MAX as u64) as i64,
+        ),
+    };
+    let target = |position: &&Position| match (wanted.get(&position.at), &position.offsets) {
+        // No record is as new as the time.
+        (Some(-1), Some(has)) => Ok((position.at.clone(), has.end)),
+        (Some(offset), Some(has)) => Ok((position.at.clone(), (*offset).clamp(has.start, has.end))),
+        _ => Err(Fault::invalid(format!(
+            "No leader answers for {}. Start its brokers, or choose other partitions.",
+            position.at
+        ))),
+    };
+    chosen.iter().map(target).collect()
+}
+
+fn preview(facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -> Markup {
+    let changes = facts.positions.iter().filter_map(|position| Some((position, *plan.get(&position.at)?)));
+    let rows = html! {
+        @for (position, new) in changes.take(ROWS) {
+            tr {
+                td.name { (position.at) }
+                td.n { (position.next.map_or(html::UNKNOWN.into(), number)) }
+                td.n { (number(new)) }
+                td { @match position.next.map(|old| new - old) {
+                    None => "first offset",
+                    Some(0) => span.hint { "no change" },
+                    Some(more @ 1..) => { "skips " (count(more, "record")) },
+                    Some(less) => { "repeats " (count(-less, "record")) },
+                } }
+            }
+        }
+    };
+    html! {
+        (html::table("Preview", &["Partition", "#Now", "#New", "Effect"], &rows))
+        @if plan.len() > ROWS { p.hint { "And " (count(plan.len() - ROWS, "further partition")) "." } }
+    }
+}
+
+fn command(visit: &Visit, facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -> String {
+    let (at, partition) = (visit.text("at").replace(',', ""), visit.text("partition").trim());
+    let time =
+        html::parse_moment(&at).map_or("TIME".into(), |ms| html::moment(ms).replace(' ', "T") + ".000");
+    let topics = by_topic(plan.keys())
+        .into_keys()
+        .map(|name| if partition.is_empty() { name.into() } else { format!("{name}:{partition}") });
+    let (topics, option): (Vec<String>, _) =
+        (topics.collect(), if facts.listed.kind == "streams" { "--input-topic" } else { "--topic" });
+    let mut words = vec!["--reset-offsets", "--group", &facts.listed.id];
+    words.extend(topics.iter().flat_map(|topic| [option, topic]));
+    match visit.or("to", "earliest") {
+        "earliest" => words.push("--to-earliest"),
+        "latest" => words.push("--to-latest"),
+        "time" => words.extend(["--to-datetime", &time]),
+        _ => words.extend(["--to-offset", at.trim()]),
+    }
+    visit.command(facts.tool(), &[&words[..], &["--execute"]].concat())
+}
+
+pub(crate) async fn delete(visit: &Visit) -> Result<Reply> {
+    let id = visit.text("group");
+    let facts = Facts::gather(visit.client(), id).await?;
+    let change = Change {
+        title: format!("Delete {id}"),
+        action: "Delete group",
+        fields: html! { p { "This deletes the group with its offsets in " (count(facts.positions.len(), "partition")) ". It must have no members. The records stay." } },
+        command: visit.command(facts.tool(), &["--delete", "--group", id]),
+        confirm: Some(id.into()),
+        done: format!("Deleted the group {id}."),
+        back: page_of(id),
+        next: Some("/groups".into()),
+        ..Change::default()
+    };
+    change.offer(visit, async { Ok(visit.client().delete_group(id).await?) }).await
+}

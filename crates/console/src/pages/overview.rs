@@ -1,0 +1,113 @@
+//! The first page: problems, charts, lagging groups, and the controller's decisions.
+
+use maud::{Markup, html};
+use ottla_metrics::report::{Report, Sample, part};
+
+use super::{brokers, groups, problems};
+use crate::{
+    cluster::{self, Answers},
+    html::{
+        self, Tone,
+        chart::{Series, chart},
+        count, number,
+    },
+    visit::{Reply, Result, Visit},
+};
+
+/// Number of groups, and of decisions, that the page shows.
+const SHOWN: (usize, usize) = (5, 8);
+
+pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
+    let client = visit.client();
+    let (topics, reports, quorum, decisions) = futures::join!(
+        client.topics(),
+        cluster::reports(client, part::SAMPLES | part::GROUPS | part::DISKS, None),
+        brokers::quorum(client),
+        cluster::any_report(client, part::DECISIONS),
+    );
+    let (topics, reports) = (topics?, reports?);
+    let (problems, groups) =
+        (problems::find(client, &topics, &reports, &quorum).await, groups::all(&reports));
+    let own = || topics.iter().filter(|topic| !topic.internal);
+    let lagging: Vec<_> = groups.iter().filter(|group| group.lag > 0).take(SHOWN.0).cloned().collect();
+    let live = html! {
+        @for problem in &problems {
+            (html::alert(problem.tone, &html! { strong { (problem.fact) } " " (problem.remedy) }))
+        }
+        @if problems.is_empty() {
+            (html::alert(Tone::Good, &html! {
+                @if reports.denies(part::DISKS) { "Everything that you may see is healthy." }
+                @else { strong { "The cluster is healthy." } " All brokers run, and all replicas are in sync." }
+            }))
+        }
+        (html::tiles(&[
+            ("Brokers running", format!("{} of {}", reports.by_node.len(), reports.nodes.len())),
+            ("Topics", number(own().count())),
+            ("Partitions", number(own().map(|topic| topic.partitions.len()).sum::<usize>())),
+            ("Groups", number(groups.len())),
+        ]))
+        @if own().next().is_none() { (first_steps(visit)) }
+        (charts(&reports, visit.now()))
+        @if !lagging.is_empty() { h2 { "Groups with the most lag" } (groups::table(&lagging)) }
+        @if let Some(report) = decisions.filter(|report| report.denied == 0) { (latest(&report)) }
+    };
+    let about = format!("Cluster {} · Ottla {}", visit.shared.parts.cluster_id, env!("CARGO_PKG_VERSION"));
+    Reply::page(
+        "Overview",
+        html! { (html::heading("Overview", &html! { span.hint { (about) } })) (html::live(&live)) },
+    )
+}
+
+fn first_steps(visit: &Visit) -> Markup {
+    let send = format!("echo hello | {}", visit.command("kafka-console-producer", &["--topic", "greetings"]));
+    html! {
+        section.card {
+            h2 { "Send a first record" }
+            p { "There are no topics yet. Any Kafka client can connect now, or you can begin here." }
+            (html::command("In a terminal", &send))
+            div.actions { (html::action(visit, "Create a topic", "/topics/create")) }
+        }
+    }
+}
+
+fn charts(reports: &Answers<Report>, now: i64) -> Markup {
+    if reports.denies(part::SAMPLES) {
+        return html::empty("The charts need the permission Describe on the cluster.");
+    }
+    let series = |value: fn(&Sample) -> Option<f32>, join: fn(f32, f32) -> f32| {
+        let mut points = Series::new();
+        for (time, value) in
+            reports.all().flat_map(|it| &it.samples).filter_map(|it| Some((it.time, value(it)?)))
+        {
+            points.entry(time).and_modify(|known| *known = join(*known, value)).or_insert(value);
+        }
+        points
+    };
+    let sum = |value| series(value, |one, other| one + other);
+    let traffic = [("In", &sum(|it| Some(it.bytes_in))), ("Out", &sum(|it| Some(it.bytes_out)))];
+    let times =
+        [("Produce", &series(|it| it.produce_ms, f32::max)), ("Fetch", &series(|it| it.fetch_ms, f32::max))];
+    html! {
+        div.charts {
+            (chart("Traffic", &traffic, now, html::rate))
+            (chart("Latency, p99", &times, now, |ms| format!("{ms:.1} ms")))
+            (chart("Lag", &[("All groups", &sum(|it| Some(it.lag)))], now, |lag| count(lag as i64, "record")))
+        }
+    }
+}
+
+fn latest(report: &Report) -> Markup {
+    let rows = html! {
+        @for decision in report.decisions.iter().rev().take(SHOWN.1) {
+            tr {
+                td.tight { (html::moment(decision.time)) }
+                td.wide { @if decision.is_warning { (html::badge(Tone::Warn, "warning")) " " } (decision.message) }
+            }
+        }
+    };
+    html! {
+        h2 { "Latest decisions of the controller" }
+        @if report.decisions.is_empty() { (html::empty("No decision is known. The controller's log has the older ones.")) }
+        @else { (html::table("Decisions", &["Time (UTC)", "Decision"], &rows)) }
+    }
+}

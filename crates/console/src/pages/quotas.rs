@@ -1,0 +1,124 @@
+//! Quotas of users, clients and addresses (KIP-546).
+
+use maud::html;
+use ottla_client::{Error, To, text};
+use ottla_protocol::messages::{
+    AlterClientQuotasRequest, DescribeClientQuotasRequest,
+    alter_client_quotas_request::{EntityData, EntryData, OpData},
+};
+
+use super::acls::head;
+use crate::{
+    change::Change,
+    html::{self, field},
+    visit::{Fault, Reply, Result, Visit},
+};
+
+/// The kinds of entities: the name in requests, the label, and the name for `kafka-configs`.
+const KINDS: [(&str, &str, &str); 3] =
+    [("user", "User", "users"), ("client-id", "Client id", "clients"), ("ip", "IP address", "ips")];
+/// The name that stands for all entities without a quota of their own.
+const DEFAULT: &str = "<default>";
+const KEYS: [(&str, &str); 5] = [
+    ("producer_byte_rate", "Bytes per second to produce"),
+    ("consumer_byte_rate", "Bytes per second to consume"),
+    ("request_percentage", "Percent of a thread's time"),
+    ("controller_mutation_rate", "Partitions per second to create or delete"),
+    ("connection_creation_rate", "New connections per second of an IP address"),
+];
+
+pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
+    let described = visit.client().call(
+        "describeClientQuotas",
+        To::Any,
+        |_| DescribeClientQuotasRequest::default(),
+        |_, answer| {
+            Error::check(answer.error_code, answer.error_message.as_deref())
+                .map(|()| answer.entries.unwrap_or_default())
+        },
+    );
+    let (entries, mut quotas) = (described.await, Vec::new());
+    for entry in entries.iter().flatten() {
+        let entity: Vec<_> = entry
+            .entity
+            .iter()
+            .map(|it| (it.entity_type.as_str(), it.entity_name.as_deref().unwrap_or(DEFAULT)))
+            .collect();
+        quotas.extend(entry.values.iter().map(|it| (entity.clone(), it.key.as_str(), it.value.to_string())));
+    }
+    quotas.sort();
+    let (shown, pages) = html::pages(visit, quotas.len());
+    let rows = html! {
+        @for (entity, key, value) in &quotas[shown] {
+            tr {
+                td.name { @for (kind, name) in entity { (kind) " " code { (name) } " " } }
+                td { (KEYS.iter().find(|it| it.0 == *key).map_or(*key, |it| it.1)) }
+                td.n { (value.parse::<u64>().map_or(value.clone(), html::number)) }
+                td { @if visit.may_change() { a href=(html::url("/access/set-quota", &[&entity[..], &[("key", key), ("value", value)]].concat())) { "Change" } } }
+            }
+        }
+    };
+    Reply::page(
+        "Quotas",
+        html! {
+            (head(visit, &html::action(visit, "Add a quota", "/access/set-quota")))
+            @if let Err(error) = &entries { (html::empty(&Fault::from(error.clone()).text)) }
+            @else if quotas.is_empty() { (html::empty("There are no quotas, so no client is slowed down.")) }
+            @else { (html::table("Quotas", &["Applies to", "Limit on each broker", "#Value", "_Action"], &rows)) (pages) }
+        },
+    )
+}
+
+pub(crate) async fn set(visit: &Visit) -> Result<Reply> {
+    let (key, value, removes) =
+        (visit.or("key", KEYS[0].0), visit.text("value").trim(), visit.given("remove").is_some());
+    let entity: Vec<_> =
+        KINDS.iter().map(|kind| (kind, visit.text(kind.0))).filter(|(_, name)| !name.is_empty()).collect();
+    let (setting, mut words) = (format!("{key}={value}"), vec!["--alter"]);
+    for (kind, name) in &entity {
+        words.extend(["--entity-type", kind.2]);
+        words.extend(if *name == DEFAULT { vec!["--entity-default"] } else { vec!["--entity-name", name] });
+    }
+    words.extend(if removes { ["--delete-config", key] } else { ["--add-config", &setting] });
+    let whom = html::list(entity.iter().map(|(kind, name)| format!("{} {name}", kind.0)));
+    let change = Change {
+        title: "Set a quota".into(),
+        action: "Save quota",
+        fields: html! {
+            p { "Name a user, a client id, both, or an IP address. " code { (DEFAULT) } " stands for each one without a quota of its own." }
+            @for (kind, label, _) in KINDS { (field(label, kind, visit.text(kind), "")) }
+            (html::choice(visit, "Limit on each broker", "key", &KEYS))
+            (field("Value", "value", value, ""))
+            (html::check_box(visit, "Remove this quota", "remove"))
+        },
+        command: visit.command("kafka-configs", &words),
+        done: if removes {
+            format!("Removed the quota {key} of {whom}.")
+        } else {
+            format!("Set the quota {setting} of {whom}.")
+        },
+        back: "/access/quotas".into(),
+        ..Change::default()
+    };
+    change
+        .offer(visit, async {
+            let part = |(kind, name): &(&(&str, &str, &str), &str)| {
+                EntityData::default()
+                    .with_entity_type(text(kind.0))
+                    .with_entity_name((*name != DEFAULT).then(|| text(name)))
+            };
+            let value = if removes { 0.0 } else { visit.required("value")? };
+            let step = OpData::default().with_key(text(key)).with_value(value).with_remove(removes);
+            let entry =
+                EntryData::default().with_entity(entity.iter().map(part).collect()).with_ops(vec![step]);
+            let request = |_| AlterClientQuotasRequest::default().with_entries(vec![entry.clone()]);
+            let altered = visit.client().call("alterClientQuotas", To::Controller, request, |_, answer| {
+                answer
+                    .entries
+                    .iter()
+                    .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+            });
+            Ok(altered.await?)
+        })
+        .await
+}

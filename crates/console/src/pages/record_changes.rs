@@ -1,0 +1,145 @@
+//! Writes a new record, or a dead letter's record again.
+
+use maud::html;
+use ottla_client::{Error, To, partition_of, topic_name};
+use ottla_protocol::messages::{
+    ProduceRequest,
+    produce_request::{PartitionProduceData, TopicProduceData},
+};
+use ottla_records::{BatchBuilder, Header};
+use ottla_types::TopicPartition;
+
+use super::{
+    record::{self, Record},
+    topic_changes::TIMEOUT_MS,
+};
+use crate::{
+    change::Change,
+    cluster,
+    html::{self, field, quoted},
+    records::show::{Preview, as_text},
+    visit::{Fault, Reply, Result, Visit},
+};
+
+pub(crate) async fn write(visit: &Visit) -> Result<Reply> {
+    let name = visit.text("topic");
+    let header = |line: &str| {
+        let (key, value) = line.split_once(':').unwrap_or((line, ""));
+        (key.trim().into(), Some(value.trim().into()))
+    };
+    let record = Record {
+        key: visit.given("key").filter(|key| !key.is_empty()).map(Into::into),
+        // Browsers send each line break as two characters.
+        value: visit.given("tombstone").is_none().then(|| visit.text("value").replace("\r\n", "\n").into()),
+        headers: visit.text("headers").lines().filter(|line| !line.trim().is_empty()).map(header).collect(),
+        ..Record::default()
+    };
+    let change = Change {
+        title: format!("Write a record to {name}"),
+        action: "Write record",
+        fields: html! {
+            (field("Key", "key", visit.text("key"), "Empty for none."))
+            label.field { span { "Value" } textarea name="value" rows="6" spellcheck="false" { "\n" (visit.text("value")) } }
+            (html::check_box(visit, "No value: a tombstone, which deletes the key in a compacted topic", "tombstone"))
+            label.field { span { "Headers" } textarea name="headers" rows="2" placeholder="name: value" { (visit.text("headers")) } }
+            (field("Partition", "partition", visit.text("partition"), "Empty to choose it by the key, as Java's clients do. The command always does that."))
+        },
+        command: command(visit, name, &record),
+        done: format!("Wrote a record to the topic {name}."),
+        back: html::url("/topics/records", &[("topic", name)]),
+        ..Change::default()
+    };
+    change.offer(visit, async { send(visit, name, visit.number("partition")?, &record).await }).await
+}
+
+pub(crate) async fn resend(visit: &Visit) -> Result<Reply> {
+    let (at, offset) =
+        (TopicPartition::new(visit.text("topic"), visit.required("partition")?), visit.required("offset")?);
+    let (letter, _) = record::read(visit.client(), &at, offset).await?;
+    let (origin, first) = letter
+        .origin()
+        .filter(|_| letter.offset == offset)
+        .ok_or_else(|| Fault::invalid("This record is no dead letter."))?;
+    // A dead letter has the key and the value only if its group copies them.
+    let has_copy =
+        (letter.key.is_some() || letter.value.is_some()) && letter.header("__dlq.ottla.omitted").is_none();
+    let mut record = if has_copy { letter } else { record::read(visit.client(), &origin, first).await?.0 };
+    if record.is_cut || (!has_copy && record.offset != first) {
+        return Err(Fault::missing("The record is no longer complete, so it cannot be sent again."));
+    }
+    record.headers.retain(|(key, _)| !key.starts_with(b"__dlq."));
+    let change = Change {
+        title: "Send a dead letter again".into(),
+        action: "Send again",
+        fields: html! {
+            p { "This writes the record to " (origin) " once more. All groups of that topic get it. The dead letter stays." }
+            p { "Key: " (Preview::of(record.key.as_deref())) br; "Value: " (Preview::of(record.value.as_deref())) }
+        },
+        command: command(visit, &origin.topic, &record),
+        done: format!("Sent the dead letter at offset {offset} of {at} to {origin} again."),
+        back: html::record_url(&at.topic, at.partition, offset),
+        ..Change::default()
+    };
+    change.offer(visit, send(visit, &origin.topic, Some(origin.partition), &record)).await
+}
+
+/// Returns the command that writes a record. The console producer reads a line of text, with tabs between
+/// its parts.
+fn command(visit: &Visit, topic: &str, record: &Record) -> String {
+    let text = |bytes: Option<&[u8]>, separators: &[char]| match bytes {
+        None => Some("NULL".to_owned()),
+        Some(bytes) => as_text(bytes, false)
+            .filter(|it| !it.contains(separators) && !it.contains(['\n', '\r']))
+            .map(Into::into),
+    };
+    let header = |(key, value): &(Vec<u8>, Option<Vec<u8>>)| {
+        Some(format!("{}:{}", text(Some(key), &['\t', ',', ':'])?, text(value.as_deref(), &['\t', ','])?))
+    };
+    let (mut parts, mut words) = (Vec::new(), vec!["--topic", topic]);
+    if !record.headers.is_empty() {
+        parts.push(record.headers.iter().map(header).collect::<Option<Vec<_>>>().map(|all| all.join(",")));
+        words.extend(["--reader-property", "parse.headers=true"]);
+    }
+    if record.key.is_some() {
+        parts.push(text(record.key.as_deref(), &['\t']));
+        words.extend(["--reader-property", "parse.key=true"]);
+    }
+    parts.push(text(record.value.as_deref(), &[]));
+    if record.value.is_none() || record.headers.iter().any(|(_, value)| value.is_none()) {
+        words.extend(["--reader-property", "null.marker=NULL"]);
+    }
+    let Some(parts) = parts.into_iter().collect::<Option<Vec<String>>>() else {
+        return "# The console producer cannot write line breaks or binary values. Use a client.".into();
+    };
+    let (format, parts) =
+        (vec!["%s"; parts.len()].join(r"\t"), parts.iter().map(|part| quoted(part)).collect::<Vec<_>>());
+    format!(r"printf '{format}\n' {} | {}", parts.join(" "), visit.command("kafka-console-producer", &words))
+}
+
+async fn send(visit: &Visit, name: &str, partition: Option<i32>, record: &Record) -> Result<()> {
+    let (topic, random) =
+        (cluster::topic(visit.client(), name).await?, (visit.shared.parts.random)() as usize);
+    let count = topic.partitions.len().max(1);
+    let index = partition
+        .unwrap_or_else(|| record.key.as_ref().map_or(random % count, |key| partition_of(key, count)) as i32);
+    let Some(leader) = topic.partitions.iter().find(|one| one.index == index).map(|one| one.leader) else {
+        return Err(Fault::invalid(format!("The topic has only the partitions 0 to {}.", count - 1)));
+    };
+    let headers: Vec<_> =
+        record.headers.iter().map(|(key, value)| Header { key, value: value.as_deref() }).collect();
+    let mut batch = BatchBuilder::new(0);
+    batch.append(visit.now(), record.key.as_deref(), record.value.as_deref(), &headers);
+    let data = PartitionProduceData::default().with_index(index).with_records(Some(batch.build()));
+    let topic = TopicProduceData::default().with_name(topic_name(name)).with_partition_data(vec![data]);
+    let request = |_| {
+        ProduceRequest::default()
+            .with_acks(-1)
+            .with_timeout_ms(TIMEOUT_MS)
+            .with_topic_data(vec![topic.clone()])
+    };
+    // A second attempt could write the record twice.
+    let (_, answer) =
+        visit.client().once("produce", To::Node(leader), ottla_balancer::CALL_TIMEOUT, request).await?;
+    let mut results = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+    Ok(results.try_for_each(|one| Error::check(one.error_code, one.error_message.as_deref()))?)
+}

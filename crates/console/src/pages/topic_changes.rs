@@ -1,0 +1,205 @@
+//! Creates, grows, purges and deletes topics.
+
+use maud::html;
+use ottla_client::{Error, Spec, To, by_topic, text, topic_name};
+use ottla_protocol::messages::{
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest,
+    create_partitions_request::CreatePartitionsTopic,
+    create_topics_request::{CreatableTopic, CreatableTopicConfig},
+    delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic},
+};
+use ottla_types::ErrorCode;
+use serde_json::json;
+
+use crate::{
+    change::Change,
+    cluster,
+    html::{self, count, field},
+    visit::{Fault, Reply, Result, Visit},
+};
+
+/// Milliseconds that a broker may take for a change.
+pub(crate) const TIMEOUT_MS: i32 = 8000;
+
+fn page_of(name: &str) -> String {
+    html::url("/topics/show", &[("topic", name)])
+}
+
+pub(crate) async fn create(visit: &Visit) -> Result<Reply> {
+    let name = visit.text("topic").trim();
+    let settings: Vec<&str> =
+        visit.text("settings").lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    let mut words = vec!["--create", "--topic", visit.or("topic", "NAME").trim()];
+    for (option, field) in [("--partitions", "partitions"), ("--replication-factor", "replicas")] {
+        words.extend([option, visit.text(field)].into_iter().filter(|_| !visit.text(field).is_empty()));
+    }
+    words.extend(settings.iter().flat_map(|setting| ["--config", setting]));
+    let change = Change {
+        title: "Create a topic".into(),
+        action: "Create topic",
+        fields: html! {
+            (field("Name", "topic", name, "Letters, digits, dots, dashes and underscores."))
+            (field("Partitions", "partitions", visit.text("partitions"), "A group can use one consumer per partition. Empty for the cluster's default."))
+            (field("Replicas", "replicas", visit.text("replicas"), "Copies of each record. Empty for the cluster's default."))
+            label.field {
+                span { "Settings" }
+                textarea name="settings" rows="2" placeholder="retention.ms=86400000" { (visit.text("settings")) }
+                span.hint { "One on each line. You can change them later." }
+            }
+        },
+        command: visit.command("kafka-topics", &words),
+        done: format!("Created the topic {name}."),
+        back: "/topics".into(),
+        next: Some(page_of(name)),
+        ..Change::default()
+    };
+    change
+        .offer(visit, async {
+            let setting = |line: &&str| {
+                let (key, value) = line
+                    .split_once('=')
+                    .ok_or_else(|| Fault::invalid(format!("Write {line} as key=value.")))?;
+                Ok(CreatableTopicConfig::default()
+                    .with_name(text(key.trim()))
+                    .with_value(Some(text(value.trim()))))
+            };
+            let topic = CreatableTopic::default()
+                .with_name(topic_name(name))
+                .with_num_partitions(visit.number("partitions")?.unwrap_or(-1))
+                .with_replication_factor(visit.number("replicas")?.unwrap_or(-1))
+                .with_configs(settings.iter().map(setting).collect::<Result<_>>()?);
+            let request = |_| {
+                CreateTopicsRequest::default().with_topics(vec![topic.clone()]).with_timeout_ms(TIMEOUT_MS)
+            };
+            let created = visit.client().call("createTopics", To::Controller, request, |_, answer| {
+                answer
+                    .topics
+                    .iter()
+                    .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+            });
+            Ok(created.await?)
+        })
+        .await
+}
+
+pub(crate) async fn grow(visit: &Visit) -> Result<Reply> {
+    let name = visit.text("topic");
+    let now = cluster::topic(visit.client(), name).await?.partitions.len();
+    let next = (now + 1).to_string();
+    let wanted = visit.given("partitions").unwrap_or(&next);
+    let change = Change {
+        title: format!("Add partitions to {name}"),
+        action: "Add partitions",
+        fields: html! {
+            p { "The topic has " (count(now, "partition")) ". Partitions cannot be removed again. Records with the same key may then go to another partition than before." }
+            (field("New number of partitions", "partitions", wanted, ""))
+        },
+        command: visit
+            .command("kafka-topics", &["--alter", "--topic", &pattern(name), "--partitions", wanted]),
+        done: format!("The topic {name} has {wanted} partitions now."),
+        back: page_of(name),
+        ..Change::default()
+    };
+    change
+        .offer(visit, async {
+            let topic = CreatePartitionsTopic::default().with_name(topic_name(name)).with_assignments(None);
+            let topic = topic.with_count(visit.required("partitions")?);
+            let request = |_| {
+                CreatePartitionsRequest::default()
+                    .with_topics(vec![topic.clone()])
+                    .with_timeout_ms(TIMEOUT_MS)
+            };
+            let grown = visit.client().call("createPartitions", To::Controller, request, |_, answer| {
+                answer
+                    .results
+                    .iter()
+                    .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+            });
+            Ok(grown.await?)
+        })
+        .await
+}
+
+/// Returns the pattern for one topic. `kafka-topics` reads names as regular expressions.
+fn pattern(name: &str) -> String {
+    name.replace('.', r"\.")
+}
+
+pub(crate) async fn purge(visit: &Visit) -> Result<Reply> {
+    let (client, name) = (visit.client(), visit.text("topic"));
+    let leaders = cluster::leaders([&cluster::topic(client, name).await?]);
+    let entries: Vec<_> =
+        leaders.keys().map(|at| json!({ "topic": name, "partition": at.partition, "offset": -1 })).collect();
+    let file = html::quoted(&json!({ "version": 1, "partitions": entries }).to_string());
+    let change = Change {
+        title: format!("Purge {name}"),
+        action: "Delete all records",
+        fields: html! { p { "This deletes all records of the topic for good. The topic, its settings and its offsets stay." } },
+        command: format!(
+            "echo {file} | {}",
+            visit.command("kafka-delete-records", &["--offset-json-file", "/dev/stdin"])
+        ),
+        confirm: Some(name.into()),
+        done: format!("Deleted all records of the topic {name}."),
+        back: page_of(name),
+        ..Change::default()
+    };
+    change
+        .offer(visit, async {
+            if let Some((at, _)) = leaders.iter().find(|(_, leader)| **leader < 0) {
+                return Err(Fault::invalid(format!(
+                    "{at} has no leader, so nothing was deleted. Start its brokers first."
+                )));
+            }
+            for leader in std::collections::BTreeSet::from_iter(leaders.values()) {
+                let led = by_topic(leaders.iter().filter(|(_, id)| *id == leader).map(|(at, _)| at))
+                    .into_values()
+                    .flatten();
+                let all = |index| {
+                    DeleteRecordsPartition::default().with_partition_index(index).with_offset(Spec::LATEST.0)
+                };
+                let topic = DeleteRecordsTopic::default()
+                    .with_name(topic_name(name))
+                    .with_partitions(led.map(all).collect());
+                let request = |_| {
+                    DeleteRecordsRequest::default()
+                        .with_topics(vec![topic.clone()])
+                        .with_timeout_ms(TIMEOUT_MS)
+                };
+                let deleted = client.call("deleteRecords", To::Node(*leader), request, |_, answer| {
+                    answer.topics.iter().flat_map(|it| &it.partitions).try_for_each(|one| {
+                        let is_compacted = ErrorCode(one.error_code) == ErrorCode::POLICY_VIOLATION;
+                        Error::check(
+                            one.error_code,
+                            is_compacted.then_some("the topic needs delete in its cleanup.policy"),
+                        )
+                    })
+                });
+                deleted.await?;
+            }
+            Ok(())
+        })
+        .await
+}
+
+pub(crate) async fn delete(visit: &Visit) -> Result<Reply> {
+    let name = visit.text("topic");
+    let partitions = cluster::topic(visit.client(), name).await?.partitions.len();
+    let change = Change {
+        title: format!("Delete {name}"),
+        action: "Delete topic",
+        fields: html! { p { "This deletes the topic with its " (count(partitions, "partition")) " and all records for good." } },
+        command: visit.command("kafka-topics", &["--delete", "--topic", &pattern(name)]),
+        confirm: Some(name.into()),
+        done: format!("Deleted the topic {name}."),
+        back: page_of(name),
+        next: Some("/topics".into()),
+        ..Change::default()
+    };
+    change
+        .offer(visit, async {
+            let failed = visit.client().delete_topics(&[name.to_owned()]).await?.pop();
+            failed.map_or(Ok(()), |(_, error)| Err(error.into()))
+        })
+        .await
+}

@@ -1,0 +1,144 @@
+//! The list of topics, and the partitions of one.
+
+use std::collections::HashMap;
+
+use maud::{Markup, html};
+use ottla_client::{Partition, Topic};
+use ottla_metrics::report::{Report, TopicUse, part};
+use ottla_types::TopicPartition;
+
+use super::problems::Down;
+use crate::{
+    cluster::{self, Answers},
+    html::{self, Tone, UNKNOWN, number},
+    visit::{Reply, Result, Visit},
+};
+
+/// Adds up the reports about each topic.
+fn uses(reports: &Answers<Report>) -> HashMap<&str, TopicUse> {
+    let mut uses: HashMap<&str, TopicUse> = HashMap::new();
+    for topic in reports.all().flat_map(|report| &report.topics) {
+        let sum = uses.entry(&topic.name).or_default();
+        sum.bytes += topic.bytes;
+        sum.tiered_bytes += topic.tiered_bytes;
+        sum.bytes_in += topic.bytes_in;
+        sum.bytes_out += topic.bytes_out;
+        sum.partitions.extend(&topic.partitions);
+    }
+    uses
+}
+
+/// Returns the local bytes, the tiered bytes and both rates.
+fn figures(used: Option<&TopicUse>) -> [String; 4] {
+    let Some(it) = used else { return [UNKNOWN; 4].map(str::to_owned) };
+    [html::size(it.bytes), html::size(it.tiered_bytes), html::rate(it.bytes_in), html::rate(it.bytes_out)]
+}
+
+fn health(topic: &Topic, down: &Down) -> (Tone, String) {
+    let count =
+        |is: fn(&Down, &Partition) -> bool| topic.partitions.iter().filter(|one| is(down, one)).count();
+    match (count(Down::is_offline), count(Down::lacks_replica)) {
+        (0, 0) => (Tone::Good, "in sync".into()),
+        (0, lacking) => (Tone::Warn, format!("{lacking} out of sync")),
+        (offline, _) => (Tone::Bad, format!("{offline} offline")),
+    }
+}
+
+pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
+    let (topics, reports) =
+        futures::join!(visit.client().topics(), cluster::reports(visit.client(), part::TOPICS, None));
+    let (mut topics, reports) = (topics?, reports?);
+    let (uses, down, matches) = (uses(&reports), Down::of(&reports), html::matcher(visit));
+    let (has_any, is_on) = (topics.iter().any(|topic| !topic.internal), |name| visit.given(name).is_some());
+    topics.retain(|topic| matches(&topic.name) && (!topic.internal || is_on("internal")));
+    topics.retain(|topic| !is_on("unhealthy") || health(topic, &down).0 != Tone::Good);
+    let weight = |it: &TopicUse| {
+        if visit.text("sort") == "size" { it.bytes + it.tiered_bytes } else { it.bytes_in as u64 }
+    };
+    if matches!(visit.text("sort"), "size" | "traffic") {
+        topics.sort_by_cached_key(|topic| std::cmp::Reverse(uses.get(topic.name.as_str()).map(weight)));
+    }
+    let (shown, pages) = html::pages(visit, topics.len());
+    let rows = html! {
+        @for topic in &topics[shown] {
+            @let (tone, state) = health(topic, &down);
+            tr {
+                td.name { (html::topic_link(&topic.name)) }
+                td { (html::badge(tone, &state)) }
+                td.n { (number(topic.partitions.len())) }
+                td.n { (topic.partitions.first().map_or(0, |first| first.replicas.len())) }
+                @for figure in figures(uses.get(topic.name.as_str())) { td.n { (figure) } }
+            }
+        }
+    };
+    let options = html! {
+        select name="sort" aria-label="Order" {
+            @for (value, text) in [("name", "By name"), ("size", "Largest first"), ("traffic", "Busiest first")] {
+                option value=(value) selected[value == visit.text("sort")] { (text) }
+            }
+        }
+        (html::check_box(visit, "Internal topics", "internal"))
+        (html::check_box(visit, "Only unhealthy", "unhealthy"))
+    };
+    let columns = ["Topic", "State", "#Partitions", "#Replicas", "#On disks", "#Tiered", "#In", "#Out"];
+    Reply::page(
+        "Topics",
+        html! {
+            (html::heading("Topics", &html::action(visit, "Create a topic", "/topics/create")))
+            (reports.warning())
+            (html::filter(visit, "Name of a topic", &[], &options))
+            @if !topics.is_empty() { (html::table("Topics", &columns, &rows)) (pages) }
+            @else if has_any { (html::empty("No topic matches the search.")) }
+            @else { (html::empty("There are no topics that you may see. Create one, or let a producer send a record.")) }
+        },
+    )
+}
+
+/// Returns the heading and the tabs of a topic's views.
+pub(crate) fn head(visit: &Visit, name: &str) -> Markup {
+    let action = |text, path| html::action(visit, text, &html::url(path, &[("topic", name)]));
+    let actions = html! {
+        (action("Write a record", "/topics/write")) (action("Add partitions", "/topics/grow"))
+        (action("Purge", "/topics/purge")) (action("Delete", "/topics/delete"))
+    };
+    let tabs =
+        [("/topics/show", "Partitions"), ("/topics/records", "Records"), ("/topics/configs", "Settings")];
+    html! { (html::heading(name, &actions)) (html::tabs(visit, &tabs, &[("topic", name)])) }
+}
+
+pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
+    let (client, name) = (visit.client(), visit.text("topic"));
+    let mut topic = cluster::topic(client, name).await?;
+    let (total, (shown, pages)) = (topic.partitions.len(), html::pages(visit, topic.partitions.len()));
+    topic.partitions = topic.partitions[shown].to_vec();
+    let leaders = cluster::leaders([&topic]);
+    let (reports, ranges) =
+        futures::join!(cluster::reports(client, part::TOPICS, Some(name)), cluster::ranges(client, &leaders));
+    let reports = reports?;
+    let (used, down) = (uses(&reports).remove(name), Down::of(&reports));
+    let sizes: HashMap<i32, u64> = used.iter().flat_map(|used| used.partitions.iter().copied()).collect();
+    let rows = html! {
+        @for one in &topic.partitions {
+            @let range = ranges.get(&TopicPartition::new(name, one.index));
+            tr {
+                td { a href=(html::url("/topics/records", &[("topic", name), ("partition", &one.index.to_string())])) { "Partition " (one.index) } }
+                td { @if down.is_offline(one) { (html::badge(Tone::Bad, "offline")) } @else { "Broker " (one.leader) } }
+                td { @for id in &one.replicas {
+                    @if down.serves(one, *id) { (html::badge(Tone::Plain, &id.to_string())) }
+                    @else { (html::badge(Tone::Warn, &format!("{id} out of sync"))) }
+                    " "
+                } }
+                @for value in [range.map(|it| it.start), range.map(|it| it.end)] { td.n { (value.map_or(UNKNOWN.into(), number)) } }
+                td.n { (sizes.get(&one.index).map_or(UNKNOWN.into(), |bytes| html::size(*bytes))) }
+            }
+        }
+    };
+    let [local, tiered, into, out] = figures(used.as_ref());
+    let live = html! {
+        (reports.warning())
+        (html::tiles(&[("Partitions", number(total)), ("On disks, all replicas", local), ("Tiered", tiered), ("In", into), ("Out", out)]))
+        (html::table("Partitions", &["Partition", "Leader", "Replicas", "#First offset", "#Next offset", "#On the leader's disk"], &rows))
+        (pages)
+    };
+    Reply::page(name, html! { (head(visit, name)) (html::live(&live)) })
+}

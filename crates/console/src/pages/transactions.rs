@@ -1,0 +1,180 @@
+//! Open transactions, and hanging ones: those that no coordinator will end (KIP-664).
+
+use futures::future::join_all;
+use maud::{Markup, html};
+use ottla_client::{Abort, Client, text};
+use ottla_metrics::report::part;
+use ottla_protocol::messages::{
+    ListTransactionsRequest, describe_producers_response::ProducerState,
+    describe_transactions_response::TransactionState,
+    list_transactions_response::TransactionState as Listing,
+};
+use ottla_types::TopicPartition;
+
+use crate::{
+    change::Change,
+    cluster::{self, Answers},
+    html::{self, ROWS, Tone, duration},
+    visit::{Fault, Reply, Result, Visit},
+};
+
+/// Milliseconds without a write after which a transaction may hang. `kafka-transactions` has the same default.
+const HANGING_MS: i64 = 15 * 60_000;
+
+async fn open(client: &Client) -> Result<Answers<Vec<Listing>>> {
+    let states = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
+    let request = |_| ListTransactionsRequest::default().with_state_filters(states.map(text).into());
+    cluster::ask_all(client, request, |answer| (answer.error_code == 0).then_some(answer.transaction_states))
+        .await
+}
+
+fn partitions(state: &TransactionState) -> impl Iterator<Item = TopicPartition> {
+    state
+        .topics
+        .iter()
+        .flat_map(|it| it.partitions.iter().map(|index| TopicPartition::new(it.topic.as_str(), *index)))
+}
+
+/// Returns the old open transactions of a partition whose coordinators do not know them.
+async fn hanging(visit: &Visit, at: &TopicPartition) -> Result<Vec<ProducerState>> {
+    let client = visit.client();
+    let mut old =
+        client.producers(std::slice::from_ref(at), None).await?.pop().map(|it| it.1).unwrap_or_default();
+    old.retain(|it| {
+        it.current_txn_start_offset >= 0 && visit.now().saturating_sub(it.last_timestamp) > HANGING_MS
+    });
+    if old.is_empty() {
+        return Ok(old);
+    }
+    let listed = open(client).await?;
+    if listed.missing().any(|node| !node.fenced) {
+        return Err(Fault::busy(
+            "A coordinator does not answer, so the transaction may not hang. Try again later.",
+        ));
+    }
+    for listing in listed.all().flatten() {
+        if old.iter().any(|it| it.producer_id == listing.producer_id)
+            && partitions(&client.transaction(&listing.transactional_id).await?.1).any(|known| known == *at)
+        {
+            old.retain(|it| it.producer_id != listing.producer_id);
+        }
+    }
+    Ok(old)
+}
+
+pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
+    let client = visit.client();
+    let (listed, reports) = (open(client).await?, cluster::reports(client, part::UNDECIDED, None).await?);
+    let mut ids: Vec<&str> =
+        listed.all().flatten().map(|listing| listing.transactional_id.as_str()).collect();
+    ids.sort_unstable();
+    let (shown, pages) = html::pages(visit, ids.len());
+    let states = join_all(ids[shown].iter().map(|id| client.transaction(id))).await;
+    let rows = html! {
+        @for (_, state) in states.iter().flatten() {
+            @let id = state.transactional_id.as_str();
+            tr {
+                td.name { (id) }
+                td { (html::badge(Tone::Plain, &state.transaction_state)) }
+                td.n { (duration(visit.now() - state.transaction_start_time_ms)) }
+                td.n { (duration(state.transaction_timeout_ms.into())) }
+                td.wide { (html::list(partitions(state))) }
+                td { @if visit.may_change() { a href=(html::url("/transactions/abort", &[("id", id)])) aria-label={ "Abort " (id) } { "Abort" } } }
+            }
+        }
+    };
+    let undecided = reports
+        .all()
+        .flat_map(|it| &it.undecided)
+        .map(|(topic, index)| TopicPartition::new(topic.as_str(), *index));
+    let live = html! {
+        (listed.warning())
+        (all_hanging(visit, undecided.collect()).await)
+        @if ids.is_empty() { (html::empty("No transaction is open.")) }
+        @else { (html::table("Open transactions", &["Transactional id", "State", "#Open for", "#Timeout", "Partitions", "_Action"], &rows)) (pages) }
+    };
+    Reply::page("Transactions", html! { h1 { "Transactions" } (html::live(&live)) })
+}
+
+/// Returns a warning for each hanging transaction in these partitions.
+async fn all_hanging(visit: &Visit, undecided: Vec<TopicPartition>) -> Markup {
+    // One request finds the few partitions that are worth a closer look.
+    let producers =
+        if undecided.is_empty() { Ok(Vec::new()) } else { visit.client().producers(&undecided, None).await };
+    let is_old = |it: &ProducerState| {
+        it.current_txn_start_offset >= 0 && visit.now().saturating_sub(it.last_timestamp) > HANGING_MS
+    };
+    let mut found = Vec::new();
+    for (at, _) in producers.iter().flatten().filter(|(_, all)| all.iter().any(is_old)).take(ROWS) {
+        found.extend(hanging(visit, at).await.into_iter().flatten().map(|producer| (at, producer)));
+    }
+    html! {
+        @if let Err(error) = &producers { p.hint { "The search for hanging transactions has failed. " (Fault::from(error.clone()).text) } }
+        @for (at, producer) in found {
+            @let (index, start) = (at.partition.to_string(), producer.current_txn_start_offset);
+            (html::alert(Tone::Bad, &html! {
+                strong { "A transaction hangs in " (at) "." } " Consumers with read_committed wait at "
+                a href=(html::record_url(&at.topic, at.partition, start)) { "offset " (start) } ". "
+                @if visit.may_change() {
+                    a href=(html::url("/transactions/abort", &[("topic", &at.topic), ("partition", &index), ("offset", &start.to_string())])) { "Abort it" }
+                }
+            }))
+        }
+    }
+}
+
+pub(crate) async fn abort(visit: &Visit) -> Result<Reply> {
+    let (client, back) = (visit.client(), "/transactions".to_owned());
+    let change = Change { action: "Abort transaction", back, ..Change::default() };
+    if let Some(id) = visit.given("id") {
+        let change = Change {
+            title: format!("Abort the transaction of {id}"),
+            fields: html! { p { "Consumers with read_committed will skip its records. The producer is fenced, and must start again." } },
+            command: visit
+                .command("kafka-transactions", &["forceTerminateTransaction", "--transactionalId", id]),
+            confirm: Some(id.into()),
+            done: format!("Aborted the transaction of {id}."),
+            ..change
+        };
+        return change.offer(visit, async { Ok(client.fence(id).await?) }).await;
+    }
+    let (at, start) = (
+        TopicPartition::new(visit.text("topic"), visit.required("partition")?),
+        visit.required::<i64>("offset")?,
+    );
+    let place = [
+        "abort",
+        "--topic",
+        &at.topic,
+        "--partition",
+        visit.text("partition"),
+        "--start-offset",
+        visit.text("offset"),
+    ];
+    let change = Change {
+        title: format!("Abort the hanging transaction in {at}"),
+        fields: html! { p { "Consumers with read_committed will skip its records from offset " (start) " on, and go on behind them." } },
+        command: visit.command("kafka-transactions", &place),
+        confirm: Some(at.to_string()),
+        done: format!("Aborted the transaction at offset {start} of {at}."),
+        ..change
+    };
+    change
+        .offer(visit, async {
+            let found =
+                hanging(visit, &at).await?.into_iter().find(|it| it.current_txn_start_offset == start);
+            let it = found.ok_or_else(|| {
+                Fault::missing("No transaction hangs at this offset. Look at the list again.")
+            })?;
+            let (producer_id, producer_epoch) = (it.producer_id.0, it.producer_epoch as i16);
+            Ok(client
+                .abort(&Abort {
+                    at: at.clone(),
+                    producer_id,
+                    producer_epoch,
+                    coordinator_epoch: it.coordinator_epoch.max(0),
+                })
+                .await?)
+        })
+        .await
+}

@@ -1,0 +1,142 @@
+//! Users with passwords for SCRAM (KIP-554).
+
+use maud::html;
+use ottla_client::{Client, Error, To, text};
+use ottla_protocol::messages::{
+    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
+    alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion},
+};
+use ottla_security::sasl::scram::{Hash, MIN_ITERATIONS};
+
+use super::acls::head;
+use crate::{
+    change::Change,
+    html,
+    visit::{Fault, Reply, Result, Visit},
+};
+
+const MECHANISMS: [(&str, Hash); 2] = [("SCRAM-SHA-512", Hash::Sha512), ("SCRAM-SHA-256", Hash::Sha256)];
+
+fn mechanism(visit: &Visit) -> (&'static str, Hash) {
+    MECHANISMS.into_iter().find(|(name, _)| *name == visit.text("mechanism")).unwrap_or(MECHANISMS[0])
+}
+
+/// Returns each user with each of its mechanisms.
+async fn describe(client: &Client) -> Result<Vec<(String, &'static str)>> {
+    let request = |_| DescribeUserScramCredentialsRequest::default().with_users(None);
+    let described = client.call("describeUserScramCredentials", To::Any, request, |_, answer| {
+        Error::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer.results)
+    });
+    let mut users = Vec::new();
+    for user in described.await? {
+        let own = MECHANISMS
+            .iter()
+            .filter(|(_, hash)| user.credential_infos.iter().any(|it| it.mechanism == hash.id()));
+        users.extend(own.map(|(name, _)| (user.user.to_string(), *name)));
+    }
+    users.sort();
+    Ok(users)
+}
+
+pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
+    let users = describe(visit.client()).await;
+    let all = users.as_deref().unwrap_or_default();
+    let (shown, pages) = html::pages(visit, all.len());
+    let rows = html! {
+        @for (user, mechanism) in &all[shown] {
+            @let url = |path| html::url(path, &[("user", user), ("mechanism", mechanism)]);
+            tr {
+                td.name { (user) }
+                td { (mechanism) }
+                td.n { @if visit.may_change() {
+                    a href=(url("/access/set-user")) aria-label={ "New password for " (user) } { "New password" } " "
+                    a href=(url("/access/delete-user")) aria-label={ "Delete " (user) } { "Delete" }
+                } }
+            }
+        }
+    };
+    Reply::page(
+        "Users",
+        html! {
+            (head(visit, &html::action(visit, "Add a user", "/access/set-user")))
+            @if let Err(fault) = &users { (html::empty(&fault.text)) }
+            @else if all.is_empty() { (html::empty("There are no users for SCRAM. Users of PLAIN, OAuth, Kerberos and certificates are kept elsewhere.")) }
+            @else { (html::table("Users", &["User", "Mechanism", "_Actions"], &rows)) (pages) }
+        },
+    )
+}
+
+async fn alter(client: &Client, request: AlterUserScramCredentialsRequest) -> Result<()> {
+    let altered = client.call(
+        "alterUserScramCredentials",
+        To::Controller,
+        |_| request.clone(),
+        |_, answer| {
+            answer.results.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+        },
+    );
+    Ok(altered.await?)
+}
+
+pub(crate) async fn set(visit: &Visit) -> Result<Reply> {
+    let (user, (name, hash)) = (visit.text("user"), mechanism(visit));
+    let setting = format!("{name}=[password=PASSWORD]");
+    let change = Change {
+        title: "Add a user, or set a password".into(),
+        action: "Save user",
+        fields: html! {
+            (html::field("Name", "user", user, ""))
+            label.field { span { "Password" } input type="password" name="password" autocomplete="new-password" required; }
+            (html::choice(visit, "Mechanism", "mechanism", &MECHANISMS.map(|(name, _)| (name, name))))
+        },
+        command: visit.command(
+            "kafka-configs",
+            &["--alter", "--user", visit.or("user", "NAME"), "--add-config", &setting],
+        ),
+        done: format!("Set the password of the user {user} for {name}."),
+        back: "/access/users".into(),
+        ..Change::default()
+    };
+    change
+        .offer(visit, async {
+            let password = visit
+                .given("password")
+                .filter(|it| !it.is_empty())
+                .ok_or_else(|| Fault::invalid("Enter a password."))?;
+            let salt: String = (0..2).map(|_| format!("{:016x}", (visit.shared.parts.random)())).collect();
+            let salted = hash.salted_password(password, salt.as_bytes(), MIN_ITERATIONS);
+            let credential =
+                ScramCredentialUpsertion::default().with_name(text(user)).with_mechanism(hash.id());
+            let credential = credential
+                .with_iterations(MIN_ITERATIONS)
+                .with_salt(salt.into())
+                .with_salted_password(salted.into());
+            alter(
+                visit.client(),
+                AlterUserScramCredentialsRequest::default().with_upsertions(vec![credential]),
+            )
+            .await
+        })
+        .await
+}
+
+pub(crate) async fn delete(visit: &Visit) -> Result<Reply> {
+    let (user, (name, hash)) = (visit.text("user"), mechanism(visit));
+    let change = Change {
+        title: format!("Delete the user {user}"),
+        action: "Delete user",
+        fields: html! { p { "The user can no longer log in with " (name) ". Open connections, sessions and ACLs stay." } },
+        command: visit.command("kafka-configs", &["--alter", "--user", user, "--delete-config", name]),
+        confirm: Some(user.into()),
+        done: format!("Deleted the password of the user {user} for {name}."),
+        back: "/access/users".into(),
+        ..Change::default()
+    };
+    let deletion = ScramCredentialDeletion::default().with_name(text(user)).with_mechanism(hash.id());
+    change
+        .offer(
+            visit,
+            alter(visit.client(), AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion])),
+        )
+        .await
+}

@@ -1,0 +1,192 @@
+//! Reads a topic in both directions, and searches it.
+
+mod fetch;
+pub(crate) mod show;
+
+use std::{collections::VecDeque, ops::Range};
+
+pub(crate) use fetch::{Fate, Source};
+use futures::{StreamExt as _, stream};
+use memchr::memmem::Finder;
+use ottla_records::RecordView;
+
+use crate::{
+    html::ROWS,
+    visit::{Fault, Result, Visit},
+};
+
+/// Bytes of records after which a window is given up, and a smaller one is tried.
+const MAX_WINDOW_BYTES: usize = 32 << 20;
+/// Offsets in the first window of a search.
+const FIRST_SEARCH_WINDOW: i64 = 4096;
+/// Time in milliseconds after which a search returns its progress. The browser then asks for the next step.
+const STEP_MS: i64 = 700;
+/// Time in milliseconds after which a page is sent with the records that it has.
+const PAGE_MS: i64 = 5000;
+/// Number of partitions that are read at a time.
+const AT_ONCE: usize = 16;
+
+/// A record in a list.
+pub(crate) struct Row {
+    pub partition: i32,
+    pub offset: i64,
+    pub timestamp: i64,
+    pub key: show::Preview,
+    pub value: show::Preview,
+    pub fate: Fate,
+}
+
+/// The records that a search wants.
+pub(crate) enum Wanted<'a> {
+    All,
+    Key(&'a [u8]),
+    /// Records with this text in the key, the value or a header.
+    Text(Box<Finder<'a>>),
+}
+
+impl Wanted<'_> {
+    fn matches(&self, record: &RecordView<'_>) -> bool {
+        match self {
+            Self::All => true,
+            Self::Key(key) => record.key == Some(key),
+            Self::Text(text) => {
+                let has = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| text.find(bytes).is_some());
+                has(record.value)
+                    || has(record.key)
+                    || record.headers.clone().any(|it| has(Some(it.key)) || has(it.value))
+            }
+        }
+    }
+}
+
+/// The unread part of a partition.
+pub(crate) struct Reader<'a> {
+    pub source: Source<'a>,
+    unread: Range<i64>,
+    is_backward: bool,
+    /// Records that were read and not taken yet, oldest first.
+    rows: VecDeque<Row>,
+    /// Number of offsets that the next read covers.
+    window: i64,
+    /// The reason why the partition cannot be read.
+    pub fault: Option<Fault>,
+}
+
+impl<'a> Reader<'a> {
+    pub(crate) fn new(source: Source<'a>, unread: Range<i64>, is_backward: bool) -> Self {
+        Self { source, unread, is_backward, rows: VecDeque::new(), window: 1, fault: None }
+    }
+
+    /// Returns the offsets that were not taken yet.
+    pub(crate) fn left(&self) -> Range<i64> {
+        match (self.next(), self.is_backward) {
+            (None, _) => self.unread.clone(),
+            (Some(next), true) => self.unread.start..next.offset + 1,
+            (Some(next), false) => next.offset..self.unread.end,
+        }
+    }
+
+    fn next(&self) -> Option<&Row> {
+        if self.is_backward { self.rows.back() } else { self.rows.front() }
+    }
+
+    fn needs_read(&self) -> bool {
+        self.rows.is_empty() && !self.unread.is_empty() && self.fault.is_none()
+    }
+
+    /// Reads the next window, and keeps a page of the wanted records at most.
+    async fn read(&mut self, wanted: &Wanted<'_>) {
+        let Range { start, end } = self.unread;
+        let window = match self.is_backward {
+            true => start.max(end.saturating_sub(self.window))..end,
+            false => start..end.min(start.saturating_add(self.window)),
+        };
+        let (mut rows, mut bytes, mut has_dropped) = (VecDeque::new(), 0, false);
+        let (partition, is_backward) = (self.source.partition, self.is_backward);
+        let mut each = |record: &RecordView<'_>, fate| {
+            bytes += record.value.map_or(0, <[u8]>::len) + record.key.map_or(0, <[u8]>::len) + 16;
+            if wanted.matches(record) {
+                has_dropped |= rows.len() == ROWS && rows.pop_front().is_some();
+                let (key, value) = (show::Preview::of(record.key), show::Preview::of(record.value));
+                rows.push_back(Row {
+                    partition,
+                    offset: record.offset,
+                    timestamp: record.timestamp,
+                    key,
+                    value,
+                    fate,
+                });
+            }
+            bytes < MAX_WINDOW_BYTES && (is_backward || rows.len() < ROWS)
+        };
+        let reached = match self.source.each(window.clone(), &mut each).await {
+            Ok(reached) => reached,
+            Err(fault) => return self.fault = Some(fault),
+        };
+        if !is_backward {
+            self.unread.start = reached;
+        } else if reached == window.end {
+            self.unread.end = rows.front().filter(|_| has_dropped).map_or(window.start, |first| first.offset);
+        } else {
+            // Newer records of the window were not reached, so the older ones must wait.
+            return self.window = ((window.end - window.start) / 8).max(1);
+        }
+        if bytes < MAX_WINDOW_BYTES / 8 && !has_dropped {
+            self.window = self.window.saturating_mul(4);
+        }
+        self.rows = rows;
+    }
+}
+
+/// Takes one page of records from all partitions, in the order of their timestamps.
+pub(crate) async fn browse(visit: &Visit, readers: &mut [Reader<'_>]) -> Vec<Row> {
+    let clock = &visit.shared.parts.clock;
+    let (end, share) = (clock.ticks().plus(PAGE_MS), (ROWS / readers.len().max(1) + 2) as i64);
+    readers.iter_mut().for_each(|reader| reader.window = share);
+    let mut rows = Vec::new();
+    while rows.len() < ROWS {
+        // The next record is only known when each partition has shown its own.
+        while readers.iter().any(Reader::needs_read) && clock.ticks() < end {
+            let waiting = readers.iter_mut().filter(|reader| reader.needs_read()).take(AT_ONCE);
+            stream::iter(waiting).for_each_concurrent(None, |reader| reader.read(&Wanted::All)).await;
+        }
+        let order = |reader: &&mut Reader<'_>| {
+            reader
+                .next()
+                .map(|row| if reader.is_backward { row.timestamp } else { row.timestamp.saturating_neg() })
+        };
+        let Some(reader) = readers.iter_mut().max_by_key(order) else { break };
+        let Some(row) = (if reader.is_backward { reader.rows.pop_back() } else { reader.rows.pop_front() })
+        else {
+            break;
+        };
+        rows.push(row);
+    }
+    rows
+}
+
+/// Runs one step of a search. The partitions take turns, so the step changes their order.
+pub(crate) async fn search(
+    visit: &Visit,
+    readers: &mut [Reader<'_>],
+    wanted: &Wanted<'_>,
+) -> Result<Vec<Row>> {
+    // One search runs at a time, so searches use one processor at most.
+    let place =
+        tokio::time::timeout(std::time::Duration::from_secs(3), visit.shared.searches.acquire()).await;
+    let _place = place.map_err(|_| Fault::busy("Too many searches are running. Try again in a moment."))?;
+    let clock = &visit.shared.parts.clock;
+    let (end, mut rows) = (clock.ticks().plus(STEP_MS), Vec::new());
+    readers.iter_mut().for_each(|reader| reader.window = FIRST_SEARCH_WINDOW);
+    while rows.len() < ROWS && clock.ticks() < end {
+        let Some(turn) = readers.iter().position(Reader::needs_read) else { break };
+        readers[turn].read(wanted).await;
+        rows.extend(readers[turn].rows.drain(..));
+        readers.rotate_left(turn + 1);
+    }
+    rows.sort_by_key(|row| (row.timestamp, row.offset));
+    if readers.first().is_some_and(|reader| reader.is_backward) {
+        rows.reverse();
+    }
+    Ok(rows)
+}

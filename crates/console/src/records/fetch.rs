@@ -1,0 +1,158 @@
+//! Reads a range of offsets from a partition's leader.
+
+use std::ops::Range;
+
+use ottla_client::{Aborted, Client, Error, To, topic_name};
+use ottla_protocol::messages::{
+    FetchRequest,
+    fetch_request::{FetchPartition, FetchTopic},
+    fetch_response::PartitionData,
+};
+use ottla_records::{BatchError, RecordView, batches_lenient};
+use ottla_types::{ErrorCode, NodeId};
+
+use crate::visit::{Fault, Result};
+
+/// Smallest and largest size of a fetch in bytes. A larger batch still comes whole.
+const FETCH_BYTES: (i64, i64) = (16 << 10, 2 << 20);
+/// Longest wait for records that must come from the bucket, in milliseconds.
+const REMOTE_WAIT_MS: i32 = 2500;
+
+/// The outcome of a record's transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// The record is committed, or belongs to no transaction.
+    Committed,
+    Aborted,
+    /// This or an earlier transaction is open, so the leader does not tell the outcome.
+    Undecided,
+}
+
+/// A partition with its leader.
+#[derive(Clone, Copy)]
+pub(crate) struct Source<'a> {
+    pub client: &'a Client,
+    pub topic: &'a str,
+    pub partition: i32,
+    pub leader: NodeId,
+}
+
+type Each<'a> = dyn FnMut(&RecordView<'_>, Fate) -> bool + 'a;
+
+impl Source<'_> {
+    /// Passes records to `each` until it returns false. Returns the first offset that was not passed.
+    pub(crate) async fn each(&self, mut offsets: Range<i64>, each: &mut Each<'_>) -> Result<i64> {
+        while !offsets.is_empty() {
+            let bytes =
+                (offsets.end - offsets.start).saturating_mul(1024).clamp(FETCH_BYTES.0, FETCH_BYTES.1);
+            let (data, before) = (self.records(offsets.start, bytes as i32).await?, offsets.start);
+            if before >= data.high_watermark {
+                return Ok(offsets.end);
+            }
+            let goes_on = pass(&data, &mut offsets, each).map_err(|error| {
+                Fault::invalid(format!(
+                    "Offset {} cannot be read: {error}. Begin at a later one.",
+                    offsets.start
+                ))
+            })?;
+            if !goes_on {
+                break;
+            }
+            if offsets.start == before {
+                return Err(Fault::busy(format!(
+                    "The leader has not sent offset {before} in time. Try again."
+                )));
+            }
+        }
+        Ok(offsets.start.min(offsets.end))
+    }
+
+    /// Returns the first record from an offset on, as `read` converts it.
+    pub(crate) async fn first<T>(
+        &self,
+        from: i64,
+        read: impl Fn(&RecordView<'_>, Fate) -> T,
+    ) -> Result<Option<T>> {
+        let mut found = None;
+        let mut each = |record: &RecordView<'_>, fate| found.replace(read(record, fate)).is_some();
+        // Markers and compaction leave gaps.
+        if self.each(from..from.saturating_add(4), &mut each).await.map(|_| found.is_none())? {
+            let mut each = |record: &RecordView<'_>, fate| found.replace(read(record, fate)).is_some();
+            self.each(from.saturating_add(4)..i64::MAX, &mut each).await?;
+        }
+        Ok(found)
+    }
+
+    /// Fetches committed records if there are any, because only such a response lists aborted transactions.
+    async fn records(&self, offset: i64, bytes: i32) -> Result<PartitionData> {
+        let data = self.fetch(offset, bytes, true, 0).await?;
+        if offset >= data.high_watermark || data.records.as_ref().is_some_and(|records| !records.is_empty()) {
+            return Ok(data);
+        }
+        self.fetch(offset, bytes, offset < data.last_stable_offset, REMOTE_WAIT_MS).await
+    }
+
+    async fn fetch(
+        &self,
+        offset: i64,
+        bytes: i32,
+        is_committed: bool,
+        wait_ms: i32,
+    ) -> Result<PartitionData> {
+        let request = |_| {
+            let wanted = FetchPartition::default().with_partition(self.partition).with_fetch_offset(offset);
+            let topic = FetchTopic::default().with_topic(topic_name(self.topic));
+            FetchRequest::default()
+                .with_replica_id((-1).into())
+                .with_max_wait_ms(wait_ms)
+                .with_min_bytes(1)
+                .with_max_bytes(bytes)
+                .with_isolation_level(is_committed.into())
+                .with_session_epoch(-1)
+                .with_topics(vec![topic.with_partitions(vec![wanted.with_partition_max_bytes(bytes)])])
+        };
+        let (_, mut answer) =
+            self.client.once("fetch", To::Node(self.leader), ottla_balancer::CALL_TIMEOUT, request).await?;
+        Error::check(answer.error_code, None)?;
+        let Some(mut data) = answer.responses.pop().and_then(|mut topic| topic.partitions.pop()) else {
+            return Err(Fault::busy("Your quota for reading is used up. Try again in a moment."));
+        };
+        if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
+            return Err(Fault::missing(format!(
+                "The partition has no offset {offset}. Retention may have deleted it."
+            )));
+        }
+        Error::check(data.error_code, None)?;
+        if !is_committed {
+            data.last_stable_offset = -1;
+        }
+        Ok(data)
+    }
+}
+
+/// Passes the records of a response, and moves the start of `offsets`. False if `each` has returned false.
+fn pass(data: &PartitionData, offsets: &mut Range<i64>, each: &mut Each<'_>) -> Result<bool, BatchError> {
+    let mut aborted = Aborted::new(data.aborted_transactions.as_deref().unwrap_or_default());
+    for batch in batches_lenient(data.records.clone().unwrap_or_default()) {
+        let batch = batch?;
+        let fate = match aborted.hides(&batch)? {
+            true => Fate::Aborted,
+            false if batch.header.is_transactional() && data.last_stable_offset < 0 => Fate::Undecided,
+            false => Fate::Committed,
+        };
+        let mut records = batch.records()?;
+        while let Some(record) =
+            records.try_next()?.filter(|it| !batch.header.is_control() && it.offset < offsets.end)
+        {
+            if record.offset >= offsets.start && !each(&record, fate) {
+                offsets.start = record.offset + 1;
+                return Ok(false);
+            }
+        }
+        offsets.start = offsets.start.max(batch.header.next_offset());
+        if offsets.is_empty() {
+            break;
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,225 @@
+//! One request of a browser, and the reply to it.
+
+use std::{
+    net::SocketAddr,
+    str::FromStr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use axum::http::StatusCode;
+use maud::Markup;
+use ottla_client::{Client, ClientOptions, Error, Failure, PeerOptions, text};
+use ottla_protocol::messages::OttlaActAsRequest;
+use ottla_security::Principal;
+use ottla_types::ErrorCode;
+
+use crate::{Shared, html};
+
+/// Longest time for a question to the cluster. A node that needs longer counts as down.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum number of parameters of a request. Further ones are ignored.
+const MAX_PARAMETERS: usize = 64;
+
+pub(crate) type Result<T, E = Fault> = std::result::Result<T, E>;
+
+/// A request that has passed the guard.
+pub(crate) struct Visit {
+    pub shared: Arc<Shared>,
+    /// `None` before the login.
+    pub user: Option<Principal>,
+    /// The id in the cookie, or an empty text.
+    pub session: String,
+    pub address: SocketAddr,
+    /// The secret that each form of this user must have.
+    pub token: String,
+    pub is_post: bool,
+    pub path: String,
+    pub query: Vec<(String, String)>,
+    form: Vec<(String, String)>,
+    client: OnceLock<Client>,
+}
+
+/// The result of a page.
+pub(crate) enum Reply {
+    Page {
+        status: StatusCode,
+        title: String,
+        body: Markup,
+    },
+    /// A piece of HTML for the script.
+    Part(Markup),
+    /// `session` is a new value for the cookie.
+    Redirect {
+        to: String,
+        session: Option<String>,
+    },
+}
+
+impl Reply {
+    pub(crate) fn page(title: impl Into<String>, body: Markup) -> Result<Self> {
+        Ok(Self::Page { status: StatusCode::OK, title: title.into(), body })
+    }
+
+    pub(crate) fn to(to: String) -> Self {
+        Self::Redirect { to, session: None }
+    }
+}
+
+/// The reason why a page or a change has failed. The text has the remedy.
+#[derive(Clone, Debug)]
+pub(crate) struct Fault {
+    pub status: StatusCode,
+    pub text: String,
+}
+
+impl Fault {
+    pub(crate) fn invalid(text: impl Into<String>) -> Self {
+        Self { status: StatusCode::BAD_REQUEST, text: text.into() }
+    }
+
+    pub(crate) fn missing(text: impl Into<String>) -> Self {
+        Self { status: StatusCode::NOT_FOUND, text: text.into() }
+    }
+
+    pub(crate) fn busy(text: impl Into<String>) -> Self {
+        Self { status: StatusCode::TOO_MANY_REQUESTS, text: text.into() }
+    }
+}
+
+impl From<Error> for Fault {
+    fn from(error: Error) -> Self {
+        use ErrorCode as Code;
+        let (status, remedy) = match error.code() {
+            Code::CLUSTER_AUTHORIZATION_FAILED
+            | Code::TOPIC_AUTHORIZATION_FAILED
+            | Code::GROUP_AUTHORIZATION_FAILED
+            | Code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => (StatusCode::FORBIDDEN, ""),
+            Code::UNKNOWN_TOPIC_OR_PARTITION | Code::GROUP_ID_NOT_FOUND => {
+                (StatusCode::NOT_FOUND, " Check the name.")
+            }
+            Code::NON_EMPTY_GROUP | Code::UNKNOWN_MEMBER_ID => {
+                (StatusCode::CONFLICT, " Stop the group's members first.")
+            }
+            Code::SECURITY_DISABLED => (StatusCode::CONFLICT, " Set authorizer.class.name to use ACLs."),
+            _ if error.clone().retriable_if_temporary().is_retriable() => {
+                (StatusCode::SERVICE_UNAVAILABLE, " The overview shows which nodes are down.")
+            }
+            _ => (StatusCode::BAD_REQUEST, ""),
+        };
+        Self { status, text: html::sentence(&error.to_string()) + remedy }
+    }
+}
+
+impl Visit {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        (path, query, form): (&str, &str, &[u8]),
+        (user, session, address): (Option<Principal>, &str, SocketAddr),
+        token: String,
+        is_post: bool,
+    ) -> Self {
+        let parse = |bytes| form_urlencoded::parse(bytes).into_owned().take(MAX_PARAMETERS).collect();
+        let (query, form, client) = (parse(query.as_bytes()), parse(form), OnceLock::new());
+        Self {
+            shared,
+            user,
+            session: session.into(),
+            address,
+            token,
+            is_post,
+            path: path.into(),
+            query,
+            form,
+            client,
+        }
+    }
+
+    /// Returns a field of the form, or else a parameter of the URL.
+    pub(crate) fn given(&self, name: &str) -> Option<&str> {
+        self.form.iter().chain(&self.query).find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Same as [`given`](Self::given), but a missing value is empty.
+    pub(crate) fn text(&self, name: &str) -> &str {
+        self.given(name).unwrap_or_default()
+    }
+
+    /// Returns a value, or a default in place of an empty one.
+    pub(crate) fn or<'a>(&'a self, name: &str, default: &'a str) -> &'a str {
+        Some(self.text(name)).filter(|text| !text.is_empty()).unwrap_or(default)
+    }
+
+    /// Returns a number, unless the value is empty.
+    pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
+        let parse = |text: &str| {
+            text.parse().map_err(|_| Fault::invalid(format!("Enter a valid number for {name}.")))
+        };
+        Some(self.text(name).trim()).filter(|text| !text.is_empty()).map(parse).transpose()
+    }
+
+    /// Returns a number that must be there.
+    pub(crate) fn required<T: FromStr>(&self, name: &str) -> Result<T> {
+        self.number(name)?.ok_or_else(|| Fault::invalid(format!("Enter a number for {name}.")))
+    }
+
+    /// Returns the URL of this page.
+    pub(crate) fn here(&self) -> String {
+        self.with(&[])
+    }
+
+    /// Returns the URL of this page with some other parameters.
+    pub(crate) fn with(&self, changed: &[(&str, &str)]) -> String {
+        let kept = self.query.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let kept = kept.filter(|(name, _)| *name != "done" && changed.iter().all(|(other, _)| other != name));
+        html::url(&self.path, &kept.chain(changed.iter().copied()).collect::<Vec<_>>())
+    }
+
+    /// Returns the wall time in milliseconds since 1970.
+    pub(crate) fn now(&self) -> i64 {
+        self.shared.parts.clock.wall().0
+    }
+
+    pub(crate) fn may_change(&self) -> bool {
+        !self.shared.config().console.is_read_only
+    }
+
+    /// Returns the client of this request. Its connections end with the request.
+    pub(crate) fn client(&self) -> &Client {
+        let timeout = if self.is_post { ottla_balancer::CALL_TIMEOUT } else { QUESTION_TIMEOUT };
+        self.client.get_or_init(|| self.new_client(timeout))
+    }
+
+    /// Returns a client that acts as the user.
+    pub(crate) fn new_client(&self, timeout: Duration) -> Client {
+        let (parts, own_id) = (&self.shared.parts, self.shared.config().node_id);
+        let image = parts.image.get();
+        let mut brokers: Vec<_> = image.brokers.values().collect();
+        brokers.sort_by_key(|broker| (broker.id != own_id, broker.fenced));
+        let address = |id| image.broker(id)?.listener(&parts.listener).map(|at| (at.host.clone(), at.port));
+        let principal = self.user.clone().unwrap_or_else(Principal::anonymous).encode();
+        let peers = PeerOptions {
+            client_id: "ottla-console".into(),
+            request_timeout: timeout,
+            user: Some(Arc::new(OttlaActAsRequest { principal, address: text(&self.address.to_string()) })),
+            shortcut: address(own_id).zip(parts.own_socket).map(Arc::new),
+            ..parts.peers.clone()
+        };
+        let bootstrap = brokers.iter().filter_map(|broker| address(broker.id)).collect();
+        Client::new(ClientOptions { bootstrap, controllers: false, peers, timeout, notice: None })
+    }
+
+    /// Returns a command of Ottla's tools, with the options that connect it to this cluster.
+    pub(crate) fn command(&self, tool: &str, arguments: &[&str]) -> String {
+        let image = self.shared.parts.image.get();
+        let broker = image.broker(self.shared.config().node_id).or_else(|| image.brokers.values().next());
+        let listeners = broker.map_or(&[][..], |broker| &broker.listeners);
+        let listener = listeners.iter().min_by_key(|at| *at.name == *self.shared.parts.listener);
+        let address = listener.map(|at| html::address(&at.host, at.port)).unwrap_or_default();
+        let mut words = vec!["ottla", tool, "--bootstrap-server", &address];
+        if listener.is_some_and(|at| at.security_protocol != 0) {
+            words.extend(["--command-config", "client.properties"]);
+        }
+        words.iter().chain(arguments).map(|word| html::quoted(word)).collect::<Vec<_>>().join(" ")
+    }
+}

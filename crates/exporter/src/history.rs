@@ -1,0 +1,144 @@
+//! The last hour of this broker, for the charts of the console.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_metrics::{
+    Flow, Histogram, QUANTILES, Times,
+    report::{HISTORY_SECONDS, SAMPLE_SECONDS, Sample},
+};
+
+use crate::{Broker, Exporter};
+
+/// Maximum number of groups with a history. Further groups get none.
+const MAX_GROUPS: usize = 2000;
+/// Maximum length in bytes of the id of such a group.
+const MAX_ID: usize = 255;
+/// Number of groups above which only every third sample measures the lag.
+const MANY_GROUPS: usize = 100;
+
+/// Samples, oldest first.
+#[derive(Default)]
+pub(crate) struct History {
+    pub(crate) samples: VecDeque<Sample>,
+    /// Time and lag of each group.
+    pub(crate) lags: HashMap<String, VecDeque<(u32, f32)>>,
+}
+
+/// Counters at one time.
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    at: Duration,
+    bytes: [u64; 2],
+    /// Answered requests of Produce and Fetch.
+    requests: [u64; 2],
+}
+
+impl History {
+    /// Adds a sample. `lags` has all groups, if they were measured.
+    fn add(&mut self, mut sample: Sample, lags: Option<HashMap<String, i64>>) {
+        let is_kept = |time: u32| time < sample.time && sample.time - time < HISTORY_SECONDS;
+        sample.lag = self.samples.back().map_or(0.0, |last| last.lag);
+        self.samples.retain(|old| is_kept(old.time));
+        if let Some(lags) = lags {
+            sample.lag = lags.values().map(|lag| *lag as f32).sum();
+            self.lags.retain(|id, points| {
+                points.retain(|(time, _)| is_kept(*time));
+                // A group that has moved to another coordinator may come back.
+                !points.is_empty() && (lags.len() < MAX_GROUPS || lags.contains_key(id))
+            });
+            for (id, lag) in lags {
+                if id.len() <= MAX_ID && (self.lags.len() < MAX_GROUPS || self.lags.contains_key(&id)) {
+                    self.lags.entry(id).or_default().push_back((sample.time, lag as f32));
+                }
+            }
+        }
+        self.samples.push_back(sample);
+    }
+}
+
+impl Exporter {
+    /// Takes samples until the runtime ends. Has no effect on a node without the broker role.
+    pub async fn keep_history(self: Arc<Self>) {
+        let Some(broker) = self.broker.get() else { return };
+        let (interval, mut before) = (i64::from(SAMPLE_SECONDS) * 1000, self.counts(broker));
+        loop {
+            // All brokers sample at the same times.
+            let wall = self.node.clock.wall().0;
+            let next = (wall + 100).div_euclid(interval) * interval + interval;
+            tokio::time::sleep(Duration::from_millis((next - wall).unsigned_abs())).await;
+            let (time, now) = (u32::try_from(next / 1000).unwrap_or(0), self.counts(broker));
+            let sample = self.sample(time, &std::mem::replace(&mut before, now), &now);
+            let is_due = self.history.lock().lags.len() <= MANY_GROUPS || time % (3 * SAMPLE_SECONDS) == 0;
+            let lags = if is_due { Some(self.lags(broker).await) } else { None };
+            self.history.lock().add(sample, lags);
+        }
+    }
+
+    fn counts(&self, broker: &Broker) -> Counts {
+        let (_, traffic) = broker.replicas.traffic();
+        let answered = |name| self.node.metrics.requests.api(name).versions().map(|(_, count)| count).sum();
+        Counts {
+            at: self.node.clock.monotonic(),
+            bytes: [Flow::BytesIn, Flow::BytesOut].map(|flow| traffic.get(flow)),
+            requests: ["Produce", "Fetch"].map(answered),
+        }
+    }
+
+    fn sample(&self, time: u32, before: &Counts, now: &Counts) -> Sample {
+        let seconds = now.at.saturating_sub(before.at).as_secs_f32().max(0.001);
+        let [bytes_in, bytes_out] =
+            [0, 1].map(|at| now.bytes[at].saturating_sub(before.bytes[at]) as f32 / seconds);
+        let slowest = |at: usize, name, of: fn(&Times) -> &Histogram| {
+            let place = QUANTILES.iter().position(|(name, _)| *name == "0.99")?;
+            let micros = of(self.node.metrics.requests.api(name).times()?).quantiles()?[place];
+            (now.requests[at] > before.requests[at]).then_some(micros as f32 / 1000.0)
+        };
+        let (produce_ms, fetch_ms) =
+            (slowest(0, "Produce", |it| &it.total), slowest(1, "Fetch", |it| &it.local));
+        Sample { time, bytes_in, bytes_out, produce_ms, fetch_ms, lag: 0.0 }
+    }
+
+    /// Returns the lag of this broker's groups, and its part of the lag of share groups.
+    async fn lags(&self, broker: &Broker) -> HashMap<String, i64> {
+        let (groups, queues) = self.groups_and_queues(broker, None).await;
+        let groups = groups.into_iter().filter(|group| !group.topics.is_empty());
+        let groups = groups.map(|group| (group.id, group.topics.iter().map(|(_, lag)| lag).sum()));
+        let mut lags: HashMap<String, i64> = groups.collect();
+        queues.into_iter().for_each(|queue| *lags.entry(queue.group).or_default() += queue.lag);
+        lags
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add(history: &mut History, time: u32, lags: Option<&[(&str, i64)]>) {
+        let lags = lags.map(|lags| lags.iter().map(|(id, lag)| ((*id).to_owned(), *lag)).collect());
+        history.add(Sample { time, ..Sample::default() }, lags);
+    }
+
+    #[test]
+    fn keeps_only_the_last_hour() {
+        let mut history = History::default();
+        add(&mut history, 10, Some(&[("old", 1), ("both", 2)]));
+        add(&mut history, 20, None);
+        assert_eq!(history.samples.iter().map(|it| it.lag).collect::<Vec<_>>(), [3.0, 3.0]);
+        add(&mut history, 3610, Some(&[("both", 5)]));
+        assert_eq!(history.samples.iter().map(|it| it.time).collect::<Vec<_>>(), [20, 3610]);
+        assert_eq!(history.lags, HashMap::from([("both".to_owned(), VecDeque::from([(3610, 5.0)]))]));
+        add(&mut history, 30, None);
+        assert_eq!(history.samples.len(), 2, "a clock that goes back drops later samples");
+    }
+
+    #[test]
+    fn limits_the_number_of_groups() {
+        let mut history = History::default();
+        history.add(Sample::default(), Some((0..2 * MAX_GROUPS).map(|id| (id.to_string(), 1)).collect()));
+        assert_eq!((history.lags.len(), history.samples[0].lag), (MAX_GROUPS, 2.0 * MAX_GROUPS as f32));
+    }
+}

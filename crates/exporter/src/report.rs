@@ -1,0 +1,115 @@
+//! Collects this node's report for the console.
+
+use std::sync::Arc;
+
+use ottla_metrics::report::{Disk, GroupLag, Queue, Report, TopicUse, part};
+use ottla_replica::{HostedTopic, ReplicaManager};
+
+use crate::{Broker, Exporter, groups::KnownGroups, shares};
+
+impl Exporter {
+    /// Returns the wanted parts of the report. `name` limits its topics and groups. The decisions are those
+    /// of this node.
+    pub async fn report(self: Arc<Self>, parts: i32, name: Option<String>) -> Report {
+        let (mut report, wants) = (Report::default(), move |part| parts & part != 0);
+        if wants(part::DECISIONS) {
+            report.decisions = self.node.metrics.decisions.all();
+        }
+        let Some(broker) = self.broker.get() else { return report };
+        let _place = self.reporting.acquire().await;
+        if wants(part::GROUPS) {
+            (report.groups, report.queues) = self.groups_and_queues(broker, name.as_deref()).await;
+            let history = self.history.lock();
+            report
+                .lag_history
+                .extend(name.as_ref().and_then(|id| history.lags.get(id)).into_iter().flatten());
+        }
+        if wants(part::SAMPLES) {
+            report.samples.extend(&self.history.lock().samples);
+        }
+        if wants(part::DISKS) {
+            report.disks = disks(&broker.replicas);
+        }
+        // A look at each of many replicas would block a worker.
+        let exporter = self.clone();
+        let replicas = tokio::task::spawn_blocking(move || {
+            let broker = exporter.broker.get()?;
+            let topics = wants(part::TOPICS).then(|| exporter.topics(broker, name.as_deref()));
+            let undecided = wants(part::UNDECIDED).then(|| undecided(&broker.replicas));
+            Some((topics.unwrap_or_default(), undecided.unwrap_or_default()))
+        });
+        (report.topics, report.undecided) = replicas.await.ok().flatten().unwrap_or_default();
+        report
+    }
+
+    /// Returns the groups that this broker coordinates, and the share partitions that it leads.
+    pub(crate) async fn groups_and_queues(
+        &self,
+        broker: &Broker,
+        id: Option<&str>,
+    ) -> (Vec<GroupLag>, Vec<Queue>) {
+        // The offsets of all groups are not kept, because that would cost memory without a browser.
+        let groups = KnownGroups::default().describe(broker, id).await.lags();
+        let queues = shares::describe(&broker.deliveries).await.into_iter();
+        let queues = queues.filter(|queue| id.is_none_or(|id| *queue.key.group == *id)).map(|queue| Queue {
+            group: queue.key.group.to_string(),
+            topic: queue.topic.to_string(),
+            partition: queue.key.partition.partition,
+            lag: queue.lag,
+            open: queue.open,
+            retries: queue.retries,
+            waiting_for_dead_letter: queue.waiting_for_dead_letter,
+        });
+        (groups, queues.collect())
+    }
+
+    fn topics(&self, broker: &Broker, name: Option<&str>) -> Vec<TopicUse> {
+        let (hosted, _) = broker.replicas.traffic();
+        let tiered = broker.tiering.as_ref().map(|tiering| tiering.progress()).unwrap_or_default();
+        let topic = |topic: &HostedTopic| {
+            let [bytes_in, bytes_out] = self.topic_rates.lock().bytes(&topic.name);
+            let led = topic.replicas().filter(|replica| name.is_some() && replica.view().is_leader);
+            TopicUse {
+                name: topic.name.to_string(),
+                bytes: topic.replicas().map(|replica| replica.size()).sum(),
+                tiered_bytes: tiered.get(&topic.name).map_or(0, |progress| progress.remote.bytes),
+                bytes_in,
+                bytes_out,
+                partitions: led.map(|replica| (replica.name().partition, replica.size())).collect(),
+            }
+        };
+        hosted.iter().filter(|one| name.is_none_or(|name| *one.name == *name)).map(|one| topic(one)).collect()
+    }
+}
+
+fn disks(replicas: &ReplicaManager) -> Vec<Disk> {
+    let (config, known) = (replicas.config(), replicas.dir_status());
+    let disk = |path: &String| {
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
+        let is_offline = replicas.is_dir_offline(&path);
+        let disk = Disk { path: path.display().to_string(), is_offline, ..Disk::default() };
+        let Some(dir) = known.iter().find(|dir| dir.path == path) else { return disk };
+        Disk {
+            space: dir.space,
+            is_full: dir.is_full,
+            hangs: dir.hangs,
+            scrub_progress: dir.scrub_progress,
+            damage_found: dir.damage_found,
+            damage_repaired: dir.damage_repaired,
+            damaged_replicas: dir.damaged_replicas,
+            ..disk
+        }
+    };
+    config.dirs.log_dirs.iter().map(disk).collect()
+}
+
+fn undecided(replicas: &ReplicaManager) -> Vec<(String, i32)> {
+    let mut found = Vec::new();
+    replicas.each(|replica| {
+        let view = replica.view();
+        if view.is_leader && view.last_stable_offset < view.high_watermark {
+            found.push((replica.name().topic.to_string(), replica.name().partition));
+        }
+    });
+    found
+}

@@ -1,0 +1,202 @@
+//! The HTTP server: connections, TLS and limits. Other crates only add routes (ADR 0034).
+//!
+//! Each listener has its own limits. So browsers cannot keep a health check from its answer.
+
+use std::{
+    collections::VecDeque,
+    net::SocketAddr,
+    pin::pin,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use axum::Router;
+use hyper::{
+    Request,
+    body::Incoming,
+    server::conn::http1,
+    service::{Service as _, service_fn},
+};
+use hyper_util::{
+    rt::{TokioIo, TokioTimer},
+    service::TowerToHyperService,
+};
+use ottla_net::Tls;
+use ottla_security::Principal;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::{TcpListener, TcpStream},
+    sync::{Notify, watch},
+    time::{sleep, timeout},
+};
+use tokio_rustls::TlsAcceptor;
+use tracing::{debug, warn};
+
+/// Maximum number of connections of a listener. Beyond it, the oldest one without a request is closed, or
+/// else the oldest one.
+const MAX_CONNECTIONS: usize = 256;
+/// Maximum size in bytes of a request without its body. A longer one gets an error.
+const MAX_HEAD: usize = 64 << 10;
+/// Longest time for a TLS handshake, and for the head of each request. So it also ends idle connections.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longest time from the head of a request to the end of its response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The client of a request. Handlers find it in the request's extensions.
+#[derive(Clone, Debug)]
+pub struct Remote {
+    /// Address of the client.
+    pub address: SocketAddr,
+    /// Identity from the client's TLS certificate. `None` if it has sent none.
+    pub certified: Option<Principal>,
+}
+
+/// The state of a connection that its listener sees.
+#[derive(Default)]
+struct Connection {
+    /// True after the first request. Each request marks it as changed.
+    asked: watch::Sender<bool>,
+    evicted: Notify,
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// Accepts connections until the future is dropped.
+pub async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router) {
+    let mut open: VecDeque<Weak<Connection>> = VecDeque::new();
+    loop {
+        let (stream, address) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                warn!("Error while accepting an HTTP connection: {error}");
+                sleep(Duration::from_secs(1)).await;
+                continue;
+            }
+        };
+        make_room(&mut open);
+        let (connection, tls, routes) = (Arc::<Connection>::default(), tls.clone(), routes.clone());
+        open.push_back(Arc::downgrade(&connection));
+        tokio::spawn(async move {
+            let served = pin!(converse(stream, address, tls, routes, &connection));
+            tokio::select! {
+                biased;
+                () = connection.evicted.notified() => {}
+                () = overdue(connection.asked.subscribe()) => {}
+                Err(why) = served => debug!("Closing the HTTP connection of {address}: {why}"),
+            }
+        });
+    }
+}
+
+fn make_room(open: &mut VecDeque<Weak<Connection>>) {
+    open.retain(|connection| connection.strong_count() > 0);
+    if open.len() >= MAX_CONNECTIONS {
+        let silent = open.iter().position(|it| it.upgrade().is_some_and(|it| !*it.asked.borrow()));
+        if let Some(connection) = open.remove(silent.unwrap_or(0)).and_then(|it| it.upgrade()) {
+            connection.evicted.notify_one();
+        }
+    }
+}
+
+/// Ends when the last request is too old. A client may not read its response.
+async fn overdue(mut asked: watch::Receiver<bool>) {
+    while let Ok(Ok(())) = timeout(RESPONSE_TIMEOUT, asked.changed()).await {}
+}
+
+/// Serves the requests of a connection. Returns the reason for its end.
+async fn converse(
+    stream: TcpStream,
+    address: SocketAddr,
+    tls: Option<Arc<Tls>>,
+    routes: Router,
+    connection: &Connection,
+) -> Result<std::convert::Infallible, String> {
+    stream.set_nodelay(true).map_err(|error| error.to_string())?;
+    let (stream, certified): (Box<dyn Stream>, _) = match tls {
+        Some(tls) => {
+            timeout(HEAD_TIMEOUT, handshake(stream, &tls)).await.map_err(|_| "no TLS handshake")??
+        }
+        None => (Box::new(stream), None),
+    };
+    let (remote, routes) = (Remote { address, certified }, TowerToHyperService::new(routes));
+    let service = service_fn(|mut request: Request<Incoming>| {
+        connection.asked.send_replace(true);
+        request.extensions_mut().insert(remote.clone());
+        routes.call(request)
+    });
+    let mut server = http1::Builder::new();
+    server.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEAD);
+    // Simple health checks close their half of the connection after the request.
+    server.half_close(true).title_case_headers(true);
+    server.serve_connection(TokioIo::new(stream), service).await.map_err(|error| error.to_string())?;
+    Err("the client has ended it".into())
+}
+
+async fn handshake(stream: TcpStream, tls: &Tls) -> Result<(Box<dyn Stream>, Option<Principal>), String> {
+    let acceptor = TlsAcceptor::from(tls.server().ok_or("there is no certificate")?);
+    let stream = acceptor.accept(stream).await.map_err(|error| error.to_string())?;
+    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let user = certificate.map(|certificate| tls.user(certificate)).transpose()?;
+    Ok((Box::new(stream), user.map(|name| Principal::user(&name))))
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::routing::get;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    async fn server() -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("bound");
+        let routes =
+            Router::new().route("/", get(async || "hello")).route("/never", get(std::future::pending::<()>));
+        tokio::spawn(serve(listener, None, routes));
+        address
+    }
+
+    /// Sends bytes, and returns everything up to the end of the connection.
+    async fn ask(mut client: TcpStream, request: &[u8]) -> String {
+        // The server may reset the connection.
+        let _ = client.write_all(request).await;
+        let mut answer = Vec::new();
+        let _ = client.read_to_end(&mut answer).await;
+        String::from_utf8(answer).expect("text")
+    }
+
+    async fn connect(address: SocketAddr) -> TcpStream {
+        TcpStream::connect(address).await.expect("connects")
+    }
+
+    const LAST: &[u8] = b"GET / HTTP/1.1\r\nConnection: close\r\n\r\n";
+
+    #[tokio::test]
+    async fn answers_several_requests_on_one_connection() {
+        let answer = ask(connect(server().await).await, &[b"GET / HTTP/1.1\r\n\r\n", LAST].concat()).await;
+        assert_eq!(answer.matches("hello").count(), 2, "{answer}");
+    }
+
+    #[tokio::test]
+    async fn answers_when_many_connections_are_idle() {
+        let (address, mut idle) = (server().await, Vec::new());
+        for _ in 0..MAX_CONNECTIONS {
+            idle.push(connect(address).await);
+        }
+        assert!(ask(connect(address).await, LAST).await.ends_with("hello"));
+        // This connection is still open, so the first answer has not waited for timeouts.
+        assert!(ask(idle.pop().expect("a connection"), LAST).await.ends_with("hello"));
+        assert_eq!(ask(idle.swap_remove(0), LAST).await, "", "the oldest connection is closed");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn closes_a_connection_when_it_exceeds_a_limit() {
+        let address = server().await;
+        let long = format!("GET / HTTP/1.1\r\nLong: {}\r\n\r\n", "x".repeat(2 * MAX_HEAD));
+        for request in [long.as_bytes(), b"GET / HTTP/1.1\r\n", b"GET /never HTTP/1.1\r\n\r\n"] {
+            assert!(!ask(connect(address).await, request).await.contains("200 OK"));
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Requests of the console (ADR 0034).
+
+use anyhow::Result;
+use bytes::Bytes;
+use kafka_protocol::protocol::{StrBytes, buf::ByteBuf};
+
+use super::always;
+use crate::{
+    ErrorCodes,
+    guard::{Kind, MessageShape, Shape},
+    wire::{self, Sink, Wire},
+};
+
+pub(super) static ACT_AS: MessageShape =
+    MessageShape { min: 0, max: 0, flexible: 0, root: &Shape(&[always(Kind::Bytes), always(Kind::String)]) };
+pub(super) static REPORT: MessageShape = MessageShape {
+    min: 0,
+    max: 0,
+    flexible: 0,
+    root: &Shape(&[always(Kind::Fixed(4)), always(Kind::Fixed(1)), always(Kind::String)]),
+};
+pub(super) static RESPONSE: MessageShape = MessageShape {
+    min: 0,
+    max: 0,
+    flexible: 0,
+    root: &Shape(&[always(Kind::Fixed(2)), always(Kind::Bytes)]),
+};
+
+/// Lets all later requests of a connection count as those of a user.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OttlaActAsRequest {
+    /// The user, in the format of an Envelope's principal.
+    pub principal: Bytes,
+    /// IP address and port of the user's browser.
+    pub address: StrBytes,
+}
+
+impl Wire for OttlaActAsRequest {
+    const MIN: i16 = 0;
+    const MAX: i16 = 0;
+
+    fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
+        wire::supported::<Self>(version)?;
+        wire::put_bytes(out, Some(&self.principal), true, false)?;
+        wire::put_string(out, Some(&self.address), true, false)?;
+        wire::put_unknown_tags(out, &Default::default());
+        Ok(())
+    }
+
+    fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
+        wire::supported::<Self>(version)?;
+        let (principal, address) = (wire::get_bytes(buf, true)?, wire::get_string(buf, true)?);
+        wire::get_unknown_tags(buf)?;
+        Ok(Self { principal, address })
+    }
+}
+
+wire::message!(OttlaActAsRequest);
+wire::request!(OttlaActAsRequest, 30_001, OttlaConsoleResponse, 0);
+
+/// Asks a node for facts that Kafka's requests do not show.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OttlaReportRequest {
+    /// The wanted parts of the report, as bits.
+    pub parts: i32,
+    /// Limits the topics or groups to the one with this name.
+    pub name: Option<StrBytes>,
+}
+
+impl Wire for OttlaReportRequest {
+    const MIN: i16 = 0;
+    const MAX: i16 = 0;
+
+    fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
+        wire::supported::<Self>(version)?;
+        out.i32(self.parts);
+        out.bool(self.name.is_some());
+        wire::put_string(out, Some(&self.name.clone().unwrap_or_default()), true, false)?;
+        wire::put_unknown_tags(out, &Default::default());
+        Ok(())
+    }
+
+    fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
+        wire::supported::<Self>(version)?;
+        let (parts, has_name, name) =
+            (wire::get_i32(buf)?, wire::get_bool(buf)?, wire::get_string(buf, true)?);
+        wire::get_unknown_tags(buf)?;
+        Ok(Self { parts, name: has_name.then_some(name) })
+    }
+}
+
+wire::message!(OttlaReportRequest);
+wire::request!(OttlaReportRequest, 30_002, OttlaConsoleResponse, 0);
+
+/// The response to both requests.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OttlaConsoleResponse {
+    /// 0, or the reason for a refusal.
+    pub error_code: i16,
+    /// A report as JSON, or nothing.
+    pub report: Bytes,
+}
+
+impl Wire for OttlaConsoleResponse {
+    const MIN: i16 = 0;
+    const MAX: i16 = 0;
+
+    fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
+        wire::supported::<Self>(version)?;
+        out.i16(self.error_code);
+        wire::put_bytes(out, Some(&self.report), true, false)?;
+        wire::put_unknown_tags(out, &Default::default());
+        Ok(())
+    }
+
+    fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
+        wire::supported::<Self>(version)?;
+        let (error_code, report) = (wire::get_i16(buf)?, wire::get_bytes(buf, true)?);
+        wire::get_unknown_tags(buf)?;
+        Ok(Self { error_code, report })
+    }
+}
+
+impl ErrorCodes for OttlaConsoleResponse {
+    fn error_codes(&self, _: i16, each: &mut dyn FnMut(i16)) {
+        each(self.error_code);
+    }
+}
+
+wire::message!(OttlaConsoleResponse);
+wire::response!(OttlaConsoleResponse, 30_001, 0);
+
+#[cfg(test)]
+mod tests {
+    use std::fmt::Debug;
+
+    use super::*;
+    use crate::{Encodable, Request, decode};
+
+    fn round_trip<R: Request + PartialEq + Debug>(request: &R) {
+        let mut bytes = Vec::new();
+        Encodable::encode(request, &mut bytes, 0).expect("version 0 has these fields");
+        for cut in 0..bytes.len() {
+            decode::<R>(R::KEY, 0, &mut Bytes::copy_from_slice(&bytes[..cut])).expect_err("truncated");
+        }
+        assert_eq!(&decode::<R>(R::KEY, 0, &mut bytes.into()).expect("whole"), request);
+    }
+
+    #[test]
+    fn decodes_requests_only_when_they_are_whole() {
+        round_trip(&OttlaActAsRequest { principal: "ann".into(), address: "127.0.0.1:9".into() });
+        round_trip(&OttlaReportRequest { parts: 5, name: Some("".into()) });
+        round_trip(&OttlaReportRequest { parts: -1, name: None });
+    }
+}

@@ -1,0 +1,106 @@
+//! OttlaActAs: the console of a node continues its connection as a user (ADR 0034). This is a private API.
+//!
+//! ACLs, quotas and the audit log then treat the connection like a client of this user.
+
+use std::ops::RangeInclusive;
+
+use ottla_protocol::messages::{OttlaActAsRequest, OttlaConsoleResponse};
+use ottla_security::{
+    Principal,
+    acl::{Operation, Resource},
+};
+use ottla_types::ErrorCode;
+
+use crate::{Authorization, Handler, Reply, RequestContext};
+
+pub(crate) struct OttlaActAs {
+    /// Name of the inter-broker listener. The request is refused on other listeners.
+    pub(crate) listener: String,
+}
+
+pub(super) fn answer(code: ErrorCode) -> OttlaConsoleResponse {
+    OttlaConsoleResponse { error_code: code.0, ..OttlaConsoleResponse::default() }
+}
+
+impl Handler for OttlaActAs {
+    type Request = OttlaActAsRequest;
+    type Response = OttlaConsoleResponse;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const HAS_QUOTAS: bool = false;
+
+    fn authorize(
+        &self,
+        ctx: &RequestContext,
+        _: &mut OttlaActAsRequest,
+    ) -> Authorization<OttlaConsoleResponse> {
+        // A sender with Alter could give itself any ACL, so it gains nothing by this request.
+        if ctx.allows(Operation::Alter, Resource::CLUSTER) && ctx.is_broker() {
+            return Authorization::Pass;
+        }
+        Authorization::refuse(answer(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
+    }
+
+    fn handle(&self, ctx: &RequestContext, request: OttlaActAsRequest) -> Reply<OttlaConsoleResponse> {
+        let user = Principal::decode(request.principal).zip(request.address.parse().ok());
+        // The holder of a delegation token must not become a user who may create further tokens.
+        let may_act = *ctx.listener == *self.listener && !ctx.principal.has_token;
+        let is_set = may_act && user.is_some_and(|user| ctx.client.user.set(Box::new(user)).is_ok());
+        Reply::Now(answer(if is_set { ErrorCode::NONE } else { ErrorCode::INVALID_REQUEST }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use ottla_protocol::persisted::metadata::AccessControlEntryRecord;
+    use ottla_security::acl::{Authorizer, AuthorizerOptions};
+
+    use super::*;
+    use crate::{handler::serve, testing::context};
+
+    fn act(ctx: &RequestContext, listener: &str) -> ErrorCode {
+        let request =
+            OttlaActAsRequest { principal: Principal::user("ann").encode(), address: "10.0.0.1:9".into() };
+        let Reply::Now(answer) = serve(&OttlaActAs { listener: listener.into() }, ctx, request) else {
+            panic!("the answer is ready");
+        };
+        ErrorCode(answer.error_code)
+    }
+
+    #[test]
+    fn changes_the_user_only_once_on_its_listener() {
+        let ctx = context(30_001, 0);
+        assert_eq!(act(&ctx, "OTHER"), ErrorCode::INVALID_REQUEST);
+        assert_eq!(act(&ctx, &ctx.listener), ErrorCode::NONE);
+        assert_eq!(ctx.client.user.get().map(|user| user.0.name()), Some("ann"));
+        assert_eq!(act(&ctx, &ctx.listener), ErrorCode::INVALID_REQUEST);
+    }
+
+    #[test]
+    fn refuses_when_sender_lacks_one_of_two_permissions() {
+        use Operation::{Alter, ClusterAction};
+        let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+        for (granted, code) in [
+            (&[][..], denied),
+            (&[Alter], denied),
+            (&[ClusterAction], denied),
+            (&[Alter, ClusterAction], ErrorCode::NONE),
+        ] {
+            let acl = |operation: &Operation| {
+                AccessControlEntryRecord::default()
+                    .with_resource_type(4)
+                    .with_resource_name("kafka-cluster".into())
+                    .with_pattern_type(3)
+                    .with_principal("User:ANONYMOUS".into())
+                    .with_host("*".into())
+                    .with_operation(*operation as i8)
+                    .with_permission_type(3)
+            };
+            let options = AuthorizerOptions { allows_without_acls: true, ..AuthorizerOptions::default() };
+            let mut ctx = context(30_001, 0);
+            ctx.authorizer = Some(Arc::new(Authorizer::new(options, granted.iter().map(acl))));
+            assert_eq!(act(&ctx, &ctx.listener), code, "{granted:?}");
+        }
+    }
+}
