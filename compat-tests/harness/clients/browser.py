@@ -90,7 +90,7 @@ class Tab:
 
     def fill(self, **fields: str | bool) -> None:
         for name, value in fields.items():
-            field = self.main.locator(f'[name="{name}"]')
+            field = self.main.locator(f'[name="{name}"]:visible')
             if isinstance(value, bool):
                 field.set_checked(value)
             elif field.evaluate("it => it.tagName") == "SELECT":
@@ -113,7 +113,7 @@ class Tab:
     def by_command(self, **fields: str | bool) -> None:
         """Fills the form of a change, and runs the command that it shows."""
         self.fill(**fields)
-        form = self.main.locator("form").evaluate("it => Object.fromEntries(new FormData(it))")
+        form = self.main.locator("form").evaluate("it => Object.fromEntries([...new FormData(it)].reverse())")
         answer = self.context.request.post(self.page.url, form=form | {"preview": ""}, headers={"Origin": self.origin})
         command = self.page.evaluate(
             "text => new DOMParser().parseFromString(text, 'text/html').querySelector('pre').textContent", answer.text()

@@ -162,3 +162,10 @@ def test_keeps_the_form_when_the_cluster_refuses(tab, broker):
     tab.change(replicas="1")
     assert re.search(r'Created topic wide.* at 127\.0\.0\.1 with client id "ottla-console"', broker.log)
     tab.inspect("topics-created")
+
+
+def test_obeys_the_form_when_its_link_has_other_values(tab, broker, unique):
+    name = create(broker, unique("topic"))
+    tab.open("/topics/write", topic=name, tombstone="on", value="from the link")
+    tab.change(tombstone=False, value="typed")
+    assert record_at(broker, name, 0) == (None, b"typed", None)

@@ -42,6 +42,7 @@ def test_marks_the_rest_when_a_node_is_killed(new_tab, new_cluster):
         ("/topics", {}, "1 offline"),
         ("/topics/show", {"topic": "strict"}, "3 out of sync"),
         ("/topics/records", {"topic": "single"}, "No leader answers for partition 1"),
+        ("/topics/records", {"topic": "single", "q": "on"}, "Try the rest again"),
         ("/groups", {}, "readers"),
         ("/groups/show", {"group": "readers"}, "No leader answers for single-1"),
         ("/transactions", {}, "No answer from broker 3"),

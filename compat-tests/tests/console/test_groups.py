@@ -22,13 +22,14 @@ def test_leads_to_the_stuck_record_when_a_group_lags(tab, broker):
     tab.click("billing")
     assert "has no members" in tab.text and (tab.tile("Lag in records"), tab.tile("Lag in time")) == ("23", "10 min")
     idle_members.settle([idle_members.consumer(broker, "billing", "m" * 22, [name])], 3)
-    tab.until_shown("Almost all lag is in payments-1")
+    tab.until_shown("Most lag is in payments-1")
     assert tab.rows("Partitions")[0][:7] == [name, "1", "the-client", "17", "40", "23", "10 min"]
     until("the lag over time", lambda: "L" in tab.main.locator("path.s0").get_attribute("d"))
     tab.inspect("group")
     tab.click("Show the oldest waiting record")
     assert "payment 17" in tab.text
-    tab.open("/groups/reset", group="billing")
+    tab.click("Let the group skip this record")
+    assert tab.rows("Preview") == [["payments-1", "17", "18", "skips 1 record"]]
     tab.submit(confirm="billing")
     assert "Stop the group's members first" in tab.text
     tab.open("/")
@@ -73,7 +74,7 @@ def test_sends_a_dead_letter_again_when_it_is_chosen(tab, broker, admin, copies)
     tab.click(f"Dead letters in {letters}")
     tab.click("0")
     tab.click("Send again")
-    tab.change()
+    tab.change(confirm=name)
     assert record_at(broker, name, 2) == (b"k", b"1 reject", [("own", b"h")])
     tab.open("/groups/reset", group=group)
     tab.change(to="latest", confirm=group)

@@ -85,6 +85,16 @@ def test_ends_a_search_when_it_is_stopped(tab, broker, orders):
     assert len(held) == 1 and "Searched 100 of 300 offsets" in tab.text and "Continue" in tab.text
 
 
+def test_ends_a_search_when_its_records_are_large(tab, broker):
+    """The first window of each partition has too many bytes."""
+    name = create(broker, "large", 3)
+    records = [{"value": "x" * 900_000 + f" {n}", "partition": n % 3} for n in range(120)]
+    write(broker, name, records, **{"compression.type": "zstd"})
+    tab.open("/topics/records", topic=name, q="x 7")
+    tab.until_shown("Done. Searched 120 of 120")
+    assert len(tab.rows("Records")) == 11
+
+
 def test_adds_new_records_when_the_tail_runs(tab, broker):
     name = create(broker, "tail", 2)
     tab.open("/topics/records", topic=name)

@@ -129,6 +129,13 @@ def test_limits_logins_when_passwords_are_guessed(new_broker):
     assert "ottla_console_failed_logins_total 10" in page and "guess" not in broker.log
 
 
+def test_refuses_a_password_when_it_is_for_nodes_only(new_broker):
+    protocols = {"listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT"}
+    logins = sasl.listener("CONTROLLER", ("node", "secret"), {"node": "secret"}, ("PLAIN",))
+    broker = new_broker(browser.address() | protocols | logins | {"sasl.mechanism.controller.protocol": "PLAIN"})
+    assert log_in(broker.start(), "node", "secret")[0] == 403
+
+
 def test_accepts_a_token_only_when_it_is_valid(new_broker):
     broker, part = with_logins(new_broker, "OAUTHBEARER"), lambda it: base64.urlsafe_b64encode(json.dumps(it).encode())
     for seconds, status in ((-100, 403), (100, 303)):

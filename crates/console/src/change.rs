@@ -74,7 +74,12 @@ impl Change {
         // An input cannot hold control characters.
         let is_confirmed = |name: &String| name.replace(char::is_control, "") == visit.text("confirm");
         let outcome = match self.confirm.as_ref().is_none_or(is_confirmed) {
-            true => make.await,
+            true => make.await.inspect_err(|_| {
+                // Some brokers may have destroyed their part before the error.
+                if self.confirm.is_some() {
+                    audit(visit, "console_change_failed", "Failed in the console", &self.title);
+                }
+            }),
             false => Err(Fault::invalid("The name does not match, so nothing was changed. Type it exactly.")),
         };
         Ok(match outcome {
@@ -111,7 +116,8 @@ impl Change {
     }
 
     fn finish(self, visit: &Visit) -> Reply {
-        audit(visit, &self.done);
+        visit.shared.parts.metrics.console.changes.add(1);
+        audit(visit, "console_change", "Changed in the console", &self.done);
         let notice = html! {
             p { (self.done) }
             @if self.command.len() <= MAX_COMMAND { (html::command("The same on the command line", &self.command)) }
@@ -125,20 +131,19 @@ impl Change {
 }
 
 /// Logs a change. Controllers log only their own decisions, so a purge or a reset would have no line.
-fn audit(visit: &Visit, done: &str) {
-    visit.shared.parts.metrics.console.changes.add(1);
+fn audit(visit: &Visit, event: &str, outcome: &str, done: &str) {
     let (principal, address) =
         (visit.user.as_ref().map_or("", Principal::as_str), visit.address.ip().to_string());
     let done: String = done.chars().take(MAX_LOGGED).collect();
     // Quotes keep a name from forging the rest of the line.
     info!(
         target: "ottla.audit",
-        event = "console_change",
+        event,
         count = 1,
         reason = "requested",
         principal,
         address,
         client_id = "ottla-console",
-        "Changed in the console: {done:?} Asked by {principal:?} at {address}"
+        "{outcome}: {done:?} Asked by {principal:?} at {address}"
     );
 }

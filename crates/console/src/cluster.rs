@@ -71,9 +71,14 @@ pub(crate) async fn reports(client: &Client, parts: i32, name: Option<&str>) -> 
 }
 
 /// Returns parts of the report of any broker.
-pub(crate) async fn any_report(client: &Client, parts: i32) -> Option<Report> {
+pub(crate) async fn any_report(client: &Client, parts: i32) -> Result<Report> {
     let request = |_| OttlaReportRequest { parts, name: None };
-    client.call("report", To::Any, request, |_, answer| Ok::<_, Error>(parse(&answer))).await.ok()?
+    let report = client.call("report", To::Any, request, |_, answer| {
+        Error::check(answer.error_code, None).map(|()| parse(&answer))
+    });
+    report.await?.ok_or_else(|| {
+        Fault::invalid("A broker has sent a malformed report. Let all nodes run the same version.")
+    })
 }
 
 fn parse(answer: &OttlaConsoleResponse) -> Option<Report> {

@@ -224,7 +224,11 @@ pub(crate) fn choice(visit: &Visit, label: &str, name: &str, options: &[(&str, &
 }
 
 pub(crate) fn check_box(visit: &Visit, label: &str, name: &str) -> Markup {
-    html! { label.check { input type="checkbox" name=(name) checked[visit.given(name).is_some()]; (label) } }
+    html! {
+        label.check { input type="checkbox" name=(name) checked[visit.is_checked(name)]; (label) }
+        // A browser sends nothing for a cleared box. Without this value, that of the URL would count.
+        input type="hidden" name=(name) value="";
+    }
 }
 
 /// Returns a bar for a share from 0 to 1.

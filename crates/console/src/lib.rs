@@ -89,8 +89,8 @@ struct Shared {
     sessions: Mutex<sessions::Sessions>,
     notices: Mutex<change::Notices>,
     job: Mutex<Option<pages::balance::Job>>,
-    pages: Semaphore,
-    uploads: Semaphore,
+    pages: Arc<Semaphore>,
+    uploads: Arc<Semaphore>,
     searches: Semaphore,
     runs: watch::Receiver<()>,
 }
@@ -120,8 +120,8 @@ impl Console {
             sessions: Mutex::default(),
             notices: Mutex::default(),
             job: Mutex::default(),
-            pages: Semaphore::new(server::MAX_PAGES),
-            uploads: Semaphore::new(server::MAX_UPLOADS),
+            pages: Semaphore::new(server::MAX_PAGES).into(),
+            uploads: Semaphore::new(server::MAX_UPLOADS).into(),
             searches: Semaphore::new(1),
             runs,
         });

@@ -104,7 +104,9 @@ impl<'a> Reader<'a> {
         let (mut rows, mut bytes, mut has_dropped) = (VecDeque::new(), 0, false);
         let (partition, is_backward) = (self.source.partition, self.is_backward);
         let mut each = |record: &RecordView<'_>, fate| {
-            bytes += record.value.map_or(0, <[u8]>::len) + record.key.map_or(0, <[u8]>::len) + 16;
+            let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+            let headers: usize = record.headers.map(|it| it.key.len() + length(it.value) + 2).sum();
+            bytes += length(record.key) + length(record.value) + headers + 16;
             if wanted.matches(record) {
                 has_dropped |= rows.len() == ROWS && rows.pop_front().is_some();
                 let (key, value) = (show::Preview::of(record.key), show::Preview::of(record.value));
@@ -180,7 +182,12 @@ pub(crate) async fn search(
     readers.iter_mut().for_each(|reader| reader.window = FIRST_SEARCH_WINDOW);
     while rows.len() < ROWS && clock.ticks() < end {
         let Some(turn) = readers.iter().position(Reader::needs_read) else { break };
-        readers[turn].read(wanted).await;
+        let reader = &mut readers[turn];
+        let before = reader.unread.clone();
+        // The next step would begin with a large window again, so a turn lasts until it has made progress.
+        while reader.unread == before && reader.fault.is_none() {
+            reader.read(wanted).await;
+        }
         rows.extend(readers[turn].rows.drain(..));
         readers.rotate_left(turn + 1);
     }

@@ -1,6 +1,6 @@
 //! The table of pages, and the way of a request to its page.
 
-use std::{hash::BuildHasher as _, sync::Arc};
+use std::{hash::BuildHasher as _, sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -13,6 +13,7 @@ use axum::{
 use futures::{FutureExt as _, future::LocalBoxFuture};
 use ottla_http::Remote;
 use ottla_security::Principal;
+use tokio::{sync::OwnedSemaphorePermit, time::timeout};
 
 use crate::{
     Shared, guard, html,
@@ -27,6 +28,9 @@ pub(crate) const MAX_PAGES: usize = 8;
 pub(crate) const MAX_UPLOADS: usize = 4;
 /// Maximum size in bytes of a form, and of one with a record. A larger one is refused.
 const MAX_FORM: (usize, usize) = (64 << 10, 4 << 20);
+
+/// Longest time for the transfer of a form.
+const FORM_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Page = for<'a> fn(&'a Visit) -> LocalBoxFuture<'a, Result<Reply>>;
 
@@ -105,20 +109,20 @@ fn protected(mut response: Response) -> Response {
 }
 
 async fn answer(shared: Arc<Shared>, page: Page, request: Request) -> Response {
-    let visit = match admit(&shared, request).await {
-        Ok(visit) => visit,
+    let (visit, upload) = match admit(&shared, request).await {
+        Ok(admitted) => admitted,
         Err(refusal) => {
             shared.parts.metrics.console.refused.add(1);
             return refusal.into_response();
         }
     };
-    // The task keeps its place even if the browser leaves.
-    let rendered = tokio::spawn(async move {
-        let _place = shared.pages.acquire().await;
-        shared.parts.metrics.console.pages.add(1);
-        // Large pages and searches would block a worker.
-        let rendered = tokio::task::spawn_blocking(move || visit.shared.run(render(page, &visit)));
-        rendered.await.ok().flatten()
+    // A waiting request ends with its connection. A running one keeps its place until it is done.
+    let place = shared.pages.clone().acquire_owned().await;
+    shared.parts.metrics.console.pages.add(1);
+    // Large pages and searches would block a worker.
+    let rendered = tokio::task::spawn_blocking(move || {
+        let _places = (place, upload);
+        visit.shared.run(render(page, &visit))
     });
     let stopping =
         (StatusCode::SERVICE_UNAVAILABLE, "This node is stopping. Use the console of another one.");
@@ -126,7 +130,10 @@ async fn answer(shared: Arc<Shared>, page: Page, request: Request) -> Response {
 }
 
 /// Checks a request, finds its user, and reads its form.
-async fn admit(shared: &Arc<Shared>, request: Request) -> Result<Visit, (StatusCode, &'static str)> {
+async fn admit(
+    shared: &Arc<Shared>,
+    request: Request,
+) -> Result<(Visit, Option<OwnedSemaphorePermit>), (StatusCode, &'static str)> {
     let ((head, body), config) = (request.into_parts(), shared.config());
     let is_post = head.method == Method::POST;
     let names =
@@ -143,17 +150,22 @@ async fn admit(shared: &Arc<Shared>, request: Request) -> Result<Visit, (StatusC
     let token = format!("{:016x}", shared.tokens.hash_one(user.as_ref().map(|user| (user, session))));
     let (path, query) = (head.uri.path(), head.uri.query().unwrap_or_default());
     let is_large = is_post && user.is_some() && path == "/topics/write";
-    let _place = if is_large { shared.uploads.acquire().await.ok() } else { None };
+    let upload = if is_large { shared.uploads.clone().acquire_owned().await.ok() } else { None };
     let form =
         to_bytes(if is_post { body } else { Body::empty() }, if is_large { MAX_FORM.1 } else { MAX_FORM.0 });
-    let form =
-        form.await.map_err(|_| (StatusCode::PAYLOAD_TOO_LARGE, "The form is too large. Use a client."))?;
+    let form = timeout(FORM_TIMEOUT, form)
+        .await
+        .map_err(|_| (StatusCode::REQUEST_TIMEOUT, "The form came too slowly. Try again."))?;
+    let form = form.map_err(|_| (StatusCode::PAYLOAD_TOO_LARGE, "The form is too large. Use a client."))?;
     let visit =
         Visit::new(shared.clone(), (path, query, &form), (user, session, remote.address), token, is_post);
     if is_post && !is_same(visit.text("token"), &visit.token) {
         return Err((StatusCode::FORBIDDEN, "The form is out of date. Go back, and load the page again."));
     }
-    Ok(visit)
+    if ["topic", "group", "id"].iter().any(|name| visit.text(name).len() > i16::MAX as usize) {
+        return Err((StatusCode::BAD_REQUEST, "The name is longer than Kafka's protocol allows."));
+    }
+    Ok((visit, upload))
 }
 
 fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

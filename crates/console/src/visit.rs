@@ -145,6 +145,11 @@ impl Visit {
         self.given(name).unwrap_or_default()
     }
 
+    /// True if a check box is set.
+    pub(crate) fn is_checked(&self, name: &str) -> bool {
+        !self.text(name).is_empty()
+    }
+
     /// Returns a value, or a default in place of an empty one.
     pub(crate) fn or<'a>(&'a self, name: &str, default: &'a str) -> &'a str {
         Some(self.text(name)).filter(|text| !text.is_empty()).unwrap_or(default)

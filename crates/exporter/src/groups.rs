@@ -64,8 +64,9 @@ impl KnownGroups {
             asked.push(async move { (partition, answer.await) });
         }
         let answers = join_all(asked).await;
+        let are_all = only.is_none() && answers.iter().all(|(_, answer)| answer.is_some());
         let (groups, stale) = self.update(answers);
-        let ends = broker.leaders.ends(&broker.replicas, partitions(&groups), only.is_none()).await;
+        let ends = broker.leaders.ends(&broker.replicas, partitions(&groups), are_all).await;
         Groups { groups, stale, ends }
     }
 

@@ -1,11 +1,11 @@
 //! Collects this node's report for the console.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_metrics::report::{Disk, GroupLag, Queue, Report, TopicUse, part};
+use ottla_metrics::report::{Disk, GroupLag, Queue, Report, TopicState, TopicUse, part};
 use ottla_replica::{HostedTopic, ReplicaManager};
 
-use crate::{Broker, Exporter, groups::KnownGroups, shares};
+use crate::{Broker, Exporter, groups::KnownGroups, running::Running, shares};
 
 impl Exporter {
     /// Returns the wanted parts of the report. `name` limits its topics and groups. The decisions are those
@@ -30,16 +30,23 @@ impl Exporter {
         if wants(part::DISKS) {
             report.disks = disks(&broker.replicas);
         }
-        // A look at each of many replicas would block a worker.
+        let running = if wants(part::STATES) { Some(self.running(broker).await) } else { None };
+        // A look at each of many partitions would block a worker.
         let exporter = self.clone();
-        let replicas = tokio::task::spawn_blocking(move || {
+        let completed = tokio::task::spawn_blocking(move || {
             let broker = exporter.broker.get()?;
-            let topics = wants(part::TOPICS).then(|| exporter.topics(broker, name.as_deref()));
-            let undecided = wants(part::UNDECIDED).then(|| undecided(&broker.replicas));
-            Some((topics.unwrap_or_default(), undecided.unwrap_or_default()))
+            if let Some(running) = running {
+                add_states(&mut report, &broker.replicas, &running);
+            }
+            if wants(part::TOPICS) {
+                report.topics = exporter.topics(broker, name.as_deref());
+            }
+            if wants(part::UNDECIDED) {
+                report.undecided = undecided(&broker.replicas);
+            }
+            Some(report)
         });
-        (report.topics, report.undecided) = replicas.await.ok().flatten().unwrap_or_default();
-        report
+        completed.await.ok().flatten().unwrap_or_default()
     }
 
     /// Returns the groups that this broker coordinates, and the share partitions that it leads.
@@ -80,6 +87,38 @@ impl Exporter {
         };
         hosted.iter().filter(|one| name.is_none_or(|name| *one.name == *name)).map(|one| topic(one)).collect()
     }
+}
+
+fn add_states(report: &mut Report, replicas: &ReplicaManager, running: &Running) {
+    let (image, config, mut shares) =
+        (replicas.image(), replicas.config(), BTreeMap::<i32, (usize, usize)>::new());
+    for topic in image.topics.iter() {
+        let (mut state, mut minimum) =
+            (TopicState { name: topic.name.to_string(), ..TopicState::default() }, None);
+        state.replicas =
+            topic.partition(0).map_or(0, |first| first.replicas.len() - first.removing_replicas.len());
+        for (_, partition) in topic.iter() {
+            state.partitions += 1;
+            let in_sync = running.in_sync(partition);
+            if running.is_offline(partition) {
+                state.offline += 1;
+            } else if in_sync + partition.newcomers().count() < partition.replicas.len() {
+                let resolve = || config.topic(image.configs.topic(&topic.name)).min_insync_replicas;
+                *if in_sync < *minimum.get_or_insert_with(resolve) {
+                    &mut state.blocked
+                } else {
+                    &mut state.behind
+                } += 1;
+            }
+            for id in &partition.replicas {
+                let share = shares.entry(*id).or_default();
+                *share = (share.0 + 1, share.1 + usize::from(*id == partition.leader));
+            }
+        }
+        report.states.push(state);
+    }
+    report.states.sort_by(|one, other| one.name.cmp(&other.name));
+    report.shares.extend(shares.into_iter().map(|(id, (replicas, leaders))| (id, replicas, leaders)));
 }
 
 fn disks(replicas: &ReplicaManager) -> Vec<Disk> {

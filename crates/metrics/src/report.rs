@@ -28,6 +28,8 @@ pub mod part {
     pub const DECISIONS: i32 = 1 << 4;
     /// [`Report::undecided`](super::Report::undecided).
     pub const UNDECIDED: i32 = 1 << 5;
+    /// [`Report::states`](super::Report::states) and the brokers' shares. Any broker knows them.
+    pub const STATES: i32 = 1 << 6;
 }
 
 /// Facts of one node that Kafka's requests do not show.
@@ -38,6 +40,10 @@ pub struct Report {
     pub denied: i32,
     /// The last hour, oldest first.
     pub samples: Vec<Sample>,
+    /// All topics of the cluster, sorted by name.
+    pub states: Vec<TopicState>,
+    /// Each broker's id, with the numbers of its replicas and leaders.
+    pub shares: Vec<(i32, usize, usize)>,
     /// Topics with replicas on this broker.
     pub topics: Vec<TopicUse>,
     /// Groups that this broker coordinates.
@@ -70,6 +76,24 @@ pub struct Sample {
     pub fetch_ms: Option<f32>,
     /// Records that the groups of this broker have not finished.
     pub lag: f32,
+}
+
+/// A topic with the numbers of its partitions in each state. Metadata with all partitions takes much longer.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TopicState {
+    /// Name of the topic.
+    pub name: String,
+    /// All partitions.
+    pub partitions: usize,
+    /// Replicas of the first partition.
+    pub replicas: usize,
+    /// Partitions without a leader that answers.
+    pub offline: usize,
+    /// Other partitions with too few in-sync replicas for a write.
+    pub blocked: usize,
+    /// Other partitions with a replica out of sync.
+    pub behind: usize,
 }
 
 /// A topic on one broker. Rates are averages of a minute.

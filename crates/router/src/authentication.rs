@@ -4,7 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::FutureExt;
-use ottla_config::{BrokerConfig, PasswordLogin, SaslListener, SaslMechanism};
+use ottla_config::{
+    BrokerConfig, ClientAuth, Listener, PasswordLogin, SaslListener, SaslMechanism, SecurityProtocol,
+    TlsConfig,
+};
 use ottla_login::kerberos;
 use ottla_metadata::ImageCell;
 use ottla_net::blocking::block_in_place;
@@ -91,13 +94,12 @@ impl Authenticator {
         bytes
     }
 
-    /// Checks a password of the console with each mechanism of this node's listeners. An empty `user` makes
+    /// Checks a password of the console with each mechanism of the listeners for users. An empty `user` makes
     /// the password an OAuth token. Returns the user, and the lifetime in milliseconds or 0. May block.
     #[must_use]
     pub fn log_in(&self, user: &str, password: &str) -> Option<(Principal, i64)> {
         let config = self.configs.borrow().clone();
-        let own = config.listeners.listeners.iter().map(|listener| self.rules(&listener.endpoint.name));
-        own.into_iter().find_map(|rules| {
+        for_users(&config).map(|name| self.rules(name)).find_map(|rules| {
             rules.mechanisms.iter().find_map(|own| {
                 let (client, token) = match own.mechanism {
                     SaslMechanism::OauthBearer if user.is_empty() => {
@@ -126,7 +128,12 @@ impl Authenticator {
         loop {
             let accepted = self.check(&mut sasl, rules, &token).ok()?;
             if sasl.stage() == Stage::Requests {
-                return Some((sasl.principal()?.clone(), accepted.lifetime_ms));
+                // A token may be accepted just after its end. Its lifetime of 0 would then mean no limit.
+                let is_over = sasl.is_expired(self.clock.ticks().plus(1));
+                return sasl
+                    .principal()
+                    .filter(|_| !is_over)
+                    .map(|user| (user.clone(), accepted.lifetime_ms));
             }
             token = client.answer(&accepted.token).ok()??;
         }
@@ -235,6 +242,24 @@ impl Authenticator {
         }
         Ok(accepted)
     }
+}
+
+/// Returns the listeners whose passwords the console accepts. A firewall may protect those between nodes, so
+/// they count only if there is no other. A password is not enough for a listener that requires certificates.
+fn for_users(config: &BrokerConfig) -> impl Iterator<Item = &String> {
+    let all = &config.listeners;
+    let rank = |it: &Listener| (it.is_controller, all.inter_broker.as_ref() == Some(&it.endpoint.name));
+    let best = all.listeners.iter().map(rank).min();
+    let needs_certificate = |name: &str| {
+        let tls = SecurityProtocol::SaslSsl;
+        all.protocol(name) == Some(tls)
+            && TlsConfig::of_listener(&config.layers, name, tls).client_auth == ClientAuth::Required
+    };
+    all.listeners
+        .iter()
+        .filter(move |it| Some(rank(it)) == best)
+        .map(|it| &it.endpoint.name)
+        .filter(move |name| !needs_certificate(name))
 }
 
 fn handshake(sasl: &mut Authentication, rules: &SaslListener, request: Request) -> Answer {

@@ -73,7 +73,7 @@ impl Acl {
                 visit.text("name")
             }
             .into(),
-            is_prefix: visit.given("prefix").is_some(),
+            is_prefix: visit.is_checked("prefix"),
             operation: visit.number("operation")?.unwrap_or(Operation::Read as i8),
             allows: visit.text("permission") != "deny",
             host: visit.or("host", "*").into(),

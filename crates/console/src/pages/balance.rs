@@ -146,6 +146,8 @@ pub(crate) async fn start(visit: &Visit) -> Result<Reply> {
             if rate.is_none() && throttle != "none" {
                 return Err(Fault::invalid("Enter a throttle of at least 1kB, such as 50MB, or none."));
             }
+            // An empty request shows whether the user may move replicas at all.
+            visit.client().reassign(&Default::default(), ottla_client::Refuse::Invalid).await?;
             spawn(visit, title, goals, Limits { throttle: rate, moves_per_broker: 4 }, planned)
         })
         .await

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use maud::{Markup, html};
 use ottla_balance::Load;
-use ottla_client::{Client, Error, Quorum, Topic};
+use ottla_client::{Client, Error, Quorum};
 use ottla_metrics::report::{Report, part};
 use ottla_types::NodeId;
 
@@ -26,13 +26,15 @@ pub(crate) async fn quorum(client: &Client) -> Option<Result<Quorum, Error>> {
 pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
     let client = visit.client();
     // Answers of one connection come in order, so the question that may hang comes last.
-    let (topics, reports) =
-        futures::join!(client.topics(), cluster::reports(client, part::TOPICS | part::DISKS, None));
-    let (topics, reports, quorum) = (topics?, reports?, quorum(client).await);
+    let (any, reports) = futures::join!(
+        cluster::any_report(client, part::STATES),
+        cluster::reports(client, part::TOPICS | part::DISKS, None)
+    );
+    let (any, reports, quorum) = (any?, reports?, quorum(client).await);
     let live = html! {
         (reports.warning())
         @if !reports.denies(part::DISKS) { (balance::progress(visit)) }
-        (brokers(visit, &reports, &loads(&topics, &reports)))
+        (brokers(visit, &reports, &loads(&any, &reports)))
         h2 { "Disks" }
         @if reports.denies(part::DISKS) { (html::empty("Disks need the permission Describe on the cluster.")) } @else { (disks(&reports)) }
         h2 { "Metadata quorum" }
@@ -48,15 +50,10 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
     )
 }
 
-fn loads(topics: &[Topic], reports: &Answers<Report>) -> BTreeMap<NodeId, Load> {
-    let mut loads: BTreeMap<NodeId, Load> = BTreeMap::new();
-    for partition in topics.iter().flat_map(|topic| &topic.partitions) {
-        for id in &partition.replicas {
-            let load = loads.entry(*id).or_default();
-            load.replicas += 1;
-            load.leaders += usize::from(*id == partition.leader);
-        }
-    }
+fn loads(any: &Report, reports: &Answers<Report>) -> BTreeMap<NodeId, Load> {
+    let shares =
+        any.shares.iter().map(|&(id, replicas, leaders)| (id, Load { replicas, leaders, ..Load::default() }));
+    let mut loads: BTreeMap<NodeId, Load> = shares.collect();
     for (id, report) in &reports.by_node {
         let load = loads.entry(*id).or_default();
         load.bytes = report.topics.iter().map(|topic| topic.bytes).sum();
@@ -85,7 +82,7 @@ fn brokers(visit: &Visit, reports: &Answers<Report>, loads: &BTreeMap<NodeId, Lo
                 td { (if answers { html::badge(Tone::Good, "running") } else { html::badge(Tone::Bad, if node.fenced { "down" } else { "no answer" }) }) }
                 @for (at, (value, show)) in columns.iter().enumerate() {
                     td.tight {
-                        @if at < 2 || (answers && !reports.denies(part::TOPICS)) {
+                        @if (at < 2 || answers) && !reports.denies(part::TOPICS) {
                             div { (show(value(&load))) }
                             (bar(value(&load) as f64 / loads.values().map(value).max().unwrap_or(0) as f64, "Compared with the highest"))
                         } @else { (UNKNOWN) }

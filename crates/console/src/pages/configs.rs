@@ -115,7 +115,7 @@ async fn change(visit: &Visit, owner: &Owner<'_>, entry: &Entry) -> Result<Reply
     let (name, key) = (entry.name.as_str(), owner.key(entry));
     let value = visit.given("value").or(entry.value.as_deref()).unwrap_or_default().trim();
     let (removes, for_all) =
-        (visit.given("remove").is_some(), owner.scope == Scope::Broker && visit.given("all").is_some());
+        (visit.is_checked("remove"), owner.scope == Scope::Broker && visit.is_checked("all"));
     let resource = if for_all { Resource::new(Kind::Broker, "") } else { owner.resource.clone() };
     let shown = if entry.is_sensitive { "SECRET" } else { value };
     let setting = if shown.contains([',', '=']) || shown.is_empty() {

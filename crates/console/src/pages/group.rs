@@ -77,8 +77,14 @@ impl Position {
         Some(self.next?.max(self.offsets.as_ref()?.start)).filter(|_| self.lag > Some(0))
     }
 
-    fn record_url(&self) -> Option<String> {
-        Some(html::record_url(&self.at.topic, self.at.partition, self.waiting()?))
+    /// Returns the link to that record. Its page offers to skip it, which a share group cannot.
+    fn record_url(&self, facts: &Facts) -> Option<String> {
+        let group = if facts.is_queue() {
+            String::new()
+        } else {
+            html::url("", &[("group", &facts.listed.id)]).replacen('?', "&", 1)
+        };
+        Some(html::record_url(&self.at.topic, self.at.partition, self.waiting()?) + &group)
     }
 }
 
@@ -97,7 +103,7 @@ async fn age(client: &Client, position: &Position, now: i64) -> Option<i64> {
 /// Says why a group lags, and what to do. `oldest` is the partition with the oldest waiting record.
 fn diagnosis(facts: &Facts, oldest: Option<(&Position, i64)>) -> Markup {
     let worst = oldest.map(|it| it.0).or(facts.positions.first());
-    let is_behind = |position: &&Position| position.lag.unwrap_or(0) > facts.lag() / 10 * 9;
+    let is_behind = |position: &&Position| position.lag.unwrap_or(0) > facts.lag() / 4 * 3;
     let has_lost =
         |it: &&Position| it.next.zip(it.offsets.as_ref()).is_some_and(|(next, offsets)| next < offsets.start);
     let members = facts.listed.members;
@@ -132,27 +138,27 @@ fn diagnosis(facts: &Facts, oldest: Option<(&Position, i64)>) -> Markup {
     {
         (
             Tone::Warn,
-            format!("Almost all lag is in {}.", stuck.at),
+            format!("Most lag is in {}.", stuck.at),
             "Its member may be stuck at a record, or one key may have most records.",
         )
     } else if members < facts.positions.len() || facts.is_queue() {
         (
             Tone::Warn,
             format!("The group is behind with {}.", count(members, "member")),
-            "They may be stuck or too slow. More members can share the work.",
+            "Its consumers may be stuck or too slow. More members can share the work.",
         )
     } else {
         (
             Tone::Warn,
             "The group is behind, although each partition has its own member.".into(),
-            "They may be stuck or too slow. More members need more partitions.",
+            "Its consumers may be stuck or too slow. More members need more partitions.",
         )
     };
     html::alert(
         tone,
         &html! {
             strong { (fact) } " " (remedy)
-            @if let Some(url) = worst.and_then(Position::record_url).filter(|_| tone != Tone::Good) { " " a href=(url) { "Show the oldest waiting record" } }
+            @if let Some(url) = worst.and_then(|it| it.record_url(facts)).filter(|_| tone != Tone::Good) { " " a href=(url) { "Show the oldest waiting record" } }
         },
     )
 }
@@ -191,7 +197,7 @@ fn partitions(facts: &Facts, positions: &[Position], ages: &[Option<i64>]) -> Ma
                 td.n { (known(position.offsets.as_ref().map(|offsets| offsets.end))) }
                 td.n { (known(position.lag)) }
                 td.n { (age.map_or(UNKNOWN.into(), html::duration)) }
-                td.tight { @if let Some(url) = position.record_url() { a href=(url) aria-label={ "Next record of " (position.at) } { "Next record" } } }
+                td.tight { @if let Some(url) = position.record_url(facts) { a href=(url) aria-label={ "Next record of " (position.at) } { "Next record" } } }
             }
         }
     };

@@ -38,7 +38,7 @@ pub(crate) async fn reset(visit: &Visit) -> Result<Reply> {
         action: "Reset offsets",
         fields: html! {
             @if facts.listed.members > 0 {
-                (html::alert(Tone::Warn, &html! { "The group has " (count(facts.listed.members, "member")) ". Stop all of them first." }))
+                (html::alert(Tone::Warn, &html! { "The group has " (count(facts.listed.members, "member")) ". A reset needs a group without members." }))
             }
             (html::choice(visit, "Topic", "topic", &topics))
             // The tool for share groups has no option for a partition or an offset.
@@ -52,7 +52,7 @@ pub(crate) async fn reset(visit: &Visit) -> Result<Reply> {
         command: command(visit, &facts, plan.as_ref().unwrap_or(&BTreeMap::new())),
         confirm: Some(id.into()),
         done: format!(
-            "Reset the offsets of the group {id} in {}.",
+            "The group {id} has new offsets in {}.",
             count(plan.as_ref().map_or(0, BTreeMap::len), "partition")
         ),
         back: page_of(id),
@@ -83,6 +83,11 @@ async fn plan(visit: &Visit, facts: &Facts) -> Result<BTreeMap<TopicPartition, i
     let leaders = chosen.iter().map(|it| (it.at.clone(), it.leader)).collect();
     let everywhere = |offset: i64| chosen.iter().map(|it| (it.at.clone(), offset)).collect();
     let wanted: BTreeMap<TopicPartition, i64> = match visit.or("to", "earliest") {
+        "earliest" | "latest" if !visit.text("at").trim().is_empty() => {
+            return Err(Fault::invalid(
+                "Choose a time or an offset under Continue at, or clear the last field.",
+            ));
+        }
         "earliest" => everywhere(0),
         "latest" => everywhere(i64::MAX),
         "time" => {

@@ -19,16 +19,16 @@ const SHOWN: (usize, usize) = (5, 8);
 
 pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
     let client = visit.client();
-    let (topics, reports, quorum, decisions) = futures::join!(
-        client.topics(),
+    // Answers of one connection come in order, so the questions that may wait for a controller come last.
+    let topics = cluster::any_report(client, part::STATES).await?.states;
+    let (reports, quorum, decisions) = futures::join!(
         cluster::reports(client, part::SAMPLES | part::GROUPS | part::DISKS, None),
         brokers::quorum(client),
         cluster::any_report(client, part::DECISIONS),
     );
-    let (topics, reports) = (topics?, reports?);
-    let (problems, groups) =
-        (problems::find(client, &topics, &reports, &quorum).await, groups::all(&reports));
-    let own = || topics.iter().filter(|topic| !topic.internal);
+    let reports = reports?;
+    let (problems, groups) = (problems::find(&topics, &reports, &quorum), groups::all(&reports));
+    let own = || topics.iter().filter(|topic| !ottla_types::is_internal_topic(&topic.name));
     let lagging: Vec<_> = groups.iter().filter(|group| group.lag > 0).take(SHOWN.0).cloned().collect();
     let live = html! {
         @for problem in &problems {
@@ -43,13 +43,13 @@ pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
         (html::tiles(&[
             ("Brokers running", format!("{} of {}", reports.by_node.len(), reports.nodes.len())),
             ("Topics", number(own().count())),
-            ("Partitions", number(own().map(|topic| topic.partitions.len()).sum::<usize>())),
+            ("Partitions", number(own().map(|topic| topic.partitions).sum::<usize>())),
             ("Groups", number(groups.len())),
         ]))
         @if own().next().is_none() { (first_steps(visit)) }
         (charts(&reports, visit.now()))
         @if !lagging.is_empty() { h2 { "Groups with the most lag" } (groups::table(&lagging)) }
-        @if let Some(report) = decisions.filter(|report| report.denied == 0) { (latest(&report)) }
+        @if let Some(report) = decisions.ok().filter(|report| report.denied == 0) { (latest(&report)) }
     };
     let about = format!("Cluster {} · Ottla {}", visit.shared.parts.cluster_id, env!("CARGO_PKG_VERSION"));
     Reply::page(

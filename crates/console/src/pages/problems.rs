@@ -1,8 +1,8 @@
 //! Finds out whether anything is wrong, and says what to do.
 
 use maud::{Markup, html};
-use ottla_client::{Client, Error, Failure as _, Kind, Partition, Quorum, Resource, Topic};
-use ottla_metrics::report::{Disk, Report};
+use ottla_client::{Error, Failure as _, Quorum};
+use ottla_metrics::report::{Disk, Report, TopicState};
 use ottla_types::NodeId;
 
 use crate::{
@@ -10,9 +10,6 @@ use crate::{
     html::{self, Tone, count},
 };
 
-const MIN_IN_SYNC: &str = "min.insync.replicas";
-/// Number of topics with missing replicas whose minimum is looked up. Further ones count as writable.
-const MAX_LOOKED_UP: usize = 1000;
 /// Use of a disk from which it is a problem.
 const NEARLY_FULL: f64 = 0.95;
 /// Time in milliseconds after which a silent voter counts as down.
@@ -23,32 +20,6 @@ pub(crate) struct Problem {
     pub tone: Tone,
     pub fact: Markup,
     pub remedy: Markup,
-}
-
-/// The brokers that do not serve. Without an active controller, the metadata still lists them as in sync.
-pub(crate) struct Down(Vec<NodeId>);
-
-impl Down {
-    pub(crate) fn of<T>(answers: &Answers<T>) -> Self {
-        Self(answers.missing().map(|node| node.id).collect())
-    }
-
-    pub(crate) fn is_offline(&self, partition: &Partition) -> bool {
-        partition.leader < 0 || self.0.contains(&partition.leader)
-    }
-
-    pub(crate) fn serves(&self, partition: &Partition, id: NodeId) -> bool {
-        partition.isr.contains(&id) && !self.0.contains(&id)
-    }
-
-    fn in_sync(&self, partition: &Partition) -> usize {
-        partition.isr.iter().filter(|id| !self.0.contains(id)).count()
-    }
-
-    /// True if a partition has a leader, but a replica is not in sync.
-    pub(crate) fn lacks_replica(&self, partition: &Partition) -> bool {
-        !self.is_offline(partition) && self.in_sync(partition) < partition.replicas.len()
-    }
 }
 
 /// Returns the voters that are down or behind.
@@ -68,9 +39,8 @@ pub(crate) fn used(disk: &Disk) -> Option<f64> {
 }
 
 /// Returns all problems, the worst first.
-pub(crate) async fn find(
-    client: &Client,
-    topics: &[Topic],
+pub(crate) fn find(
+    topics: &[TopicState],
     reports: &Answers<Report>,
     quorum: &Option<Result<Quorum, Error>>,
 ) -> Vec<Problem> {
@@ -83,7 +53,7 @@ pub(crate) async fn find(
             remedy: html! { "Start it, and check its log. If it is gone for good, " a href=(drain) { "drain it" } "." },
         });
     }
-    found.extend(of_partitions(client, topics, &Down::of(reports)).await);
+    found.extend(of_partitions(topics));
     for (id, report) in &reports.by_node {
         found.extend(report.disks.iter().filter_map(|disk| of_disk(*id, disk)));
     }
@@ -108,46 +78,31 @@ fn of_quorum(quorum: &Option<Result<Quorum, Error>>) -> Vec<Problem> {
     }
 }
 
-async fn of_partitions(client: &Client, topics: &[Topic], down: &Down) -> Vec<Problem> {
-    let lacking: Vec<&Topic> =
-        topics.iter().filter(|it| it.partitions.iter().any(|one| down.lacks_replica(one))).collect();
-    let resources: Vec<_> =
-        lacking.iter().take(MAX_LOOKED_UP).map(|it| Resource::new(Kind::Topic, &it.name)).collect();
-    let configs = client.describe_configs(&resources, Some(&[MIN_IN_SYNC]), false).await.unwrap_or_default();
-    let (mut blocked, mut behind) = (Vec::new(), Vec::new());
-    for (at, topic) in lacking.iter().enumerate() {
-        let minimum =
-            configs.get(at).and_then(|it| it.as_ref().ok()?.value(MIN_IN_SYNC)?.parse().ok()).unwrap_or(1);
-        for one in topic.partitions.iter().filter(|one| down.lacks_replica(one)) {
-            if down.in_sync(one) < minimum { &mut blocked } else { &mut behind }.push(topic.name.as_str());
-        }
-    }
-    let offline = topics
-        .iter()
-        .flat_map(|it| it.partitions.iter().filter(|one| down.is_offline(one)).map(|_| it.name.as_str()));
-    let kinds = [
+fn of_partitions(topics: &[TopicState]) -> Vec<Problem> {
+    type Kind = (fn(&TopicState) -> usize, Tone, &'static str, &'static str);
+    let kinds: [Kind; 3] = [
         (
-            offline.collect(),
+            |it| it.offline,
             Tone::Bad,
             "without a leader",
             "Clients cannot use them. Start a broker with an in-sync replica.",
         ),
         (
-            blocked,
+            |it| it.blocked,
             Tone::Bad,
             "below min.insync.replicas",
             "Writes with acks=all fail. Start the brokers of the missing replicas.",
         ),
         (
-            behind,
+            |it| it.behind,
             Tone::Warn,
             "with a replica out of sync",
-            "Writes go on. Replicas catch up by themselves while their brokers run.",
+            "Replicas catch up by themselves while their brokers run.",
         ),
     ];
-    let problem = |(mut names, tone, state, remedy): (Vec<&str>, Tone, &str, &str)| {
-        let partitions = count(names.len(), "partition");
-        names.dedup();
+    let problem = |(number, tone, state, remedy): Kind| {
+        let partitions = count(topics.iter().map(number).sum::<usize>(), "partition");
+        let names: Vec<&str> = topics.iter().filter(|it| number(it) > 0).map(|it| it.name.as_str()).collect();
         let fact = html! {
             (partitions) " " (state) ", in " (html::topic_link(names.first()?))
             @if names.len() > 1 { " and " a href="/topics?unhealthy=on&internal=on" { (count(names.len() - 1, "other topic")) } }

@@ -54,7 +54,8 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
                 td.name { @for (kind, name) in entity { (kind) " " code { (name) } " " } }
                 td { (KEYS.iter().find(|it| it.0 == *key).map_or(*key, |it| it.1)) }
                 td.n { (value.parse::<u64>().map_or(value.clone(), html::number)) }
-                td { @if visit.may_change() { a href=(html::url("/access/set-quota", &[&entity[..], &[("key", key), ("value", value)]].concat())) { "Change" } } }
+                // The form cannot tell an empty name from none.
+                td { @if visit.may_change() && entity.iter().all(|(_, name)| !name.is_empty()) { a href=(html::url("/access/set-quota", &[&entity[..], &[("key", key), ("value", value)]].concat())) { "Change" } } }
             }
         }
     };
@@ -71,7 +72,7 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
 
 pub(crate) async fn set(visit: &Visit) -> Result<Reply> {
     let (key, value, removes) =
-        (visit.or("key", KEYS[0].0), visit.text("value").trim(), visit.given("remove").is_some());
+        (visit.or("key", KEYS[0].0), visit.text("value").trim(), visit.is_checked("remove"));
     let entity: Vec<_> =
         KINDS.iter().map(|kind| (kind, visit.text(kind.0))).filter(|(_, name)| !name.is_empty()).collect();
     let (setting, mut words) = (format!("{key}={value}"), vec!["--alter"]);

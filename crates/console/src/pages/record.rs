@@ -87,6 +87,11 @@ pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
         @if record.origin().is_some() {
             (html::action(visit, "Send again", &html::url("/topics/resend", &[("topic", name), ("partition", &index), ("offset", &offset)])))
         }
+        @if let Some(group) = visit.given("group") {
+            @let next = record.offset.saturating_add(1).to_string();
+            @let reset = [("group", group), ("topic", name), ("partition", &index), ("to", "offset"), ("at", &next)];
+            (html::action(visit, "Let the group skip this record", &html::url("/groups/reset", &reset)))
+        }
         a.button href=(html::url("/topics/records", &[("topic", name), ("partition", &index), ("from", "offset"), ("at", &offset)])) { "Records from here on" }
     };
     let headers = html! {

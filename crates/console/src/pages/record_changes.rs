@@ -17,7 +17,10 @@ use crate::{
     change::Change,
     cluster,
     html::{self, field, quoted},
-    records::show::{Preview, as_text},
+    records::{
+        Fate,
+        show::{Preview, as_text},
+    },
     visit::{Fault, Reply, Result, Visit},
 };
 
@@ -30,7 +33,7 @@ pub(crate) async fn write(visit: &Visit) -> Result<Reply> {
     let record = Record {
         key: visit.given("key").filter(|key| !key.is_empty()).map(Into::into),
         // Browsers send each line break as two characters.
-        value: visit.given("tombstone").is_none().then(|| visit.text("value").replace("\r\n", "\n").into()),
+        value: (!visit.is_checked("tombstone")).then(|| visit.text("value").replace("\r\n", "\n").into()),
         headers: visit.text("headers").lines().filter(|line| !line.trim().is_empty()).map(header).collect(),
         ..Record::default()
     };
@@ -55,10 +58,10 @@ pub(crate) async fn write(visit: &Visit) -> Result<Reply> {
 pub(crate) async fn resend(visit: &Visit) -> Result<Reply> {
     let (at, offset) =
         (TopicPartition::new(visit.text("topic"), visit.required("partition")?), visit.required("offset")?);
-    let (letter, _) = record::read(visit.client(), &at, offset).await?;
+    let (letter, fate) = record::read(visit.client(), &at, offset).await?;
     let (origin, first) = letter
         .origin()
-        .filter(|_| letter.offset == offset)
+        .filter(|_| letter.offset == offset && fate == Fate::Committed)
         .ok_or_else(|| Fault::invalid("This record is no dead letter."))?;
     // A dead letter has the key and the value only if its group copies them.
     let has_copy =
@@ -76,6 +79,8 @@ pub(crate) async fn resend(visit: &Visit) -> Result<Reply> {
             p { "Key: " (Preview::of(record.key.as_deref())) br; "Value: " (Preview::of(record.value.as_deref())) }
         },
         command: command(visit, &origin.topic, &record),
+        // Any producer can write the headers that name the topic.
+        confirm: Some(origin.topic.to_string()),
         done: format!("Sent the dead letter at offset {offset} of {at} to {origin} again."),
         back: html::record_url(&at.topic, at.partition, offset),
         ..Change::default()

@@ -1,6 +1,9 @@
 //! Lists of records: pages, searches, and the live tail.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use maud::{Markup, html};
 use memchr::memmem::Finder;
@@ -56,15 +59,17 @@ fn write_cursor(left: impl Iterator<Item = (i32, Range<i64>)>) -> String {
 }
 
 fn read_cursor(text: &str) -> impl Iterator<Item = (i32, Range<i64>)> {
-    text.split('_').take(MAX_PARTITIONS).filter_map(|entry| {
+    let mut seen = BTreeSet::new();
+    let entries = text.split('_').take(MAX_PARTITIONS).filter_map(|entry| {
         let mut numbers = entry.split('.');
         Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?..numbers.next()?.parse().ok()?))
-    })
+    });
+    entries.filter(move |(partition, _): &(i32, _)| seen.insert(*partition))
 }
 
 /// Returns the offsets that the form or the cursor selects.
 async fn selection(visit: &Visit, chosen: &Chosen<'_>) -> Result<Vec<(i32, Range<i64>)>> {
-    let from = |start: i64| chosen.spans.keys().map(move |partition| (*partition, start..i64::MAX)).collect();
+    let from = |start: i64| chosen.leaders.keys().map(move |at| (at.partition, start..i64::MAX)).collect();
     Ok(match (visit.given("cursor"), visit.text("from")) {
         (Some(cursor), _) => read_cursor(cursor).collect(),
         (_, "offset") => from(
@@ -136,7 +141,10 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
 async fn results(visit: &Visit) -> Result<Markup> {
     let (chosen, text) = (choose(visit).await?, visit.text("q").as_bytes());
     let is_backward = visit.or("from", "newest") == "newest";
-    let mut readers = readers(&chosen, selection(visit, &chosen).await?, is_backward);
+    let selected = selection(visit, &chosen).await?;
+    let silent: Vec<_> =
+        selected.iter().filter(|(partition, _)| !chosen.spans.contains_key(partition)).cloned().collect();
+    let mut readers = readers(&chosen, selected, is_backward);
     let total = visit.number("total")?.unwrap_or_else(|| offsets_left(&readers));
     let found = match visit.text("match") {
         _ if text.is_empty() => records::browse(visit, &mut readers).await,
@@ -144,10 +152,14 @@ async fn results(visit: &Visit) -> Result<Markup> {
         _ => records::search(visit, &mut readers, &Wanted::Text(Box::new(Finder::new(text)))).await?,
     };
     let faults = faults(&chosen, &readers)?;
-    readers.retain(|reader| reader.fault.is_none() && !reader.left().is_empty());
-    let cursor = write_cursor(readers.iter().map(|reader| (reader.source.partition, reader.left())));
+    // Partitions that cannot be read now stay in the cursor, behind the others.
+    readers.retain(|reader| !reader.left().is_empty());
+    readers.sort_by_key(|reader| reader.fault.is_some());
+    let cursor =
+        write_cursor(readers.iter().map(|reader| (reader.source.partition, reader.left())).chain(silent));
     let next =
-        (!readers.is_empty()).then(|| visit.with(&[("cursor", &cursor), ("total", &total.to_string())]));
+        (!cursor.is_empty()).then(|| visit.with(&[("cursor", &cursor), ("total", &total.to_string())]));
+    let can_go_on = readers.iter().any(|reader| reader.fault.is_none());
     let searched = total.saturating_sub(offsets_left(&readers)).max(0);
     let has_tail = text.is_empty() && is_backward && visit.given("cursor").is_none();
     Ok(html! {
@@ -156,14 +168,16 @@ async fn results(visit: &Visit) -> Result<Markup> {
             @if !text.is_empty() {
                 (html::bar(if total > 0 { searched as f64 / total as f64 } else { 1.0 }, "Progress of the search"))
                 span { @if next.is_none() { "Done. " } "Searched " (number(searched)) " of " (count(total, "offset")) "." }
-                @if let Some(next) = &next { a #more .button href=(next) { "Continue" } }
+                @if let Some(next) = &next {
+                    @if can_go_on { a #more .button href=(next) { "Continue" } } @else { a.button href=(next) { "Try the rest again" } }
+                }
             }
             @if has_tail { button #tail hidden data-url=(tail_url(visit, &chosen)) { "Start live tail" } span #skipped .hint {} }
         }
         (html::table("Records", &COLUMNS, &rows(visit, &found)))
         @if found.is_empty() { p #none .hint { "No records found." } }
         @if let Some(next) = next.filter(|_| text.is_empty()) {
-            nav.pages aria-label="Pages" { a.button href=(next) rel="next" { @if is_backward { "Older" } @else { "Newer" } } }
+            nav.pages aria-label="Pages" { a.button href=(next) rel="next" { @if !can_go_on { "Try the rest again" } @else if is_backward { "Older" } @else { "Newer" } } }
         }
     })
 }
@@ -205,7 +219,7 @@ pub(crate) async fn tail(visit: &Visit) -> Result<Reply> {
     let wanted = chosen
         .spans
         .keys()
-        .map(|partition| (*partition, seen.get(partition).map_or(0, |it| it.end)..i64::MAX));
+        .map(|partition| (*partition, seen.get(partition).map_or(i64::MAX, |it| it.end)..i64::MAX));
     let mut readers = readers(&chosen, wanted.collect(), true);
     let found = records::browse(visit, &mut readers).await;
     Ok(Reply::Part(html! {

@@ -3,11 +3,9 @@
 use std::collections::HashMap;
 
 use maud::{Markup, html};
-use ottla_client::{Partition, Topic};
-use ottla_metrics::report::{Report, TopicUse, part};
-use ottla_types::TopicPartition;
+use ottla_metrics::report::{Report, TopicState, TopicUse, part};
+use ottla_types::{TopicPartition, is_internal_topic};
 
-use super::problems::Down;
 use crate::{
     cluster::{self, Answers},
     html::{self, Tone, UNKNOWN, number},
@@ -34,10 +32,8 @@ fn figures(used: Option<&TopicUse>) -> [String; 4] {
     [html::size(it.bytes), html::size(it.tiered_bytes), html::rate(it.bytes_in), html::rate(it.bytes_out)]
 }
 
-fn health(topic: &Topic, down: &Down) -> (Tone, String) {
-    let count =
-        |is: fn(&Down, &Partition) -> bool| topic.partitions.iter().filter(|one| is(down, one)).count();
-    match (count(Down::is_offline), count(Down::lacks_replica)) {
+fn health(topic: &TopicState) -> (Tone, String) {
+    match (topic.offline, topic.blocked + topic.behind) {
         (0, 0) => (Tone::Good, "in sync".into()),
         (0, lacking) => (Tone::Warn, format!("{lacking} out of sync")),
         (offline, _) => (Tone::Bad, format!("{offline} offline")),
@@ -45,13 +41,16 @@ fn health(topic: &Topic, down: &Down) -> (Tone, String) {
 }
 
 pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
-    let (topics, reports) =
-        futures::join!(visit.client().topics(), cluster::reports(visit.client(), part::TOPICS, None));
-    let (mut topics, reports) = (topics?, reports?);
-    let (uses, down, matches) = (uses(&reports), Down::of(&reports), html::matcher(visit));
-    let (has_any, is_on) = (topics.iter().any(|topic| !topic.internal), |name| visit.given(name).is_some());
-    topics.retain(|topic| matches(&topic.name) && (!topic.internal || is_on("internal")));
-    topics.retain(|topic| !is_on("unhealthy") || health(topic, &down).0 != Tone::Good);
+    let (topics, reports) = futures::join!(
+        cluster::any_report(visit.client(), part::STATES),
+        cluster::reports(visit.client(), part::TOPICS, None)
+    );
+    let (mut topics, reports) = (topics?.states, reports?);
+    let (uses, matches) = (uses(&reports), html::matcher(visit));
+    let (has_any, is_on) =
+        (topics.iter().any(|topic| !is_internal_topic(&topic.name)), |name| visit.is_checked(name));
+    topics.retain(|topic| matches(&topic.name) && (!is_internal_topic(&topic.name) || is_on("internal")));
+    topics.retain(|topic| !is_on("unhealthy") || health(topic).0 != Tone::Good);
     let weight = |it: &TopicUse| {
         if visit.text("sort") == "size" { it.bytes + it.tiered_bytes } else { it.bytes_in as u64 }
     };
@@ -61,12 +60,12 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
     let (shown, pages) = html::pages(visit, topics.len());
     let rows = html! {
         @for topic in &topics[shown] {
-            @let (tone, state) = health(topic, &down);
+            @let (tone, state) = health(topic);
             tr {
                 td.name { (html::topic_link(&topic.name)) }
                 td { (html::badge(tone, &state)) }
-                td.n { (number(topic.partitions.len())) }
-                td.n { (topic.partitions.first().map_or(0, |first| first.replicas.len())) }
+                td.n { (number(topic.partitions)) }
+                td.n { (topic.replicas) }
                 @for figure in figures(uses.get(topic.name.as_str())) { td.n { (figure) } }
             }
         }
@@ -115,16 +114,18 @@ pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
     let (reports, ranges) =
         futures::join!(cluster::reports(client, part::TOPICS, Some(name)), cluster::ranges(client, &leaders));
     let reports = reports?;
-    let (used, down) = (uses(&reports).remove(name), Down::of(&reports));
+    let used = uses(&reports).remove(name);
+    // Without an active controller, the metadata still has dead brokers as leaders and in sync.
+    let runs = |id| reports.by_node.contains_key(id);
     let sizes: HashMap<i32, u64> = used.iter().flat_map(|used| used.partitions.iter().copied()).collect();
     let rows = html! {
         @for one in &topic.partitions {
             @let range = ranges.get(&TopicPartition::new(name, one.index));
             tr {
-                td { a href=(html::url("/topics/records", &[("topic", name), ("partition", &one.index.to_string())])) { "Partition " (one.index) } }
-                td { @if down.is_offline(one) { (html::badge(Tone::Bad, "offline")) } @else { "Broker " (one.leader) } }
+                td.tight { a href=(html::url("/topics/records", &[("topic", name), ("partition", &one.index.to_string())])) { "Partition " (one.index) } }
+                td.tight { @if !runs(&one.leader) { (html::badge(Tone::Bad, "offline")) } @else { "Broker " (one.leader) } }
                 td { @for id in &one.replicas {
-                    @if down.serves(one, *id) { (html::badge(Tone::Plain, &id.to_string())) }
+                    @if runs(id) && one.isr.contains(id) { (html::badge(Tone::Plain, &id.to_string())) }
                     @else { (html::badge(Tone::Warn, &format!("{id} out of sync"))) }
                     " "
                 } }

@@ -47,7 +47,8 @@ async fn hanging(visit: &Visit, at: &TopicPartition) -> Result<Vec<ProducerState
         return Ok(old);
     }
     let listed = open(client).await?;
-    if listed.missing().any(|node| !node.fenced) {
+    // A coordinator that is down may be about to commit the transaction.
+    if listed.missing().next().is_some() {
         return Err(Fault::busy(
             "A coordinator does not answer, so the transaction may not hang. Try again later.",
         ));
@@ -90,7 +91,7 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
     let live = html! {
         (listed.warning())
         (all_hanging(visit, undecided.collect()).await)
-        @if ids.is_empty() { (html::empty("No transaction is open.")) }
+        @if ids.is_empty() { (html::empty("The coordinators know no open transaction.")) }
         @else { (html::table("Open transactions", &["Transactional id", "State", "#Open for", "#Timeout", "Partitions", "_Action"], &rows)) (pages) }
     };
     Reply::page("Transactions", html! { h1 { "Transactions" } (html::live(&live)) })

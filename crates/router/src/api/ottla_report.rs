@@ -75,6 +75,16 @@ fn hide(ctx: &RequestContext, report: &mut Report) {
     if !sees_groups || !sees_queues || (report.groups.is_empty() && report.queues.is_empty()) {
         report.lag_history.clear();
     }
+    if !ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
+        report.shares.clear();
+    }
+    report.states.retain(|topic| sees_topic(&topic.name));
+    for topic in report.states.iter_mut().filter(|topic| topic.blocked > 0) {
+        // The difference shows `min.insync.replicas`.
+        if !ctx.would_allow(Operation::DescribeConfigs, Resource::topic(&topic.name)) {
+            topic.behind += std::mem::take(&mut topic.blocked);
+        }
+    }
     report.topics.retain(|topic| sees_topic(&topic.name));
     report.undecided.retain(|(topic, _)| sees_topic(topic));
     report.queues.retain(|queue| sees_group(&queue.group) && sees_topic(&queue.topic));
