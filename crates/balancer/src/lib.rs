@@ -1,8 +1,8 @@
 //! Driver of the balancer (ADR 0033). The rules are in the crate `balance`.
 //!
 //! [`Survey::take`] asks a cluster for its state, and [`act`] sends the requests that the rules want. Both
-//! use only Kafka's admin requests, so ACLs apply. `ottla cluster` and the console call them in a [`Run`], and so does a broker's
-//! [`Balancer`].
+//! use only Kafka's admin requests, so ACLs apply. `ottla cluster` and the console call them in a [`Run`],
+//! and so does a broker's [`Balancer`].
 
 mod act;
 mod continuous;

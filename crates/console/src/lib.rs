@@ -1,7 +1,7 @@
 //! The console in the browser (ADR 0034, docs/console.md).
 //!
-//! Each page is a Kafka client that acts as its user. So brokers apply ACLs and quotas, and this crate decides
-//! no permission. Pages are rendered here, and a small script keeps them up to date.
+//! Each page is a Kafka client that acts as its user. So brokers apply ACLs and quotas, and this crate
+//! decides no permission. Pages are rendered here, and a small script keeps them up to date.
 //!
 //! | Module | Task |
 //! |---|---|

@@ -128,7 +128,8 @@ impl DecisionBuilder<'_, '_> {
 }
 
 /// Returns the replica count of a topic's first partition, as Kafka does for new partitions. Unlike in Kafka,
-/// replicas that a reassignment removes do not count. The balancer starts moves that the sender does not know.
+/// replicas that a reassignment removes do not count. The balancer starts moves that the sender does not
+/// know.
 fn replication_factor(topic: &Topic) -> usize {
     topic
         .partitions

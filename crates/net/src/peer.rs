@@ -64,7 +64,8 @@ pub struct PeerOptions {
     pub security: Arc<PeerSecurity>,
     /// The user whom each connection acts for, after this node's own login (ADR 0034).
     pub user: Option<Arc<OttlaActAsRequest>>,
-    /// An advertised address with the socket to use for it. A container may not reach its own advertised port.
+    /// An advertised address with the socket to use for it. A container may not reach its own advertised
+    /// port.
     pub shortcut: Option<Arc<(Address, SocketAddr)>>,
 }
 

@@ -22,8 +22,8 @@ use crate::{
 /// The API for raft messages between the members of the metadata quorum.
 pub const OTTLA_RAFT: i16 = 30_000;
 
-/// Tag of an empty field in `AlterPartitionReassignments`. With it, the controller refuses a cancellation that
-/// changes the replication factor, or leaves fewer than `min.insync.replicas`. Kafka ignores it.
+/// Tag of an empty field in `AlterPartitionReassignments`. With it, the controller refuses a cancellation
+/// that changes the replication factor, or leaves fewer than `min.insync.replicas`. Kafka ignores it.
 pub const SAFE_CANCEL_TAG: i32 = 10_000;
 
 static APIS: [Api; 3] = [

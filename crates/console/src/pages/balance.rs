@@ -1,4 +1,5 @@
-//! Balances a cluster or drains a broker. The moves run in this node, as those of `ottla cluster` do in a terminal.
+//! Balances a cluster or drains a broker. The moves run in this node, as those of `ottla cluster` do in a
+//! terminal.
 
 use std::{sync::Arc, time::Duration};
 

@@ -51,7 +51,8 @@ async fn choose(visit: &Visit) -> Result<Chosen<'_>> {
     Ok(Chosen { spans: spans.collect(), leaders })
 }
 
-/// Writes the offsets that are left of each partition, as `partition.start.end`, for the link to the next page.
+/// Writes the offsets that are left of each partition, as `partition.start.end`, for the link to the next
+/// page.
 fn write_cursor(left: impl Iterator<Item = (i32, Range<i64>)>) -> String {
     left.map(|(partition, Range { start, end })| format!("{partition}.{start}.{end}"))
         .collect::<Vec<_>>()

@@ -18,7 +18,8 @@ use crate::{
     visit::{Fault, Reply, Result, Visit},
 };
 
-/// Milliseconds without a write after which a transaction may hang. `kafka-transactions` has the same default.
+/// Milliseconds without a write after which a transaction may hang. `kafka-transactions` has the same
+/// default.
 const HANGING_MS: i64 = 15 * 60_000;
 
 async fn open(client: &Client) -> Result<Answers<Vec<Listing>>> {

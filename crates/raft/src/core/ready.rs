@@ -80,7 +80,8 @@ impl<M: Machine> Core<M> {
         } else {
             self.log.append(&stamped).map(|_| out(Output::Committed(self.machine.committed())))
         };
-        // Writing can block, so the commit is published first. The decisions count even if this disk has failed.
+        // Writing can block, so the commit is published first. The decisions count even if this disk has
+        // failed.
         while let Some(line) = self.machine.poll_audit() {
             audit::write(&line);
             out(Output::Audited(line));
