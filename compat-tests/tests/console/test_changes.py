@@ -16,7 +16,7 @@ from harness.wire.raw import build_batch
 pytestmark = [pytest.mark.only("ottla", reason="Kafka has no console"), pytest.mark.xdist_group("console-changes")]
 
 
-@pytest.fixture(params=["button", "command"])
+@pytest.fixture(params=["button", pytest.param("command", marks=pytest.mark.long)])
 def make(request, tab, broker):
     """Makes the change of the open form. The button must also write an audit line."""
 
