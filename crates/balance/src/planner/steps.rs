@@ -137,10 +137,11 @@ impl<'a> Model<'a> {
     /// Returns false, and changes nothing, if there is no room.
     pub(super) fn relocate(&mut self, slot: usize, to: usize, fill: Fill, reason: Reason) -> bool {
         let (part, node) = (self.slots[slot].part, self.bins[to].node);
-        let former = self.home(slot, node).and_then(|home| home.dir);
+        let former = self.home(slot, node).map(|home| home.dir);
         let best = |fill| {
-            let key =
-                |&dir: &usize| (Some(dir) != former, self.bins[dir].count, self.bins[dir].weight[0] as u64);
+            let key = |&dir: &usize| {
+                (Some(dir) != former.flatten(), self.bins[dir].count, self.bins[dir].weight[0] as u64)
+            };
             self.dirs_with_room(slot, to, fill).min_by_key(key)
         };
         let Some(dir) = best(Fill::ToMargin).or_else(|| best(fill)) else { return false };
@@ -149,7 +150,9 @@ impl<'a> Model<'a> {
         self.parts[part].reason = if was_moved { reason.min(self.parts[part].reason) } else { reason };
         let changes_broker = self.slots[slot].node != node;
         self.enter(slot, -1);
-        (self.slots[slot].node, self.slots[slot].dir) = (node, Some(dir));
+        // A replica in an unknown log dir stays there, if the plan takes back its move.
+        let dir = Some(dir).filter(|_| former != Some(None));
+        (self.slots[slot].node, self.slots[slot].dir) = (node, dir);
         self.enter(slot, 1);
         self.steps += 1;
         self.eager = true;

@@ -65,6 +65,22 @@ fn moves_only_allowed_replicas_when_troubled() {
 }
 
 #[test]
+fn moves_no_replica_between_dirs_when_its_dir_is_unknown() {
+    for_seeds(|dice| {
+        let racks = dice.below(4);
+        let mut cluster = healthy(dice, racks, unequal);
+        for partition in cluster.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            partition.replicas.iter_mut().for_each(|one| one.dir = one.dir.filter(|_| dice.one_in(2)));
+        }
+        for one in plan(&cluster, &Goals::default()).moves {
+            let (_, partition) = cluster.partition(&one.topic, one.index).unwrap();
+            let mut staying = one.dirs.iter().filter_map(|(id, _)| partition.replica(*id));
+            assert!(staying.all(|replica| replica.dir.is_some()), "{one:?}");
+        }
+    });
+}
+
+#[test]
 fn empties_leaving_and_cordoned_when_others_have_room() {
     for_seeds(|dice| {
         let (cluster, goals) = troubled(dice, false);
