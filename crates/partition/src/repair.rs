@@ -105,6 +105,7 @@ enum Stage {
 pub struct Repair {
     stage: Stage,
     withdraws: bool,
+    has_resigned: bool,
     failures: u32,
     /// Time at which a leader that was not healthy is read again.
     reread: Millis,
@@ -125,17 +126,20 @@ impl Repair {
     pub fn next(&mut self, now: Millis, facts: &Facts<'_>) -> Step {
         let poll = Step::Wait(now.plus(POLL_MS));
         match self.stage {
+            Stage::Copying(at) if now < at => Step::Wait(at),
+            // Only once, because two damaged replicas would hand leadership back and forth.
+            Stage::Found | Stage::Copying(_)
+                if !self.has_resigned && facts.leader == facts.node && facts.can_spare() =>
+            {
+                (self.withdraws, self.has_resigned) = (true, true);
+                self.stage = Stage::Resigning(now.plus(CONTROLLER_MS));
+                Step::Wait(now)
+            }
             Stage::Found => {
-                self.withdraws = facts.leader == facts.node && facts.can_spare();
-                self.stage = if self.withdraws {
-                    Stage::Resigning(now.plus(CONTROLLER_MS))
-                } else {
-                    Stage::Copying(now)
-                };
+                self.stage = Stage::Copying(now);
                 Step::Wait(now)
             }
             Stage::Resigning(until) if !facts.is_withdrawn && now < until => poll,
-            Stage::Copying(at) if now < at => Step::Wait(at),
             Stage::Resigning(_) | Stage::Copying(_) => Step::Copy,
             // Metadata from before the last return must not count for the next withdrawal.
             Stage::Unrepairable => {
@@ -248,6 +252,15 @@ mod tests {
         assert_eq!(repair.next(NOW, &WITHDRAWN), Step::Copy);
         repair.copied(NOW, Copied::All);
         assert_eq!((repair.next(NOW, &WITHDRAWN), repair.withdraws()), (Step::Done, false));
+    }
+
+    #[test]
+    fn resigns_when_it_becomes_leader_during_the_repair() {
+        let mut repair = Repair::default();
+        repair.next(NOW, &Facts { leader: 2, ..LEADS });
+        repair.copied(NOW, Copied::NoCopy);
+        repair.next(Millis(1000), &LEADS);
+        assert_eq!((repair.next(Millis(1000), &WITHDRAWN), repair.withdraws()), (Step::Copy, true));
     }
 
     #[test]
