@@ -140,7 +140,9 @@ impl<'a> Ballot<'a> {
 /// removes all records after its hole.
 fn has_more_after_hole(log: &LogReport, best: &LogReport) -> bool {
     let synced = log.loss.filter(|loss| loss.hole.is_some()).map(|loss| loss.synced);
-    synced.is_some_and(|synced| synced.saturating_sub(best.end) > best.end.saturating_sub(log.end).max(0))
+    // A longer log that is not the best one ends with records that a later leader has replaced.
+    let kept = best.end.max(log.end);
+    synced.is_some_and(|synced| synced.saturating_sub(kept) > kept.saturating_sub(log.end))
 }
 
 #[cfg(test)]
@@ -231,6 +233,14 @@ mod tests {
         let (stale, current) = (log(&[(1, 0)], 15), log(&[(1, 0)], 990));
         assert_eq!(leaders(&[], [&stale, &stale, &holed].map(Reported)), [None, None, Some(1)]);
         assert_eq!(winner([&stale, &current, &holed]), Some(2));
+    }
+
+    #[test]
+    fn elects_when_only_replaced_records_come_before_a_hole() {
+        let holed = |synced| LogReport { loss: Some(Loss { synced, hole: Some(68) }), ..log(&[(0, 0)], 68) };
+        let current = log(&[(0, 0), (1, 47)], 66);
+        assert_eq!(winner([&holed(68), &current, &current]), Some(3));
+        assert_eq!(winner([&holed(1000), &current, &current]), None);
     }
 
     #[test]
