@@ -1,4 +1,8 @@
 //! Shows that the checks work: each planted fault is found within a limited number of seeds.
+//! The short run plants every fifth fault.
+
+#[path = "../../xtask/tests/size/mod.rs"]
+mod size;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -15,13 +19,13 @@ fn find(fault: Fault) -> Option<(u64, &'static str)> {
 }
 
 #[test]
-fn finds_every_planted_fault() {
+fn finds_a_fault_when_it_is_planted() {
     let next = AtomicUsize::new(0);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let missed: Vec<&str> = std::thread::scope(|scope| {
         let look = || {
             let mut missed = Vec::new();
-            while let Some(fault) = Fault::ALL.get(next.fetch_add(1, Ordering::Relaxed)) {
+            while let Some(fault) = Fault::ALL.get(next.fetch_add(size::sized(5, 1), Ordering::Relaxed)) {
                 match find(*fault) {
                     Some((seed, check)) => {
                         let advice =

@@ -63,7 +63,7 @@ impl Broker {
     }
 
     /// Returns a heartbeat with the reports about all logs that have no leader.
-    fn heartbeat(&self, env: &Env<'_>) -> BrokerHeartbeatRequest {
+    fn heartbeat(&self, env: &mut Env<'_>) -> BrokerHeartbeatRequest {
         let mut heartbeat = BrokerHeartbeatRequest::default()
             .with_broker_id(BrokerId(self.id))
             .with_broker_epoch(self.epoch)
@@ -74,7 +74,11 @@ impl Broker {
         }
         let reports = self.replicas.iter().filter(|_| !env.variant.single);
         let reports = reports.filter_map(|(tp, it)| Some((*tp, it.partition.report(&it.history)?)));
-        heartbeat.unknown_tagged_fields.insert(REPORTS_TAG, encode_reports(&reports.collect::<Vec<_>>()));
+        let reports: Vec<_> = reports.collect();
+        for (tp, report) in &reports {
+            env.trace_line(|| format!("reports {}: {report:?}", crate::message::short(*tp)));
+        }
+        heartbeat.unknown_tagged_fields.insert(REPORTS_TAG, encode_reports(&reports));
         heartbeat
     }
 

@@ -164,7 +164,10 @@ impl Oracle {
             let loses = history.lacks(Some(log), 0, Offset::MAX).is_some();
             // An old leader that stays away may still commit records.
             let has_gap = (history.end()..log.end()).any(|offset| log.entry(offset).is_none());
-            if election.allowed || loses || has_gap || self.variant.ends_recovery_wait {
+            // The leader was away during an earlier election, and still has the records that were lost then.
+            let is_lost = |it: Entry| history.unclean.is_lost(history.end(), it.content, it.index);
+            let revives = log.entry(history.end()).is_some_and(is_lost);
+            if election.allowed || loses || has_gap || revives || self.variant.ends_recovery_wait {
                 history.adopt(election.epoch, log);
                 history.durability.lost_from(history.end());
             }
