@@ -1,5 +1,6 @@
 //! Requests that several callers need, as functions of [`Client`](crate::Client).
 
+mod access;
 mod configs;
 mod groups;
 mod offsets;

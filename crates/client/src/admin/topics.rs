@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use ottla_protocol::messages::{
-    DeleteTopicsRequest, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, MetadataRequest,
-    MetadataResponse,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse, MetadataRequest, MetadataResponse,
+    create_partitions_request::CreatePartitionsTopic,
+    create_topics_request::CreatableTopic,
     delete_topics_request::DeleteTopicState,
     describe_topic_partitions_request::{Cursor, TopicRequest},
     metadata_request::MetadataRequestTopic,
@@ -115,6 +117,36 @@ impl Client {
             None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         };
         Err(Error::from_code(code, None).retriable_if_temporary())
+    }
+
+    /// Creates a topic. The controller may take `timeout_ms` milliseconds.
+    ///
+    /// # Errors
+    /// The cluster's error.
+    pub async fn create_topic(&self, topic: CreatableTopic, timeout_ms: i32) -> Result<(), Error> {
+        let request =
+            |_| CreateTopicsRequest::default().with_topics(vec![topic.clone()]).with_timeout_ms(timeout_ms);
+        self.call("createTopics", To::Controller, request, |_, answer| {
+            answer.topics.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+        })
+        .await
+    }
+
+    /// Adds partitions to topics. The controller may take `timeout_ms` milliseconds.
+    ///
+    /// # Errors
+    /// The cluster's first error.
+    pub async fn create_partitions(
+        &self,
+        topics: Vec<CreatePartitionsTopic>,
+        timeout_ms: i32,
+    ) -> Result<(), Error> {
+        let request =
+            |_| CreatePartitionsRequest::default().with_topics(topics.clone()).with_timeout_ms(timeout_ms);
+        self.call("createPartitions", To::Controller, request, |_, answer| {
+            answer.results.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+        })
+        .await
     }
 
     /// Deletes topics. Returns those that could not be deleted, each with its error.

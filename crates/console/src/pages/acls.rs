@@ -1,11 +1,8 @@
 //! ACLs, and the answer to the question whether a user may do something.
 
 use maud::{Markup, html};
-use ottla_client::{Client, Error, To, text};
-use ottla_protocol::messages::{
-    CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, create_acls_request::AclCreation,
-    delete_acls_request::DeleteAclsFilter,
-};
+use ottla_client::{Client, text};
+use ottla_protocol::messages::{create_acls_request::AclCreation, delete_acls_request::DeleteAclsFilter};
 use ottla_security::{
     Principal,
     acl::{Operation, Resource, ResourceKind, Rule},
@@ -142,16 +139,8 @@ pub(crate) fn head(visit: &Visit, action: &Markup) -> Markup {
 const NO_AUTHORIZER: &str = "This cluster has no authorizer, so each client may do everything. Set authorizer.class.name to use ACLs.";
 
 async fn describe(client: &Client) -> Result<Vec<Acl>> {
-    let request = |_| {
-        let any = DescribeAclsRequest::default().with_resource_type_filter(ANY).with_pattern_type_filter(ANY);
-        let any = any.with_resource_name_filter(None).with_principal_filter(None).with_host_filter(None);
-        any.with_operation(ANY).with_permission_type(ANY)
-    };
-    let described = client.call("describeAcls", To::Any, request, |_, answer| {
-        Error::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer.resources)
-    });
     let mut acls = Vec::new();
-    for resource in described.await? {
+    for resource in client.acls(None).await? {
         acls.extend(resource.acls.iter().map(|it| Acl {
             principal: it.principal.to_string(),
             kind: kind_of(resource.resource_type),
@@ -316,14 +305,7 @@ pub(crate) async fn add(visit: &Visit) -> Result<Reply> {
                 .with_operation(acl.operation);
             let creation =
                 creation.with_resource_pattern_type(acl.codes().0).with_permission_type(acl.codes().1);
-            let request = |_| CreateAclsRequest::default().with_creations(vec![creation.clone()]);
-            let created = visit.client().call("createAcls", To::Controller, request, |_, answer| {
-                answer
-                    .results
-                    .iter()
-                    .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
-            });
-            Ok(created.await?)
+            Ok(visit.client().create_acls(vec![creation]).await?)
         })
         .await
 }
@@ -355,16 +337,7 @@ pub(crate) async fn remove(visit: &Visit) -> Result<Reply> {
                 .with_operation(acl.operation)
                 .with_pattern_type_filter(acl.codes().0)
                 .with_permission_type(acl.codes().1);
-            let request = |_| DeleteAclsRequest::default().with_filters(vec![filter.clone()]);
-            let deleted = visit.client().call("deleteAcls", To::Controller, request, |_, answer| {
-                answer
-                    .filter_results
-                    .iter()
-                    .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))?;
-                Ok::<_, Error>(answer.filter_results.iter().any(|it| !it.matching_acls.is_empty()))
-            });
-            deleted
-                .await?
+            (visit.client().delete_acls(vec![filter]).await? > 0)
                 .then_some(())
                 .ok_or_else(|| Fault::missing("There is no such ACL. Look at the list again."))
         })

@@ -1,11 +1,8 @@
 //! Quotas of users, clients and addresses (KIP-546).
 
 use maud::html;
-use ottla_client::{Error, To, text};
-use ottla_protocol::messages::{
-    AlterClientQuotasRequest, DescribeClientQuotasRequest,
-    alter_client_quotas_request::{EntityData, EntryData, OpData},
-};
+use ottla_client::text;
+use ottla_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 
 use super::acls::head;
 use crate::{
@@ -28,16 +25,7 @@ const KEYS: [(&str, &str); 5] = [
 ];
 
 pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
-    let described = visit.client().call(
-        "describeClientQuotas",
-        To::Any,
-        |_| DescribeClientQuotasRequest::default(),
-        |_, answer| {
-            Error::check(answer.error_code, answer.error_message.as_deref())
-                .map(|()| answer.entries.unwrap_or_default())
-        },
-    );
-    let (entries, mut quotas) = (described.await, Vec::new());
+    let (entries, mut quotas) = (visit.client().quotas(None).await, Vec::new());
     for entry in entries.iter().flatten() {
         let entity: Vec<_> = entry
             .entity
@@ -112,14 +100,7 @@ pub(crate) async fn set(visit: &Visit) -> Result<Reply> {
             let step = OpData::default().with_key(text(key)).with_value(value).with_remove(removes);
             let entry =
                 EntryData::default().with_entity(entity.iter().map(part).collect()).with_ops(vec![step]);
-            let request = |_| AlterClientQuotasRequest::default().with_entries(vec![entry.clone()]);
-            let altered = visit.client().call("alterClientQuotas", To::Controller, request, |_, answer| {
-                answer
-                    .entries
-                    .iter()
-                    .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
-            });
-            Ok(altered.await?)
+            Ok(visit.client().alter_quotas(entry).await?)
         })
         .await
 }

@@ -3,7 +3,7 @@
 use maud::html;
 use ottla_client::{Error, Spec, To, by_topic, text, topic_name};
 use ottla_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest,
+    DeleteRecordsRequest,
     create_partitions_request::CreatePartitionsTopic,
     create_topics_request::{CreatableTopic, CreatableTopicConfig},
     delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic},
@@ -68,16 +68,7 @@ pub(crate) async fn create(visit: &Visit) -> Result<Reply> {
                 .with_num_partitions(visit.number("partitions")?.unwrap_or(-1))
                 .with_replication_factor(visit.number("replicas")?.unwrap_or(-1))
                 .with_configs(settings.iter().map(setting).collect::<Result<_>>()?);
-            let request = |_| {
-                CreateTopicsRequest::default().with_topics(vec![topic.clone()]).with_timeout_ms(TIMEOUT_MS)
-            };
-            let created = visit.client().call("createTopics", To::Controller, request, |_, answer| {
-                answer
-                    .topics
-                    .iter()
-                    .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
-            });
-            Ok(created.await?)
+            Ok(visit.client().create_topic(topic, TIMEOUT_MS).await?)
         })
         .await
 }
@@ -104,18 +95,7 @@ pub(crate) async fn grow(visit: &Visit) -> Result<Reply> {
         .offer(visit, async {
             let topic = CreatePartitionsTopic::default().with_name(topic_name(name)).with_assignments(None);
             let topic = topic.with_count(visit.required("partitions")?);
-            let request = |_| {
-                CreatePartitionsRequest::default()
-                    .with_topics(vec![topic.clone()])
-                    .with_timeout_ms(TIMEOUT_MS)
-            };
-            let grown = visit.client().call("createPartitions", To::Controller, request, |_, answer| {
-                answer
-                    .results
-                    .iter()
-                    .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
-            });
-            Ok(grown.await?)
+            Ok(visit.client().create_partitions(vec![topic], TIMEOUT_MS).await?)
         })
         .await
 }

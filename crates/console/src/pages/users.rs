@@ -1,9 +1,9 @@
 //! Users with passwords for SCRAM (KIP-554).
 
 use maud::html;
-use ottla_client::{Client, Error, To, text};
+use ottla_client::{Client, text};
 use ottla_protocol::messages::{
-    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
+    AlterUserScramCredentialsRequest,
     alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion},
 };
 use ottla_security::sasl::scram::{Hash, MIN_ITERATIONS};
@@ -23,12 +23,8 @@ fn mechanism(visit: &Visit) -> (&'static str, Hash) {
 
 /// Returns each user with each of its mechanisms.
 async fn describe(client: &Client) -> Result<Vec<(String, &'static str)>> {
-    let request = |_| DescribeUserScramCredentialsRequest::default().with_users(None);
-    let described = client.call("describeUserScramCredentials", To::Any, request, |_, answer| {
-        Error::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer.results)
-    });
     let mut users = Vec::new();
-    for user in described.await? {
+    for user in client.users(&[]).await? {
         let own = MECHANISMS
             .iter()
             .filter(|(_, hash)| user.credential_infos.iter().any(|it| it.mechanism == hash.id()));
@@ -67,15 +63,7 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
 }
 
 async fn alter(client: &Client, request: AlterUserScramCredentialsRequest) -> Result<()> {
-    let altered = client.call(
-        "alterUserScramCredentials",
-        To::Controller,
-        |_| request.clone(),
-        |_, answer| {
-            answer.results.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
-        },
-    );
-    Ok(altered.await?)
+    Ok(client.alter_users(request).await?)
 }
 
 pub(crate) async fn set(visit: &Visit) -> Result<Reply> {

@@ -2,46 +2,27 @@
 
 use std::collections::BTreeSet;
 
-use ottla_client::{Error, text};
-use ottla_protocol::messages::{
-    CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, create_acls_request::AclCreation,
-    delete_acls_request::DeleteAclsFilter,
-};
+use ottla_client::text;
+use ottla_protocol::messages::{create_acls_request::AclCreation, delete_acls_request::DeleteAclsFilter};
 
 use super::acl::{ANY, Acls, Entry, Pattern};
-use crate::{
-    client::{Client, To},
-    exception::Exception,
-};
+use crate::{client::Client, exception::Exception};
 
 /// Returns the ACLs of the resources that match a filter, or all ACLs.
 pub(super) async fn describe(client: &Client, filter: Option<&Pattern>) -> Result<Acls, Exception> {
-    let request = |_| {
-        DescribeAclsRequest::default()
-            .with_resource_type_filter(filter.map_or(ANY, |filter| filter.kind))
-            .with_resource_name_filter(filter.map(|filter| text(&filter.name)))
-            .with_pattern_type_filter(filter.map_or(ANY, |filter| filter.matching))
-            .with_principal_filter(None)
-            .with_host_filter(None)
-            .with_operation(ANY)
-            .with_permission_type(ANY)
-    };
-    let described = client.call("describeAcls", To::Controller, request, |_, answer| {
-        Error::check(answer.error_code, answer.error_message.as_deref())?;
-        let mut acls = Acls::new();
-        for found in answer.resources {
-            let name = found.resource_name.to_string();
-            let pattern = Pattern { kind: found.resource_type, name, matching: found.pattern_type };
-            acls.entry(pattern).or_default().extend(found.acls.iter().map(|acl| Entry {
-                principal: acl.principal.to_string(),
-                host: acl.host.to_string(),
-                operation: acl.operation,
-                permission: acl.permission_type,
-            }));
-        }
-        Ok(acls)
-    });
-    described.await.map_err(Exception::from_future)
+    let filter = filter.map(|filter| (filter.kind, filter.name.as_str(), filter.matching));
+    let mut acls = Acls::new();
+    for found in client.acls(filter).await.map_err(Exception::from_future)? {
+        let name = found.resource_name.to_string();
+        let pattern = Pattern { kind: found.resource_type, name, matching: found.pattern_type };
+        acls.entry(pattern).or_default().extend(found.acls.iter().map(|acl| Entry {
+            principal: acl.principal.to_string(),
+            host: acl.host.to_string(),
+            operation: acl.operation,
+            permission: acl.permission_type,
+        }));
+    }
+    Ok(acls)
 }
 
 /// Adds entries to a resource.
@@ -60,11 +41,7 @@ pub(super) async fn create(
             .with_operation(entry.operation)
             .with_permission_type(entry.permission)
     };
-    let request = |_| CreateAclsRequest::default().with_creations(entries.iter().map(creation).collect());
-    let created = client.call("createAcls", To::Controller, request, |_, answer| {
-        answer.results.iter().try_for_each(|one| Error::check(one.error_code, one.error_message.as_deref()))
-    });
-    created.await.map_err(Exception::from_future)
+    client.create_acls(entries.iter().map(creation).collect()).await.map_err(Exception::from_future)
 }
 
 /// Removes entries from the resources that match a filter. Without entries, it removes all of them.
@@ -85,15 +62,5 @@ pub(super) async fn delete(
     };
     let filters =
         if entries.is_empty() { vec![filter(None)] } else { entries.iter().map(Some).map(filter).collect() };
-    let request = |_| DeleteAclsRequest::default().with_filters(filters.clone());
-    let deleted = client.call("deleteAcls", To::Controller, request, |_, answer| {
-        for result in &answer.filter_results {
-            Error::check(result.error_code, result.error_message.as_deref())?;
-            for acl in &result.matching_acls {
-                Error::check(acl.error_code, acl.error_message.as_deref())?;
-            }
-        }
-        Ok(())
-    });
-    deleted.await.map_err(Exception::from_future)
+    client.delete_acls(filters).await.map(drop).map_err(Exception::from_future)
 }

@@ -3,9 +3,8 @@
 use std::sync::LazyLock;
 
 use ottla_protocol::messages::{
-    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
+    AlterUserScramCredentialsRequest,
     alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion},
-    describe_user_scram_credentials_request::UserName,
 };
 use ottla_security::sasl::{
     Random,
@@ -15,13 +14,7 @@ use ottla_types::ErrorCode;
 use regex::Regex;
 
 use super::entities::Entities;
-use crate::{
-    admin::text,
-    client::{Client, To},
-    console::Console,
-    exception::Exception,
-    random::random,
-};
+use crate::{admin::text, client::Client, console::Console, exception::Exception, random::random};
 
 /// Value of a credential. The iterations are optional.
 static VALUE: LazyLock<Regex> =
@@ -42,15 +35,7 @@ pub(super) async fn describe(
     if entities.kinds.contains(&"clients") || entities.names.iter().any(String::is_empty) {
         return Ok(());
     }
-    let request = |_| {
-        let users = entities.names.iter().map(|name| UserName::default().with_name(text(name)));
-        DescribeUserScramCredentialsRequest::default().with_users(Some(users.collect()))
-    };
-    let found = client.call("describeUserScramCredentials", To::Any, request, |_, answer| {
-        Exception::check(answer.error_code, answer.error_message.as_deref())?;
-        Ok(answer.results)
-    });
-    for user in found.await.map_err(Exception::in_execution)? {
+    for user in client.users(&entities.names).await.map_err(Exception::from_future)? {
         match ErrorCode(user.error_code) {
             ErrorCode::NONE => {}
             ErrorCode::RESOURCE_NOT_FOUND => continue,
@@ -100,18 +85,7 @@ pub(super) async fn alter(
     let request = AlterUserScramCredentialsRequest::default()
         .with_deletions(deletions.map(deletion).collect())
         .with_upsertions(upsertions);
-    let done = client.call(
-        "alterUserScramCredentials",
-        To::Controller,
-        |_| request.clone(),
-        |_, answer| {
-            answer
-                .results
-                .iter()
-                .try_for_each(|one| Exception::check(one.error_code, one.error_message.as_deref()))
-        },
-    );
-    done.await.map_err(Exception::in_execution)
+    client.alter_users(request).await.map_err(Exception::from_future)
 }
 
 /// Returns the iterations and the password of a value.

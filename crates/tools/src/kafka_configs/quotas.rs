@@ -1,19 +1,13 @@
 //! Quotas of users, clients and addresses.
 
 use ottla_protocol::messages::{
-    AlterClientQuotasRequest, DescribeClientQuotasRequest, alter_client_quotas_request as altered,
-    describe_client_quotas_request::ComponentData, describe_client_quotas_response::EntryData,
+    alter_client_quotas_request as altered, describe_client_quotas_request::ComponentData,
+    describe_client_quotas_response::EntryData,
 };
 use ottla_types::{ErrorCode, java_string_hash};
 
 use super::{credentials, entities::Entities};
-use crate::{
-    admin::text,
-    client::{Client, To},
-    console::Console,
-    exception::Exception,
-    java,
-};
+use crate::{admin::text, client::Client, console::Console, exception::Exception, java};
 
 /// Quotas that users and clients can have.
 const QUOTAS: [&str; 4] =
@@ -69,26 +63,19 @@ async fn quotas(client: &Client, entities: &Entities) -> Result<Vec<EntryData>, 
     if entities.names.len() > entities.kinds.len() {
         return Err(Exception::illegal_argument("More entity names specified than entity types"));
     }
-    let request = |_| {
-        let components = entities.kinds.iter().enumerate().map(|(at, kind)| {
-            // 0: this name, 1: the default entity, 2: all entities of the type.
-            let (how, name) = match entities.names.get(at).map(String::as_str) {
-                None => (2, None),
-                Some("") => (1, None),
-                Some(name) => (0, Some(text(name))),
-            };
-            ComponentData::default()
-                .with_entity_type(text(entity_type(kind).0))
-                .with_match_type(how)
-                .with_match(name)
-        });
-        DescribeClientQuotasRequest::default().with_components(components.collect()).with_strict(true)
-    };
-    let found = client.call("describeClientQuotas", To::Any, request, |_, answer| {
-        Exception::check(answer.error_code, answer.error_message.as_deref())?;
-        Ok(answer.entries.unwrap_or_default())
+    let components = entities.kinds.iter().enumerate().map(|(at, kind)| {
+        // 0: this name, 1: the default entity, 2: all entities of the type.
+        let (how, name) = match entities.names.get(at).map(String::as_str) {
+            None => (2, None),
+            Some("") => (1, None),
+            Some(name) => (0, Some(text(name))),
+        };
+        ComponentData::default()
+            .with_entity_type(text(entity_type(kind).0))
+            .with_match_type(how)
+            .with_match(name)
     });
-    let entries = found.await.map_err(Exception::in_execution)?;
+    let entries = client.quotas(Some(components.collect())).await.map_err(Exception::from_future)?;
     let size = entries.len();
     Ok(java::hash_order(entries, size, |entry| {
         // `ClientQuotaEntity.hashCode`: that of a map from types to names.
@@ -184,12 +171,5 @@ async fn alter(
         altered::EntityData::default().with_entity_type(text(entity_type(kind).0)).with_entity_name(name)
     });
     let entry = altered::EntryData::default().with_entity(entity.collect()).with_ops(changes);
-    let request = |_| AlterClientQuotasRequest::default().with_entries(vec![entry.clone()]);
-    let done = client.call("alterClientQuotas", To::Controller, request, |_, answer| {
-        answer
-            .entries
-            .iter()
-            .try_for_each(|one| Exception::check(one.error_code, one.error_message.as_deref()))
-    });
-    done.await.map_err(Exception::in_execution)
+    client.alter_quotas(entry).await.map_err(Exception::from_future)
 }

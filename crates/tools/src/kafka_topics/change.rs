@@ -2,7 +2,6 @@
 
 use ottla_config::validate_topic_override;
 use ottla_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest,
     create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic},
     create_topics_request::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig},
 };
@@ -11,7 +10,7 @@ use ottla_types::{ErrorCode, NodeId};
 use super::{ensure_found, selected};
 use crate::{
     admin::{text, topic_name},
-    client::{Client, To},
+    client::Client,
     console::Console,
     exception::Exception,
     java,
@@ -34,15 +33,7 @@ pub(super) async fn create(client: &Client, given: &Given, console: &mut Console
         let text = format!("The given topic name '{name}' cannot be represented in a request.");
         return Err(Exception::from_code(ErrorCode::INVALID_TOPIC_EXCEPTION, Some(&text)));
     }
-    let request =
-        |_| CreateTopicsRequest::default().with_topics(vec![topic.clone()]).with_timeout_ms(TIMEOUT);
-    let created = client.call("createTopics", To::Controller, request, |_, answer| {
-        answer
-            .topics
-            .iter()
-            .try_for_each(|topic| Exception::check(topic.error_code, topic.error_message.as_deref()))
-    });
-    match created.await {
+    match client.create_topic(topic, TIMEOUT).await.map_err(Exception::from) {
         Ok(()) => console.line(format_args!("Created topic {name}.")),
         Err(error) if error.code == ErrorCode::TOPIC_ALREADY_EXISTS && given.has("if-not-exists") => {}
         Err(error) => return Err(error),
@@ -160,15 +151,7 @@ pub(super) async fn alter(client: &Client, given: &Given) -> Result<(), Exceptio
                 .with_assignments(Some(new.collect()).filter(|_| !assignments.is_empty()))
         })
         .collect();
-    let request = |_| CreatePartitionsRequest::default().with_topics(topics.clone()).with_timeout_ms(TIMEOUT);
-    client
-        .call("createPartitions", To::Controller, request, |_, answer| {
-            answer
-                .results
-                .iter()
-                .try_for_each(|topic| Exception::check(topic.error_code, topic.error_message.as_deref()))
-        })
-        .await
+    Ok(client.create_partitions(topics, TIMEOUT).await?)
 }
 
 pub(super) async fn delete(client: &Client, given: &Given) -> Result<(), Exception> {

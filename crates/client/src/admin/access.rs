@@ -1,0 +1,129 @@
+//! ACLs, users of SCRAM (KIP-554), and quotas (KIP-546).
+
+use ottla_protocol::messages::{
+    AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest, DeleteAclsRequest,
+    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
+    alter_client_quotas_request, create_acls_request::AclCreation, delete_acls_request::DeleteAclsFilter,
+    describe_acls_response::DescribeAclsResource, describe_client_quotas_request::ComponentData,
+    describe_client_quotas_response, describe_user_scram_credentials_request::UserName,
+    describe_user_scram_credentials_response::DescribeUserScramCredentialsResult,
+};
+
+use super::text;
+use crate::{Client, Error, To};
+
+/// Kafka's number for a filter that matches each value.
+const ANY: i8 = 1;
+
+impl Client {
+    /// Returns all ACLs, or those that match a filter. It has Kafka's number of a resource type, a name, and
+    /// the number of a pattern type.
+    ///
+    /// # Errors
+    /// The cluster's error.
+    pub async fn acls(&self, filter: Option<(i8, &str, i8)>) -> Result<Vec<DescribeAclsResource>, Error> {
+        let request = |_| {
+            DescribeAclsRequest::default()
+                .with_resource_type_filter(filter.map_or(ANY, |(kind, ..)| kind))
+                .with_resource_name_filter(filter.map(|(_, name, _)| text(name)))
+                .with_pattern_type_filter(filter.map_or(ANY, |(.., pattern)| pattern))
+                .with_principal_filter(None)
+                .with_host_filter(None)
+                .with_operation(ANY)
+                .with_permission_type(ANY)
+        };
+        self.call("describeAcls", To::Controller, request, |_, answer| {
+            Error::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer.resources)
+        })
+        .await
+    }
+
+    /// Adds ACLs.
+    ///
+    /// # Errors
+    /// The cluster's first error.
+    pub async fn create_acls(&self, acls: Vec<AclCreation>) -> Result<(), Error> {
+        let request = |_| CreateAclsRequest::default().with_creations(acls.clone());
+        self.call("createAcls", To::Controller, request, |_, answer| {
+            answer.results.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+        })
+        .await
+    }
+
+    /// Removes the ACLs that match a filter. Returns their number.
+    ///
+    /// # Errors
+    /// The cluster's first error.
+    pub async fn delete_acls(&self, filters: Vec<DeleteAclsFilter>) -> Result<usize, Error> {
+        let request = |_| DeleteAclsRequest::default().with_filters(filters.clone());
+        self.call("deleteAcls", To::Controller, request, |_, answer| {
+            for result in &answer.filter_results {
+                Error::check(result.error_code, result.error_message.as_deref())?;
+                for acl in &result.matching_acls {
+                    Error::check(acl.error_code, acl.error_message.as_deref())?;
+                }
+            }
+            Ok(answer.filter_results.iter().map(|result| result.matching_acls.len()).sum())
+        })
+        .await
+    }
+
+    /// Returns the named users of SCRAM, each with its own error. Without names, returns all users.
+    ///
+    /// # Errors
+    /// The cluster's error for the whole request.
+    pub async fn users(&self, names: &[String]) -> Result<Vec<DescribeUserScramCredentialsResult>, Error> {
+        let request = |_| {
+            let users = names.iter().map(|name| UserName::default().with_name(text(name)));
+            DescribeUserScramCredentialsRequest::default().with_users(Some(users.collect()))
+        };
+        self.call("describeUserScramCredentials", To::Any, request, |_, answer| {
+            Error::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer.results)
+        })
+        .await
+    }
+
+    /// Sets and removes credentials for SCRAM.
+    ///
+    /// # Errors
+    /// The cluster's first error.
+    pub async fn alter_users(&self, changes: AlterUserScramCredentialsRequest) -> Result<(), Error> {
+        let request = |_| changes.clone();
+        self.call("alterUserScramCredentials", To::Controller, request, |_, answer| {
+            answer.results.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+        })
+        .await
+    }
+
+    /// Returns the quotas of entities that have exactly the filter's components. Without one, returns all.
+    ///
+    /// # Errors
+    /// The cluster's error.
+    pub async fn quotas(
+        &self,
+        filter: Option<Vec<ComponentData>>,
+    ) -> Result<Vec<describe_client_quotas_response::EntryData>, Error> {
+        let request = |_| {
+            DescribeClientQuotasRequest::default()
+                .with_components(filter.clone().unwrap_or_default())
+                .with_strict(filter.is_some())
+        };
+        self.call("describeClientQuotas", To::Any, request, |_, answer| {
+            Error::check(answer.error_code, answer.error_message.as_deref())?;
+            Ok(answer.entries.unwrap_or_default())
+        })
+        .await
+    }
+
+    /// Changes the quotas of one entity.
+    ///
+    /// # Errors
+    /// The cluster's error.
+    pub async fn alter_quotas(&self, entry: alter_client_quotas_request::EntryData) -> Result<(), Error> {
+        let request = |_| AlterClientQuotasRequest::default().with_entries(vec![entry.clone()]);
+        self.call("alterClientQuotas", To::Controller, request, |_, answer| {
+            answer.entries.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
+        })
+        .await
+    }
+}
