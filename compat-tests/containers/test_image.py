@@ -5,6 +5,7 @@ import subprocess
 import time
 from datetime import datetime
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 from confluent_kafka.admin import NewTopic
@@ -55,6 +56,19 @@ def test_acknowledges_a_record_after_the_start(container, figure):
     # Python reads at most six digits of the fraction.
     started = datetime.fromisoformat(re.sub(r"(\.\d{6})\d*Z", r"\1+00:00", made.inspect("State.StartedAt"))).timestamp()
     figure(f"start of the container to the first acknowledged record: {at - started:.2f} s")
+
+
+def test_serves_the_console_only_when_it_is_opened(container):
+    """The options are those of the README."""
+    port = free_port()
+    publish, page = ("-p", f"127.0.0.1:{port}:9405"), lambda: urlopen(f"http://localhost:{port}/topics").read().decode()
+    closed = container(*publish).serving()
+    with pytest.raises(OSError):
+        page()
+    docker("stop", closed.id)
+    made = container(*publish, "-e", "KAFKA_OTTLA_CONSOLE_ADDRESS=0.0.0.0:9405").serving()
+    until("the console", lambda: "The console is at" in made.log)
+    assert create_topic(made.bootstrap, "greetings") in page()
 
 
 def test_idle_broker_needs_little_memory(container, figure):

@@ -169,3 +169,16 @@ def test_obeys_the_form_when_its_link_has_other_values(tab, broker, unique):
     tab.open("/topics/write", topic=name, tombstone="on", value="from the link")
     tab.change(tombstone=False, value="typed")
     assert record_at(broker, name, 0) == (None, b"typed", None)
+
+
+@pytest.mark.long
+def test_has_no_serious_fault_when_other_forms_are_open(tab, broker, unique):
+    name = create(broker, unique("topic"))
+    commit(broker, name, name, {0: 0})
+    pages = "/topics/configs /groups/configs /brokers/configs /topics/grow /topics/write /access/set-user"
+    for path in (pages + " /access/delete-user /access/set-quota /access/add-acl /transactions/abort").split():
+        assert tab.open(path, topic=name, group=name, broker=1, user="ann", id="orders") == 200, path
+        tab.inspect(path[1:].replace("/", "-"))
+    tab.open("/topics/configs", topic=name)
+    tab.click("Change retention.ms")
+    tab.inspect("topics-config")

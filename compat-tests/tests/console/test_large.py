@@ -6,6 +6,7 @@ import statistics
 import time
 
 import pytest
+from bench.system import cpu
 
 from harness.checks.console import create
 from harness.clients import browser
@@ -19,7 +20,7 @@ pytestmark = [pytest.mark.only("ottla", reason="Kafka has no console"), pytest.m
 
 
 @pytest.mark.timeout(900)
-def test_pages_lists_when_there_are_100000_partitions(new_broker):
+def test_pages_lists_when_there_are_100000_partitions(new_tab, new_broker):
     broker = new_broker(browser.address()).start()
     with Connection(broker) as connection:
         for first in range(0, 10_000, 500):
@@ -35,9 +36,8 @@ def test_pages_lists_when_there_are_100000_partitions(new_broker):
     pages = (
         "/ /topics /topics?sort=size&page=99 /topics/show?topic=t7 /topics/records?topic=t7 /topics/configs?topic=t7"
     )
-    for path in (
-        pages + " /groups /groups/show?group=g7 /brokers /transactions /access/quotas /brokers/balance"
-    ).split():
+    pages += " /groups /groups/show?group=g7 /brokers /transactions /access/quotas"
+    for path in (pages + " /brokers/balance /brokers/balance?plan=now").split():
         times = []
         for _ in range(7):
             begin, (status, _, page) = time.monotonic(), request(broker, path)
@@ -45,6 +45,9 @@ def test_pages_lists_when_there_are_100000_partitions(new_broker):
             assert status == 200 and len(page) < 100_000 and "No answer" not in page, path
         print(f"{path}: {statistics.median(times):.0f} ms ({min(times):.0f}-{max(times):.0f}), {len(page)} bytes")
     assert "1 to 50 of 10,000" in request(broker, "/topics")[2] and "1 to 50 of 1,000" in request(broker, "/groups")[2]
+    tab = new_tab(broker)
+    tab.open("/brokers/balance")
+    tab.until_shown("Nothing needs to move")
 
 
 @pytest.mark.parametrize("size", [100, 1000])
@@ -57,9 +60,11 @@ def test_finds_one_record_when_a_gigabyte_is_searched(new_broker, size):
             connection.ask(*requests.produce(8, "large", batch, n % 4, Acks=1))
     for order in ("newest", "oldest", "newest"):
         path, found, begin = f"/topics/records?topic=large&q=needle&from={order}", 0, time.monotonic()
+        used = cpu(broker.pid)
         while path:
             page = request(broker, path)[2]
             found, more = found + page.count("the needle"), re.search(r'<a [^>]*id="more"[^>]*href="([^"]+)"', page)
             path = more and html.unescape(more[1])
         assert found == 1 and "Done." in page
-        print(f"records of {size} bytes, {order} first: {1000 / (time.monotonic() - begin):.0f} MB/s")
+        took, used = time.monotonic() - begin, cpu(broker.pid) - used
+        print(f"records of {size} bytes, {order} first: {1000 / took:.0f} MB/s, with {used / took:.2f} processors")

@@ -50,7 +50,8 @@ def test_shows_each_record_once_when_pages_are_turned(tab, orders):
 
 def test_begins_there_when_offset_or_time_is_given(tab, orders):
     tab.open("/topics/records", topic=orders)
-    tab.submit(**{"from": "offset", "at": "4", "partition": "1"})
+    # The page chooses the order that fits the value.
+    tab.submit(at="4", partition="1")
     assert numbers(tab) == [40, 50, 60]
     tab.submit(**{"from": "time", "at": "2026-01-01 00:00:58", "partition": ""})
     assert all_pages(tab, "Newer") == list(range(58, COUNT))

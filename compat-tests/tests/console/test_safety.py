@@ -136,11 +136,23 @@ def test_refuses_a_password_when_it_is_for_nodes_only(new_broker):
     assert log_in(broker.start(), "node", "secret")[0] == 403
 
 
+def oauth_token(seconds: int) -> str:
+    """Returns an unsigned token that is valid for so long."""
+    parts = ({"alg": "none"}, {"sub": "ann", "exp": time.time() + seconds})
+    return "".join(base64.urlsafe_b64encode(json.dumps(it).encode()).decode().rstrip("=") + "." for it in parts)
+
+
 def test_accepts_a_token_only_when_it_is_valid(new_broker):
-    broker, part = with_logins(new_broker, "OAUTHBEARER"), lambda it: base64.urlsafe_b64encode(json.dumps(it).encode())
-    for seconds, status in ((-100, 403), (100, 303)):
-        parts = [part({"alg": "none"}), part({"sub": "ann", "exp": time.time() + seconds}), b""]
-        assert log_in(broker, "", b".".join(one.rstrip(b"=") for one in parts).decode())[0] == status
+    broker = with_logins(new_broker, "OAUTHBEARER")
+    assert [log_in(broker, "", oauth_token(seconds))[0] for seconds in (-100, -1, 100)] == [403, 403, 303]
+
+
+@pytest.mark.long
+def test_ends_a_session_when_its_token_expires(new_broker):
+    broker = with_logins(new_broker, "OAUTHBEARER")
+    cookie = log_in(broker, "", oauth_token(10))[1]["Set-Cookie"].split(";")[0]
+    assert request(broker, "/topics", Cookie=cookie)[0] == 200
+    until("the end of the session", lambda: request(broker, "/topics", Cookie=cookie)[0] == 303)
 
 
 def test_takes_the_user_from_a_certificate_when_tls_is_on(new_broker, tmp_path):

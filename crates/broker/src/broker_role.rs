@@ -172,7 +172,7 @@ impl BrokerRole {
             absolute(&config.dirs.metadata_log_dir),
         );
         let losses = Arc::new(Losses::new(image.clone()));
-        let between = config.listeners.inter_broker.as_deref().unwrap_or("PLAINTEXT");
+        let between = config.listeners.to_brokers.as_str();
         let neighbours =
             Neighbours::watch(config.node_id, between, security.brokers.clone(), &image, &losses);
         // Without the HTTP server, no page shows the metrics of clients.
@@ -291,7 +291,7 @@ fn start_tiering(shared: &Shared, replicas: &Arc<ReplicaManager>) -> Result<Opti
     let Shared { config, image, controller, clock, security, .. } = shared;
     let Some(store) = &config.remote.store else { return Ok(None) };
     // This broker has only the credentials for the inter-broker listener. They do not fit another protocol.
-    let between = config.listeners.inter_broker.as_deref().unwrap_or("PLAINTEXT");
+    let between = config.listeners.to_brokers.as_str();
     let fits = |name: &&str| config.listeners.protocol(name) == config.listeners.protocol(between);
     let listener = config.remote.metadata_listener.as_deref().filter(fits).unwrap_or(between);
     if let Some(ignored) = config.remote.metadata_listener.as_deref().filter(|name| *name != listener) {

@@ -35,9 +35,7 @@ pub(crate) fn parts(shared: &Shared, applier: &Applier, bound: &[Bound]) -> Opti
     if !config.console.is_on {
         return None;
     }
-    // A node without the broker role has only the key.
-    let named = config.layers.text("inter.broker.listener.name").map(|name| name.to_uppercase());
-    let listener = config.listeners.inter_broker.as_deref().or(named.as_deref()).unwrap_or("PLAINTEXT");
+    let listener = config.listeners.to_brokers.as_str();
     let own =
         bound.iter().find(|bound| **bound.name() == *listener).and_then(|bound| bound.local_addr().ok());
     let logins =

@@ -38,7 +38,7 @@ impl BrokerCoordinators {
         security: &Security,
     ) -> Self {
         let runtime = tokio::runtime::Handle::current();
-        let listener = config.listeners.inter_broker.as_deref().unwrap_or("PLAINTEXT");
+        let listener = config.listeners.to_brokers.as_str();
         let peers = settings::peers(config, &security.brokers);
         let share_states = start_share_coordinators(config, replicas, clock);
         let state_store = StateStore::new(share_states.clone(), listener, &peers);

@@ -13,7 +13,7 @@ use ottla_router::SigningKeys;
 use ottla_types::Clock;
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use crate::random::random;
 
@@ -56,6 +56,8 @@ struct Wanted<'a> {
     protocol: SecurityProtocol,
     /// True if this process has the listener. Otherwise it only connects to the listener on other nodes.
     accepts: bool,
+    /// True if only the console of a controller connects to it. Unusable settings then stop nothing else.
+    is_optional: bool,
 }
 
 /// Returns the listeners that use TLS: those of this process, and those of other nodes that it connects to.
@@ -63,19 +65,22 @@ fn wanted(config: &BrokerConfig) -> Vec<Wanted<'_>> {
     let configured = &config.listeners;
     let own = configured.listeners.iter().map(|listener| &listener.endpoint.name);
     let others = configured.inter_broker.iter().chain(configured.controllers.first());
+    let for_console =
+        (!config.is_broker && config.console.is_on).then_some((&configured.to_brokers, false, true));
+    let needed = own.map(|name| (name, true, false)).chain(others.map(|name| (name, false, false)));
     let mut wanted: Vec<Wanted<'_>> = Vec::new();
-    for (name, accepts) in own.map(|name| (name, true)).chain(others.map(|name| (name, false))) {
+    for (name, accepts, is_optional) in needed.chain(for_console) {
         // As in Kafka, a listener without a mapping can have the name of its protocol.
         let protocol = configured.protocol(name).or_else(|| SecurityProtocol::parse(name));
         if let Some(protocol @ (SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)) = protocol
             && wanted.iter().all(|known| known.name != name)
         {
-            wanted.push(Wanted { name, protocol, accepts });
+            wanted.push(Wanted { name, protocol, accepts, is_optional });
         }
     }
     let name = ConsoleConfig::LISTENER;
     if config.console.is_on && config.console.has_tls && wanted.iter().all(|known| known.name != name) {
-        wanted.push(Wanted { name, protocol: SecurityProtocol::Ssl, accepts: true });
+        wanted.push(Wanted { name, protocol: SecurityProtocol::Ssl, accepts: true, is_optional: false });
     }
     wanted
 }
@@ -99,10 +104,16 @@ impl Security {
                 || fixed.listeners.listeners.iter().any(|known| known.endpoint.name == *name)
         };
         let mut listeners: Vec<Arc<Secure>> = Vec::new();
+        let mut login = config.sasl.to_brokers.clone();
         for wanted in wanted(config) {
             let name = wanted.name;
             match Secure::start(&wanted, &config.layers, &fixed.layers) {
                 Ok(secure) => listeners.push(Arc::new(secure)),
+                Err(problem) if wanted.is_optional => {
+                    warn!("The console of this controller cannot reach brokers: {problem}");
+                    // The password must not travel without TLS.
+                    login = None;
+                }
                 Err(problem) if wanted.accepts && !is_fixed(name) => {
                     error!(
                         "Listener {name} is not opened, because its dynamic settings are unusable: {problem}"
@@ -118,7 +129,7 @@ impl Security {
             Arc::new(PeerSecurity::new(secure.map(|secure| secure.tls.clone()), login))
         };
         Ok(Self {
-            brokers: peers(config.listeners.inter_broker.as_ref(), &config.sasl.to_brokers),
+            brokers: peers(Some(&config.listeners.to_brokers), &login),
             controllers: peers(config.listeners.controllers.first(), &config.sasl.to_controllers),
             keys: Arc::default(),
             listeners: Arc::new(Listeners { current: Mutex::new(listeners), updating: Mutex::default() }),
@@ -137,7 +148,7 @@ impl Security {
     /// The reason why a listener cannot use them.
     pub(crate) fn check(&self, config: &BrokerConfig) -> Result<(), TlsError> {
         let known = self.listeners.current.lock().clone();
-        for wanted in wanted(config) {
+        for wanted in wanted(config).into_iter().filter(|wanted| !wanted.is_optional) {
             match known.iter().find(|known| known.name == *wanted.name) {
                 Some(known) => known.tls.validate(known.settings(&config.layers))?,
                 None => drop(Secure::new(&wanted, &config.layers)?),
@@ -195,6 +206,9 @@ impl Listeners {
             if let Some(known) = known.iter().find(|known| known.name == *wanted.name) {
                 known.update(&config.layers);
                 next.push(known.clone());
+                continue;
+            }
+            if wanted.is_optional {
                 continue;
             }
             match Secure::new(&wanted, &config.layers) {

@@ -120,6 +120,8 @@ pub struct Listeners {
     pub advertised: Vec<Endpoint>,
     /// Name of the listener for connections between brokers. `None` on a controller.
     pub inter_broker: Option<String>,
+    /// Name of the brokers' listener that this node connects to. On a controller, only the console does.
+    pub to_brokers: String,
     /// `controller.listener.names`. Brokers connect to the first one.
     pub controllers: Vec<String>,
     /// `listener.security.protocol.map`.
@@ -177,8 +179,18 @@ impl Listeners {
             } else {
                 endpoints.iter().filter(|endpoint| !controllers.contains(&endpoint.name)).cloned().collect()
             };
-        let inter_broker = is_broker.then(|| inter_broker(layers, &protocols, rules)).flatten();
-        Self { listeners, advertised, inter_broker, controllers, protocols }
+        // Kafka's controllers start with any value of these keys.
+        let mut ignored = Vec::new();
+        let named = inter_broker(layers, &protocols, if is_broker { rules } else { &mut ignored });
+        let to_brokers = named.clone().unwrap_or_else(|| "PLAINTEXT".into());
+        Self {
+            listeners,
+            advertised,
+            inter_broker: named.filter(|_| is_broker),
+            to_brokers,
+            controllers,
+            protocols,
+        }
     }
 }
 

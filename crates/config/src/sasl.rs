@@ -100,6 +100,10 @@ impl SaslConfig {
         };
         config.to_brokers = login(listeners.inter_broker.as_ref(), BETWEEN_BROKERS);
         config.to_controllers = login(listeners.controllers.first(), TO_CONTROLLERS);
+        if listeners.inter_broker.is_none() && uses_sasl(&listeners.to_brokers) {
+            // Only the console of a controller needs this login, so its absence is no error.
+            config.to_brokers = read_login(layers, &listeners.to_brokers, BETWEEN_BROKERS).ok().map(Arc::new);
+        }
         let own = listeners.inter_broker.as_ref().and_then(|name| config.listeners.get(name));
         if let (Some(login), Some(own)) = (&config.to_brokers, own)
             && own.mechanism(login.mechanism().name()).is_none()

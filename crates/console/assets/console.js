@@ -124,7 +124,13 @@ document.addEventListener("click", async (event) => {
     target.textContent = "Copied";
   }
 });
+// An offset or a time has no effect in the orders "newest" and "oldest".
+document.addEventListener("change", ({ target: { name, value, form } }) => {
+  if (name !== "at" || !value || !["newest", "oldest"].includes(form.from?.value)) return;
+  form.from.value = /^[\d, ]+$/.test(value) ? "offset" : "time";
+});
 if (byId("live")) keepLive(byId("live"), byId("pause"));
 if (byId("preview")) keepPreview(byId("preview").closest("form"));
+if (byId("late")) byId("late").closest("form").dispatchEvent(new Event("input"));
 if (byId("more")) search(document.querySelectorAll("#results tbody tr").length);
 if (byId("tail")) offerTail(byId("tail"));

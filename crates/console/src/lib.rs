@@ -50,7 +50,7 @@ pub struct ConsoleParts {
     pub cluster_id: Arc<str>,
     /// The configuration, with its dynamic values.
     pub configs: watch::Receiver<Arc<BrokerConfig>>,
-    /// The metadata of this node. The console only reads the brokers' listeners from it.
+    /// The metadata of this node. The console only reads the brokers' listeners and the cluster's size.
     pub image: Arc<ImageCell>,
     /// The ACLs, for the question whether a user may do something. `None` if the node has no authorizer.
     pub authorizer: Option<Arc<ArcSwap<Authorizer>>>,

@@ -182,7 +182,7 @@ async fn render(page: Page, visit: &Visit) -> Response {
     let document = |status, text: maud::Markup| {
         (status, [(header::CONTENT_TYPE, "text/html; charset=utf-8")], text.into_string()).into_response()
     };
-    match reply.unwrap_or_else(html::error_page) {
+    match reply.unwrap_or_else(|fault| html::error_page(with_hint(fault, visit))) {
         Reply::Page { status, title, body } => document(status, html::document(visit, &title, &body)),
         Reply::Part(part) => document(StatusCode::OK, part),
         Reply::Redirect { to, session } => {
@@ -197,4 +197,16 @@ async fn render(page: Page, visit: &Visit) -> Response {
             response
         }
     }
+}
+
+/// Adds the likely cause, if a node without the broker role reaches no broker.
+fn with_hint(mut fault: Fault, visit: &Visit) -> Fault {
+    if fault.status == StatusCode::SERVICE_UNAVAILABLE && !visit.shared.config().is_broker {
+        fault.text += &format!(
+            " This controller connects to the brokers' listener {}. Its file needs their \
+             inter.broker.listener.name, with the settings of TLS and SASL. Or use a broker's console.",
+            visit.shared.parts.listener
+        );
+    }
+    fault
 }

@@ -197,16 +197,25 @@ impl Visit {
 
     /// Returns a client that acts as the user.
     pub(crate) fn new_client(&self, timeout: Duration) -> Client {
+        let principal = self.user.clone().unwrap_or_else(Principal::anonymous).encode();
+        self.connect(timeout, Some(OttlaActAsRequest { principal, address: text(&self.address.to_string()) }))
+    }
+
+    /// Returns a client with the node's own permissions. Its answers may only make the console refuse.
+    pub(crate) fn client_of_node(&self) -> Client {
+        self.connect(QUESTION_TIMEOUT, None)
+    }
+
+    fn connect(&self, timeout: Duration, user: Option<OttlaActAsRequest>) -> Client {
         let (parts, own_id) = (&self.shared.parts, self.shared.config().node_id);
         let image = parts.image.get();
         let mut brokers: Vec<_> = image.brokers.values().collect();
         brokers.sort_by_key(|broker| (broker.id != own_id, broker.fenced));
         let address = |id| image.broker(id)?.listener(&parts.listener).map(|at| (at.host.clone(), at.port));
-        let principal = self.user.clone().unwrap_or_else(Principal::anonymous).encode();
         let peers = PeerOptions {
             client_id: "ottla-console".into(),
             request_timeout: timeout,
-            user: Some(Arc::new(OttlaActAsRequest { principal, address: text(&self.address.to_string()) })),
+            user: user.map(Arc::new),
             shortcut: address(own_id).zip(parts.own_socket).map(Arc::new),
             ..parts.peers.clone()
         };

@@ -145,7 +145,7 @@ impl DeadLetters {
     /// Appends a batch with acks=all. Returns the leader's answer, or the reason why there is none.
     async fn produce(&self, target: &Target, batch: &Bytes) -> Result<ErrorCode, String> {
         let config = self.replicas.config();
-        let listener = config.listeners.inter_broker.as_deref().unwrap_or("PLAINTEXT");
+        let listener = config.listeners.to_brokers.as_str();
         self.producer.write(target.id, target.leader, listener, batch, TIMEOUT_MS).await
     }
 }

@@ -39,6 +39,8 @@ pub(crate) struct Groups {
     groups: Vec<Arc<Group>>,
     /// Number of groups that come from an earlier answer of their coordinator.
     stale: usize,
+    /// True if each coordinator has answered.
+    pub(crate) is_complete: bool,
     ends: Ends,
 }
 
@@ -64,10 +66,11 @@ impl KnownGroups {
             asked.push(async move { (partition, answer.await) });
         }
         let answers = join_all(asked).await;
-        let are_all = only.is_none() && answers.iter().all(|(_, answer)| answer.is_some());
+        let is_complete = answers.iter().all(|(_, answer)| answer.is_some());
+        let are_all = only.is_none() && is_complete;
         let (groups, stale) = self.update(answers);
         let ends = broker.leaders.ends(&broker.replicas, partitions(&groups), are_all).await;
-        Groups { groups, stale, ends }
+        Groups { groups, stale, is_complete, ends }
     }
 
     /// Stores the answers, and forgets the coordinators that have moved away. A coordinator without an answer
@@ -205,6 +208,7 @@ impl Groups {
             state: group.listed.state.to_owned(),
             members: group.listed.members,
             topics: group.topics.iter().map(lag).collect(),
+            grows_since: None,
         });
         groups.collect()
     }

@@ -8,7 +8,7 @@ use std::{
 
 use ottla_metrics::{
     Flow, Histogram, QUANTILES, Times,
-    report::{HISTORY_SECONDS, SAMPLE_SECONDS, Sample},
+    report::{HISTORY_SECONDS, Report, SAMPLE_SECONDS, Sample},
 };
 
 use crate::{Broker, Exporter};
@@ -19,6 +19,8 @@ const MAX_GROUPS: usize = 2000;
 const MAX_ID: usize = 255;
 /// Number of groups above which only every third sample measures the lag.
 const MANY_GROUPS: usize = 100;
+/// Number of measurements in which a lag must grow, before its group counts as falling behind.
+const GROWING: usize = 12;
 
 /// Samples, oldest first.
 #[derive(Default)]
@@ -38,6 +40,16 @@ struct Counts {
 }
 
 impl History {
+    /// Returns the time from which a group's lag has grown, and never shrunk. `None` for a short time.
+    pub(crate) fn grows_since(&self, group: &str) -> Option<u32> {
+        let points = self.lags.get(group)?;
+        let pairs = points.iter().rev().zip(points.iter().rev().skip(1));
+        let steps = pairs.take_while(|(later, earlier)| earlier.1 > 0.0 && earlier.1 <= later.1).count();
+        let (first, last) = (points.get(points.len().checked_sub(steps + 1)?)?, points.back()?);
+        // A marker of a transaction leaves a constant lag.
+        (steps + 1 >= GROWING && first.1 < last.1).then_some(first.0)
+    }
+
     /// Adds a sample. `lags` has all groups, if they were measured.
     fn add(&mut self, mut sample: Sample, lags: Option<HashMap<String, i64>>) {
         let is_kept = |time: u32| time < sample.time && sample.time - time < HISTORY_SECONDS;
@@ -104,7 +116,9 @@ impl Exporter {
 
     /// Returns the lag of this broker's groups, and its part of the lag of share groups.
     async fn lags(&self, broker: &Broker) -> HashMap<String, i64> {
-        let (groups, queues) = self.groups_and_queues(broker, None).await;
+        let mut report = Report::default();
+        self.add_groups(&mut report, broker, None).await;
+        let Report { groups, queues, .. } = report;
         let groups = groups.into_iter().filter(|group| !group.topics.is_empty());
         let groups = groups.map(|group| (group.id, group.topics.iter().map(|(_, lag)| lag).sum()));
         let mut lags: HashMap<String, i64> = groups.collect();
@@ -133,6 +147,18 @@ mod tests {
         assert_eq!(history.lags, HashMap::from([("both".to_owned(), VecDeque::from([(3610, 5.0)]))]));
         add(&mut history, 30, None);
         assert_eq!(history.samples.len(), 2, "a clock that goes back drops later samples");
+    }
+
+    #[test]
+    fn reports_growth_only_when_the_lag_never_shrinks() {
+        let mut history = History::default();
+        for step in 0..=12 {
+            assert_eq!(history.grows_since("stuck"), None);
+            let lags = [("stuck", (step + 1) / 2), ("busy", 100 + step - step % 5 * 2), ("idle", 1)];
+            add(&mut history, 10 + 10 * step as u32, Some(&lags));
+        }
+        let since = ["stuck", "busy", "idle", "unknown"].map(|group| history.grows_since(group));
+        assert_eq!(since, [Some(20), None, None, None]);
     }
 
     #[test]

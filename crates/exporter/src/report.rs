@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_metrics::report::{Disk, GroupLag, Queue, Report, TopicState, TopicUse, part};
+use ottla_metrics::report::{Disk, Queue, Report, TopicState, TopicUse, part};
 use ottla_replica::{HostedTopic, ReplicaManager};
 
 use crate::{Broker, Exporter, groups::KnownGroups, running::Running, shares};
@@ -18,8 +18,9 @@ impl Exporter {
         let Some(broker) = self.broker.get() else { return report };
         let _place = self.reporting.acquire().await;
         if wants(part::GROUPS) {
-            (report.groups, report.queues) = self.groups_and_queues(broker, name.as_deref()).await;
+            self.add_groups(&mut report, broker, name.as_deref()).await;
             let history = self.history.lock();
+            report.groups.iter_mut().for_each(|group| group.grows_since = history.grows_since(&group.id));
             report
                 .lag_history
                 .extend(name.as_ref().and_then(|id| history.lags.get(id)).into_iter().flatten());
@@ -49,14 +50,11 @@ impl Exporter {
         completed.await.ok().flatten().unwrap_or_default()
     }
 
-    /// Returns the groups that this broker coordinates, and the share partitions that it leads.
-    pub(crate) async fn groups_and_queues(
-        &self,
-        broker: &Broker,
-        id: Option<&str>,
-    ) -> (Vec<GroupLag>, Vec<Queue>) {
+    /// Adds the groups that this broker coordinates, and the share partitions that it leads.
+    pub(crate) async fn add_groups(&self, report: &mut Report, broker: &Broker, id: Option<&str>) {
         // The offsets of all groups are not kept, because that would cost memory without a browser.
-        let groups = KnownGroups::default().describe(broker, id).await.lags();
+        let groups = KnownGroups::default().describe(broker, id).await;
+        (report.groups, report.lacks_groups) = (groups.lags(), !groups.is_complete);
         let queues = shares::describe(&broker.deliveries).await.into_iter();
         let queues = queues.filter(|queue| id.is_none_or(|id| *queue.key.group == *id)).map(|queue| Queue {
             group: queue.key.group.to_string(),
@@ -67,7 +65,7 @@ impl Exporter {
             retries: queue.retries,
             waiting_for_dead_letter: queue.waiting_for_dead_letter,
         });
-        (groups, queues.collect())
+        report.queues = queues.collect();
     }
 
     fn topics(&self, broker: &Broker, name: Option<&str>) -> Vec<TopicUse> {

@@ -48,6 +48,8 @@ pub struct Report {
     pub topics: Vec<TopicUse>,
     /// Groups that this broker coordinates.
     pub groups: Vec<GroupLag>,
+    /// True if groups are missing, because one of this broker's coordinators does not answer.
+    pub lacks_groups: bool,
     /// Share partitions that this broker leads.
     pub queues: Vec<Queue>,
     /// This broker's part of the named group's lag: seconds since 1970, and records.
@@ -129,6 +131,9 @@ pub struct GroupLag {
     pub members: usize,
     /// Records after the committed offsets, by topic.
     pub topics: Vec<(String, i64)>,
+    /// Seconds since 1970 from which the lag has grown, and never shrunk. `None` for a short time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grows_since: Option<u32>,
 }
 
 /// One partition as one share group sees it.

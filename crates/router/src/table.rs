@@ -210,9 +210,7 @@ pub fn table(services: &Services) -> Table {
     let mut lines = lines();
     lines.retain(|line| is_on(services, line.served.key));
     // Private APIs, which ApiVersions does not list.
-    let listener =
-        |s: &Services| s.config.listeners.inter_broker.clone().unwrap_or_else(|| "PLAINTEXT".into());
-    lines.push(line(move |s| apis::ottla_act_as::OttlaActAs { listener: listener(s) }));
+    lines.push(line(|s| apis::ottla_act_as::OttlaActAs { listener: s.config.listeners.to_brokers.clone() }));
     lines.push(line(|s| apis::ottla_report::OttlaReport { reporter: s.reporter.clone() }));
     Table::of(lines, services)
 }

@@ -32,9 +32,8 @@ pub fn check_security(
     if let Some(path) = environment::kerberos_config(environment) {
         kerberos::use_config_file(path)?;
     }
-    let mut has_kerberos = [&config.sasl.to_brokers, &config.sasl.to_controllers]
-        .into_iter()
-        .flatten()
+    let mut has_kerberos = (config.sasl.to_brokers.iter().filter(|_| config.is_broker))
+        .chain(&config.sasl.to_controllers)
         .any(|login| matches!(**login, SaslLogin::Kerberos(_)));
     for (name, listener) in &config.sasl.listeners {
         for rules in listener.mechanisms.iter().filter_map(|rules| rules.kerberos.as_ref()) {

@@ -16,6 +16,9 @@ use crate::{
     visit::{Fault, Reply, Result, Visit},
 };
 
+/// Number of partitions above which the page comes first, and its plan afterwards.
+const MANY_PARTITIONS: usize = 20_000;
+
 /// The moves that a user has started here. One job runs at a time.
 #[derive(Default)]
 pub(crate) struct Job {
@@ -110,16 +113,11 @@ pub(crate) async fn start(visit: &Visit) -> Result<Reply> {
         only_leaving: drained.is_some(),
         ..Goals::default()
     };
-    let survey = Survey::take(visit.client()).await?;
-    if drained.is_some_and(|id| survey.cluster.broker(id).is_none()) {
-        return Err(Fault::missing("The cluster has no such broker. Choose one from the list."));
-    }
-    let planned = plan(&survey.cluster, &goals);
-    let obstacle = match survey.cluster.pause(&goals) {
-        Some(pause @ Pause::BrokerDown(_)) => Some(pause.to_string()),
-        _ => check_drains(&planned, &goals).err().map(|why| why.to_string()),
-    };
-    let (id, obstacle) = (drained.map(|id| id.to_string()), obstacle.map(|why| html::sentence(&why)));
+    let image = visit.shared.parts.image.get();
+    let is_large = image.topics.iter().flat_map(|topic| topic.iter()).nth(MANY_PARTITIONS).is_some();
+    let is_late = is_large && !visit.is_post && visit.given("plan").is_none();
+    let (planned, obstacle) = if is_late { Default::default() } else { make_plan(visit, &goals).await? };
+    let id = drained.map(|id| id.to_string());
     let title = id.as_ref().map_or("Balance the cluster".into(), |id| format!("Drain broker {id}"));
     let job = id.as_ref().map_or(vec!["balance"], |id| vec!["drain", id]);
     let change = Change {
@@ -130,7 +128,11 @@ pub(crate) async fn start(visit: &Visit) -> Result<Reply> {
             (html::field("Throttle", "throttle", throttle, "Bytes per second that each broker may copy, or none."))
             (html::field("Disk limit", "limit", limit, "Highest use of a disk, in percent."))
         },
-        preview: html! { @if let Some(why) = &obstacle { (html::alert(Tone::Bad, &html! { (why) })) } @else { (preview(&planned)) } },
+        preview: html! {
+            @if is_late { p #late role="status" { "The cluster is large, so " a href=(visit.with(&[("plan", "now")])) { "the plan" } " takes a moment." } }
+            @else if let Some(why) = &obstacle { (html::alert(Tone::Bad, &html! { (why) })) }
+            @else { (preview(&planned)) }
+        },
         command: visit
             .command("cluster", &[&job[..], &["--throttle", throttle, "--disk-limit", limit]].concat()),
         confirm: id.clone(),
@@ -152,6 +154,20 @@ pub(crate) async fn start(visit: &Visit) -> Result<Reply> {
             spawn(visit, title, goals, Limits { throttle: rate, moves_per_broker: 4 }, planned)
         })
         .await
+}
+
+/// Returns the plan, and the reason why it cannot run.
+async fn make_plan(visit: &Visit, goals: &Goals) -> Result<(Plan, Option<String>)> {
+    let survey = Survey::take(visit.client()).await?;
+    if goals.leaving.iter().any(|id| survey.cluster.broker(*id).is_none()) {
+        return Err(Fault::missing("The cluster has no such broker. Choose one from the list."));
+    }
+    let planned = plan(&survey.cluster, goals);
+    let obstacle = match survey.cluster.pause(goals) {
+        Some(pause @ Pause::BrokerDown(_)) => Some(pause.to_string()),
+        _ => check_drains(&planned, goals).err().map(|why| why.to_string()),
+    };
+    Ok((planned, obstacle.map(|why| html::sentence(&why))))
 }
 
 fn preview(plan: &Plan) -> Markup {

@@ -71,6 +71,9 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
     let (shown, pages) = html::pages(visit, groups.len());
     let live = html! {
         (reports.warning())
+        @if reports.all().any(|report| report.lacks_groups) {
+            (html::alert(Tone::Warn, &html! { "A coordinator does not answer, so groups may be missing. The overview shows its broker." }))
+        }
         @if !groups.is_empty() { (table(&groups[shown])) (pages) }
         @else if has_any { (html::empty("No group matches the search.")) }
         @else { (html::empty("There are no groups that you may see. A consumer with a group.id creates its group.")) }

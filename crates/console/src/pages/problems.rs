@@ -54,7 +54,13 @@ pub(crate) fn find(
         });
     }
     found.extend(of_partitions(topics));
+    found.extend(of_groups(reports));
     for (id, report) in &reports.by_node {
+        found.extend(report.lacks_groups.then(|| Problem {
+            tone: Tone::Warn,
+            fact: html! { "Some groups of broker " (id) " do not answer." },
+            remedy: html! { "Their coordinator is loading them, or waits for a replica of __consumer_offsets." },
+        }));
         found.extend(report.disks.iter().filter_map(|disk| of_disk(*id, disk)));
     }
     found.sort_by_key(|problem| problem.tone);
@@ -76,6 +82,22 @@ fn of_quorum(quorum: &Option<Result<Quorum, Error>>) -> Vec<Problem> {
             remedy: html! { "Start a majority of the controllers. Until then, no leader can change." },
         }],
     }
+}
+
+/// Finds groups that fall behind. A group without members may be stopped on purpose.
+fn of_groups(reports: &Answers<Report>) -> Option<Problem> {
+    let running = reports.all().flat_map(|report| &report.groups).filter(|group| group.members > 0);
+    let behind: Vec<_> = running.filter_map(|group| Some((group.grows_since?, &group.id))).collect();
+    let (since, id) = behind.iter().min()?;
+    let fact = html! {
+        "The lag of group " (html::group_link(id)) " has grown since " (html::moment(i64::from(*since) * 1000)) "."
+        @if behind.len() > 1 { " The same holds for " a href="/groups" { (count(behind.len() - 1, "other group")) } "." }
+    };
+    Some(Problem {
+        tone: Tone::Warn,
+        fact,
+        remedy: html! { "Its page shows the likely cause, and the next record." },
+    })
 }
 
 fn of_partitions(topics: &[TopicState]) -> Vec<Problem> {

@@ -36,16 +36,27 @@ fn partitions(state: &TransactionState) -> impl Iterator<Item = TopicPartition> 
         .flat_map(|it| it.partitions.iter().map(|index| TopicPartition::new(it.topic.as_str(), *index)))
 }
 
+fn is_old(producer: &ProducerState, now: i64) -> bool {
+    producer.current_txn_start_offset >= 0 && now.saturating_sub(producer.last_timestamp) > HANGING_MS
+}
+
 /// Returns the old open transactions of a partition whose coordinators do not know them.
 async fn hanging(visit: &Visit, at: &TopicPartition) -> Result<Vec<ProducerState>> {
     let client = visit.client();
     let mut old =
         client.producers(std::slice::from_ref(at), None).await?.pop().map(|it| it.1).unwrap_or_default();
-    old.retain(|it| {
-        it.current_txn_start_offset >= 0 && visit.now().saturating_sub(it.last_timestamp) > HANGING_MS
-    });
+    old.retain(|it| is_old(it, visit.now()));
+    // ACLs may hide a transactional id from the user, or from the node.
+    for asking in [client, &visit.client_of_node()] {
+        drop_known(asking, at, &mut old).await?;
+    }
+    Ok(old)
+}
+
+/// Removes the producers whose coordinators know their transactions in a partition.
+async fn drop_known(client: &Client, at: &TopicPartition, old: &mut Vec<ProducerState>) -> Result<()> {
     if old.is_empty() {
-        return Ok(old);
+        return Ok(());
     }
     let listed = open(client).await?;
     // A coordinator that is down may be about to commit the transaction.
@@ -61,7 +72,7 @@ async fn hanging(visit: &Visit, at: &TopicPartition) -> Result<Vec<ProducerState
             old.retain(|it| it.producer_id != listing.producer_id);
         }
     }
-    Ok(old)
+    Ok(())
 }
 
 pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
@@ -103,9 +114,7 @@ async fn all_hanging(visit: &Visit, undecided: Vec<TopicPartition>) -> Markup {
     // One request finds the few partitions that are worth a closer look.
     let producers =
         if undecided.is_empty() { Ok(Vec::new()) } else { visit.client().producers(&undecided, None).await };
-    let is_old = |it: &ProducerState| {
-        it.current_txn_start_offset >= 0 && visit.now().saturating_sub(it.last_timestamp) > HANGING_MS
-    };
+    let is_old = |it| is_old(it, visit.now());
     let mut found = Vec::new();
     for (at, _) in producers.iter().flatten().filter(|(_, all)| all.iter().any(is_old)).take(ROWS) {
         found.extend(hanging(visit, at).await.into_iter().flatten().map(|producer| (at, producer)));

@@ -106,7 +106,7 @@ impl Replication {
     /// Reconnects to brokers that changed in the image.
     pub(crate) fn update_brokers(&self, image: &Image) {
         let config = self.registry.config();
-        let listener = config.listeners.inter_broker.as_deref().unwrap_or("PLAINTEXT");
+        let listener = config.listeners.to_brokers.as_str();
         let endpoints = image.brokers.values().filter_map(|broker| {
             let endpoint = broker.listener(listener)?;
             let (host, port, epoch) = (Arc::clone(&endpoint.host), endpoint.port, broker.epoch);

@@ -89,5 +89,9 @@ fn hide(ctx: &RequestContext, report: &mut Report) {
     report.undecided.retain(|(topic, _)| sees_topic(topic));
     report.queues.retain(|queue| sees_group(&queue.group) && sees_topic(&queue.topic));
     report.groups.retain(|group| sees_group(&group.id));
-    report.groups.iter_mut().for_each(|group| group.topics.retain(|(topic, _)| sees_topic(topic)));
+    for group in &mut report.groups {
+        let all = group.topics.len();
+        group.topics.retain(|(topic, _)| sees_topic(topic));
+        group.grows_since = group.grows_since.filter(|_| all > 0 && group.topics.len() == all);
+    }
 }

@@ -34,7 +34,7 @@ pub(crate) struct LogEnds {
 impl LogEnds {
     /// The first request to a broker opens the connection.
     pub(crate) fn new(services: &Services) -> Self {
-        let listener = services.config.listeners.inter_broker.as_deref().unwrap_or("PLAINTEXT").to_owned();
+        let listener = services.config.listeners.to_brokers.clone();
         let connections = Connections::new(services.peers.clone(), 0);
         Self { replicas: services.replicas.clone(), listener, connections }
     }

@@ -45,6 +45,11 @@ impl Facts {
         let Some(listed) = reports.all().find_map(|report| report.groups.first()).cloned() else {
             // This request tells whether the user may see the group, and whether its coordinator runs.
             client.committed(id).await?;
+            if reports.all().any(|report| report.lacks_groups) {
+                return Err(Fault::busy(
+                    "A coordinator does not answer. Try again, or look at the overview.",
+                ));
+            }
             return Err(Fault::missing(format!(
                 "The group {id} does not exist. Check its name in the list of groups."
             )));
