@@ -19,6 +19,7 @@ from harness.nodes.secure_cluster import NODE
 from harness.waiting import until
 from harness.wire import idle_members, requests
 from harness.wire.connection import Connection
+from harness.wire.raw import build_batch
 
 pytestmark = [
     pytest.mark.only("ottla", reason="Kafka has no console"),
@@ -28,7 +29,9 @@ pytestmark = [
 
 
 def test_shows_the_disk_when_it_is_damaged_or_gone(new_tab, tmp_path):
-    machines = rot.Rotting(tmp_path, "1", rot.COLD | rot.FAST_SCRUB)
+    machines = rot.Rotting(
+        tmp_path, "1", rot.COLD | rot.FAST_SCRUB | {"replica.high.watermark.checkpoint.interval.ms": "500"}
+    )
     node, second = machines.nodes[1], log_dirs.second_dir(machines.nodes[1])
     node.overrides["log.dirs"] = f"{node.data},{second}"
     with browser.with_consoles(machines):
@@ -42,6 +45,7 @@ def test_shows_the_disk_when_it_is_damaged_or_gone(new_tab, tmp_path):
         make_topic_at(machines, "other", {0: [1]})
         log_dirs.move(node, "other", [0], second)
         log_dirs.take_away(second)
+        numbers.client.ask(node, *requests.produce(8, "other", build_batch([b"x"])))
         tab.until_shown(f"{second} of broker 1: failed")
         tab.inspect("damaged-overview")
         tab.open("/brokers")

@@ -102,6 +102,9 @@ impl From<Error> for Fault {
                 (StatusCode::CONFLICT, " Stop the group's members first.")
             }
             Code::SECURITY_DISABLED => (StatusCode::CONFLICT, " Set authorizer.class.name to use ACLs."),
+            _ if matches!(error, Error::Handshake { .. } | Error::Login { .. } | Error::Malformed { .. }) => {
+                (StatusCode::SERVICE_UNAVAILABLE, "")
+            }
             _ if error.clone().retriable_if_temporary().is_retriable() => {
                 (StatusCode::SERVICE_UNAVAILABLE, " The overview shows which nodes are down.")
             }

@@ -175,7 +175,7 @@ fn preview(plan: &Plan) -> Markup {
         [|it| number(it.replicas), |it| number(it.leaders), |it| size(it.bytes)];
     let rows = html! {
         @for (before, after) in plan.before.iter().zip(&plan.after) {
-            tr { td { "Broker " (before.broker) } @for show in columns { td.n { (show(before)) @if show(before) != show(after) { " → " b { (show(after)) } } } } }
+            tr { td.tight { "Broker " (before.broker) } @for show in columns { td.n { (show(before)) @if show(before) != show(after) { " → " b { (show(after)) } } } } }
         }
     };
     html! {

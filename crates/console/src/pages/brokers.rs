@@ -128,7 +128,7 @@ fn voters(quorum: &Quorum) -> Markup {
     let rows = html! {
         @for voter in voters {
             tr {
-                td { "Node " (voter.replica_id.0) }
+                td.tight { "Node " (voter.replica_id.0) }
                 td {
                     @if voter.replica_id == quorum.leader.replica_id { (html::badge(Tone::Good, "active controller")) }
                     @else if late.contains(&voter.replica_id.0) { (html::badge(Tone::Warn, "down or behind")) }

@@ -50,7 +50,10 @@ pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
         // After a change of coordinator, one broker ends its history where the other begins.
         *history.entry(*time).or_default() += lag;
     }
-    history.insert(u32::try_from(now / 1000).unwrap_or(0), facts.lag() as f32);
+    // Without a leader's answer, the sum would look like progress.
+    if facts.positions.iter().all(|position| position.offsets.is_some()) {
+        history.insert(u32::try_from(now / 1000).unwrap_or(0), facts.lag() as f32);
+    }
     let behind = oldest
         .map_or(if facts.lag() == 0 { "0 s".into() } else { UNKNOWN.into() }, |(_, age)| html::duration(age));
     let live = html! {

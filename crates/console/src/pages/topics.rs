@@ -126,7 +126,7 @@ pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
                 td.tight { @if !runs(&one.leader) { (html::badge(Tone::Bad, "offline")) } @else { "Broker " (one.leader) } }
                 td { @for id in &one.replicas {
                     @if runs(id) && one.isr.contains(id) { (html::badge(Tone::Plain, &id.to_string())) }
-                    @else { (html::badge(Tone::Warn, &format!("{id} out of sync"))) }
+                    @else { (html::badge(Tone::Warn, &format!("broker {id} out of sync"))) }
                     " "
                 } }
                 @for value in [range.map(|it| it.start), range.map(|it| it.end)] { td.n { (value.map_or(UNKNOWN.into(), number)) } }
