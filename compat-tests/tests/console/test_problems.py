@@ -116,6 +116,7 @@ def test_shows_all_on_a_controller_when_brokers_need_logins(new_tab, new_cluster
     # Kafka's controllers need none of these settings, so a controller must start without them.
     for overrides in (
         {"inter.broker.listener.name": "UNKNOWN"},
+        {"listener.security.protocol.map": "CONTROLLER:SASL_SSL,PLAINTEXT:SASL_PLAINTEXT"},
         {"sasl.mechanism.inter.broker.protocol": "GSSAPI"},
         {"listener.name.plaintext.ssl.truststore.location": "/missing"},
     ):

@@ -203,7 +203,7 @@ async fn render(page: Page, visit: &Visit) -> Response {
 fn with_hint(mut fault: Fault, visit: &Visit) -> Fault {
     if fault.status == StatusCode::SERVICE_UNAVAILABLE && !visit.shared.config().is_broker {
         fault.text += &format!(
-            " This controller connects to the brokers' listener {}. Its file needs their \
+            " If the brokers run, check this controller's access to their listener {}. Its file needs their \
              inter.broker.listener.name, with the settings of TLS and SASL. Or use a broker's console.",
             visit.shared.parts.listener
         );

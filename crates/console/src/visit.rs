@@ -214,7 +214,13 @@ impl Visit {
         let image = parts.image.get();
         let mut brokers: Vec<_> = image.brokers.values().collect();
         brokers.sort_by_key(|broker| (broker.id != own_id, broker.fenced));
-        let address = |id| image.broker(id)?.listener(&parts.listener).map(|at| (at.host.clone(), at.port));
+        // A controller's file may name another protocol, and send a password without TLS.
+        let own = self.shared.config().listeners.protocol(&parts.listener);
+        let own =
+            own.or_else(|| ottla_config::SecurityProtocol::parse(&parts.listener)).map_or(0, |it| it.id());
+        let listener =
+            |id| image.broker(id)?.listener(&parts.listener).filter(|at| at.security_protocol == own);
+        let address = |id| listener(id).map(|at| (at.host.clone(), at.port));
         let peers = PeerOptions {
             client_id: "ottla-console".into(),
             request_timeout: timeout,

@@ -40,14 +40,15 @@ struct Counts {
 }
 
 impl History {
-    /// Returns the time from which a group's lag has grown, and never shrunk. `None` for a short time.
+    /// Returns the time from which a group's lag has never shrunk. `None` unless it still keeps growing.
     pub(crate) fn grows_since(&self, group: &str) -> Option<u32> {
         let points = self.lags.get(group)?;
         let pairs = points.iter().rev().zip(points.iter().rev().skip(1));
-        let steps = pairs.take_while(|(later, earlier)| earlier.1 > 0.0 && earlier.1 <= later.1).count();
-        let (first, last) = (points.get(points.len().checked_sub(steps + 1)?)?, points.back()?);
-        // A marker of a transaction leaves a constant lag.
-        (steps + 1 >= GROWING && first.1 < last.1).then_some(first.0)
+        let steps = pairs.take_while(|(later, earlier)| earlier.1 > 0.0 && earlier.1 <= later.1);
+        // Markers of transactions leave a lag that seldom rises.
+        let rises = steps.clone().take(GROWING - 1).filter(|(later, earlier)| earlier.1 < later.1).count();
+        let (count, (_, first)) = steps.enumerate().last()?;
+        (count + 2 >= GROWING && rises >= GROWING / 3).then_some(first.0)
     }
 
     /// Adds a sample. `lags` has all groups, if they were measured.
@@ -154,7 +155,8 @@ mod tests {
         let mut history = History::default();
         for step in 0..=12 {
             assert_eq!(history.grows_since("stuck"), None);
-            let lags = [("stuck", (step + 1) / 2), ("busy", 100 + step - step % 5 * 2), ("idle", 1)];
+            let lags =
+                [("stuck", (step + 1) / 2), ("busy", 100 + step - step % 5 * 2), ("idle", 1 + step / 6)];
             add(&mut history, 10 + 10 * step as u32, Some(&lags));
         }
         let since = ["stuck", "busy", "idle", "unknown"].map(|group| history.grows_since(group));

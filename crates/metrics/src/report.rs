@@ -131,7 +131,7 @@ pub struct GroupLag {
     pub members: usize,
     /// Records after the committed offsets, by topic.
     pub topics: Vec<(String, i64)>,
-    /// Seconds since 1970 from which the lag has grown, and never shrunk. `None` for a short time.
+    /// Seconds since 1970 from which the lag has never shrunk. `None` unless it still keeps growing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grows_since: Option<u32>,
 }

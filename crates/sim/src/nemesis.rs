@@ -157,6 +157,7 @@ pub(crate) fn damage_stopped(world: &mut World, node: NodeId) {
         return;
     }
     let Some(stopped) = world.nodes.get_mut(&node) else { return };
+    world.oracle.may_lose(&stopped.disk);
     let hit = stopped.disk.lose_files(&mut world.rng);
     world.oracle.lost_files(node, &hit);
     world.trace_line(node, &format!("loses files of {:?}", hit.into_iter().map(short).collect::<Vec<_>>()));

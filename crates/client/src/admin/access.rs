@@ -16,8 +16,8 @@ use crate::{Client, Error, To};
 const ANY: i8 = 1;
 
 impl Client {
-    /// Returns all ACLs, or those that match a filter. It has Kafka's number of a resource type, a name, and
-    /// the number of a pattern type.
+    /// Returns all ACLs, or those that match a filter: resource type, name and pattern type. The types are
+    /// Kafka's numbers.
     ///
     /// # Errors
     /// The cluster's error.

@@ -22,6 +22,8 @@ use crate::{
 /// default.
 const HANGING_MS: i64 = 15 * 60_000;
 
+const NO_ANSWER: &str = "A coordinator does not answer, so the transaction may not hang. Try again later.";
+
 async fn open(client: &Client) -> Result<Answers<Vec<Listing>>> {
     let states = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
     let request = |_| ListTransactionsRequest::default().with_state_filters(states.map(text).into());
@@ -47,9 +49,9 @@ async fn hanging(visit: &Visit, at: &TopicPartition) -> Result<Vec<ProducerState
         client.producers(std::slice::from_ref(at), None).await?.pop().map(|it| it.1).unwrap_or_default();
     old.retain(|it| is_old(it, visit.now()));
     // ACLs may hide a transactional id from the user, or from the node.
-    for asking in [client, &visit.client_of_node()] {
-        drop_known(asking, at, &mut old).await?;
-    }
+    drop_known(client, at, &mut old).await?;
+    // The node's error may name such an id.
+    drop_known(&visit.client_of_node(), at, &mut old).await.map_err(|_| Fault::busy(NO_ANSWER))?;
     Ok(old)
 }
 
@@ -61,9 +63,7 @@ async fn drop_known(client: &Client, at: &TopicPartition, old: &mut Vec<Producer
     let listed = open(client).await?;
     // A coordinator that is down may be about to commit the transaction.
     if listed.missing().next().is_some() {
-        return Err(Fault::busy(
-            "A coordinator does not answer, so the transaction may not hang. Try again later.",
-        ));
+        return Err(Fault::busy(NO_ANSWER));
     }
     for listing in listed.all().flatten() {
         if old.iter().any(|it| it.producer_id == listing.producer_id)

@@ -47,7 +47,8 @@ impl<'a> Ballot<'a> {
     /// crash](Self::common_crash).
     pub(super) fn winner(&self, timed_out: bool, is_common_crash: bool) -> Option<NodeId> {
         let (node, log) = self.most_complete()?;
-        if self.reports().any(|(other, report)| other != node && has_more_after_hole(report, log)) {
+        let history = self.history(self.start()?);
+        if self.reports().any(|(other, it)| other != node && has_more_after_hole(it, log, history.as_ref())) {
             return None;
         }
         if self.nodes(Presence::Absent).next().is_none() {
@@ -110,8 +111,7 @@ impl<'a> Ballot<'a> {
     /// Returns the log with the most records of the last leader.
     fn most_complete(&self) -> Option<(NodeId, &'a LogReport)> {
         let last = self.partition.last_known_elr.first().copied();
-        // Only committed records are deleted, so a log that ends before another one's start is outdated.
-        let start = self.reports().map(|(_, report)| report.start).max()?;
+        let start = self.start()?;
         let history = self.history(start);
         let rank = |(place, (node, log)): &(usize, (NodeId, &LogReport))| {
             let shared = history.as_ref().map(|history| log.shared_end(history));
@@ -119,6 +119,11 @@ impl<'a> Ballot<'a> {
             (log.end >= start, shared, log.last_epoch(), log.end, preference)
         };
         self.reports().enumerate().max_by_key(rank).map(|(_, best)| best)
+    }
+
+    /// Returns the latest start. Only committed records are deleted, so logs that end before it are outdated.
+    fn start(&self) -> Option<Offset> {
+        self.reports().map(|(_, report)| report.start).max()
     }
 
     /// Returns the newest known history of a leader. Logs that end before `start` are outdated.
@@ -137,12 +142,12 @@ impl<'a> Ballot<'a> {
 }
 
 /// True if the election of `best` would remove more synced records of `log` than it would restore. A follower
-/// removes all records after its hole.
-fn has_more_after_hole(log: &LogReport, best: &LogReport) -> bool {
+/// removes all records after its hole. Records before it do not count if the last leader has replaced them.
+fn has_more_after_hole(log: &LogReport, best: &LogReport, history: Option<&Epochs>) -> bool {
     let synced = log.loss.filter(|loss| loss.hole.is_some()).map(|loss| loss.synced);
-    // A longer log that is not the best one ends with records that a later leader has replaced.
-    let kept = best.end.max(log.end);
-    synced.is_some_and(|synced| synced.saturating_sub(kept) > kept.saturating_sub(log.end))
+    let is_replaced = history.is_some_and(|history| log.shared_end(history) < best.shared_end(history));
+    let kept = if is_replaced { best.end.max(log.end) } else { best.end };
+    synced.is_some_and(|synced| synced.saturating_sub(kept) > kept.saturating_sub(log.end).max(0))
 }
 
 #[cfg(test)]
@@ -241,6 +246,7 @@ mod tests {
         let current = log(&[(0, 0), (1, 47)], 66);
         assert_eq!(winner([&holed(68), &current, &current]), Some(3));
         assert_eq!(winner([&holed(1000), &current, &current]), None);
+        assert_eq!(winner([&holed(68), &current, &log(&[], 0)]), None, "the last leader has a new disk");
     }
 
     #[test]

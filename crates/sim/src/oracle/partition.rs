@@ -113,8 +113,7 @@ impl History {
         for index in 0..count {
             let offset = base + index;
             let entry = self.committed.get(at(offset)).map(|(entry, _)| (entry.content, entry.index));
-            // A leader remembers the batches in its lost files, and answers their retries as duplicates.
-            let is_lost = self.unclean.is_lost(offset, content, index) || self.is_gap(offset);
+            let is_lost = self.unclean.is_lost(offset, content, index) || self.was_in_gap(offset, content);
             if entry != Some((content, index)) && !is_lost {
                 let what = format!(
                     "{tp:?}: node {from} acknowledged batch {content} at {offset}; committed is {entry:?}"

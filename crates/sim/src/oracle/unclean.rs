@@ -17,6 +17,7 @@ use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 use super::{Disks, Oracle, Violation, partition::History, wrong};
 use crate::{
     broker::UNCLEAN_ELECTION,
+    disk::Disk,
     log::{Entry, Log},
 };
 
@@ -42,6 +43,8 @@ pub(super) struct Unclean {
     skipped_logs: bool,
     /// Committed records that were lost: offset, batch, index in the batch, leader epoch.
     lost: BTreeSet<(Offset, u64, Offset, LeaderEpoch)>,
+    /// Records that a replica had when it lost files: offset and batch.
+    at_risk: BTreeSet<(Offset, u64)>,
 }
 
 impl Unclean {
@@ -87,6 +90,12 @@ impl History {
     /// all logs. Its followers keep their records in the gap.
     pub(super) fn may_differ(&self, offset: Offset) -> bool {
         self.unclean.skipped_logs && self.is_gap(offset)
+    }
+
+    /// True if a batch was at this offset in a lost file. A leader remembers such a batch, and answers its
+    /// retry as a duplicate.
+    pub(super) fn was_in_gap(&self, offset: Offset, content: u64) -> bool {
+        self.is_gap(offset) && self.unclean.at_risk.contains(&(offset, content))
     }
 
     /// Lets the log of the leader that was `elected` in this epoch define what is committed.
@@ -136,6 +145,14 @@ impl History {
 }
 
 impl Oracle {
+    /// Notes the records of a disk that is about to lose files.
+    pub(crate) fn may_lose(&mut self, disk: &Disk) {
+        for (tp, log) in &disk.logs {
+            let records = (log.start()..log.end()).filter_map(|at| Some((at, log.entry(at)?.content)));
+            self.partitions.entry(*tp).or_default().unclean.at_risk.extend(records);
+        }
+    }
+
     /// Checks a leader that starts.
     pub(super) fn led(
         &mut self,
@@ -165,7 +182,9 @@ impl Oracle {
             // An old leader that stays away may still commit records.
             let has_gap = (history.end()..log.end()).any(|offset| log.entry(offset).is_none());
             // The leader was away during an earlier election, and still has the records that were lost then.
-            let is_lost = |it: Entry| history.unclean.is_lost(history.end(), it.content, it.index);
+            let is_lost = |it: Entry| {
+                history.unclean.lost.contains(&(history.end(), it.content, it.index, it.leader_epoch))
+            };
             let revives = log.entry(history.end()).is_some_and(is_lost);
             if election.allowed || loses || has_gap || revives || self.variant.ends_recovery_wait {
                 history.adopt(election.epoch, log);
