@@ -71,7 +71,8 @@ def leads(cluster: Cluster, node: Node) -> None:
 
 
 @pytest.mark.only("ottla", reason="each implementation has its own rule for sending a snapshot instead of the log")
-@pytest.mark.parametrize("how", ["stopped meanwhile", pytest.param("lost its metadata", marks=pytest.mark.long)])
+@pytest.mark.parametrize("how", ["stopped meanwhile", "lost its metadata"])
+@pytest.mark.long
 @pytest.mark.heavy
 def test_voter_leads_after_it_got_a_snapshot(new_cluster, tools, how):
     cluster = new_cluster("3", quorum="dynamic").start()

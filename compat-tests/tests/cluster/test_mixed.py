@@ -52,7 +52,9 @@ def create_at(cluster: Cluster, assignment: dict[int, list[int]]) -> None:
 
 
 @pytest.mark.only("ottla", reason="the long test below has the pairs of Kafka's versions")
-@pytest.mark.parametrize("quorum, joiner", [(OTTLA, KAFKA_OLD), (KAFKA_OLD, OTTLA)], ids=named)
+@pytest.mark.parametrize(
+    "quorum, joiner", [(OTTLA, KAFKA_OLD), pytest.param(KAFKA_OLD, OTTLA, marks=pytest.mark.long)], ids=named
+)
 @pytest.mark.heavy
 def test_leaders_move_between_the_kinds(new_cluster, tmp_path, quorum, joiner):
     """The short form of the next test. It starts only one Kafka node, and only once."""

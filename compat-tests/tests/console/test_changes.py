@@ -126,7 +126,7 @@ def test_aborts_a_transaction_when_it_is_open(tab, make, broker, unique):
     until("the end of the transaction", lambda: offsets(broker, name) == (0, 2))
 
 
-@pytest.mark.parametrize("way", ["change", "by_command"])
+@pytest.mark.parametrize("way", ["change", pytest.param("by_command", marks=pytest.mark.long)])
 def test_aborts_a_transaction_when_it_hangs(new_tab, new_broker, way):
     broker = new_broker(browser.address() | {"transaction.partition.verification.enable": "false"}).start()
     header = {"producer_id": 7, "epoch": 0, "sequence": 0, "attributes": 0x10, "timestamp": tiering.minutes_ago(20)}
@@ -142,6 +142,7 @@ def test_aborts_a_transaction_when_it_hangs(new_tab, new_broker, way):
     until("the end of the transaction", lambda: offsets(broker, name) == (0, 2))
 
 
+@pytest.mark.long
 def test_changes_nothing_when_the_name_is_not_typed(tab, broker, admin, unique):
     name = create(broker, unique("topic"))
     write(broker, name, [{"value": "x"}])
@@ -154,6 +155,7 @@ def test_changes_nothing_when_the_name_is_not_typed(tab, broker, admin, unique):
     assert offsets(broker, name) == (0, 1) and committed(broker, name, name) == [1]
 
 
+@pytest.mark.long
 def test_keeps_the_form_when_the_cluster_refuses(tab, broker):
     tab.open("/topics/create")
     tab.submit(topic="wide", replicas="3")

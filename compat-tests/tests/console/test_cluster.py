@@ -16,6 +16,7 @@ from harness.wire.raw import build_batch
 pytestmark = [pytest.mark.only("ottla", reason="Kafka has no console"), pytest.mark.xdist_group("console-cluster")]
 
 
+@pytest.mark.long
 def test_marks_the_rest_when_a_node_is_killed(new_tab, new_cluster):
     cluster = browser.with_consoles(new_cluster("3", overrides={"offsets.topic.num.partitions": "3"})).start()
     node = cluster.nodes[1]
@@ -64,6 +65,7 @@ def test_marks_the_rest_when_a_node_is_killed(new_tab, new_cluster):
     tab.until_shown("The cluster is healthy")
 
 
+@pytest.mark.long
 def test_balances_and_drains_when_the_plan_is_accepted(new_tab, new_cluster):
     """The console is that of a controller without the broker role."""
     cluster = balancing.lopsided(browser.with_consoles(new_cluster("1+3", overrides=balancing.PROPERTIES)).start())
@@ -105,6 +107,7 @@ def test_works_when_the_advertised_port_is_not_reachable(new_tab, new_broker):
     assert tab.rows("Partitions")[0][3:5] == ["0", "0"]
 
 
+@pytest.mark.long
 def test_pages_the_list_when_there_are_many_topics(tab, broker):
     with Connection(broker) as connection:
         for number in range(55):

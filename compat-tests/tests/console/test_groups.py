@@ -49,7 +49,8 @@ def test_shows_members_when_group_has_a_modern_type(tab, broker, kind):
     assert "the-client" in client and host == "127.0.0.1" and f"{name}-0" in partitions and f"{name}-1" in partitions
 
 
-@pytest.mark.parametrize("copies", ["true", pytest.param("false", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("copies", ["true", "false"])
 def test_sends_a_dead_letter_again_when_it_is_chosen(tab, broker, admin, copies):
     group, name = f"workers-{copies}", create(broker, f"jobs-{copies}")
     letters = create(broker, f"dlq.{name}", **{"errors.deadletterqueue.group.enable": "true"})
@@ -81,6 +82,7 @@ def test_sends_a_dead_letter_again_when_it_is_chosen(tab, broker, admin, copies)
     assert tab.rows("Partitions")[0][3:6] == ["3", "3", "0"]
 
 
+@pytest.mark.long
 def test_shows_first_steps_when_the_cluster_is_empty(new_tab, new_broker):
     broker = new_broker(browser.address()).start()
     tab = new_tab(broker)

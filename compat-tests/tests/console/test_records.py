@@ -36,6 +36,7 @@ def all_pages(tab, link: str) -> list[int]:
     return found
 
 
+@pytest.mark.long
 def test_shows_each_record_once_when_pages_are_turned(tab, orders):
     tab.open("/topics")
     tab.click(orders)

@@ -226,6 +226,7 @@ def events(out: str, name: str) -> list[dict]:
     return [event for line in out.splitlines() if line.startswith("{") and (event := json.loads(line))["name"] == name]
 
 
+@pytest.mark.long
 def test_verifiable_producer_and_consumer(broker, tools, topic, unique):
     name, group = topic(partitions=3), unique("group")
 
