@@ -187,10 +187,12 @@ class Disk:
 
     @contextmanager
     def filled(self) -> Iterator[None]:
-        """Lets another file take all free space until the block ends."""
+        """Lets another file take all free space until the block ends. The file leaves the reserve alone, which a broker
+        may free before the file is complete."""
+        free = (found := os.statvfs(self.place)).f_bfree * found.f_frsize
         filler, size, step = self.place / "filler", 0, self.megabytes << 20
         with _opened(filler, os.O_WRONLY | os.O_CREAT) as descriptor:
-            while step >= 4096:
+            while (step := min(step, free - size)) >= 4096:
                 try:
                     os.posix_fallocate(descriptor, size, step)
                     size += step
