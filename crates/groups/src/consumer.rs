@@ -1,4 +1,4 @@
-//! Consumer groups (KIP-848). [`modern`](crate::modern) has the rules for epochs and assignments.
+//! Consumer groups (KIP-848). [`modern`] has the rules for epochs and assignments.
 
 mod assignor;
 mod classic_members;

@@ -1,4 +1,4 @@
-//! Members of share groups (KIP-932). [`modern`](crate::modern) has the rules for epochs and assignments.
+//! Members of share groups (KIP-932). [`modern`] has the rules for epochs and assignments.
 //!
 //! Many members may have one partition, so no member waits for another. A partition is assigned only after
 //! its share coordinator has created its state. [`StateWork`] asks for that.

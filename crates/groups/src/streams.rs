@@ -1,4 +1,4 @@
-//! Streams groups (KIP-1071). [`modern`](crate::modern) has the rules for epochs and assignments.
+//! Streams groups (KIP-1071). [`modern`] has the rules for epochs and assignments.
 
 mod assignor;
 mod descriptions;
