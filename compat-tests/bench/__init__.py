@@ -1,1 +1,1 @@
-"""The program behind `scripts/bench`. It starts brokers with the harness, and loads them with `crates/bench`."""
+"""The program behind `scripts/bench`. It starts brokers with the harness, and loads them with `crates/dev/bench`."""

@@ -1,4 +1,4 @@
-"""Builds and runs the client, `crates/bench`."""
+"""Builds and runs the client, `crates/dev/bench`."""
 
 import json
 import os
@@ -17,7 +17,7 @@ def build() -> None:
     """Builds the client, and installs the packages that it needs."""
     packages = ". scripts/build-env && if has apt-get; then install_packages libssl-dev openssl; fi"
     subprocess.run(["bash", "-c", packages], check=True, stdout=sys.stderr, cwd=settings.CHECKOUT)
-    places = ["--manifest-path", settings.CHECKOUT / "crates/bench/Cargo.toml", "--target-dir", _DIRECTORY]
+    places = ["--manifest-path", settings.CHECKOUT / "crates/dev/bench/Cargo.toml", "--target-dir", _DIRECTORY]
     subprocess.run(["cargo", "build", "-q", "--release", "--locked", *places], check=True)
 
 

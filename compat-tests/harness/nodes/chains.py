@@ -1,6 +1,6 @@
 """Prepared chains of certificates, and peers that show them. Python's ssl sends any chain, so the broker alone decides.
 
-crates/pki/tests/certificates/cases/create makes the chains and says which results they must get.
+crates/security/tls/tests/certificates/cases/create makes the chains and says which results they must get.
 """
 
 import socket
@@ -12,7 +12,7 @@ from harness import settings
 from harness.nodes.broker import Broker
 from harness.ports import free_port
 
-FILES = settings.CHECKOUT / "crates/pki/tests/certificates/cases"
+FILES = settings.CHECKOUT / "crates/security/tls/tests/certificates/cases"
 #: The properties of a node that shows a usual certificate, and trusts the CAs of all cases.
 STORES = {
     "ssl.keystore.type": "PEM",

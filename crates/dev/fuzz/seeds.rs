@@ -1,0 +1,111 @@
+//! Writes the first inputs for the fuzzers to `corpus`: a body of every request and response in every
+//! version, headers, batches of every codec, logins, handshakes, chains, key stores, settings and remote
+//! objects.
+
+use std::{fs, path::Path};
+
+use ottla_protocol::{
+    api,
+    samples::{self, Fill},
+};
+use ottla_records::{BatchBuilder, Codec, Header};
+
+fn main() -> std::io::Result<()> {
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
+    let put = |target: &str, name: &str, bytes: &[u8]| -> std::io::Result<()> {
+        let folder = corpus.join(target);
+        fs::create_dir_all(&folder)?;
+        fs::write(folder.join(name), bytes)
+    };
+    let mut state = 1u32;
+    let mut random = move || {
+        state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        state >> 8
+    };
+    for (index, api) in api::APIS.iter().enumerate() {
+        for version in api.min..=api.max {
+            for (name, fill) in [("some", Fill::Some), ("all", Fill::All)] {
+                let chosen = [index as u8, (version - api.min) as u8];
+                if let Some(body) = samples::request(api.key, version, fill, &mut random) {
+                    put(
+                        "request",
+                        &format!("{}-{version}-{name}", api.name),
+                        &[&chosen, &body[..]].concat(),
+                    )?;
+                }
+                if let Some(body) = samples::response(api.key, version, fill, &mut random) {
+                    let chosen = [chosen[0], chosen[1] | 0x80];
+                    put(
+                        "request",
+                        &format!("{}-{version}-{name}-r", api.name),
+                        &[&chosen, &body[..]].concat(),
+                    )?;
+                }
+            }
+            let head =
+                [&api.key.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 1, 0, 1, b'c', 0]].concat();
+            put("frame", &format!("{}-{version}", api.name), &head)?;
+        }
+    }
+    for code in 0..5u8 {
+        let codec = Codec::from_code(code).unwrap_or_default();
+        let mut builder = BatchBuilder::new(0).compression(codec, None);
+        for i in 0..3 {
+            let headers =
+                [Header { key: b"name", value: Some(b"value") }, Header { key: b"none", value: None }];
+            builder.append(1_700_000_000_000 + i, Some(b"key"), Some(b"value value value"), &headers);
+        }
+        let batch = builder.build();
+        for choice in [0, code, code << 3, 0x40 | code << 3] {
+            put("batch", &format!("{codec}-{choice}"), &[&[choice], &batch[..]].concat())?;
+        }
+    }
+    for mechanism in 0..5u8 {
+        // A handshake, then three tokens of our own client.
+        let login = [1, 1, mechanism, 3, 1, mechanism, 4, 0, 4, 0];
+        put("sasl", &format!("login-{mechanism}"), &login)?;
+        put("sasl", &format!("again-{mechanism}"), &[&login[..], &[2, 50], &login].concat())?;
+    }
+    // Our client's nonce has letters of the random bytes, here 7.
+    let nonce = "7".repeat(25);
+    let server = format!("r={nonce}8,s=c2FsdA==,i=4096v={}=", "A".repeat(43));
+    put("sasl", "server", &[&[0xff], server.as_bytes()].concat())?;
+    let claims = r#"{"sub":"eve","iss":"me","aud":["kafka"],"scope":"a b","iat":1,"nbf":1,"exp":2000}"#;
+    let keys = r#"{"keys":[{"kty":"RSA","kid":"k","n":"AQAB","e":"AQAB"}]}"#;
+    for algorithm in ["none", "ES256", "RS256"] {
+        let parts = format!("{{\"alg\":\"{algorithm}\",\"kid\":\"k\"}}\0{claims}\0{keys}");
+        put("sasl", &format!("oauth-{algorithm}"), &[&[0xfe], parts.as_bytes()].concat())?;
+    }
+    put("sasl", "plain", b"\x01\x01\0\x05\x0b\0ann\0secret")?;
+    // The start of a ClientHello, and two changes of a conversation.
+    put("tls", "hello", &[1, 22, 3, 1, 0, 50, 1, 0, 0, 46, 3, 3])?;
+    put("tls", "changes", &[4, 0, 9, 1, 2, 0, 0x80])?;
+    let certificates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../security/tls/tests/certificates");
+    for (kind, name) in
+        [(0, "server.pem"), (1, "encrypted.pem"), (2, "server.p12"), (2, "server.jks"), (2, "trust.p12")]
+    {
+        put("stores", name, &[&[kind], &fs::read(certificates.join(name))?[..]].concat())?;
+    }
+    for name in ["der.crl", "version1.crl", "partial.crl"] {
+        put("stores", name, &[&[128], &fs::read(certificates.join("cases").join(name))?[..]].concat())?;
+    }
+    // Each prepared chain without a change, and with one.
+    let chains = fs::read_to_string(certificates.join("cases/chains.pem"))?;
+    for (case, _) in (0..=u8::MAX).zip(chains.lines().filter(|line| line.starts_with("case "))) {
+        put("chain", &format!("case-{case}"), &[case])?;
+        let change: [u8; 6] = std::array::from_fn(|_| random() as u8);
+        put("chain", &format!("changed-{case}"), &[&[case], &change[..]].concat())?;
+    }
+    let module =
+        "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"a\" password='b\\101';";
+    put("settings", "module", format!("\0{module}").as_bytes())?;
+    put("settings", "file", format!("\x01KafkaServer {{ {module} }};").as_bytes())?;
+    put("settings", "rules", b"\x02RULE:^CN=(.*?),OU=(.*?)$/$1@$2/L,DEFAULT")?;
+    let objects = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tiered/core/tests/samples");
+    let names =
+        "added.record plain.rsm-manifest zstd.rsm-manifest segment.indexes plain.batches zstd.batches";
+    for (kind, name) in (0..6u8).zip(names.split(' ')) {
+        put("remote", name, &[&[kind], &fs::read(objects.join(name))?[..]].concat())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,138 @@
+//! The task `config-docs`: writes docs/CONFIG.md from the table of configuration keys.
+
+use std::{fmt::Write as _, path::Path};
+
+use anyhow::{Context, Result, bail};
+use ottla_config::{DefaultValue, Key, Scope, Status, Update, table};
+
+/// Writes the page. With `check`, only compares it.
+///
+/// # Errors
+/// Returns an error if the page cannot be written, or if `check` finds it out of date.
+pub fn run(page: &Path, check: bool) -> Result<()> {
+    let text = render();
+    if !check {
+        std::fs::create_dir_all(page.parent().context("the page has a directory")?)?;
+        return std::fs::write(page, text).with_context(|| format!("cannot write {}", page.display()));
+    }
+    let found = std::fs::read_to_string(page).with_context(|| format!("cannot read {}", page.display()))?;
+    if found != text {
+        bail!("{} is out of date: run cargo run -p ottla-xtask -- config-docs", page.display());
+    }
+    Ok(())
+}
+
+const HEAD: &str = "\
+# Configuration
+
+<!-- Generated from crates/base/config by `cargo run -p ottla-xtask -- config-docs`; do not edit. -->
+
+Ottla has the keys, types, defaults and valid values of Apache Kafka 4.4. A few keys of its own begin with `ottla.`.
+The keys for `release.backoff` come from KIP-1395. DescribeConfigs lists them and `ottla.share.*` only if they are set.
+A key can be set in several places. Later places in this list take precedence:
+
+1. the default
+2. `server.properties`, the file named on the command line
+3. environment variables: `KAFKA_LOG_DIRS` sets `log.dirs` (`_` becomes `.`, `__` becomes `_`, `___` becomes `-`)
+4. `--override key=value`
+5. dynamic values, set with `kafka-configs.sh` on all brokers, one broker or a topic
+
+Without a file, Ottla starts a cluster of one node. Clients connect to port 9092, the controller listens on loopback,
+and the data is in `./data`. `ottla --check-config server.properties` checks a file and explains its errors.
+
+The column **Effect** says if a key works:
+
+- *yes*: the key works as in Kafka.
+- *needless*: the key tunes a part of Kafka that Ottla does not have. Its meaning says why.
+- *refused*: ignoring the key is unsafe. Ottla accepts only the default, or Kafka's own Java class.
+
+Keys without an effect are checked, stored and shown. A warning at the start names them. Needless keys with
+their default cause no warning.
+
+The column **Change** says if a key can be changed in a running cluster:
+
+- *at start*: only with a restart.
+- *broker*: on one broker.
+- *cluster*: on one broker, or on all at once.
+- *any time*: on a topic, group or other resource.
+
+Dynamic values take effect at once. These rules apply to brokers, as in Kafka:
+
+- A listener keeps its address until the next start. New ones in `listeners` open at once, and removed ones close with
+  their connections.
+- TLS keys and certificates can be changed for single listeners only: `listener.name.internal.ssl.keystore.location`.
+- One change of a thread pool may at most double or halve its size.
+
+A broker knows its dynamic values when it starts. If one of them is unusable then, the log says why, and the value of
+`server.properties` is used.
+";
+
+/// Returns the whole page.
+#[must_use]
+pub fn render() -> String {
+    let mut page = String::from(HEAD);
+    let counts = |scope: Scope| {
+        (listed(scope).filter(|key| key.status == Status::Implemented).count(), listed(scope).count())
+    };
+    for (scope, title) in [
+        (Scope::Broker, "Broker"),
+        (Scope::Topic, "Topic"),
+        (Scope::Group, "Group"),
+        (Scope::ClientMetrics, "Client metrics"),
+        (Scope::Quota, "Quotas"),
+    ] {
+        let (done, all) = counts(scope);
+        write!(page, "\n## {title}\n\n{done} of {all} keys have an effect.\n\n")
+            .expect("strings take everything");
+        page.push_str("| Key | Type | Default | Valid values | Change | Effect | Meaning |\n");
+        page.push_str("|---|---|---|---|---|---|---|\n");
+        listed(scope).for_each(|key| row(&mut page, key));
+    }
+    page
+}
+
+/// Returns the keys of the page. Kafka's internal keys are left out.
+fn listed(scope: Scope) -> impl Iterator<Item = &'static Key> {
+    table::of(scope).filter(|key| !key.internal || key.is_own())
+}
+
+fn row(page: &mut String, key: &Key) {
+    let default = match key.default {
+        DefaultValue::Required => "(required)".to_owned(),
+        DefaultValue::Null => "(none)".to_owned(),
+        DefaultValue::Value("") => "(empty)".to_owned(),
+        DefaultValue::Value(text) => format!("`{text}`"),
+    };
+    let change = match key.update {
+        Update::ReadOnly => "at start",
+        Update::PerBroker => "broker",
+        Update::ClusterWide => "cluster",
+        Update::Dynamic => "any time",
+    };
+    let effect = match key.status {
+        Status::Implemented => "yes",
+        Status::Needless => "needless",
+        Status::Refused => "refused",
+    };
+    let (name, kind, valid) = (key.name, key.kind.name().to_lowercase(), key.valid_values());
+    writeln!(page, "| `{name}` | {kind} | {default} | {valid} | {change} | {effect} | {} |", key.doc)
+        .expect("strings take everything");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_is_up_to_date() {
+        run(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/CONFIG.md"), true).unwrap();
+    }
+
+    #[test]
+    fn rows_do_not_break_the_table() {
+        let page = render();
+        let rows = page.lines().filter(|line| line.starts_with("| `"));
+        assert!(rows.clone().count() > 400);
+        rows.for_each(|row| assert_eq!(row.matches(" | ").count(), 6, "{row}"));
+    }
+}

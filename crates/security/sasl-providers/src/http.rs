@@ -1,0 +1,180 @@
+//! Requests to identity providers. Each has its own connection, because they are rare.
+
+use std::error::Error;
+
+use ottla_config::{Location, TlsConfig, WebAddress, WebTimeouts};
+use ottla_net::read_file;
+use ottla_pki::Settings;
+use reqwest::{Client, header, redirect::Policy};
+use rustls::{ClientConfig, RootCertStore, crypto::ring};
+
+/// Maximum size of a response in bytes. A longer one is refused.
+const MAX_BYTES: usize = 1 << 20;
+/// Maximum number of characters of a failed response in an error.
+const SHOWN: usize = 200;
+
+/// Content of a POST request.
+pub(crate) struct Form<'a> {
+    /// Value of the header `Authorization`.
+    pub(crate) authorization: &'a str,
+    /// Names and values in URL encoding.
+    pub(crate) body: &'a str,
+}
+
+/// Gets a document, or sends a form and returns the answer.
+///
+/// # Errors
+/// A message for the log: the server cannot be reached or trusted, or does not answer with success.
+pub(crate) async fn request(
+    address: &WebAddress,
+    tls: &TlsConfig,
+    timeouts: WebTimeouts,
+    form: Option<Form<'_>>,
+) -> Result<Vec<u8>, String> {
+    let WebAddress { is_encrypted, host, port, path } = address;
+    // IPv6 addresses need brackets.
+    let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
+    let url = format!("{}://{host}:{port}{path}", if *is_encrypted { "https" } else { "http" });
+    let client = client(is_encrypted.then(|| tls.clone()), timeouts).await?;
+    let request = match form {
+        None => client.get(url),
+        Some(Form { authorization, body }) => client
+            .post(url)
+            .header(header::AUTHORIZATION, authorization)
+            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
+            .body(body.to_owned()),
+    };
+    let mut response = request.header(header::ACCEPT, "application/json").send().await.map_err(describe)?;
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(describe)? {
+        if body.len() + chunk.len() > MAX_BYTES {
+            return Err(format!("the answer has more than {MAX_BYTES} bytes"));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    let location = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
+    match (response.status().as_u16(), location) {
+        (200 | 201, _) => Ok(body),
+        (300..400, Some(location)) => {
+            Err(format!("the document has moved to {}. Set this URL", Location::without_password(location)))
+        }
+        (status, _) => {
+            let text: String = String::from_utf8_lossy(&body).chars().take(SHOWN).collect();
+            Err(format!("it answered with status {status}: {}", text.escape_debug()))
+        }
+    }
+}
+
+/// Returns a client that follows no redirect and uses no proxy. Reads the files that `tls` names.
+#[expect(deprecated, reason = "the provider only fills a configuration that is never used")]
+async fn client(tls: Option<TlsConfig>, timeouts: WebTimeouts) -> Result<Client, String> {
+    let read = move || match tls {
+        Some(tls) => Settings::read("identity provider", tls, &read_file)
+            .and_then(|own| own.provider_client())
+            .map_err(|error| error.to_string()),
+        // The library would read the system's certificates, although the request needs none.
+        None => ClientConfig::builder_with_provider(ring::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .map(|builder| builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth())
+            .map_err(|error| error.to_string()),
+    };
+    let tls = tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string())??;
+    let builder = Client::builder()
+        .use_preconfigured_tls(tls)
+        .redirect(Policy::none())
+        .no_proxy()
+        .http1_title_case_headers();
+    builder
+        .connect_timeout(timeouts.connect)
+        .timeout(timeouts.connect + timeouts.read)
+        .read_timeout(timeouts.read)
+        .build()
+        .map_err(describe)
+}
+
+/// Returns the first cause of an error. The others only repeat the URL.
+fn describe(error: reqwest::Error) -> String {
+    let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
+    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+    match (error.is_connect(), error.is_timeout()) {
+        (true, true) => "cannot connect in time".into(),
+        (true, false) => format!("cannot connect: {cause}"),
+        (false, true) => "it does not answer in time".into(),
+        (false, false) => format!("the exchange has failed: {cause}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use ottla_config::KeyStoreConfig;
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::TcpListener,
+    };
+    use tokio_rustls::TlsAcceptor;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn explains_the_error_when_the_answer_is_wrong() {
+        let long = format!("HTTP/1.1 200 OK\r\n\r\n{}", "x".repeat(2 * MAX_BYTES));
+        for (answer, words) in [
+            ("HTTP/1.1 302 Found\r\nLocation: http://a:b@c/\r\n\r\n", "moved to http://[hidden]@c/"),
+            ("HTTP/1.1 401 No\r\n\r\nwho?\n", "status 401: who?\\n"),
+            ("SSH-2.0-x\r\n", "the exchange has failed"),
+            (&long, "more than 1048576 bytes"),
+        ] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let (port, answer) = (listener.local_addr().expect("an address").port(), answer.to_owned());
+            tokio::spawn(async move {
+                let (mut stream, _) = listener.accept().await?;
+                stream.read_buf(&mut Vec::with_capacity(1024)).await?;
+                stream.write_all(answer.as_bytes()).await
+            });
+            let address =
+                WebAddress { is_encrypted: false, host: "127.0.0.1".into(), port, path: "/".into() };
+            let why = request(&address, &TlsConfig::default(), WebTimeouts::default(), None).await;
+            assert!(why.as_ref().is_err_and(|why| why.contains(words)), "{words}: {why:?}");
+        }
+    }
+
+    /// Requests a document from a server whose certificate the CA of the tests has signed.
+    async fn request_with_tls(certificate: &str, trusted: &str) -> Result<Vec<u8>, String> {
+        let store = |name: &str| KeyStoreConfig {
+            format: "PEM".into(),
+            location: Some(format!("{}/../tls/tests/certificates/{name}", env!("CARGO_MANIFEST_DIR"))),
+            ..KeyStoreConfig::default()
+        };
+        let usual =
+            TlsConfig { protocols: vec!["TLSv1.3".into()], checks_host_names: true, ..TlsConfig::default() };
+        let own = TlsConfig { key_store: store(certificate), trust_store: store(trusted), ..usual.clone() };
+        let own = Settings::read("server", own, &read_file).expect("a key");
+        let acceptor = TlsAcceptor::from(Arc::new(own.server(&Arc::default()).expect("a key")));
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let port = listener.local_addr().expect("an address").port();
+        tokio::spawn(async move {
+            let mut stream = acceptor.accept(listener.accept().await?.0).await?;
+            stream.read_buf(&mut Vec::with_capacity(1024)).await?;
+            stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").await?;
+            stream.flush().await?;
+            stream.read_to_end(&mut Vec::new()).await
+        });
+        let address = WebAddress { is_encrypted: true, host: "localhost".into(), port, path: "/".into() };
+        request(&address, &TlsConfig { trust_store: store(trusted), ..usual }, WebTimeouts::default(), None)
+            .await
+    }
+
+    #[tokio::test]
+    async fn checks_server_with_the_configured_trust_store() {
+        assert_eq!(request_with_tls("server.pem", "ca.pem").await, Ok(b"ok".to_vec()));
+        // The second certificate has its host only in the common name.
+        for (certificate, trusted, cause) in
+            [("server.pem", "friend.pem", "UnknownIssuer"), ("named.pem", "ca.pem", "not valid for name")]
+        {
+            let why = request_with_tls(certificate, trusted).await.expect_err(cause);
+            assert!(why.contains(cause), "{why}");
+        }
+    }
+}
