@@ -1,6 +1,6 @@
 //! Leaves out records of aborted transactions (KIP-98).
 
-use ottla_protocol::{messages::fetch_response::AbortedTransaction, persisted::control::ControlType};
+use ottla_codec::{messages::fetch_response::AbortedTransaction, persisted::control::ControlType};
 use ottla_records::{Batch, BatchError};
 
 /// Aborted transactions of a response, and those that are open at the present batch.

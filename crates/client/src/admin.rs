@@ -21,7 +21,7 @@ pub use transactions::{Abort, TransactionFilter};
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{BrokerId, TopicName},
 };

@@ -9,8 +9,8 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
+use ottla_codec::{Request, api};
 use ottla_net::peer::{Address, Connections, Peer, PeerError, PeerOptions};
-use ottla_protocol::{Request, api};
 use ottla_types::NodeId;
 use parking_lot::Mutex;
 use tokio::time::timeout;

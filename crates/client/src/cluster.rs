@@ -1,12 +1,12 @@
 //! Nodes of a cluster and their addresses.
 
-use ottla_net::peer::Address;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, UnregisterBrokerRequest,
     describe_cluster_response::DescribeClusterBroker,
     describe_quorum_request::{PartitionData, TopicData},
     describe_quorum_response as quorum,
 };
+use ottla_net::peer::Address;
 use ottla_types::{ErrorCode, METADATA_TOPIC, NodeId};
 
 use crate::{Client, Error, To, topic_name};

@@ -3,7 +3,7 @@
 use std::{cell::RefCell, sync::Arc, time::Duration};
 
 use futures::future::join;
-use ottla_protocol::messages::{FetchRequest, JoinGroupRequest, MetadataRequest};
+use ottla_codec::messages::{FetchRequest, JoinGroupRequest, MetadataRequest};
 use ottla_types::ErrorCode;
 use tokio::{net::TcpListener, time::timeout};
 

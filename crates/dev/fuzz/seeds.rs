@@ -4,7 +4,7 @@
 
 use std::{fs, path::Path};
 
-use ottla_protocol::{
+use ottla_codec::{
     api,
     samples::{self, Fill},
 };

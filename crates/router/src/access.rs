@@ -7,8 +7,8 @@ pub(crate) mod denied;
 use std::fmt;
 
 use arc_swap::ArcSwap;
-use ottla_protocol::api;
-use ottla_security::acl::{Authorizer, Operation, Operations, Resource, ResourceKind, java_address};
+use ottla_codec::api;
+use ottla_security_core::acl::{Authorizer, Operation, Operations, Resource, ResourceKind, java_address};
 use tracing::{debug, info, trace};
 
 use crate::{Reply, RequestContext};
@@ -195,8 +195,8 @@ impl fmt::Display for Line<'_> {
 mod tests {
     use std::sync::Arc;
 
-    use ottla_protocol::persisted::metadata::AccessControlEntryRecord;
-    use ottla_security::acl::AuthorizerOptions;
+    use ottla_codec::persisted::metadata::AccessControlEntryRecord;
+    use ottla_security_core::acl::AuthorizerOptions;
 
     use super::*;
     use crate::testing::context;

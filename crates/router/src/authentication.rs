@@ -1,26 +1,26 @@
-//! Authenticates the clients of listeners with SASL. The rules are in `ottla_security::sasl`.
+//! Authenticates the clients of listeners with SASL. The rules are in `ottla_security_core::sasl`.
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::FutureExt;
-use ottla_config::{
-    BrokerConfig, ClientAuth, Listener, PasswordLogin, SaslListener, SaslMechanism, SecurityProtocol,
-    TlsConfig,
-};
-use ottla_login::kerberos;
-use ottla_metadata::ImageCell;
-use ottla_net::blocking::block_in_place;
-use ottla_net::{Frame, Outcome};
-use ottla_protocol::{
+use ottla_codec::{
     Encodable, StrBytes, api, header,
     messages::{
         ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
         SaslHandshakeResponse,
     },
 };
-use ottla_security::Principal;
-use ottla_security::sasl::{
+use ottla_config::{
+    BrokerConfig, ClientAuth, Listener, PasswordLogin, SaslListener, SaslMechanism, SecurityProtocol,
+    TlsConfig,
+};
+use ottla_metadata::ImageCell;
+use ottla_net::blocking::block_in_place;
+use ottla_net::{Frame, Outcome};
+use ottla_sasl_providers::kerberos;
+use ottla_security_core::Principal;
+use ottla_security_core::sasl::{
     Authentication, Client, Failure, Random, Stage, Surroundings, scram::TokenCredentials,
 };
 use ottla_types::{Clock, ErrorCode};
@@ -219,7 +219,7 @@ impl Authenticator {
         sasl: &mut Authentication,
         rules: &SaslListener,
         token: &[u8],
-    ) -> Result<ottla_security::sasl::Accepted, Failure> {
+    ) -> Result<ottla_security_core::sasl::Accepted, Failure> {
         let (image, config) = (self.image.load(), self.configs.borrow().clone());
         // The library is loaded only if clients may use it.
         let kerberos = rules.mechanism(SaslMechanism::Gssapi.name()).and_then(|_| kerberos::library().ok());
@@ -298,13 +298,12 @@ impl Request {
         if !H::VERSIONS.contains(&self.version) {
             return Err(format!("Version {} is not supported for API key {}", self.version, self.key));
         }
-        let body =
-            ottla_protocol::decode(self.key, self.version, &mut self.body).map_err(|e| e.to_string())?;
+        let body = ottla_codec::decode(self.key, self.version, &mut self.body).map_err(|e| e.to_string())?;
         Ok((self, body))
     }
 
     fn answer<R: Encodable>(&self, response: &R) -> Answer {
-        let frame = ottla_protocol::encode_response(self.key, self.version, self.correlation_id, response);
+        let frame = ottla_codec::encode_response(self.key, self.version, self.correlation_id, response);
         frame.map_err(|e| e.to_string().into())
     }
 

@@ -27,7 +27,7 @@ pub struct ClientFacts {
     listener: Arc<str>,
     software: OnceLock<CountedSoftware>,
     /// The user and the browser that a console acts for (ADR 0034).
-    pub(crate) user: OnceLock<Box<(ottla_security::Principal, std::net::SocketAddr)>>,
+    pub(crate) user: OnceLock<Box<(ottla_security_core::Principal, std::net::SocketAddr)>>,
     at_close: Mutex<[Option<AtClose>; 2]>,
     /// Monotonic time in milliseconds until which the client's next request must wait.
     paused_until: AtomicI64,

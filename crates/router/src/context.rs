@@ -2,10 +2,10 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
+use ottla_codec::StrBytes;
 use ottla_metrics::SoftwareCounts;
 use ottla_net::{ConnectionInfo, SecurityProtocol};
-use ottla_protocol::StrBytes;
-use ottla_security::{
+use ottla_security_core::{
     Principal,
     acl::Authorizer,
     sasl::{Authentication, Stage},

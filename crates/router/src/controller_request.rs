@@ -7,11 +7,11 @@
 use std::{marker::PhantomData, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
-use ottla_cluster::{controller::has_not_controller, quorum};
-use ottla_controller::{Asker, Controller, Metered, Requested};
-use ottla_machine::Ask;
-use ottla_protocol::{ErrorCodes, Request};
-use ottla_security::acl::{Operation, Resource};
+use ottla_codec::{ErrorCodes, Request};
+use ottla_controller_core::{Asker, Controller, Metered, Requested};
+use ottla_membership::{controller::has_not_controller, quorum};
+use ottla_security_core::acl::{Operation, Resource};
+use ottla_state_machine::Ask;
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{Authorization, Handler, Quorum, Reply, RequestContext, Throttled, access::denied::denied};

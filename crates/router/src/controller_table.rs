@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use ottla_config::{BrokerConfig, Settings};
-use ottla_controller::supported_features;
-use ottla_metadata::ImageCell;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     CreateDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest,
 };
-use ottla_security::quotas::Quotas;
+use ottla_config::{BrokerConfig, Settings};
+use ottla_controller_core::supported_features;
+use ottla_metadata::ImageCell;
+use ottla_security_core::quotas::Quotas;
 use ottla_types::{Clock, NodeId};
 
 use crate::{
@@ -186,7 +186,7 @@ fn from_operators() -> Vec<Line<ControllerServices>> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::api;
+    use ottla_codec::api;
 
     use super::*;
 

@@ -11,8 +11,8 @@ mod streams_topics;
 
 use std::{collections::HashSet, sync::Arc};
 
-use ottla_cluster::controller::ActiveController;
-use ottla_coordinator::InternalTopic;
+use ottla_coordinator_manager::InternalTopic;
+use ottla_membership::controller::ActiveController;
 use parking_lot::Mutex;
 
 use crate::log_once::LogOnce;

@@ -1,8 +1,8 @@
 //! Encodes responses with records. The records are not copied, but stay in memory or in a file.
 
 use bytes::{BufMut, BytesMut};
+use ottla_codec::EncodeError;
 use ottla_net::{Frame, Part};
-use ottla_protocol::EncodeError;
 
 use crate::topics::leader_hint::LeaderEndpoint;
 

@@ -4,9 +4,9 @@ use std::{ops::RangeInclusive, sync::Arc};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
+use ottla_codec::{DecodeError, Encodable, EncodeError, ErrorCodes, Request};
 use ottla_metrics::ApiMetrics;
 use ottla_net::{Frame, Next, Work, blocking::Computations};
-use ottla_protocol::{DecodeError, Encodable, EncodeError, ErrorCodes, Request};
 
 use crate::{Authorization, RawRequest, RequestContext, Throttled, work::FEW_ENTRIES};
 
@@ -159,7 +159,7 @@ pub trait IntoFrame: ErrorCodes {
 impl<T: Encodable + ErrorCodes> IntoFrame for T {
     fn into_frame(self, key: i16, version: i16, correlation_id: i32) -> Result<Frame, EncodeError> {
         let is_large = self.compute_size(version).is_ok_and(|size| size >= LARGE_RESPONSE);
-        let encode = || ottla_protocol::encode_response(key, version, correlation_id, &self).map(Frame::from);
+        let encode = || ottla_codec::encode_response(key, version, correlation_id, &self).map(Frame::from);
         if is_large { LARGE_RESPONSES.run(encode) } else { encode() }
     }
 }
@@ -210,7 +210,7 @@ impl<H: Handler> Erase<H> {
         mut body: Bytes,
         finish: impl FnOnce(H::Response) -> T + Send + 'static,
     ) -> Result<Reply<T>, DecodeError> {
-        let request: H::Request = ottla_protocol::decode(ctx.api_key, ctx.api_version, &mut body)?;
+        let request: H::Request = ottla_codec::decode(ctx.api_key, ctx.api_version, &mut body)?;
         // From here on, only slices in the request keep the frame in memory.
         drop(body);
         let charge = ctx.charge.clone();

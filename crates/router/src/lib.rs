@@ -68,7 +68,7 @@ pub use controllers::Controllers;
 pub use deleted_topics::DeletedTopics;
 pub use handler::{Handler, IntoFrame, Reply};
 pub use metadata_log::{MetadataLogView, SnapshotPiece};
-pub(crate) use ottla_cluster::{
+pub(crate) use ottla_membership::{
     Losses, controller::KRaftVersion, presence::BrokerConnections, quorum::Quorum,
 };
 pub use quotas::Charge;

@@ -11,9 +11,9 @@ use std::{
     time::Duration,
 };
 
+use ottla_codec::api;
 use ottla_config::Endpoint;
 use ottla_net::ConnectionInfo;
-use ottla_protocol::api;
 use parking_lot::Mutex;
 
 /// Time between the first metadata and the warning. Clients that can use the address connect within a second.

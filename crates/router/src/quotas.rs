@@ -2,7 +2,7 @@
 //! KIP-124, KIP-219).
 //!
 //! A client above its quota gets its response at once, with the time that it must wait. For that time, no
-//! more requests are read from its connection. The rules are in [`ottla_security::quotas`].
+//! more requests are read from its connection. The rules are in [`ottla_security_core::quotas`].
 
 use std::{
     sync::{
@@ -12,8 +12,8 @@ use std::{
     time::Duration,
 };
 
-use ottla_protocol::api;
-use ottla_security::{
+use ottla_codec::api;
+use ottla_security_core::{
     Principal,
     quotas::{ClientQuotas, Kind, Quotas, Requester},
 };
@@ -238,7 +238,7 @@ impl RequestContext {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::{
+    use ottla_codec::messages::{
         CreateTopicsResponse, HeartbeatResponse, ProduceResponse, SaslHandshakeResponse,
     };
 

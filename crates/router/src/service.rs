@@ -7,11 +7,11 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::FutureExt;
+use ottla_codec::{api, header};
 use ottla_config::Endpoint;
 use ottla_metrics::{Metrics, SoftwareCounts};
 use ottla_net::{ConnectionInfo, Frame, FrameService, Outcome, Work};
-use ottla_protocol::{api, header};
-use ottla_security::{
+use ottla_security_core::{
     Principal,
     acl::{Operation, Resource},
     quotas::Quotas,
@@ -119,7 +119,7 @@ impl Router {
                 // KIP-511: clients may send a newer version. The request's body cannot be decoded, and is not
                 // needed.
                 let answer = api_versions::unsupported(&entry.served.versions);
-                let frame = ottla_protocol::encode_response(key, 0, correlation_id, &answer);
+                let frame = ottla_codec::encode_response(key, 0, correlation_id, &answer);
                 return Ok(Outcome::Now(frame.map_err(|e| e.to_string())?.into()));
             }
             self.unsupported.report(&entry.served, version, &frame, session.peer.ip(), arrived);

@@ -7,11 +7,11 @@ use std::{
     sync::Arc,
 };
 
-use ottla_delivery::{Deliveries, Stored};
+use ottla_codec::{StrBytes, messages::GroupId};
 use ottla_metadata::{Image, ImageCell};
-use ottla_protocol::{StrBytes, messages::GroupId};
-use ottla_security::acl::{Operation, Resource};
-use ottla_share::{MAX_GROUP_ID_BYTES, delivery::Acknowledgement, sessions::Member};
+use ottla_security_core::acl::{Operation, Resource};
+use ottla_share_core::{MAX_GROUP_ID_BYTES, delivery::Acknowledgement, sessions::Member};
+use ottla_share_manager::{Deliveries, Stored};
 use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
 
 pub(crate) use reply::ShareReply;
@@ -111,9 +111,10 @@ macro_rules! acknowledgements {
             for entry in &topic.partitions {
                 let batches = entry.acknowledgement_batches.iter().map(|batch| {
                     let (first, last) = (batch.first_offset, batch.last_offset);
-                    ottla_share::delivery::WireBatch { first, last, types: &batch.acknowledge_types }
+                    ottla_share_core::delivery::WireBatch { first, last, types: &batch.acknowledge_types }
                 });
-                let parsed = ottla_share::delivery::Acknowledgement::parse(batches, $request.is_renew_ack);
+                let parsed =
+                    ottla_share_core::delivery::Acknowledgement::parse(batches, $request.is_renew_ack);
                 let (topic, partition) = (ottla_types::TopicId(topic.topic_id), entry.partition_index);
                 $crate::share::add_entry(
                     &mut all,

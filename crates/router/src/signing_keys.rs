@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use ottla_security::sasl::KeySets;
+use ottla_security_core::sasl::KeySets;
 use tokio::sync::Notify;
 
 /// The keys of all identity providers.

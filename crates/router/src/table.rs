@@ -4,22 +4,22 @@
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use bytes::Bytes;
-use ottla_config::{BrokerConfig, Settings};
-use ottla_coordinator::{
-    Coordinators, StateStore,
-    transactions::{ProducerIds, Transactions},
-};
-use ottla_delivery::Deliveries;
-use ottla_metadata::ImageCell;
-use ottla_metrics::{ApiMetrics, Metrics, RequestMetrics};
-use ottla_net::{Frame, Work, peer::PeerOptions};
-use ottla_protocol::{
+use ottla_client_metrics::Telemetry;
+use ottla_codec::{
     DecodeError, EncodeError, Message, Request, api,
     messages::{CreateDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest},
 };
-use ottla_replica::ReplicaManager;
-use ottla_share::state::ShareStates;
-use ottla_telemetry::Telemetry;
+use ottla_config::{BrokerConfig, Settings};
+use ottla_coordinator_manager::{
+    Coordinators, StateStore,
+    transactions::{ProducerIds, Transactions},
+};
+use ottla_metadata::ImageCell;
+use ottla_metrics::{ApiMetrics, Metrics, RequestMetrics};
+use ottla_net::{Frame, Work, peer::PeerOptions};
+use ottla_replica_manager::ReplicaManager;
+use ottla_share_core::state::ShareStates;
+use ottla_share_manager::Deliveries;
 use ottla_types::NodeId;
 
 use crate::{

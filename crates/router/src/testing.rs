@@ -6,21 +6,21 @@ use std::{collections::VecDeque, io, sync::Arc};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use ottla_controller::{Answer, Asker, Command};
-use ottla_metadata::{ControllerRegistration, Endpoint, Fact, Image, ImageCell};
-use ottla_net::{Frame, Part};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     persisted::metadata::{
         AccessControlEntryRecord, ClientQuotaRecord, PartitionRecord, TopicRecord,
         client_quota_record::EntityData,
     },
 };
+use ottla_controller_core::{Answer, Asker, Command};
+use ottla_metadata::{ControllerRegistration, Endpoint, Fact, Image, ImageCell};
+use ottla_net::{Frame, Part};
 use ottla_raft::{
     Message, PeerInfo, QuorumView, RejectedSender, SnapshotId, Status, SubmitError, VoterChange,
 };
 use ottla_records::{Batch, BatchBuilder};
-use ottla_security::{
+use ottla_security_core::{
     acl::{Authorizer, AuthorizerOptions, Operation},
     quotas::{Kind, Quotas},
 };
@@ -239,7 +239,7 @@ pub(crate) fn context(api_key: i16, api_version: i16) -> RequestContext {
         protocol: Some(ottla_net::SecurityProtocol::Plaintext),
         connection: 5,
         peer: ([127, 0, 0, 1], 1234).into(),
-        principal: ottla_security::Principal::anonymous(),
+        principal: ottla_security_core::Principal::anonymous(),
         client: Arc::default(),
         authorizer: None,
         charge: None,
@@ -290,7 +290,7 @@ pub(crate) async fn answer<R>(reply: Reply<R>) -> R {
 
 /// Sends a request to a handler and waits for the response.
 pub(crate) async fn ask<H: Handler>(handler: &H, version: i16, request: H::Request) -> H::Response {
-    let key = <H::Request as ottla_protocol::Request>::KEY;
+    let key = <H::Request as ottla_codec::Request>::KEY;
     answer(handler.handle(&context(key, version), request)).await
 }
 
@@ -304,7 +304,7 @@ pub(crate) fn body(key: i16, version: i16, answer: impl IntoFrame) -> String {
             Part::File { .. } => panic!("a part in a file"),
         }
     }
-    let head = 8 + usize::from(ottla_protocol::api::response_header_version(key, version) == Some(1));
+    let head = 8 + usize::from(ottla_codec::api::response_header_version(key, version) == Some(1));
     bytes[head..].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_protocol::StrBytes;
+use ottla_codec::StrBytes;
 use ottla_types::{ApiError, ErrorCode};
 
 /// Kafka's text for INVALID_REQUEST.

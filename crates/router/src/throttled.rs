@@ -1,6 +1,6 @@
 //! The throttle time in responses (KIP-219).
 
-use ottla_protocol::messages::*;
+use ottla_codec::messages::*;
 
 /// A response that may tell its client to wait.
 pub trait Throttled {

@@ -3,11 +3,11 @@
 use std::{marker::PhantomData, ops::RangeInclusive, sync::Arc};
 
 use futures::TryFutureExt;
-use ottla_cluster::quorum::submit;
-use ottla_controller::{ByClient, Controller, Requested};
-use ottla_machine::Ask;
+use ottla_controller_core::{ByClient, Controller, Requested};
+use ottla_membership::quorum::submit;
 use ottla_net::SecurityProtocol;
-use ottla_security::Principal;
+use ottla_security_core::Principal;
+use ottla_state_machine::Ask;
 use ottla_types::ErrorCode;
 
 use crate::{
@@ -125,11 +125,11 @@ pub(crate) fn may_use_tokens(ctx: &RequestContext) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use ottla_controller::{Answer, Command};
-    use ottla_protocol::messages::{
+    use ottla_codec::messages::{
         CreateDelegationTokenRequest, CreateDelegationTokenResponse, RenewDelegationTokenRequest,
         create_delegation_token_request::CreatableRenewers,
     };
+    use ottla_controller_core::{Answer, Command};
 
     use super::*;
     use crate::testing::{FakeQuorum, answer, context, only};

@@ -6,8 +6,8 @@
 use std::{collections::HashSet, net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use ottla_codec::header;
 use ottla_metrics::Counter;
-use ottla_protocol::header;
 use parking_lot::Mutex;
 use tracing::warn;
 

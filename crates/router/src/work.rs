@@ -1,12 +1,12 @@
 //! Estimates the work of a request before it is decoded (docs/adr/0029).
 
 use bytes::Bytes;
-use ottla_net::Work;
-use ottla_protocol::{
+use ottla_codec::{
     Decodable,
     guard::{self, Limits},
     header,
 };
+use ottla_net::Work;
 
 /// Maximum number of entries, such as topics and partitions, in a request that a worker serves itself.
 pub(crate) const FEW_ENTRIES: u32 = 256;
@@ -27,7 +27,7 @@ impl RawRequest<'_> {
     pub(crate) fn decode_if_small<R: Decodable>(self) -> Option<(R, i16)> {
         let mut body = self.is_small(FEW_ENTRIES).then(|| self.0.clone())?;
         let head = header::parse(&mut body).ok()?;
-        Some((ottla_protocol::decode(head.key, head.version, &mut body).ok()?, head.version))
+        Some((ottla_codec::decode(head.key, head.version, &mut body).ok()?, head.version))
     }
 
     /// True if the request is valid, and has few entries and only short strings. Stops at the first excess.
@@ -47,7 +47,7 @@ impl RawRequest<'_> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::{
+    use ottla_codec::{
         StrBytes,
         messages::{WriteTxnMarkersRequest, write_txn_markers_request::*},
     };
@@ -60,7 +60,7 @@ mod tests {
             .with_partition_indexes(vec![0; partitions]);
         let marker = WritableTxnMarker::default().with_topics(vec![topic; topics]);
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
-        let frame = ottla_protocol::encode_request(1, 0, None, &request).expect("the version has the fields");
+        let frame = ottla_codec::encode_request(1, 0, None, &request).expect("the version has the fields");
         RawRequest(&frame.slice(4..)).work_by_entries(FEW_ENTRIES)
     }
 

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_protocol::api::{self, Api};
+use ottla_codec::api::{self, Api};
 use ottla_router::{Served, controller_served, served};
 
 const HEAD: &str = "\

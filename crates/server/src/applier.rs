@@ -5,13 +5,13 @@ mod replicas;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use ottla_codec::persisted::metadata::{AccessControlEntryRecord, ClientQuotaRecord};
 use ottla_config::BrokerConfig;
 use ottla_metadata::{Image, ImageCell, LeaderRecoveryState, Partition, QuotaEntity, Topic, TopicsDelta};
 use ottla_metrics::Metrics;
-use ottla_protocol::persisted::metadata::{AccessControlEntryRecord, ClientQuotaRecord};
-use ottla_replica::ReplicaManager;
+use ottla_replica_manager::ReplicaManager;
 use ottla_router::{AuthorizerCell, DeletedTopics};
-use ottla_security::{
+use ottla_security_core::{
     acl::{Authorizer, AuthorizerOptions, Completeness},
     quotas::Quotas,
 };
@@ -238,12 +238,12 @@ fn unclean_elections(before: &Topic, topic: &Topic) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use ottla_metadata::{Fact, feature::METADATA_VERSION};
-    use ottla_protocol::persisted::metadata::{
+    use ottla_codec::persisted::metadata::{
         FeatureLevelRecord, PartitionRecord, RegisterBrokerRecord, RegisterControllerRecord, TopicRecord,
     };
-    use ottla_replica::ReplicaOptions;
-    use ottla_security::{
+    use ottla_metadata::{Fact, feature::METADATA_VERSION};
+    use ottla_replica_manager::ReplicaOptions;
+    use ottla_security_core::{
         Principal,
         acl::{Operation, Resource},
     };

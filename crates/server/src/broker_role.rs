@@ -5,8 +5,11 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use ottla_backup::{BackupParts, Backups};
-use ottla_balancer::{Balancer, BalancerParts};
-use ottla_cluster::{
+use ottla_balancer_manager::{Balancer, BalancerParts};
+use ottla_client_metrics::Telemetry;
+use ottla_config::{BrokerConfig, Settings};
+use ottla_exporter::{Broker, Exporter, Leaders};
+use ottla_membership::{
     Losses,
     controller::ActiveController,
     endpoints,
@@ -14,16 +17,13 @@ use ottla_cluster::{
     neighbours::Neighbours,
     registration::{self, Links, Registration},
 };
-use ottla_config::{BrokerConfig, Settings};
-use ottla_exporter::{Broker, Exporter, Leaders};
 use ottla_metadata::{Endpoint, ImageCell};
 use ottla_metrics::Metrics;
 use ottla_net::{Bound, BufferPool, Server};
-use ottla_replica::{ReplicaManager, ReplicaOptions};
+use ottla_replica_manager::{ReplicaManager, ReplicaOptions};
 use ottla_router::{Authenticator, AuthorizerCell, Controllers, DeletedTopics, Router, Services, table};
-use ottla_security::quotas::Quotas;
-use ottla_telemetry::Telemetry;
-use ottla_tiered::{Tiering, TieringParts};
+use ottla_security_core::quotas::Quotas;
+use ottla_tiered_manager::{Tiering, TieringParts};
 use ottla_types::Clock;
 use tokio::{sync::watch, task::JoinHandle};
 

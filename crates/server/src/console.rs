@@ -7,18 +7,18 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
-use ottla_cluster::{
+use ottla_codec::messages::OttlaReportRequest;
+use ottla_console::{Console, ConsoleParts};
+use ottla_exporter::Exporter;
+use ottla_membership::{
     controller::{ActiveController, Channel, Question},
     quorum::Quorum,
 };
-use ottla_console::{Console, ConsoleParts};
-use ottla_exporter::Exporter;
 use ottla_metrics::report::{Decision, Report, part};
 use ottla_net::{
     Bound,
     peer::{Peer, PeerError},
 };
-use ottla_protocol::messages::OttlaReportRequest;
 use ottla_router::{Authenticator, Reporter};
 use ottla_types::ErrorCode;
 use parking_lot::Mutex;

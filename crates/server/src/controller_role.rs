@@ -4,17 +4,17 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use ottla_cluster::presence::{Presence, Watched};
 use ottla_config::{BrokerConfig, Settings};
-use ottla_controller::Controller;
+use ottla_controller_core::Controller;
 use ottla_exporter::Exporter;
+use ottla_membership::presence::{Presence, Watched};
 use ottla_metadata::ImageCell;
 use ottla_net::{Bound, BufferPool, Server};
 use ottla_raft::Running;
 use ottla_router::{
     Authenticator, AuthorizerCell, ControllerServices, Router, SigningKeys, controller_table,
 };
-use ottla_security::quotas::Quotas;
+use ottla_security_core::quotas::Quotas;
 use ottla_types::Clock;
 use tokio::sync::watch;
 use tracing::info;

@@ -3,16 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_config::BrokerConfig;
-use ottla_coordinator::{
+use ottla_coordinator_manager::{
     ClusterBrokers, Coordinators, GroupParts, MarkerSender, MarkerWriter, ReplicasLog, StateParts,
     StateStore, TransactionParts,
     transactions::{ProducerIds, Transactions, TransactionsConfig},
 };
-use ottla_delivery::{DeadLetters, Deliveries, DeliveryParts};
 use ottla_metadata::Image;
 use ottla_records::Codec;
-use ottla_replica::ReplicaManager;
-use ottla_share::state::{ShareStates, StateConfig};
+use ottla_replica_manager::ReplicaManager;
+use ottla_share_core::state::{ShareStates, StateConfig};
+use ottla_share_manager::{DeadLetters, Deliveries, DeliveryParts};
 use ottla_types::{Clock, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 
 use crate::{random::random, security::Security, settings};

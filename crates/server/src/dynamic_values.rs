@@ -97,12 +97,12 @@ fn read(log: &SegmentLog, configs: &mut Configs) -> Result<(), Fault> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_config::load;
-    use ottla_metadata::{Fact, records::encode};
-    use ottla_protocol::{
+    use ottla_codec::{
         StrBytes,
         persisted::metadata::{ConfigRecord, TopicRecord},
     };
+    use ottla_config::load;
+    use ottla_metadata::{Fact, records::encode};
     use ottla_raft::{Membership, SnapshotId};
     use ottla_records::Batch;
     use ottla_storage::{DirOptions, LogConfig, LogDir, MetaProperties};

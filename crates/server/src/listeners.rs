@@ -11,7 +11,7 @@ use ottla_config::{
 };
 use ottla_metadata::{Image, ImageCell};
 use ottla_net::{AcceptRates, Admission, Bound, ConnectionLimits, Limits, Listener};
-use ottla_security::quotas::Window;
+use ottla_security_core::quotas::Window;
 use tokio::{sync::watch, task::JoinHandle};
 use tracing::{error, info, warn};
 
@@ -254,8 +254,8 @@ async fn connection_limits(configured: &ConfiguredLimits) -> ConnectionLimits {
 
 #[cfg(test)]
 mod tests {
+    use ottla_codec::persisted::metadata::ClientQuotaRecord;
     use ottla_metadata::Security;
-    use ottla_protocol::persisted::metadata::ClientQuotaRecord;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::{process::ExitCode, sync::Arc};
 
-use ottla_broker::{Server, cli, logging, open_files, scheduling, storage_tool};
+use ottla_server::{Server, cli, logging, open_files, scheduling, storage_tool};
 use ottla_tools::{TOOLS, Tool, print};
 use ottla_types::{Clock, SystemClock};
 use rand::{RngCore, SeedableRng, rngs::StdRng};

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use ottla_cluster::{
+use ottla_config::{BrokerConfig, Loaded};
+use ottla_controller_core::{Controller, Settings, State};
+use ottla_membership::{
     endpoints::{self, Ports},
     quorum::{
         auto_join,
         transport::{Identity, Sender},
     },
 };
-use ottla_config::{BrokerConfig, Loaded};
-use ottla_controller::{Controller, Settings, State};
 use ottla_metadata::{Endpoint, Fact, records};
 use ottla_metrics::Metrics;
 use ottla_raft::{

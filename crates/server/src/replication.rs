@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ottla_cluster::controller::ActiveController;
 use ottla_config::BrokerConfig;
+use ottla_membership::controller::ActiveController;
 use ottla_net::peer::Connections;
-use ottla_replica::{ReplicaManager, ReplicationParts};
+use ottla_replica_manager::{ReplicaManager, ReplicationParts};
 use ottla_types::NodeId;
 
 use crate::{security::Security, settings};

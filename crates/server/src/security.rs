@@ -3,13 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_config::{BrokerConfig, ConsoleConfig, Layers, SaslLogin, SecurityProtocol, TlsConfig};
-use ottla_login::SystemCredentials;
 use ottla_metrics::Metrics;
 use ottla_net::{
     Tls, TlsError,
     peer::{Login, PeerSecurity},
 };
 use ottla_router::SigningKeys;
+use ottla_sasl_providers::SystemCredentials;
 use ottla_types::Clock;
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};

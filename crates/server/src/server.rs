@@ -8,15 +8,15 @@
 use std::{pin::Pin, sync::Arc};
 
 use anyhow::{Context, Result};
-use ottla_cluster::{
+use ottla_config::{BrokerConfig, Loaded};
+use ottla_console::ConsoleParts;
+use ottla_exporter::{Exporter, Node, State};
+use ottla_membership::{
     controller::{ActiveController, ControllerAccess, follow_leader},
     controller_registration, endpoints,
     feed::{self, Feed},
     quorum::Quorum,
 };
-use ottla_config::{BrokerConfig, Loaded};
-use ottla_console::ConsoleParts;
-use ottla_exporter::{Exporter, Node, State};
 use ottla_metadata::{Endpoint, ImageCell};
 use ottla_metrics::Metrics;
 use ottla_net::Bound;
@@ -299,7 +299,7 @@ impl MetadataStage<'_> {
         let (configs, authorizer) = (applier.config(), applier.authorizer());
         let (credentials, quotas) = (applier.newest().clone(), applier.quotas().clone());
         let receiver = applier.clone();
-        let publish = Box::new(move |state: &ottla_controller::State| {
+        let publish = Box::new(move |state: &ottla_controller_core::State| {
             receiver.publish(Arc::new(state.image.clone()));
         });
         let measured = (clock.clone(), exporter.metrics());

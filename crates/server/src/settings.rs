@@ -5,13 +5,13 @@ use std::{sync::Arc, time::Duration};
 use ottla_config::{
     BrokerConfig, ConsumerGroupLimits, ModernGroupLimits, ShareGroupLimits, StreamsGroupLimits,
 };
-use ottla_coordinator::InternalTopic;
+use ottla_coordinator_manager::InternalTopic;
 use ottla_groups::{
     ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, ShareConfig, StreamsConfig,
     consumer::Assignor,
 };
 use ottla_net::peer::{PeerOptions, PeerSecurity};
-use ottla_security::quotas::{Quotas, Window};
+use ottla_security_core::quotas::{Quotas, Window};
 
 /// Kafka's default of `replica.socket.receive.buffer.bytes`. The kernel's faster choice replaces it.
 const DEFAULT_RECEIVE_BUFFER: usize = 65_536;
@@ -145,13 +145,13 @@ fn millis(ms: i64) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use ottla_config::{Bounded, Inputs, Overrides, load};
-    use ottla_net::peer::Peer;
-    use ottla_protocol::{
+    use ottla_codec::{
         messages::HeartbeatRequest,
         persisted::metadata::{ClientQuotaRecord, client_quota_record::EntityData},
     };
-    use ottla_security::quotas::Kind;
+    use ottla_config::{Bounded, Inputs, Overrides, load};
+    use ottla_net::peer::Peer;
+    use ottla_security_core::quotas::Kind;
     use ottla_types::Millis;
     use tokio::{net::TcpListener, time::Instant};
 

@@ -4,9 +4,9 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_config::{BrokerConfig, KeySource, Location};
-use ottla_login::signing_keys;
 use ottla_router::SigningKeys;
-use ottla_security::sasl::KeySets;
+use ottla_sasl_providers::signing_keys;
+use ottla_security_core::sasl::KeySets;
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},

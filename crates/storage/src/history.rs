@@ -2,7 +2,7 @@
 //!
 //! The log's own list of epochs shrinks with the log. This copy outlasts a power cut that takes the records.
 
-use ottla_partition::recovery::{Epochs, decode_epochs, encode_epochs};
+use ottla_replica_core::recovery::{Epochs, decode_epochs, encode_epochs};
 
 use crate::{fault::Fault, log::Log, names, store::Family};
 

@@ -8,7 +8,7 @@ use std::{
     ops::ControlFlow,
 };
 
-use ottla_partition::recovery::Loss;
+use ottla_replica_core::recovery::Loss;
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
 use crate::{

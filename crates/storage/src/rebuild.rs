@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_partition::recovery::{self, Expected, Judgement, Loss, judge};
+use ottla_replica_core::recovery::{self, Expected, Judgement, Loss, judge};
 
 use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
 use rustix::fs::{Advice, fadvise};

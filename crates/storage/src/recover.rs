@@ -11,7 +11,7 @@ use std::{
     thread,
 };
 
-use ottla_partition::recovery::{Expected, Gaps};
+use ottla_replica_core::recovery::{Expected, Gaps};
 use ottla_types::{LeaderEpoch, METADATA_TOPIC, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 

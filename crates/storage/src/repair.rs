@@ -9,8 +9,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_partition::repair::Copied;
 use ottla_records::{Batch, BatchHeader, NO_SEQUENCE, write_empty};
+use ottla_replica_core::repair::Copied;
 use ottla_types::Offset;
 
 use crate::{
@@ -165,7 +165,7 @@ impl Log {
 
     fn add_empty(&self, offsets: Range<Offset>, to: &mut SegmentRewrite) -> Result<(), Fault> {
         if !offsets.is_empty() {
-            let epochs = ottla_partition::LeaderEpochs::new(self.epochs());
+            let epochs = ottla_replica_core::LeaderEpochs::new(self.epochs());
             let epoch = epochs.epoch_of(offsets.start.max(self.log_start())).unwrap_or(-1);
             to.add(&Unpaced, |out| Ok(Some(write_empty(&header_for(&offsets, epoch), out))))?;
         }

@@ -4,7 +4,7 @@ pub(crate) use ottla_client::{
     Abort, Committed, Config, Group, GroupListing, Kind, Member, Partition, Progress, Resource, ShareGroup,
     Spec, StreamsGroup, Topic, TransactionFilter, assigned, by_topic, text, topic_name,
 };
-use ottla_protocol::messages::describe_configs_response::DescribeConfigsSynonym;
+use ottla_codec::messages::describe_configs_response::DescribeConfigsSynonym;
 use regex::Regex;
 
 use crate::{exception::Exception, java};

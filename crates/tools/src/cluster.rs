@@ -14,8 +14,8 @@ use std::{ffi::OsString, fmt::Display, process::ExitCode};
 
 use anyhow::{Result, anyhow};
 use clap::{CommandFactory as _, Parser as _};
-use ottla_balance::Quorum;
-use ottla_balancer::{CALL_TIMEOUT, Survey};
+use ottla_balancer_core::Quorum;
+use ottla_balancer_manager::{CALL_TIMEOUT, Survey};
 use ottla_client::{Client, ClientOptions, Error, Failure as _};
 use ottla_config::Jvm;
 use ottla_types::{FirstFew, NodeId};
@@ -84,7 +84,7 @@ fn connect(args: &Args) -> Result<Client> {
 async fn look(client: &Client) -> Result<(Survey, Option<Quorum>)> {
     // A wrong address fails here at once, and is not taken for a lost quorum.
     client.cluster_at_once().await?;
-    if let Some(quorum) = ottla_balancer::quorum(client).await? {
+    if let Some(quorum) = ottla_balancer_manager::quorum(client).await? {
         // A controller that has just lost its majority still describes the quorum.
         match Survey::take(client).await.map_err(Error::retriable_if_temporary) {
             Err(error) if error.is_retriable() => {}

@@ -9,8 +9,8 @@ use std::{
 };
 
 use ottla_client::Error;
+use ottla_codec::messages::{MetadataRequest, metadata_request::MetadataRequestTopic};
 use ottla_config::{closest, table};
-use ottla_protocol::messages::{MetadataRequest, metadata_request::MetadataRequestTopic};
 use ottla_types::ErrorCode;
 
 use crate::{

@@ -6,7 +6,7 @@ mod wanted;
 
 use std::io::{self, IsTerminal as _};
 
-use ottla_security::Principal;
+use ottla_security_core::Principal;
 use ottla_types::java_string_hash;
 
 use self::acl::{Acls, LITERAL, PREFIXED, pattern_type_name, show_entries};

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
-use ottla_protocol::{
+use ottla_codec::{
     api::{self, APIS, Api},
     messages::ApiVersionsRequest,
 };

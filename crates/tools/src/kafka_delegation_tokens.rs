@@ -3,12 +3,12 @@
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use ottla_client::{Error, text};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     CreateDelegationTokenRequest, DescribeDelegationTokenRequest, ExpireDelegationTokenRequest,
     RenewDelegationTokenRequest, create_delegation_token_request::CreatableRenewers,
     describe_delegation_token_request::DescribeDelegationTokenOwner,
 };
-use ottla_security::Principal;
+use ottla_security_core::Principal;
 use time::{OffsetDateTime, UtcOffset};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DeleteRecordsRequest,
     delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic},
 };

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ottla_controller::{RELEASES, Release, supported_features};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     ApiVersionsRequest, UpdateFeaturesRequest, update_features_request::FeatureUpdateKey,
 };
+use ottla_controller_core::{RELEASES, Release, supported_features};
 
 use crate::{
     admin::text,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_protocol::{
+use ottla_codec::{
     messages::describe_log_dirs_response::{DescribeLogDirsPartition, DescribeLogDirsResult},
     persisted::json::Json,
 };

@@ -2,7 +2,7 @@
 
 mod hanging;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     describe_producers_response::ProducerState, describe_transactions_response::TransactionState,
 };
 use ottla_types::{Clock, SystemClock, TopicPartition};

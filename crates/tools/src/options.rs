@@ -7,7 +7,7 @@
 
 use std::{fmt::Write as _, str::FromStr};
 
-use ottla_security::Principal;
+use ottla_security_core::Principal;
 
 use crate::{
     KAFKA_VERSION,

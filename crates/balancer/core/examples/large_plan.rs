@@ -1,4 +1,4 @@
-//! Measures plans for 100,000 partitions: `cargo run --release -p ottla-balance --example large_plan`.
+//! Measures plans for 100,000 partitions: `cargo run --release -p ottla-balancer-core --example large_plan`.
 //!
 //! The bound is the bytes of leaving brokers, plus a mean share for each new one. Racks can make shares
 //! smaller, so a ratio can be below 1.
@@ -10,7 +10,7 @@ mod world;
 
 use std::time::Instant;
 
-use ottla_balance::{Cluster, Goals, plan};
+use ottla_balancer_core::{Cluster, Goals, plan};
 use world::{Dice, MIB, add_topic, apply, broker, bytes_on};
 
 /// Returns `old` brokers with 2,000 topics, and empty brokers up to `all`.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_balance::{Actions, Resource as Owner, Setting};
+use ottla_balancer_core::{Actions, Resource as Owner, Setting};
 use ottla_client::{Client, Election, Error, Kind, Outcomes, Refuse, Resource};
 use ottla_types::ErrorCode;
 

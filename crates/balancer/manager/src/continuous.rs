@@ -4,7 +4,7 @@ mod lines;
 
 use std::{sync::Arc, thread, time::Duration};
 
-use ottla_balance::{Continuous, Limits, Policy, Report, Throttled, Traffic};
+use ottla_balancer_core::{Continuous, Limits, Policy, Report, Throttled, Traffic};
 use ottla_client::{Client, ClientOptions, Error, PeerOptions};
 use ottla_config::{BalanceConfig, BrokerConfig};
 use ottla_metadata::ImageCell;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_balance::{Quorum, Voter};
+use ottla_balancer_core::{Quorum, Voter};
 use ottla_client::{Client, Error, Failure as _};
 use tokio::time::sleep;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_balance::{
+use ottla_balancer_core::{
     Broker, Cluster, End, Goals, Limits, Mover, Plan, Problem, Progress, Reason, Traffic, plan,
 };
 use ottla_client::{Client, Error, Failure as _, Kind, Resource};

@@ -5,7 +5,7 @@ mod brokers;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::{join_all, try_join_all};
-use ottla_balance::{Broker, Cluster, Partition, Replica, Throttled, Topic};
+use ottla_balancer_core::{Broker, Cluster, Partition, Replica, Throttled, Topic};
 use ottla_client::{Client, Error, Kind, Node, Reassignment, Resource};
 use ottla_types::{ErrorCode, TopicPartition};
 

@@ -58,11 +58,11 @@ const PACKAGES: [&str; 2] = ["kafka", "org.apache.kafka"];
 /// from the rest of its crate.
 const MODULES: &[(&str, &[&str])] = &[
     (
-        "ottla_broker",
+        "ottla_server",
         &["kafka.server.BrokerServer", "kafka.server.ControllerServer", "kafka.server.KafkaRaftServer"],
     ),
     (
-        "ottla_cluster",
+        "ottla_membership",
         &[
             "org.apache.kafka.clients",
             "org.apache.kafka.image",
@@ -70,23 +70,26 @@ const MODULES: &[(&str, &[&str])] = &[
             "org.apache.kafka.server.NodeToControllerChannelManagerImpl",
         ],
     ),
-    ("ottla_coordinator", &["kafka.coordinator", "org.apache.kafka.coordinator"]),
+    ("ottla_coordinator_manager", &["kafka.coordinator", "org.apache.kafka.coordinator"]),
     ("ottla_exporter", &["org.apache.kafka.common.metrics"]),
     ("ottla_net", &["kafka.network", "org.apache.kafka.common.network", "org.apache.kafka.network"]),
     ("ottla_raft", &["org.apache.kafka.controller", "org.apache.kafka.raft"]),
     (
-        "ottla_replica",
+        "ottla_replica_manager",
         &["kafka.server.ReplicaManager", "org.apache.kafka.server.partition", "state.change.logger"],
     ),
     (
-        "ottla_replica::cleaner",
+        "ottla_replica_manager::cleaner",
         &[
             "kafka.log.LogCleaner",
             "org.apache.kafka.storage.internals.log.Cleaner",
             "org.apache.kafka.storage.internals.log.LogCleaner",
         ],
     ),
-    ("ottla_replica::fetcher", &["kafka.server.ReplicaFetcherManager", "kafka.server.ReplicaFetcherThread"]),
+    (
+        "ottla_replica_manager::fetcher",
+        &["kafka.server.ReplicaFetcherManager", "kafka.server.ReplicaFetcherThread"],
+    ),
     ("ottla_router", &["kafka.server.ControllerApis", "kafka.server.KafkaApis"]),
     ("ottla_storage", &["kafka.log", "org.apache.kafka.storage"]),
     // The decisions of controllers. Kafka has no such logger.
@@ -240,7 +243,7 @@ mod tests {
         ]);
         let by_module = levels.by_module();
         assert_eq!(by_module["ottla_storage"], LogLevel::Warn);
-        assert_eq!(by_module["ottla_replica::cleaner"], LogLevel::Debug);
+        assert_eq!(by_module["ottla_replica_manager::cleaner"], LogLevel::Debug);
         assert_eq!(by_module["ottla_router"], LogLevel::Error);
         assert_eq!(by_module["ottla_raft::core"], LogLevel::Trace);
         assert_eq!(by_module["ottla_raft"], LogLevel::Warn);

@@ -1,6 +1,6 @@
 //! ACLs, users of SCRAM (KIP-554), and quotas (KIP-546).
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest, DeleteAclsRequest,
     DescribeAclsRequest, DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
     alter_client_quotas_request, create_acls_request::AclCreation, delete_acls_request::DeleteAclsFilter,

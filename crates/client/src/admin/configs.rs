@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use futures::{StreamExt as _, stream};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DescribeConfigsRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     ListConfigResourcesRequest,
     describe_configs_request::DescribeConfigsResource,
@@ -219,7 +219,7 @@ fn results(
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
+    use ottla_codec::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, BrokerId, DescribeLogDirsRequest,
     ElectLeadersRequest, ListPartitionReassignmentsRequest,
     alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
@@ -106,7 +106,7 @@ impl Client {
                 return request;
             }
             if refuse == Refuse::UnsafeCancel {
-                request.unknown_tagged_fields.insert(ottla_protocol::SAFE_CANCEL_TAG, Default::default());
+                request.unknown_tagged_fields.insert(ottla_codec::SAFE_CANCEL_TAG, Default::default());
             }
             request.with_allow_replication_factor_change(!same_factor).with_topics(topics.clone())
         };

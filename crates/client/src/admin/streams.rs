@@ -1,6 +1,6 @@
 //! Streams groups (KIP-1071).
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     StreamsGroupDescribeRequest,
     streams_group_describe_response::{Member, Subtopology},
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponse, MetadataRequest, MetadataResponse,
     create_partitions_request::CreatePartitionsTopic,
@@ -229,7 +229,7 @@ impl Client {
 
 /// Returns the topics of a response, each with its error code.
 fn from_metadata(answer: MetadataResponse) -> Vec<(i16, Topic)> {
-    let topic = |topic: ottla_protocol::messages::metadata_response::MetadataResponseTopic| {
+    let topic = |topic: ottla_codec::messages::metadata_response::MetadataResponseTopic| {
         let mut partitions: Vec<_> = topic
             .partitions
             .iter()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DescribeProducersRequest, DescribeTransactionsRequest, FindCoordinatorRequest, InitProducerIdRequest,
     ListTransactionsRequest, WriteTxnMarkersRequest,
     describe_producers_request::TopicRequest,

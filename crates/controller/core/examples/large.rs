@@ -1,4 +1,4 @@
-//! Measures decisions about ten thousand partitions: `cargo run --release -p ottla-controller --example
+//! Measures decisions about ten thousand partitions: `cargo run --release -p ottla-controller-core --example
 //! large`.
 //!
 //! The quorum's thread makes these decisions, so every other request waits for as long.
@@ -6,12 +6,12 @@
 
 use std::{sync::Arc, time::Instant};
 
-use ottla_controller::{
+use ottla_codec::{StrBytes, messages::*};
+use ottla_controller_core::{
     Answer, Command, Controller, Settings, SoftState, State, bootstrap_features, supported_features,
 };
-use ottla_machine::{Ctx, Machine, Token};
 use ottla_metadata::records;
-use ottla_protocol::{StrBytes, messages::*};
+use ottla_state_machine::{Ctx, Machine, Token};
 use ottla_types::Millis;
 use uuid::Uuid;
 

@@ -4,8 +4,7 @@ mod search;
 
 use std::collections::HashSet;
 
-use ottla_metadata::AclFilter;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
@@ -15,7 +14,8 @@ use ottla_protocol::{
     },
     persisted::metadata::{AccessControlEntryRecord, RemoveAccessControlEntryRecord},
 };
-use ottla_security::acl::AddressRange;
+use ottla_metadata::AclFilter;
+use ottla_security_core::acl::AddressRange;
 use ottla_types::{ApiError, ErrorCode};
 use uuid::Uuid;
 

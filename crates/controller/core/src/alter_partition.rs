@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use ottla_metadata::{LeaderRecoveryState, Partition, directory::WITHDRAWN};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerId, alter_partition_request,
     alter_partition_response,
 };
+use ottla_metadata::{LeaderRecoveryState, Partition, directory::WITHDRAWN};
 use ottla_types::{ErrorCode, NodeId, TopicId};
 
 use crate::DecisionBuilder;

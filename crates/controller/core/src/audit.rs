@@ -15,8 +15,8 @@ use std::{
     iter::repeat,
 };
 
-use ottla_machine::AuditLine;
 use ottla_metadata::Fact;
+use ottla_state_machine::AuditLine;
 use ottla_types::FirstFew;
 
 pub use cause::Asker;

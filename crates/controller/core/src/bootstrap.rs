@@ -1,11 +1,11 @@
 //! First metadata records of a new cluster (KIP-778, KIP-966).
 
-use ottla_metadata::Fact;
-use ottla_metadata::{ResourceType, feature};
-use ottla_protocol::persisted::metadata::{
+use ottla_codec::persisted::metadata::{
     AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord, FeatureLevelRecord,
     MetadataRecord,
 };
+use ottla_metadata::Fact;
+use ottla_metadata::{ResourceType, feature};
 
 use crate::{DecisionBuilder, text};
 

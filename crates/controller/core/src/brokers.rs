@@ -5,14 +5,14 @@ mod refusal;
 mod registration;
 mod soft;
 
-use ottla_metadata::{BrokerRegistration, ResourceType};
-use ottla_protocol::{
+use ottla_codec::{
     messages::{UnregisterBrokerRequest, UnregisterBrokerResponse},
     persisted::metadata::{
         BrokerRegistrationChangeRecord, ConfigRecord, FenceBrokerRecord, UnfenceBrokerRecord,
         UnregisterBrokerRecord,
     },
 };
+use ottla_metadata::{BrokerRegistration, ResourceType};
 use ottla_types::{ErrorCode, Millis, NodeId};
 
 pub use refusal::registration_refusal;

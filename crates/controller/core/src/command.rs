@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_machine::{Ask, Rules};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterClientQuotasRequest,
     AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse, AlterPartitionRequest, AlterPartitionResponse,
@@ -19,7 +18,8 @@ use ottla_protocol::messages::{
     UnregisterBrokerRequest, UnregisterBrokerResponse, UnregisterControllerRequest,
     UnregisterControllerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
-use ottla_security::{Principal, quotas::Requester};
+use ottla_security_core::{Principal, quotas::Requester};
+use ottla_state_machine::{Ask, Rules};
 use ottla_types::{Millis, NodeId};
 
 use crate::{Asker, Controller};
@@ -177,7 +177,7 @@ impl Rules for Controller {
     type Answer = Answer;
 }
 
-ottla_machine::asks! { Controller;
+ottla_state_machine::asks! { Controller;
     AllocateProducerIdsRequest => Answer::AllocateProducerIds(AllocateProducerIdsResponse),
         |it| Command::AllocateProducerIds(it);
     AlterClientQuotasRequest => Answer::AlterClientQuotas(AlterClientQuotasResponse),

@@ -8,12 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_config::{
-    BrokerResource, Kind, Layers, Scope, table, validate_broker_overrides, validate_group_overrides,
-    validate_topic_change,
-};
-use ottla_metadata::{ConfigResource, ConfigValues, Fact, ResourceType};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
@@ -23,6 +18,11 @@ use ottla_protocol::{
     },
     persisted::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord},
 };
+use ottla_config::{
+    BrokerResource, Kind, Layers, Scope, table, validate_broker_overrides, validate_group_overrides,
+    validate_topic_change,
+};
+use ottla_metadata::{ConfigResource, ConfigValues, Fact, ResourceType};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{

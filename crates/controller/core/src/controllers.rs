@@ -1,6 +1,6 @@
 //! Registration of controllers (KIP-919), and its removal.
 
-use ottla_protocol::{
+use ottla_codec::{
     messages::{
         ControllerRegistrationRequest, ControllerRegistrationResponse, UnregisterControllerRequest,
         UnregisterControllerResponse,

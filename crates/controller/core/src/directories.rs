@@ -1,12 +1,12 @@
 //! Log dirs: assignment of replicas to them, and their failure (KIP-858, KIP-1066).
 
+use ottla_codec::messages::{
+    AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, assign_replicas_to_dirs_request as request,
+    assign_replicas_to_dirs_response as response,
+};
 use ottla_metadata::{
     BrokerRegistration, Topic,
     directory::{LOST, MIGRATING, UNASSIGNED},
-};
-use ottla_protocol::messages::{
-    AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, assign_replicas_to_dirs_request as request,
-    assign_replicas_to_dirs_response as response,
 };
 use ottla_types::{ErrorCode, NodeId, TopicId};
 use std::sync::Arc;

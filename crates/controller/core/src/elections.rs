@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use ottla_metadata::{Partition, Topic};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     ElectLeadersRequest, ElectLeadersResponse, TopicName,
     elect_leaders_response::{PartitionResult, ReplicaElectionResult},
 };
+use ottla_metadata::{Partition, Topic};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_metadata::{ConfigResource, Fact, FeatureRange, ResourceType, feature};
-use ottla_protocol::{
+use ottla_codec::{
     messages::{
         UpdateFeaturesRequest, UpdateFeaturesResponse, update_features_response::UpdatableFeatureResult,
     },
     persisted::metadata::{ConfigRecord, FeatureLevelRecord},
 };
+use ottla_metadata::{ConfigResource, Fact, FeatureRange, ResourceType, feature};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
@@ -68,7 +68,7 @@ impl DecisionBuilder<'_, '_> {
         if !request.validate_only {
             self.facts.append(&mut facts);
         }
-        let done = |update: &ottla_protocol::messages::update_features_request::FeatureUpdateKey| {
+        let done = |update: &ottla_codec::messages::update_features_request::FeatureUpdateKey| {
             // Kafka answers the message "NONE" for success, not null.
             UpdatableFeatureResult::default()
                 .with_feature(update.feature.clone())

@@ -2,8 +2,8 @@
 //! record. The rules choose the leader, the in-sync set and the eligible leader replicas (KIP-455, KIP-704,
 //! KIP-858, KIP-966).
 
+use ottla_codec::persisted::metadata::PartitionChangeRecord;
 use ottla_metadata::{LeaderRecoveryState, Partition, directory::MIGRATING};
-use ottla_protocol::persisted::metadata::PartitionChangeRecord;
 use ottla_types::{NO_LEADER, NodeId, TopicId};
 use uuid::Uuid;
 

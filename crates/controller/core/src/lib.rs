@@ -55,9 +55,9 @@ mod settings;
 mod tokens;
 mod topics;
 
-use ottla_machine::{AuditLine, Ctx, Decision, Machine, Token};
+use ottla_codec::{StrBytes, persisted::metadata::MetadataRecord};
 use ottla_metadata::{Fact, Image, feature};
-use ottla_protocol::{StrBytes, persisted::metadata::MetadataRecord};
+use ottla_state_machine::{AuditLine, Ctx, Decision, Machine, Token};
 use ottla_types::{LeaderEpoch, Millis, Offset, show_id};
 use std::sync::Arc;
 use uuid::Uuid;

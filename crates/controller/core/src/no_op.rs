@@ -1,6 +1,6 @@
 //! Empty records, which show that the metadata log of an idle cluster still reaches all nodes (KIP-835).
 
-use ottla_protocol::persisted::metadata::NoOpRecord;
+use ottla_codec::persisted::metadata::NoOpRecord;
 
 use crate::{DecisionBuilder, brokers::Timer};
 

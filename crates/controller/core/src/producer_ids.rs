@@ -1,6 +1,6 @@
 //! Allocation of producer id blocks to brokers (KIP-730).
 
-use ottla_protocol::{
+use ottla_codec::{
     messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse},
     persisted::metadata::ProducerIdsRecord,
 };
@@ -33,7 +33,7 @@ impl DecisionBuilder<'_, '_> {
             next_producer_id,
             ..Default::default()
         });
-        response.producer_id_start = ottla_protocol::messages::ProducerId(start);
+        response.producer_id_start = ottla_codec::messages::ProducerId(start);
         response.producer_id_len = BLOCK_LEN;
         response
     }

@@ -3,15 +3,15 @@
 use core::net::IpAddr;
 use std::collections::{BTreeMap, HashSet};
 
-use ottla_metadata::QuotaEntity;
-use ottla_protocol::{
+use ottla_codec::{
     messages::{
         AlterClientQuotasRequest, AlterClientQuotasResponse,
         alter_client_quotas_request::EntryData as Wanted, alter_client_quotas_response as answered,
     },
     persisted::metadata::{ClientQuotaRecord, client_quota_record::EntityData},
 };
-use ottla_security::quotas::{Requester, Window};
+use ottla_metadata::QuotaEntity;
+use ottla_security_core::quotas::{Requester, Window};
 use ottla_types::{ApiError, ErrorCode, java_string_hash};
 
 use crate::{Answer, Command, DecisionBuilder, text};

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use ottla_metadata::{Image, Partition, Topic};
-use ottla_protocol::SAFE_CANCEL_TAG;
-use ottla_protocol::messages::{
+use ottla_codec::SAFE_CANCEL_TAG;
+use ottla_codec::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
     alter_partition_reassignments_request::ReassignablePartition,
     alter_partition_reassignments_response::{ReassignablePartitionResponse, ReassignableTopicResponse},
     list_partition_reassignments_response::{OngoingPartitionReassignment, OngoingTopicReassignment},
 };
+use ottla_metadata::{Image, Partition, Topic};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use crate::{DecisionBuilder, leadership::Election, partitions::topics_with, text};

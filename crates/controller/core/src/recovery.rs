@@ -8,9 +8,9 @@ mod choice;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_codec::messages::BrokerHeartbeatRequest;
 use ottla_metadata::{BrokerRegistration, Image, Partition, Topic, directory::WITHDRAWN};
-use ottla_partition::recovery::{LogReport, REPORTS_TAG, decode_reports};
-use ottla_protocol::messages::BrokerHeartbeatRequest;
+use ottla_replica_core::recovery::{LogReport, REPORTS_TAG, decode_reports};
 use ottla_types::{LeaderEpoch, Millis, NodeId, TopicPartitionId};
 
 use self::choice::{Ballot, Presence};

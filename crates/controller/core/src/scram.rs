@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::{
+use ottla_codec::{
     messages::{
         AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
         alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion},
@@ -10,7 +10,7 @@ use ottla_protocol::{
     },
     persisted::metadata::{MetadataRecord, RemoveUserScramCredentialRecord},
 };
-use ottla_security::sasl::scram::{Credential, Hash, MAX_ITERATIONS, MIN_ITERATIONS};
+use ottla_security_core::sasl::scram::{Credential, Hash, MAX_ITERATIONS, MIN_ITERATIONS};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{DecisionBuilder, releases::levels, text};

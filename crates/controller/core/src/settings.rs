@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_config::BrokerConfig;
 use ottla_metadata::{FeatureRange, feature};
-use ottla_protocol::persisted::metadata::MetadataRecord;
 use ottla_types::NodeId;
 
 use crate::{LATEST, RELEASES};

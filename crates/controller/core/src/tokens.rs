@@ -1,13 +1,13 @@
 //! Delegation tokens (KIP-48): creation, renewal and removal.
 
-use ottla_protocol::{
+use ottla_codec::{
     messages::{
         CreateDelegationTokenRequest, CreateDelegationTokenResponse, ExpireDelegationTokenRequest,
         ExpireDelegationTokenResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
     },
     persisted::metadata::{DelegationTokenRecord, RemoveDelegationTokenRecord},
 };
-use ottla_security::{Principal, token};
+use ottla_security_core::{Principal, token};
 use ottla_types::{ErrorCode, Millis, show_id};
 
 use crate::{DecisionBuilder, State, brokers::Timer, releases::levels, text};

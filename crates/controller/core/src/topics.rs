@@ -7,8 +7,8 @@ mod names;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use ottla_codec::persisted::metadata::PartitionRecord;
 use ottla_metadata::{BrokerRegistration, Topic};
-use ottla_protocol::persisted::metadata::PartitionRecord;
 use ottla_types::{ApiError, ErrorCode, NodeId, TopicId};
 
 pub use names::check_topic_name;

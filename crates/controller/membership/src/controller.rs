@@ -9,7 +9,7 @@ mod search;
 use std::sync::Arc;
 
 use ottla_config::BrokerConfig;
-use ottla_controller::Controller;
+use ottla_controller_core::Controller;
 use ottla_metadata::{Endpoint, Image, ImageCell};
 use ottla_raft::Handle;
 pub use ottla_raft::observer::ControllerAddress;
@@ -83,8 +83,8 @@ fn registered<'a>(config: &BrokerConfig, image: &'a Image, id: NodeId) -> Option
 
 #[cfg(test)]
 mod tests {
+    use ottla_codec::persisted::metadata::{RegisterControllerRecord, register_controller_record};
     use ottla_metadata::Fact;
-    use ottla_protocol::persisted::metadata::{RegisterControllerRecord, register_controller_record};
 
     use super::*;
 

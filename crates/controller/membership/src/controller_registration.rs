@@ -2,12 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_controller::supported_features;
-use ottla_metadata::{Endpoint, Image, ImageCell};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     ControllerRegistrationRequest,
     controller_registration_request::{Feature, Listener},
 };
+use ottla_controller_core::supported_features;
+use ottla_metadata::{Endpoint, Image, ImageCell};
 use ottla_types::ErrorCode;
 use tracing::{info, warn};
 use uuid::Uuid;

@@ -3,7 +3,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use ottla_config::{BrokerConfig, Settings};
-use ottla_replica::ReplicaManager;
+use ottla_replica_manager::ReplicaManager;
 use tokio::{sync::watch, time::Instant};
 
 /// Time between two checks of the log dirs while a heartbeat has no answer.

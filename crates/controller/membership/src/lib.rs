@@ -24,7 +24,7 @@ pub mod producer;
 pub mod quorum;
 pub mod registration;
 
-use ottla_protocol::StrBytes;
+use ottla_codec::StrBytes;
 
 pub use losses::Losses;
 pub use probes::ProbedConnection;

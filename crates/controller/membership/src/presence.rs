@@ -11,7 +11,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_controller::{Command, Controller};
+use ottla_controller_core::{Command, Controller};
 use ottla_metadata::{Endpoint, ImageCell};
 use ottla_net::{
     ConnectionInfo, FrameService, Outcome,

@@ -3,15 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use ottla_codec::messages::{
+    ProduceRequest, TopicName,
+    produce_request::{PartitionProduceData, TopicProduceData},
+};
 use ottla_net::{
     blocking::block_in_place,
     peer::{Connections, PeerOptions},
 };
-use ottla_protocol::messages::{
-    ProduceRequest, TopicName,
-    produce_request::{PartitionProduceData, TopicProduceData},
-};
-use ottla_replica::{AppendOptions, Origin, ReplicaManager, Ticket};
+use ottla_replica_manager::{AppendOptions, Origin, ReplicaManager, Ticket};
 use ottla_types::{ErrorCode, NodeId, TopicPartitionId};
 
 use crate::text;

@@ -3,14 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Result, bail};
-use ottla_config::BrokerConfig;
-use ottla_controller::supported_features;
-use ottla_metadata::{Endpoint, ImageCell, directory, feature};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerId, BrokerRegistrationRequest,
     broker_registration_request::{Feature, Listener},
 };
-use ottla_replica::{REPORTS_TAG, ReplicaManager, encode_reports};
+use ottla_config::BrokerConfig;
+use ottla_controller_core::supported_features;
+use ottla_metadata::{Endpoint, ImageCell, directory, feature};
+use ottla_replica_manager::{REPORTS_TAG, ReplicaManager, encode_reports};
 use ottla_storage::LogDir;
 use ottla_types::{ErrorCode, NodeId};
 use tokio::time::{Instant, sleep, timeout};

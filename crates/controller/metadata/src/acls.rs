@@ -1,6 +1,6 @@
 //! Filters for ACLs, as DescribeAcls and DeleteAcls use them (KIP-140, KIP-290).
 
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{DescribeAclsRequest, delete_acls_request::DeleteAclsFilter},
     persisted::metadata::AccessControlEntryRecord,

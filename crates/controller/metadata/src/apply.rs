@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_protocol::{StrBytes, persisted::metadata::*};
+use ottla_codec::{StrBytes, persisted::metadata::*};
 use ottla_types::{NO_LEADER, TopicId};
 
 use crate::{

@@ -5,10 +5,10 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use ottla_protocol::persisted::metadata::MetadataRecord;
+use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_records::Batch;
 
-/// Type of a [`ConfigRecord`](ottla_protocol::persisted::metadata::ConfigRecord) in the metadata log.
+/// Type of a [`ConfigRecord`](ottla_codec::persisted::metadata::ConfigRecord) in the metadata log.
 const CONFIG_RECORD: u8 = 4;
 
 /// Type of a configured resource, by Kafka's number.
@@ -155,14 +155,14 @@ impl Configs {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::persisted::metadata::{ConfigRecord, TopicRecord};
+    use ottla_codec::persisted::metadata::{ConfigRecord, TopicRecord};
     use ottla_types::Millis;
 
     use super::*;
     use crate::{Fact, records::encode};
 
     fn fact(kind: ResourceType, resource: &str, name: &str, value: Option<&str>) -> Fact {
-        let text = |text: &str| ottla_protocol::StrBytes::from_string(text.to_owned());
+        let text = |text: &str| ottla_codec::StrBytes::from_string(text.to_owned());
         let record = ConfigRecord {
             resource_type: kind.0,
             resource_name: text(resource),

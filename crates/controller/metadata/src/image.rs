@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_protocol::persisted::metadata::MetadataRecord;
+use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId};
 
 use crate::{

@@ -1,7 +1,7 @@
 //! Records of the metadata log, and their encoding as record batches.
 
 use bytes::Bytes;
-use ottla_protocol::{DecodeError, persisted::metadata::MetadataRecord};
+use ottla_codec::{DecodeError, persisted::metadata::MetadataRecord};
 use ottla_records::{Batch, BatchBuilder};
 use ottla_types::{LeaderEpoch, Millis};
 

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_protocol::persisted::metadata::{
+use ottla_codec::persisted::metadata::{
     AccessControlEntryRecord, ClientQuotaRecord, DelegationTokenRecord, MetadataRecord,
     UserScramCredentialRecord,
 };
@@ -70,7 +70,7 @@ impl Security {
 
 /// Returns the entity of a quota record. Sorting makes records with the same parts equal.
 fn entity(quota: &ClientQuotaRecord) -> QuotaEntity {
-    let name = |part: &ottla_protocol::StrBytes| part.to_string();
+    let name = |part: &ottla_codec::StrBytes| part.to_string();
     let mut entity: QuotaEntity = quota
         .entity
         .iter()

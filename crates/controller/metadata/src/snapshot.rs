@@ -1,6 +1,6 @@
 //! Conversion of an image to the records of a snapshot, in Kafka's order.
 
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     persisted::metadata::{
         ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord,

@@ -1,6 +1,6 @@
 //! Writes the audit log: the decisions of this member, once they are committed.
 
-use ottla_machine::AuditLine;
+use ottla_state_machine::AuditLine;
 use tracing::Level;
 
 /// Logger of the audit log.

@@ -1,8 +1,8 @@
 //! Translation between a machine's records and Kafka record batches.
 
 use bytes::Bytes;
-use ottla_machine::Machine;
 use ottla_records::Batch;
+use ottla_state_machine::Machine;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 /// Records of a batch, or the reason why it is invalid.

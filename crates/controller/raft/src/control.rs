@@ -1,7 +1,7 @@
 //! Control records that KRaft writes to the metadata log and its snapshots (KIP-595, KIP-630, KIP-853).
 
 use bytes::Bytes;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     persisted::control::{
         ControlType, KRaftVersionRecord, LeaderChangeMessage, SnapshotFooterRecord, SnapshotHeaderRecord,
@@ -16,7 +16,7 @@ use crate::{Membership, Voter, VoterEndpoint};
 /// Newest supported `kraft.version`. From 1 on, the voters are in the log.
 pub(crate) const KRAFT_VERSION: i16 = 1;
 
-fn append<T: ottla_protocol::Encodable>(
+fn append<T: ottla_codec::Encodable>(
     batch: &mut BatchBuilder,
     at: Millis,
     kind: ControlType,

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
-use ottla_machine::{Ctx, Decision, Machine, Replicated, Token};
+use ottla_state_machine::{Ctx, Decision, Machine, Replicated, Token};
 use ottla_types::{ApiError, LeaderEpoch, Millis, NodeId, Offset};
 use raft::{
     Config, RawNode, StateRole,
@@ -43,7 +43,7 @@ pub enum Output<'a, M: Machine> {
     /// The committed state changed.
     Committed(&'a M::State),
     /// A decision is committed, and this line is in the audit log.
-    Audited(ottla_machine::AuditLine),
+    Audited(ottla_state_machine::AuditLine),
     /// Answer to a command. Every token gets exactly one answer, at the latest when the core stops.
     Answer(Token, Result<M::Answer, SubmitError>),
     /// Answer to a change of the voters.

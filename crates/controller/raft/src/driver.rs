@@ -15,8 +15,8 @@ use std::{
     time::Duration,
 };
 
-use ottla_machine::{Ctx, Machine, Token};
 use ottla_metrics::{Metrics, report::Decision};
+use ottla_state_machine::{Ctx, Machine, Token};
 use ottla_types::{Clock, Millis, NodeId};
 use raft::eraftpb::Message;
 use tokio::sync::watch;

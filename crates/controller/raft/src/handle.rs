@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use ottla_machine::Machine;
+use ottla_state_machine::Machine;
 use ottla_types::{ApiError, ErrorCode, Millis, NodeId, Offset};
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
@@ -314,7 +314,7 @@ impl<M: Machine> Handle<M> {
 mod tests {
     use std::sync::mpsc::{Receiver, sync_channel};
 
-    use ottla_controller::Controller;
+    use ottla_controller_core::Controller;
 
     use super::*;
 

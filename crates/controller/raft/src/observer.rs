@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use ottla_protocol::StrBytes;
-use ottla_protocol::messages::{
+use ottla_codec::StrBytes;
+use ottla_codec::messages::{
     BrokerId, FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse, TopicName,
     fetch_request::{FetchPartition, FetchTopic, ReplicaState},
     fetch_snapshot_request::{PartitionSnapshot, SnapshotId as WireSnapshotId, TopicSnapshot},
@@ -397,7 +397,7 @@ fn text(s: &str) -> StrBytes {
 
 /// Returns the only partition of an answer.
 #[cfg(test)]
-fn partition(answer: &mut FetchResponse) -> &mut ottla_protocol::messages::fetch_response::PartitionData {
+fn partition(answer: &mut FetchResponse) -> &mut ottla_codec::messages::fetch_response::PartitionData {
     &mut answer.responses[0].partitions[0]
 }
 

@@ -1,6 +1,6 @@
 //! Tests of the observer with all kinds of answers.
 
-use ottla_protocol::messages::fetch_response::{
+use ottla_codec::messages::fetch_response::{
     EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
     SnapshotId as WireId,
 };
@@ -86,7 +86,7 @@ fn truncates_a_diverging_log_and_replaces_an_old_one() {
 }
 
 fn piece(position: i64, size: i64, bytes: &'static [u8]) -> FetchSnapshotResponse {
-    use ottla_protocol::messages::fetch_snapshot_response as wire;
+    use ottla_codec::messages::fetch_snapshot_response as wire;
     let one = wire::PartitionSnapshot::default()
         .with_snapshot_id(wire::SnapshotId::default().with_end_offset(50).with_epoch(4))
         .with_size(size)

@@ -7,8 +7,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use ottla_machine::Machine;
 use ottla_records::Batch;
+use ottla_state_machine::Machine;
 use ottla_types::Offset;
 use raft::eraftpb::{ConfChange, ConfChangeSingle, ConfChangeV2, Entry, EntryType};
 

@@ -12,7 +12,7 @@ use crate::{
     streams::{DescribedStreamsGroup, StreamsAnswer},
 };
 
-/// An answer. [`Ask`](ottla_machine::Ask) names the variant for each question.
+/// An answer. [`Ask`](ottla_state_machine::Ask) names the variant for each question.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// Answer to JoinGroup.

@@ -110,8 +110,8 @@ fn hash_of(topic: &Topic, image: &Image) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use ottla_codec::persisted::metadata::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
     use ottla_metadata::Fact;
-    use ottla_protocol::persisted::metadata::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
 
     use super::*;
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_machine::Marker;
+use ottla_state_machine::Marker;
 use ottla_types::{ApiError, ErrorCode, ProducerEpoch, ProducerId, TopicId};
 
 use crate::{
@@ -31,7 +31,7 @@ use crate::{
     },
 };
 
-/// A request or event for the groups of one partition. [`Ask`](ottla_machine::Ask) makes it from a question.
+/// A request or event for the groups of one partition. [`Ask`](ottla_state_machine::Ask) makes it from a question.
 #[derive(Clone, Debug)]
 pub enum Command {
     /// A request of the classic protocol.
@@ -53,7 +53,7 @@ pub enum Command {
     Metadata(Arc<MetadataChange>),
     /// The broker's configuration has changed. Not answered.
     Reconfigure(Arc<GroupsConfig>),
-    /// A timer has expired. Made by [`Core::due`](ottla_machine::Core::due), and not answered.
+    /// A timer has expired. Made by [`Core::due`](ottla_state_machine::Core::due), and not answered.
     Due(Timer),
 }
 
@@ -87,7 +87,7 @@ pub enum OffsetsCommand {
     Delete(OffsetDelete),
 }
 
-ottla_machine::asks! { Groups;
+ottla_state_machine::asks! { Groups;
     JoinGroup => Answer::Join(JoinAnswer), |it| Command::Classic(ClassicCommand::Join(it));
     SyncGroup => Answer::Sync(SyncAnswer), |it| Command::Classic(ClassicCommand::Sync(it));
     Heartbeat => Answer::Heartbeat(ErrorCode), |it| Command::Classic(ClassicCommand::Heartbeat(it));

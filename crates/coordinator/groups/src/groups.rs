@@ -9,10 +9,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_machine::{
+use ottla_metadata::Image;
+use ottla_state_machine::{
     Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, TimerQueue, Token, Transactional,
 };
-use ottla_metadata::Image;
 use ottla_types::{ApiError, ErrorCode, Millis, ProducerId};
 
 use refusal::Journal;
@@ -33,7 +33,7 @@ use crate::{
 /// A decision of the group coordinator.
 pub(crate) type Decided = DecisionOf<Groups>;
 
-/// The groups of one partition of `__consumer_offsets`. A [`Shard`](ottla_machine::Shard) runs them.
+/// The groups of one partition of `__consumer_offsets`. A [`Shard`](ottla_state_machine::Shard) runs them.
 #[derive(Clone, Debug)]
 pub struct Groups {
     pub(crate) groups: HashMap<Arc<str>, Group>,

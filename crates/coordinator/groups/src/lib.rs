@@ -1,7 +1,7 @@
 //! The rules of the group coordinator: members, assignments and committed offsets.
 //!
 //! [`Groups`] holds the groups of one partition of `__consumer_offsets`. It is pure: commands go in, records
-//! and answers come out, time is an argument. A [`Shard`](ottla_machine::Shard) connects it with the
+//! and answers come out, time is an argument. A [`Shard`](ottla_state_machine::Shard) connects it with the
 //! partition's log, in the broker and in the simulation. [`Record`] has Kafka's format.
 //!
 //! A group has offsets, and members of one type:

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-pub use ottla_machine::RecordError;
-use ottla_machine::{Marker, Transactional};
+pub use ottla_state_machine::RecordError;
+use ottla_state_machine::{Marker, Transactional};
 use ottla_types::{ProducerEpoch, ProducerId, TopicId};
 
 use crate::{GroupType, consumer::Consumer, modern::Fact, share::Share, streams::Streams};

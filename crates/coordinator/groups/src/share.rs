@@ -15,8 +15,8 @@ use std::{
     sync::Arc,
 };
 
-use ottla_machine::{Ctx, Decision, Token};
 use ottla_metadata::{Image, Topic};
+use ottla_state_machine::{Ctx, Decision, Token};
 use ottla_types::{ApiError, TopicId, TopicPartitionId};
 
 use jobs::{Asked, Job, Request};

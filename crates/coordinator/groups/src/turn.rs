@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_machine::{Ctx, DecisionOf, TimerQueue, Token};
+use ottla_state_machine::{Ctx, DecisionOf, TimerQueue, Token};
 use ottla_types::{ErrorCode, Millis};
 
 use crate::{
@@ -59,7 +59,7 @@ pub(crate) struct Turn<'a, 'c> {
 impl Turn<'_, '_> {
     /// Ends a decision that has nothing to undo.
     pub(crate) fn finish(self) -> DecisionOf<Groups> {
-        ottla_machine::Decision { records: self.records, answers: self.answers }
+        ottla_state_machine::Decision { records: self.records, answers: self.answers }
     }
 
     /// Notes how to undo a change if the log refuses the next record.

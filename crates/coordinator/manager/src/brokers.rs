@@ -3,15 +3,15 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use futures::{FutureExt, future::BoxFuture};
-use ottla_metadata::Image;
-use ottla_net::peer::{Connections, PeerOptions};
-use ottla_protocol::{
+use ottla_codec::{
     Request,
     messages::{
         AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ShareGroupDescribeRequest,
         ShareGroupDescribeResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
     },
 };
+use ottla_metadata::Image;
+use ottla_net::peer::{Connections, PeerOptions};
 use ottla_types::NodeId;
 
 use crate::MarkerWriter;
@@ -137,8 +137,8 @@ impl Brokers for ClusterBrokers {
 mod tests {
     use std::time::Duration;
 
+    use ottla_codec::persisted::metadata::{RegisterBrokerRecord, register_broker_record::BrokerEndpoint};
     use ottla_metadata::Fact;
-    use ottla_protocol::persisted::metadata::{RegisterBrokerRecord, register_broker_record::BrokerEndpoint};
     use tokio::{net::TcpListener, time::timeout};
 
     use super::*;

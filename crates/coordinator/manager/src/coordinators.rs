@@ -9,10 +9,10 @@ use std::{
 };
 
 use ottla_groups::Groups;
-use ottla_machine::{Ask, ShardState};
 use ottla_metadata::{Image, ImageCell};
 use ottla_metrics::RecentTimes;
-use ottla_replica::DiskState;
+use ottla_replica_manager::DiskState;
+use ottla_state_machine::{Ask, ShardState};
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, TopicId, partition_for_key};
 use parking_lot::{Mutex, RwLock};
 

@@ -9,11 +9,11 @@ use std::{
 };
 
 use futures::{FutureExt, TryFutureExt, future::BoxFuture};
-use ottla_machine::{Ask, Ctx, DecisionOf, Shard, Token};
 use ottla_metadata::ImageCell;
 use ottla_metrics::RecentTimes;
 use ottla_net::blocking::{self, TimeSlice};
-use ottla_replica::DiskState;
+use ottla_replica_manager::DiskState;
+use ottla_state_machine::{Ask, Ctx, DecisionOf, Shard, Token};
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;

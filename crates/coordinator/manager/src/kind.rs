@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ottla_machine::Coordinator;
 use ottla_metadata::Image;
+use ottla_state_machine::Coordinator;
 use ottla_types::Offset;
 
 use crate::driver::Driver;

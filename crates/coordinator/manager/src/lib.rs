@@ -1,7 +1,7 @@
 //! Runs coordinators on internal topics: group coordinators on `__consumer_offsets`, transaction
 //! coordinators on `__transaction_state`, and share coordinators on `__share_group_state`.
 //!
-//! This broker has one [`Shard`](ottla_machine::Shard) per partition of these topics that it leads. The shard
+//! This broker has one [`Shard`](ottla_state_machine::Shard) per partition of these topics that it leads. The shard
 //! is loaded when the broker becomes the partition's leader, and dropped when another broker does. The thread
 //! that handles a request locks the shard, decides, and appends the records. The client gets its answer when
 //! the records are durable. An answer without records waits for all earlier records, so clients never see
@@ -47,7 +47,7 @@ pub use log::{BatchIterator, Durable, TopicLog};
 pub use marker_writer::MarkerWriter;
 pub use markers::MarkerSender;
 pub use ottla_groups as groups;
-pub use ottla_machine::{Ask, ShardState};
+pub use ottla_state_machine::{Ask, ShardState};
 pub use ottla_transactions as transactions;
 pub use replicas::ReplicasLog;
 pub use share_state::{StateCounts, StateParts};

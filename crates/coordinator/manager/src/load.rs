@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_metadata::Image;
 use ottla_records::{Batch, BatchError};
-use ottla_replica::Marker;
+use ottla_replica_manager::Marker;
 use ottla_types::ErrorCode;
 
 use crate::{Kind, TopicLog, driver::Driver};

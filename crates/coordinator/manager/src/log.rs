@@ -5,7 +5,7 @@ use std::{ops::Range, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_records::{Batch, Codec};
-use ottla_replica::Origin;
+use ottla_replica_manager::Origin;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
 /// Completes when all in-sync replicas have an appended batch. Fails if this broker loses the partition
@@ -75,8 +75,8 @@ pub trait TopicLog: Send + Sync + 'static {
     fn delete_before(&self, partition: i32, offset: Offset) -> Result<(), ErrorCode>;
 
     /// Returns the state of the disk that holds a partition.
-    fn disk_state(&self, partition: i32) -> ottla_replica::DiskState {
+    fn disk_state(&self, partition: i32) -> ottla_replica_manager::DiskState {
         let _ = partition;
-        ottla_replica::DiskState::Answers
+        ottla_replica_manager::DiskState::Answers
     }
 }

@@ -5,16 +5,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_groups::EndTransaction;
-use ottla_machine::Marker;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
     write_txn_markers_request::WritableTxnMarker,
     write_txn_markers_response::{
         WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
     },
 };
-use ottla_replica::{self as replica, ReplicaManager, Ticket, TransactionEnd};
+use ottla_groups::EndTransaction;
+use ottla_replica_manager::{self as replica, ReplicaManager, Ticket, TransactionEnd};
+use ottla_state_machine::Marker;
 use ottla_types::{ErrorCode, OFFSETS_TOPIC};
 use tokio::time::{Instant, timeout_at};
 

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         ProducerId, TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse,

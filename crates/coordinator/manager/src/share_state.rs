@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use ottla_metadata::Image;
 use ottla_metrics::{Counter, RecentTimes};
-use ottla_share::state::{Command, Prune, Question, Record, ShareStates, StateConfig};
+use ottla_share_core::state::{Command, Prune, Question, Record, ShareStates, StateConfig};
 use ottla_types::{ApiError, Offset, SHARE_STATE_TOPIC};
 use tokio::{sync::Semaphore, task::spawn_blocking};
 

@@ -14,7 +14,7 @@ use std::{
 use futures::{FutureExt, future::BoxFuture};
 use ottla_metadata::Image;
 use ottla_net::peer::PeerOptions;
-use ottla_share::{
+use ottla_share_core::{
     ShareKey, StateSummary, StateWrite, StoredState,
     state::{Delete, Initialize, Read, ShareStates, Summarize, Write},
 };

@@ -25,10 +25,10 @@ use ottla_groups::{
     ListGroups, OffsetCommit, OffsetCommitAnswer, OffsetFetch, OffsetFetchAnswer, Protocol, State, SyncGroup,
     TxnOffsetCommit,
 };
-use ottla_machine::{Ask, Coordinator, Core, Ctx, Marker, Token};
 use ottla_metadata::Image;
 use ottla_records::Batch;
-use ottla_replica::Origin;
+use ottla_replica_manager::Origin;
+use ottla_state_machine::{Ask, Coordinator, Core, Ctx, Marker, Token};
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, Offset, TopicId};
 use parking_lot::Mutex;
 use tokio::sync::watch;

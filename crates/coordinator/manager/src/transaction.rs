@@ -2,14 +2,14 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use ottla_metadata::{Image, feature};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ProducerId, TopicName, TransactionalId,
         add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction},
     },
 };
+use ottla_metadata::{Image, feature};
 use ottla_transactions::{
     AddPartitions, Command, ListTransactions, ListedTransaction, Markers, Producer, ProducerIds,
     Transactions, TransactionsConfig, VerifyPartitions,

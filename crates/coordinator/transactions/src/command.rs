@@ -33,12 +33,12 @@ pub enum Command {
     List(ListTransactions),
     /// The cluster's `transaction.version` has changed. Not answered.
     SetVersion(i16),
-    /// The timer of a transactional id has fired. Made by [`Core::due`](ottla_machine::Core::due), and not
+    /// The timer of a transactional id has fired. Made by [`Core::due`](ottla_state_machine::Core::due), and not
     /// answered.
     Due(Arc<str>),
 }
 
-ottla_machine::asks! { Transactions;
+ottla_state_machine::asks! { Transactions;
     InitProducerId => Answer::Producer(ProducerAnswer), |it| Command::InitProducerId(it);
     AddPartitions => Answer::Partitions(Vec<ErrorCode>), |it| Command::AddPartitions(it);
     VerifyPartitions => Answer::Partitions(Vec<ErrorCode>), |it| Command::VerifyPartitions(it);
@@ -118,7 +118,7 @@ pub struct ListTransactions {
     pub longer_than_ms: Option<i64>,
 }
 
-/// An answer. [`Ask`](ottla_machine::Ask) names the variant for each question.
+/// An answer. [`Ask`](ottla_state_machine::Ask) names the variant for each question.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// The producer to continue with.

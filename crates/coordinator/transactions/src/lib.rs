@@ -2,7 +2,7 @@
 //! transactions (KIP-98, KIP-360, KIP-890).
 //!
 //! [`Transactions`] holds the transactional ids of one partition of `__transaction_state`. It is pure:
-//! commands go in, records and answers come out, time is an argument. A [`Shard`](ottla_machine::Shard)
+//! commands go in, records and answers come out, time is an argument. A [`Shard`](ottla_state_machine::Shard)
 //! connects it with the partition's log. [`Record`] has Kafka's format.
 //!
 //! A transaction ends in three steps:

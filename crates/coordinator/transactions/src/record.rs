@@ -4,8 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
-use ottla_machine::RecordError;
-use ottla_protocol::{
+use ottla_codec::{
     DecodeError, EncodeError, StrBytes,
     persisted::{
         transactions::{
@@ -15,6 +14,7 @@ use ottla_protocol::{
         versioned::RecordKey,
     },
 };
+use ottla_state_machine::RecordError;
 use ottla_types::TopicPartition;
 
 use crate::{NO_EPOCH, State, Transaction};

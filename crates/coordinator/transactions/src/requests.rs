@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_machine::{Ctx, Decision, DecisionOf, Token};
+use ottla_state_machine::{Ctx, Decision, DecisionOf, Token};
 use ottla_types::{ErrorCode, Millis, TopicPartition};
 
 use crate::{

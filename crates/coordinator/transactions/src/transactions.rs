@@ -3,7 +3,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
-use ottla_machine::{Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, TimerQueue, Token};
+use ottla_state_machine::{Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, TimerQueue, Token};
 use ottla_types::{ErrorCode, Millis, ProducerId, TopicPartition};
 
 use crate::{
@@ -53,7 +53,7 @@ pub(crate) struct WaitingPartitions {
     pub(crate) until: Millis,
 }
 
-/// The transactional ids of one partition of `__transaction_state`. A [`Shard`](ottla_machine::Shard) runs
+/// The transactional ids of one partition of `__transaction_state`. A [`Shard`](ottla_state_machine::Shard) runs
 /// them.
 #[derive(Debug)]
 pub struct Transactions {

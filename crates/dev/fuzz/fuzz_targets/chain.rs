@@ -17,7 +17,7 @@ use std::{
 
 use libfuzzer_sys::fuzz_target;
 use ottla_config::{ClientAuth, KeyStoreConfig, TlsConfig};
-use ottla_pki::Settings;
+use ottla_tls::Settings;
 use rustls::{
     client::danger::ServerCertVerifier,
     pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},

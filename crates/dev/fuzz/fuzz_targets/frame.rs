@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla_protocol::{api, header};
+use ottla_codec::{api, header};
 
 fuzz_target!(|data: &[u8]| {
     let peeked = header::peek(data);

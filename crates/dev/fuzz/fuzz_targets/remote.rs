@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla_remote::{
+use ottla_tiered_core::{
     FormatError, Record,
     indexes::Indexes,
     manifest::Manifest,

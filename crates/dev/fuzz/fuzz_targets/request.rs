@@ -10,18 +10,18 @@ use std::fmt::Debug;
 
 use bytes::{Bytes, BytesMut};
 use libfuzzer_sys::fuzz_target;
-use ottla_protocol::{Decodable, DecodeError, Encodable, api, for_each_api, messages};
+use ottla_codec::{Decodable, DecodeError, Encodable, api, for_each_api, messages};
 
 fn round_trip<T: Decodable + Encodable + Debug>(key: i16, version: i16, body: &[u8]) {
-    let message = ottla_protocol::decode::<T>(key, version, &mut Bytes::copy_from_slice(body));
+    let message = ottla_codec::decode::<T>(key, version, &mut Bytes::copy_from_slice(body));
     let Some(message) = unless_guarded(message) else { return };
-    again(version, &message, |bytes| ottla_protocol::decode::<T>(key, version, bytes).ok());
+    again(version, &message, |bytes| ottla_codec::decode::<T>(key, version, bytes).ok());
 }
 
 fn round_trip_response<T: Decodable + Encodable + Debug>(key: i16, version: i16, body: &[u8]) {
-    let message = ottla_protocol::decode_response::<T>(key, version, &mut Bytes::copy_from_slice(body));
+    let message = ottla_codec::decode_response::<T>(key, version, &mut Bytes::copy_from_slice(body));
     let Some(message) = unless_guarded(message) else { return };
-    again(version, &message, |bytes| ottla_protocol::decode_response::<T>(key, version, bytes).ok());
+    again(version, &message, |bytes| ottla_codec::decode_response::<T>(key, version, bytes).ok());
 }
 
 /// Returns the message, or `None` if the guard refused the body. The decoder must accept all other bodies,

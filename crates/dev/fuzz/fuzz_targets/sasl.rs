@@ -17,8 +17,8 @@ use base64::{
 use libfuzzer_sys::fuzz_target;
 use ottla_config::{FileText, Inputs, PasswordLogin, SaslConfig, SaslMechanism, load};
 use ottla_metadata::{Fact, Image};
-use ottla_protocol::persisted::metadata::DelegationTokenRecord;
-use ottla_security::{
+use ottla_codec::persisted::metadata::DelegationTokenRecord;
+use ottla_security_core::{
     sasl::{
         Authentication, Client, KeySet, KeySets, Surroundings,
         scram::{Credential, Hash, MIN_ITERATIONS, TokenCredentials},

@@ -5,8 +5,8 @@
 
 use libfuzzer_sys::fuzz_target;
 use ottla_config::{SaslLogin, parse_login_file};
-use ottla_pki::{CertificateNames, is_ca};
-use ottla_security::{KerberosNames, PrincipalRules};
+use ottla_tls::{CertificateNames, is_ca};
+use ottla_security_core::{KerberosNames, PrincipalRules};
 
 /// Distinguished names of clients.
 const NAMES: [&str; 4] = ["", "CN=ann", "CN=ann\\,b,OU=Users+O=x,C=DE", "O=\u{e4}\u{1f600},CN="];

@@ -1,6 +1,6 @@
 //! The continuous balancer: the real [`Continuous`], as a client on the running broker with the lowest id.
 //!
-//! Simulates `ottla-balancer`. Each broker decides by its own metadata whether it is the host. So two
+//! Simulates `ottla-balancer-manager`. Each broker decides by its own metadata whether it is the host. So two
 //! balancers run while metadata is stale. Throttles are set and removed, but slow no fetch.
 
 mod requests;
@@ -8,8 +8,8 @@ mod survey;
 
 use std::{collections::VecDeque, sync::Arc};
 
-use ottla_balance::{Continuous, Limits, Policy, Report};
-use ottla_controller::Command;
+use ottla_balancer_core::{Continuous, Limits, Policy, Report};
+use ottla_controller_core::Command;
 use ottla_types::Millis;
 
 use crate::{

@@ -2,9 +2,9 @@
 
 use std::{ops::Range, sync::Arc};
 
-use ottla_balance::Actions;
-use ottla_machine::Ctx;
-use ottla_partition::repair::Copied;
+use ottla_balancer_core::Actions;
+use ottla_replica_core::repair::Copied;
+use ottla_state_machine::Ctx;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId};
 
 use crate::{

@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_partition::{
+use ottla_replica_core::{
     BatchInfo, LeaderEpochs, ProducerTable, TransactionEnd,
     recovery::{Epochs, Loss},
     retention::StoredSegment,

@@ -2,13 +2,13 @@
 
 use std::cell::{Cell, RefCell};
 
-use ottla_controller::{Answer, Command, Controller, SoftState, State};
-use ottla_machine::{Ctx, Decision, Machine, Token};
-use ottla_metadata::Fact;
-use ottla_protocol::{
+use ottla_codec::{
     messages::AlterPartitionRequest,
     persisted::metadata::{MetadataRecord, PartitionChangeRecord},
 };
+use ottla_controller_core::{Answer, Command, Controller, SoftState, State};
+use ottla_metadata::Fact;
+use ottla_state_machine::{Ctx, Decision, Machine, Token};
 use ottla_types::{ErrorCode, Millis, NO_LEADER, NodeId, TopicId};
 
 use crate::Fault;

@@ -2,16 +2,16 @@
 
 use std::{ops::Range, sync::Arc};
 
-use ottla_controller::{Answer, Command};
+use ottla_codec::messages::{FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse};
+use ottla_controller_core::{Answer, Command};
 use ottla_groups as groups;
 use ottla_metadata::Image;
-use ottla_partition::{
+use ottla_raft::VoterChange;
+use ottla_replica_core::{
     AbortedTransaction, EpochEnd, FetchPosition,
     fetcher::{PartitionFetch, SessionRequest},
 };
-use ottla_protocol::messages::{FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse};
-use ottla_raft::VoterChange;
-use ottla_share::state;
+use ottla_share_core::state;
 use ottla_transactions::{self as transactions, Producer, Unwritten};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartitionId};
 use uuid::Uuid;

@@ -4,13 +4,13 @@ mod observers;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_controller::{Answer, Command, Settings, State, bootstrap_features};
-use ottla_machine::Token;
+use ottla_controller_core::{Answer, Command, Settings, State, bootstrap_features};
 use ottla_metadata::{Fact, records};
 use ottla_raft::{
     Change, Codec, Core, Fault as RaftFault, InitialVoters, Keys, MemoryDisk, MessageType, MetadataLog,
     Options, Output, Pair, PeerInfo, SubmitError, Visit, Voter, VoterEndpoint, node_of, raft_id,
 };
+use ottla_state_machine::Token;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 use uuid::Uuid;
 

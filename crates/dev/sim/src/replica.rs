@@ -1,9 +1,9 @@
 //! One replica on one broker: the real partition core over a simulated log.
 //!
-//! `ottla-replica` runs the same core with locks, files and threads. The core has the rules for appends,
+//! `ottla-replica-manager` runs the same core with locks, files and threads. The core has the rules for appends,
 //! fetches and acknowledgements.
 
-use ottla_partition::{
+use ottla_replica_core::{
     Admitted, Effects, EpochEnd, Event, FetchPosition, FollowerFetch, IsrProposal, Origin, Partition, Role,
     Rules, View, WaitingAcks, recovery::Epochs,
 };
@@ -97,7 +97,7 @@ impl Replica {
         }
     }
 
-    /// Passes an event to the core and carries out the effects, like `Replica::on` of `ottla-replica`.
+    /// Passes an event to the core and carries out the effects, like `Replica::on` of `ottla-replica-manager`.
     pub(crate) fn on(
         &mut self,
         env: &mut Env<'_>,
@@ -163,7 +163,7 @@ impl Replica {
         self.seen_high_watermark = self.seen_high_watermark.min(at);
     }
 
-    /// Deletes the records before `to`, like `Replica::advance_log_start` of `ottla-replica`.
+    /// Deletes the records before `to`, like `Replica::advance_log_start` of `ottla-replica-manager`.
     pub(crate) fn delete_before(
         &mut self,
         env: &mut Env<'_>,
@@ -194,7 +194,7 @@ impl Replica {
         self.acknowledge(env, log, done);
     }
 
-    /// Stops the replica and fails all requests that wait for it, like `Replica::retire` of `ottla-replica`.
+    /// Stops the replica and fails all requests that wait for it, like `Replica::retire` of `ottla-replica-manager`.
     pub(crate) fn retire(&mut self, env: &mut Env<'_>, log: &mut Log, done: &mut Vec<Done>) {
         let leader_epoch = self.epoch();
         self.on(env, log, Event::Follow { leader: NO_LEADER, leader_epoch }, done);
@@ -239,7 +239,7 @@ impl Replica {
         done.push((self.tp, ticket, ErrorCode::NONE));
     }
 
-    /// Appends as leader, like `Replica::append` of `ottla-replica`. Returns the base offset.
+    /// Appends as leader, like `Replica::append` of `ottla-replica-manager`. Returns the base offset.
     pub(crate) fn append(
         &mut self,
         env: &mut Env<'_>,
@@ -314,7 +314,7 @@ impl Replica {
         effects.propose_isr
     }
 
-    /// Serves one partition of a Fetch, like the Fetch handler and `Replica::read` of `ottla-replica`.
+    /// Serves one partition of a Fetch, like the Fetch handler and `Replica::read` of `ottla-replica-manager`.
     pub(crate) fn read(
         &mut self,
         env: &mut Env<'_>,
@@ -392,7 +392,7 @@ impl Replica {
         View::of(&self.partition).check_fetch(&position, divergence)
     }
 
-    /// Appends batches from the leader, like `Replica::append_as_follower` of `ottla-replica`.
+    /// Appends batches from the leader, like `Replica::append_as_follower` of `ottla-replica-manager`.
     pub(crate) fn append_as_follower(
         &mut self,
         env: &mut Env<'_>,

@@ -5,8 +5,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_partition::{AbortedTransaction, LeaderEpochs, ProducerTable};
-use ottla_remote::{Record, RemoteSegment, SegmentId};
+use ottla_replica_core::{AbortedTransaction, LeaderEpochs, ProducerTable};
+use ottla_tiered_core::{Record, RemoteSegment, SegmentId};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use crate::{

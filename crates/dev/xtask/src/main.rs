@@ -19,7 +19,9 @@ tasks:
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["codegen", schemas] => ottla_xtask::codegen::run(Path::new(schemas), &in_repository("crates/protocol/codec"), false),
+        ["codegen", schemas] => {
+            ottla_xtask::codegen::run(Path::new(schemas), &in_repository("crates/protocol/codec"), false)
+        }
         ["codegen", schemas, "--check"] => {
             ottla_xtask::codegen::run(Path::new(schemas), &in_repository("crates/protocol/codec"), true)
         }

@@ -11,16 +11,26 @@ use house::{Crate, Source, code, crates, lines_without_tests, sources};
 /// Crates by layer. A crate may only depend on crates of lower layers.
 const LAYERS: &[&[&str]] = &[
     &["types", "metrics"],
-    &["machine", "protocol", "records"],
-    &["metadata", "partition", "config"],
-    &["controller", "groups", "share", "transactions", "security", "pki", "telemetry", "remote", "balance"],
+    &["state-machine", "codec", "records"],
+    &["metadata", "replica-core", "config"],
+    &[
+        "controller-core",
+        "groups",
+        "share-core",
+        "transactions",
+        "security-core",
+        "tls",
+        "client-metrics",
+        "tiered-core",
+        "balancer-core",
+    ],
     &["storage", "raft", "net", "bucket"],
-    &["replica", "login", "client", "http"],
-    &["cluster", "balancer"],
-    &["coordinator", "tiered"],
-    &["delivery", "backup"],
+    &["replica-manager", "sasl-providers", "client", "http"],
+    &["membership", "balancer-manager"],
+    &["coordinator-manager", "tiered-manager"],
+    &["share-manager", "backup"],
     &["router", "exporter", "tools", "console"],
-    &["broker"],
+    &["server"],
 ];
 
 /// Allowed dependencies within a layer, each with its reason.
@@ -28,7 +38,7 @@ const BESIDE: &[(&str, &str)] = &[
     // The raft log and the metadata log are in a log dir.
     ("raft", "storage"),
     // The controller computes SCRAM credentials.
-    ("controller", "security"),
+    ("controller-core", "security-core"),
 ];
 
 /// Tools outside of the layers. They may use every crate, but no crate may use them.
@@ -42,7 +52,7 @@ const IMPURE_DEPENDENCIES: &[&str] =
     &["tokio", "rocksdb", "raft", "rustls", "rustix", "socket2", "mio", "tokio-rustls", "libc", "nix"];
 
 /// Allowed exceptions. `pki` makes configurations of rustls, and opens no connection (ADR 0028).
-const PURE_USES: &[(&str, &str)] = &[("pki", "rustls")];
+const PURE_USES: &[(&str, &str)] = &[("tls", "rustls")];
 
 /// Standard modules that pure crates must not use.
 const IMPURE_MODULES: &[&str] = &["std::fs", "std::net", "std::thread"];

@@ -32,7 +32,7 @@ impl Setting {
     /// Sets a value of a subscription.
     fn set(&mut self, subscription: &'static str, name: &'static str, value: &'static str) {
         self.image.apply(&Fact::at_level(
-            ottla_protocol::persisted::metadata::ConfigRecord {
+            ottla_codec::persisted::metadata::ConfigRecord {
                 resource_type: 16,
                 resource_name: subscription.into(),
                 name: name.into(),

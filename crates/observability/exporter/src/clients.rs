@@ -5,8 +5,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use ottla_client_metrics::{ClientMetrics, Counts, Metric};
 use ottla_metrics::{Labels, Text};
-use ottla_telemetry::{ClientMetrics, Counts, Metric};
 
 /// Writes the page.
 pub(crate) fn write(mut text: Text, clients: &[Arc<ClientMetrics>]) {

@@ -1,9 +1,9 @@
 //! Partitions of the coordinators: Kafka's `group-coordinator-metrics`, `transaction-coordinator-metrics` and
 //! `share-coordinator-metrics`.
 
-use ottla_coordinator::{Coordinators, Kind, ShardState, transactions::Transactions};
+use ottla_coordinator_manager::{Coordinators, Kind, ShardState, transactions::Transactions};
 use ottla_metrics::{Labels, RecentTimes, Text};
-use ottla_share::state::ShareStates;
+use ottla_share_core::state::ShareStates;
 
 pub(crate) fn write(text: &mut Text, groups: &Coordinators, transactions: &Coordinators<Transactions>) {
     write_partitions(text, "group", groups);

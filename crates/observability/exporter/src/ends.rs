@@ -8,16 +8,16 @@ use std::{
 };
 
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
-use ottla_metadata::Image;
-use ottla_net::peer::{Connections, Peer, PeerOptions};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         ApiVersionsRequest, BrokerId, ListOffsetsRequest, TopicName,
         list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
     },
 };
-use ottla_replica::ReplicaManager;
+use ottla_metadata::Image;
+use ottla_net::peer::{Connections, Peer, PeerOptions};
+use ottla_replica_manager::ReplicaManager;
 use ottla_types::{NodeId, Offset, TopicPartition, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::time::timeout;

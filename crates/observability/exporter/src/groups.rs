@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use ottla_coordinator::{
+use ottla_coordinator_manager::{
     Pending,
     groups::{FetchedTopic, GroupType, ListGroups, ListedGroup, OffsetFetch, OffsetFetchAnswer},
 };

@@ -56,18 +56,18 @@ use std::{
 
 pub use ends::Leaders;
 use futures::future::join;
-use ottla_cluster::controller::ControllerAddress;
-use ottla_coordinator::{Coordinators, transactions::Transactions};
-use ottla_delivery::{Deliveries, QueueStatus};
+use ottla_client_metrics::Telemetry;
+use ottla_coordinator_manager::{Coordinators, transactions::Transactions};
+use ottla_membership::controller::ControllerAddress;
 use ottla_metadata::ImageCell;
 use ottla_metrics::{Metrics, Rates, Text};
 use ottla_net::Admission;
 use ottla_raft::{QuorumView, Status};
-use ottla_replica::ReplicaManager;
-use ottla_security::quotas::Quotas;
-use ottla_share::state::ShareStates;
-use ottla_telemetry::Telemetry;
-use ottla_tiered::Tiering;
+use ottla_replica_manager::ReplicaManager;
+use ottla_security_core::quotas::Quotas;
+use ottla_share_core::state::ShareStates;
+use ottla_share_manager::{Deliveries, QueueStatus};
+use ottla_tiered_manager::Tiering;
 use ottla_types::{Clock, NodeId};
 use parking_lot::Mutex;
 use tokio::{

@@ -1,7 +1,7 @@
 //! Syncs and compaction of logs: Kafka's `LogFlushStats`, `LogCleaner` and `LogCleanerManager`.
 
 use ottla_metrics::{Labels, QUANTILES, Text, Timings};
-use ottla_replica::{CleanerStatus, DirStatus, ReplicaManager};
+use ottla_replica_manager::{CleanerStatus, DirStatus, ReplicaManager};
 
 /// Name of a metric of log dirs, its help, and its value if it is known.
 type OfDir = (&'static str, &'static str, fn(&DirStatus) -> Option<f64>);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_metadata::{Image, Partition};
 use ottla_metrics::{Labels, Metrics, Text};
-use ottla_replica::{Replica, ReplicaManager, View};
+use ottla_replica_manager::{Replica, ReplicaManager, View};
 use ottla_types::{NO_LEADER, NodeId};
 
 use crate::{Detail, running::Running};

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use ottla_metrics::{Labels, Text};
-use ottla_security::quotas::{Group, Kind, Quotas, Usage};
+use ottla_security_core::quotas::{Group, Kind, Quotas, Usage};
 use ottla_types::Millis;
 
 pub(crate) fn write(text: &mut Text, quotas: &Quotas, now: Millis) {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_metrics::report::{Disk, Queue, Report, TopicState, TopicUse, part};
-use ottla_replica::{HostedTopic, ReplicaManager};
+use ottla_replica_manager::{HostedTopic, ReplicaManager};
 
 use crate::{Broker, Exporter, groups::KnownGroups, running::Running, shares};
 

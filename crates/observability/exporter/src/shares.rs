@@ -3,8 +3,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_delivery::{Deliveries, QueueStatus};
 use ottla_metrics::{Labels, Text};
+use ottla_share_manager::{Deliveries, QueueStatus};
 use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::Detail;

@@ -1,7 +1,7 @@
 //! Tiered storage: copies, remote reads, deletions, and their lag.
 
 use ottla_metrics::{Labels, Text};
-use ottla_tiered::{Counts, Progress, Tiering};
+use ottla_tiered_manager::{Counts, Progress, Tiering};
 
 use crate::Detail;
 

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use ottla_metrics::{Flow, Labels, Rates, Text, Traffic};
-use ottla_replica::ReplicaManager;
+use ottla_replica_manager::ReplicaManager;
 
 use crate::Detail;
 

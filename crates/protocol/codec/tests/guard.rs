@@ -9,10 +9,10 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 use bytes::Bytes;
-use ottla_protocol::guard::{self, Fault, Limits};
-use ottla_protocol::messages::*;
-use ottla_protocol::samples::{self, Fill};
-use ottla_protocol::{DecodeError, api, for_each_api, for_each_record};
+use ottla_codec::guard::{self, Fault, Limits};
+use ottla_codec::messages::*;
+use ottla_codec::samples::{self, Fill};
+use ottla_codec::{DecodeError, api, for_each_api, for_each_record};
 use size::sized;
 use support::numbers;
 
@@ -69,14 +69,14 @@ macro_rules! decoders {
     ($($key:literal => $request:ident, $response:ident;)*) => {
         fn decode_request(key: i16, version: i16, mut body: Bytes) -> Result<(), DecodeError> {
             match key {
-                $($key => ottla_protocol::decode::<$request>(key, version, &mut body).map(drop),)*
+                $($key => ottla_codec::decode::<$request>(key, version, &mut body).map(drop),)*
                 _ => panic!("unknown key {key}"),
             }
         }
 
         fn decode_response(key: i16, version: i16, mut body: Bytes) -> Result<(), DecodeError> {
             match key {
-                $($key => ottla_protocol::decode_response::<$response>(key, version, &mut body).map(drop),)*
+                $($key => ottla_codec::decode_response::<$response>(key, version, &mut body).map(drop),)*
                 _ => panic!("unknown key {key}"),
             }
         }
@@ -222,9 +222,9 @@ macro_rules! records {
     ($($module:ident::$record:ident;)*) => {
         #[test]
         fn limits_allocations_when_a_byte_of_a_record_changes() {
-            use ottla_protocol::{Decodable, Message};
+            use ottla_codec::{Decodable, Message};
             $({
-                use ottla_protocol::persisted::$module::$record as Record;
+                use ottla_codec::persisted::$module::$record as Record;
                 for version in Record::VERSIONS.min..=Record::VERSIONS.max {
                     let body = samples::record(stringify!($record), version, Fill::All, &mut numbers(29))
                         .expect("a sample");

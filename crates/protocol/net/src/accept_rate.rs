@@ -6,7 +6,7 @@
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
-use ottla_security::quotas::{Usage, Window};
+use ottla_security_core::quotas::{Usage, Window};
 use ottla_types::Millis;
 use parking_lot::Mutex;
 

@@ -1,6 +1,6 @@
 //! Paused connections: a client above its quota gets its response at once, and its next request waits.
 
-use ottla_security::quotas::Window;
+use ottla_security_core::quotas::Window;
 use tokio::{net::TcpSocket, time::timeout};
 
 use super::{AcceptRates, connection::LEFT_CHECK_INTERVAL, tests::*};

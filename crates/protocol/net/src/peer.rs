@@ -14,8 +14,8 @@ use std::{io, net::SocketAddr, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
+use ottla_codec::{DecodeError, EncodeError, Request, messages::OttlaActAsRequest};
 use ottla_metrics::Channel;
-use ottla_protocol::{DecodeError, EncodeError, Request, messages::OttlaActAsRequest};
 use rustix::net::sockopt;
 use tokio::{
     net::TcpStream,

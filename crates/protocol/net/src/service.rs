@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use ottla_security::Principal;
+use ottla_security_core::Principal;
 
 use crate::{Frame, SecurityProtocol};
 

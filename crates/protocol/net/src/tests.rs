@@ -12,7 +12,7 @@ pub(crate) use std::{sync::atomic::Ordering, time::Duration};
 use bytes::Bytes;
 use futures::FutureExt;
 use ottla_metrics::ResponseCounts;
-use ottla_security::Principal;
+use ottla_security_core::Principal;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},

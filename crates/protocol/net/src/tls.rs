@@ -21,8 +21,8 @@ use std::{
 
 use arc_swap::ArcSwap;
 use ottla_config::{ClientAuth, REVOCATION_LISTS, TlsConfig};
-use ottla_pki::{CertificateNames, RevocationLists, Settings, SettingsError};
-use ottla_security::PrincipalRules;
+use ottla_security_core::PrincipalRules;
+use ottla_tls::{CertificateNames, RevocationLists, Settings, SettingsError};
 use rustls::{CertificateError, ClientConfig, ServerConfig};
 use tracing::{info, warn};
 

@@ -1,6 +1,6 @@
 //! Rules for one replica of a partition: producers, leader epochs, watermarks and in-sync replicas.
 //!
-//! This crate has no files, no clock and no tasks. The driver (`ottla-replica`) owns the log. It reports
+//! This crate has no files, no clock and no tasks. The driver (`ottla-replica-manager`) owns the log. It reports
 //! events and performs the resulting [`Effects`]. The rules are the same for every replication factor.
 
 mod acks;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_config::{AcksAllFsync, TopicConfig};
 use ottla_net::blocking::Computations;
-use ottla_partition::{Admitted, BatchInfo, Effects, Origin, Role};
 use ottla_records::{
     BatchHeader, ProduceRules, Validated, check_produce,
     validate::{self, Refusal, TargetCompression},
 };
+use ottla_replica_core::{Admitted, BatchInfo, Effects, Origin, Role};
 use ottla_storage::{Log, Pin};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 use parking_lot::Mutex;
@@ -112,7 +112,7 @@ pub struct ProduceRefusal {
     /// First offset of the log; -1 if the batch was refused before the log was read.
     pub log_start: Offset,
     /// This leader's epoch, if it has appended nothing from the producer
-    /// ([`ottla_partition::Partition::epoch_if_no_appends`]).
+    /// ([`ottla_replica_core::Partition::epoch_if_no_appends`]).
     pub epoch_if_no_appends: Option<LeaderEpoch>,
 }
 
@@ -233,7 +233,7 @@ impl Replica {
         self.with_unless(DiskState::Hangs, ticket).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
-    /// Calls [`ottla_partition::Partition::commits_alone`]. False if the disk hangs.
+    /// Calls [`ottla_replica_core::Partition::commits_alone`]. False if the disk hangs.
     pub fn commits_alone(&self, epoch: LeaderEpoch) -> bool {
         self.with_unless(DiskState::Hangs, |owned| owned.partition.commits_alone(epoch)).unwrap_or(false)
     }

@@ -9,11 +9,11 @@ use std::{
     time::Duration,
 };
 
-use ottla_metadata::{directory, feature};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerId,
     assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData},
 };
+use ottla_metadata::{directory, feature};
 use ottla_types::{ErrorCode, NodeId, TopicId, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::watch};

@@ -2,8 +2,8 @@
 
 use bytes::BytesMut;
 use ottla_net::Part;
-use ottla_partition::FetchPosition;
 use ottla_records::{Batch, BatchHeader};
+use ottla_replica_core::FetchPosition;
 use ottla_types::{ErrorCode, Offset};
 use smallvec::{SmallVec, smallvec};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_partition::Effects;
+use ottla_replica_core::Effects;
 use ottla_types::{ErrorCode, Offset};
 
 use crate::{

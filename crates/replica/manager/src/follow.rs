@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_metrics::Flow;
-use ottla_partition::{BatchInfo, Effects, Event, Role, TransactionEnd, fetcher::Position};
 use ottla_records::{BatchError, Stamped, batches_lenient};
+use ottla_replica_core::{BatchInfo, Effects, Event, Role, TransactionEnd, fetcher::Position};
 use ottla_storage::{Fault, Log};
 use ottla_types::{LeaderEpoch, NodeId, Offset};
 use smallvec::SmallVec;

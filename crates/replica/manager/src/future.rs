@@ -8,8 +8,8 @@ use std::{
     },
 };
 
-use ottla_partition::Partition;
 use ottla_records::Stamped;
+use ottla_replica_core::Partition;
 use ottla_storage::{Fault, Log, LogReader, ReadError};
 use ottla_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;

@@ -15,7 +15,7 @@ use ottla_metadata::{
     Image, LeaderRecoveryState, Partition as Assigned, Topic, TopicsDelta, directory::WITHDRAWN,
 };
 use ottla_metrics::Counter;
-use ottla_partition::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules, recovery::Epochs};
+use ottla_replica_core::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules, recovery::Epochs};
 use ottla_storage::Log;
 use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
 

@@ -9,13 +9,13 @@ use std::{
     time::Duration,
 };
 
-use ottla_metrics::Metrics;
-use ottla_partition::{Event, IsrAnswer, IsrProposal};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerId,
     alter_partition_request::{BrokerState, PartitionData, TopicData},
     alter_partition_response,
 };
+use ottla_metrics::Metrics;
+use ottla_replica_core::{Event, IsrAnswer, IsrProposal};
 use ottla_types::{ErrorCode, FirstFew, Millis, NodeId, TopicId, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;

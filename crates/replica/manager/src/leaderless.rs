@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_partition::recovery::{Epochs, LogReport};
+use ottla_replica_core::recovery::{Epochs, LogReport};
 use ottla_types::{Millis, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;

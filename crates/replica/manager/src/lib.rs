@@ -1,6 +1,6 @@
 //! The replicas of this broker: appends, reads, replication and log dirs.
 //!
-//! [`ReplicaManager`] is the interface. A [`Replica`] applies the pure rules of `ottla-partition` to a log of
+//! [`ReplicaManager`] is the interface. A [`Replica`] applies the pure rules of `ottla-replica-core` to a log of
 //! `ottla-storage`. An append locks the partition, decides, writes once and publishes a [`View`]. A read uses
 //! the view and needs no lock that writers hold while they write. Requests with acks=all and long polls wait
 //! on shared objects. So no partition needs a task, a timer or a thread of its own.
@@ -84,7 +84,7 @@ pub use hosting::{Leadership, LeadershipListener};
 pub use manager::ReplicaManager;
 pub use offsets::{FoundOffset, Isolation, OffsetQuery};
 pub use options::ReplicaOptions;
-pub use ottla_partition::{
+pub use ottla_replica_core::{
     AbortedTransaction, EpochEnd, FetchPosition, FollowerFetch, IsrAnswer, IsrProposal, Marker, Origin,
     ProducerState, RemoteReplica, TransactionEnd, View,
     recovery::{REPORTS_TAG, encode_reports},

@@ -6,8 +6,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_partition::{BatchInfo, Marker, Partition, ProducerTable, TransactionEnd};
 use ottla_records::{Batch, BatchHeader};
+use ottla_replica_core::{BatchInfo, Marker, Partition, ProducerTable, TransactionEnd};
 use ottla_storage::{Fault, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader, ReadError};
 use ottla_types::{Clock, Millis, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_config::BrokerConfig;
 use ottla_metadata::{Image, TopicsDelta};
 use ottla_metrics::{Counter, Traffic};
-use ottla_partition::{FollowerFetch, IsrAnswer, IsrProposal, recovery::LogReport};
+use ottla_replica_core::{FollowerFetch, IsrAnswer, IsrProposal, recovery::LogReport};
 use ottla_storage::{Fault, Log, LogDir};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId,

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, task::Poll};
 
-use ottla_partition::{LeaderEpochs, View};
+use ottla_replica_core::{LeaderEpochs, View};
 use ottla_storage::TimestampHit;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 

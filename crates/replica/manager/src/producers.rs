@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use ottla_partition::{AbortedTransaction, Effects, ProducerTable};
+use ottla_replica_core::{AbortedTransaction, Effects, ProducerTable};
 use ottla_storage::{Fault, Log};
 use ottla_types::Offset;
 

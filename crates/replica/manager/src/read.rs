@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use ottla_net::{Part, blocking::block_in_place_if};
-use ottla_partition::{AbortedTransaction, EpochEnd, FetchPosition, View};
+use ottla_replica_core::{AbortedTransaction, EpochEnd, FetchPosition, View};
 use ottla_storage::{self as storage, Slice};
 use ottla_types::{ErrorCode, NodeId, Offset};
 use smallvec::SmallVec;

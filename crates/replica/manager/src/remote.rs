@@ -1,4 +1,4 @@
-//! The records of a tiered partition before its local log (KIP-405). `ottla-tiered` reads and copies them.
+//! The records of a tiered partition before its local log (KIP-405). `ottla-tiered-manager` reads and copies them.
 //!
 //! No call waits for the bucket. A call that needs a download starts it, and returns [`Poll::Pending`]. The
 //! end of the download wakes the replica's long polls, and the caller asks again.
@@ -10,7 +10,7 @@ use std::{ops::Range, sync::Arc, task::Poll};
 use bytes::Bytes;
 use ottla_config::TopicTiering;
 use ottla_net::Part;
-use ottla_partition::{AbortedTransaction, FetchPosition, LeaderEpochs, Lineage, RemoteHead, View};
+use ottla_replica_core::{AbortedTransaction, FetchPosition, LeaderEpochs, Lineage, RemoteHead, View};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, REMOTE_METADATA_TOPIC, is_internal_topic};
 use smallvec::SmallVec;
 

@@ -1,4 +1,4 @@
-//! Repairs the damaged replicas of one log dir. The rules are in `ottla_partition::repair`.
+//! Repairs the damaged replicas of one log dir. The rules are in `ottla_replica_core::repair`.
 
 mod sources;
 
@@ -8,7 +8,7 @@ use std::{
 };
 
 use ottla_metadata::directory;
-use ottla_partition::{
+use ottla_replica_core::{
     Event,
     repair::{Copied, Facts, Repair, Step},
 };

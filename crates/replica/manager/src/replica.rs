@@ -12,8 +12,8 @@ use arc_swap::{ArcSwap, Guard};
 use ottla_config::TopicConfig;
 use ottla_metrics::Traffic;
 use ottla_net::blocking;
-use ottla_partition::{EpochEnd, Partition, ProducerState, RemoteReplica, View, WaitingAcks};
 use ottla_records::Batch;
+use ottla_replica_core::{EpochEnd, Partition, ProducerState, RemoteReplica, View, WaitingAcks};
 use ottla_storage::{Fault, Log, LogReader, ReadError};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, ProducerId, TopicId, TopicPartition,

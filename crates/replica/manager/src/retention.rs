@@ -1,6 +1,6 @@
 //! Deletes old segments (`cleanup.policy=delete`), on one thread for each log dir.
 //!
-//! The rules are in `ottla_partition::retention`. Leaders and followers delete their own segments. Of a
+//! The rules are in `ottla_replica_core::retention`. Leaders and followers delete their own segments. Of a
 //! tiered log, only copied segments go, and their records stay readable. A check of all logs reads only
 //! memory. Long checks are followed by long pauses, so checks take about one percent of a processor's time at
 //! most.
@@ -15,7 +15,7 @@ use std::{
 };
 
 use ottla_config::TopicConfig;
-use ottla_partition::{
+use ottla_replica_core::{
     Effects, Event,
     retention::{Expired, RetentionLimits, StoredLog, StoredSegment},
 };

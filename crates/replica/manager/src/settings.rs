@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use ottla_config::{BrokerConfig, TopicConfig};
-use ottla_partition::compaction::CleaningLimits;
+use ottla_replica_core::compaction::CleaningLimits;
 use ottla_storage::LogConfig;
 
 /// Returns the settings of a partition's log. The partition number chooses the jitter, so that the partitions

@@ -3,9 +3,9 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use ottla_partition::{AbortedTransaction, LeaderEpochs, Marker, Origin, TransactionEnd};
-use ottla_protocol::persisted::control::{ControlType, EndTxnMarker, encode_marker};
+use ottla_codec::persisted::control::{ControlType, EndTxnMarker, encode_marker};
 use ottla_records::{Batch, BatchBuilder, NO_SEQUENCE, Producer};
+use ottla_replica_core::{AbortedTransaction, LeaderEpochs, Marker, Origin, TransactionEnd};
 use ottla_storage::{Fault, Log};
 use ottla_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TopicPartition};
 

@@ -6,7 +6,7 @@ mod support;
 
 use std::{fs::File, sync::Arc};
 
-use ottla_replica::ReplicaManager;
+use ottla_replica_manager::ReplicaManager;
 use ottla_types::Millis;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use support::Node;

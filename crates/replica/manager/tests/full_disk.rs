@@ -5,9 +5,9 @@ mod support;
 
 use std::{fs, os::unix::fs::FileExt, process::Command, sync::Arc, thread, time::Duration};
 
-use ottla_protocol::persisted::metadata::ConfigRecord;
+use ottla_codec::persisted::metadata::ConfigRecord;
 use ottla_records::BatchBuilder;
-use ottla_replica::{AppendOptions, Origin, Replica, ReplicaManager};
+use ottla_replica_manager::{AppendOptions, Origin, Replica, ReplicaManager};
 use support::{Node, batch};
 
 const ONE: AppendOptions<'static> =

@@ -1,7 +1,7 @@
 //! Errors for resources that the client may not use.
 
 use ottla_metadata::ResourceType;
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::RequestContext;
@@ -59,7 +59,7 @@ mod tests {
         atomic::{AtomicUsize, Ordering},
     };
 
-    use ottla_protocol::messages::{
+    use ottla_codec::messages::{
         AlterConfigsRequest, IncrementalAlterConfigsRequest, alter_configs_request,
         incremental_alter_configs_request,
     };

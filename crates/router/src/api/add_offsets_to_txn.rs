@@ -7,12 +7,12 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{
+use ottla_codec::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use ottla_coordinator_manager::{
     Coordinators, Outcome,
     transactions::{AddPartitions, Transactions},
 };
-use ottla_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, OFFSETS_TOPIC, TopicPartition};
 
 use crate::{

@@ -8,19 +8,19 @@
 
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{
-    Coordinators, Outcome, Pending,
-    transactions::{AddPartitions, Transactions, VerifyPartitions},
-};
-use ottla_metadata::{Image, ImageCell};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TransactionalId,
     add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction},
     add_partitions_to_txn_response::{
         AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
     },
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_coordinator_manager::{
+    Coordinators, Outcome, Pending,
+    transactions::{AddPartitions, Transactions, VerifyPartitions},
+};
+use ottla_metadata::{Image, ImageCell};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicPartition, is_internal_topic};
 
 use crate::{
@@ -233,7 +233,7 @@ fn results(
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::TopicName;
+    use ottla_codec::messages::TopicName;
 
     use super::*;
     use crate::{testing, testing::recorded, text::wire};

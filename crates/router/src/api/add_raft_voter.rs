@@ -5,7 +5,7 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
+use ottla_codec::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_raft::{Voter, VoterChange};
 use ottla_types::ApiError;
 
@@ -75,7 +75,7 @@ impl ControllerRequest for AddRaftVoterRequest {
 mod tests {
     use std::sync::Arc;
 
-    use ottla_protocol::{api, messages::add_raft_voter_request::Listener};
+    use ottla_codec::{api, messages::add_raft_voter_request::Listener};
     use ottla_types::ErrorCode;
     use uuid::Uuid;
 

@@ -6,14 +6,14 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         AlterClientQuotasRequest, AlterClientQuotasResponse,
         alter_client_quotas_response::{EntityData, EntryData},
     },
 };
-use ottla_security::acl::Operation;
+use ottla_security_core::acl::Operation;
 use ottla_types::ApiError;
 
 use crate::{
@@ -27,7 +27,7 @@ impl ControllerRequest for AlterClientQuotasRequest {
     const NEEDS: Operation = Operation::AlterConfigs;
 
     fn refuse(&self, _: i16, error: &ApiError) -> AlterClientQuotasResponse {
-        let entity = |entry: &ottla_protocol::messages::alter_client_quotas_request::EntryData| {
+        let entity = |entry: &ottla_codec::messages::alter_client_quotas_request::EntryData| {
             let parts = entry.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone()));
             parts.collect::<BTreeMap<StrBytes, Option<StrBytes>>>()
         };

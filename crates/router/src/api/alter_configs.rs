@@ -5,11 +5,11 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AlterConfigsRequest, AlterConfigsResponse, alter_configs_request::AlterConfigsResource,
     alter_configs_response::AlterConfigsResourceResponse,
 };
-use ottla_security::acl::Operation;
+use ottla_security_core::acl::Operation;
 use ottla_types::ApiError;
 
 use crate::{

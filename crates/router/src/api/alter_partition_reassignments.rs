@@ -5,7 +5,7 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
     alter_partition_reassignments_response::{ReassignablePartitionResponse, ReassignableTopicResponse},

@@ -5,15 +5,15 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, TopicName,
         alter_replica_log_dirs_response::{AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult},
     },
 };
-use ottla_replica::ReplicaManager;
-use ottla_security::acl::{Operation, Resource};
+use ottla_replica_manager::ReplicaManager;
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicPartition};
 
 use crate::{Authorization, Handler, Reply, RequestContext};
@@ -102,8 +102,7 @@ impl AlterReplicaLogDirs {
 
 #[cfg(test)]
 mod tests {
-    use ottla_metadata::{Fact, Image};
-    use ottla_protocol::{
+    use ottla_codec::{
         messages::{
             DescribeLogDirsRequest,
             alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic},
@@ -111,7 +110,8 @@ mod tests {
         },
         persisted::metadata::{MetadataRecord, PartitionRecord, TopicRecord},
     };
-    use ottla_replica::ReplicaOptions;
+    use ottla_metadata::{Fact, Image};
+    use ottla_replica_manager::ReplicaOptions;
     use ottla_storage::{DirOptions, LogDir, MetaProperties};
     use ottla_types::Clock;
     use uuid::Uuid;

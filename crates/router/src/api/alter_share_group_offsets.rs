@@ -4,17 +4,17 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
-use ottla_coordinator::groups::share::{AlterShareOffsets, StartOffsets};
-use ottla_metadata::Image;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AlterShareGroupOffsetsRequest as Request, AlterShareGroupOffsetsResponse as Response,
     alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic as NamedTopic,
     alter_share_group_offsets_response::{
         AlterShareGroupOffsetsResponsePartition as Partition, AlterShareGroupOffsetsResponseTopic as Topic,
     },
 };
-use ottla_security::acl::{Operation, Resource};
-use ottla_share::{MAX_GROUP_ID_BYTES, UNKNOWN_START};
+use ottla_coordinator_manager::groups::share::{AlterShareOffsets, StartOffsets};
+use ottla_metadata::Image;
+use ottla_security_core::acl::{Operation, Resource};
+use ottla_share_core::{MAX_GROUP_ID_BYTES, UNKNOWN_START};
 use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
 
 use crate::{
@@ -125,7 +125,7 @@ fn response(mut results: Vec<Topic>, failed: &BTreeMap<TopicPartitionId, ApiErro
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::{
+    use ottla_codec::messages::{
         TopicName, alter_share_group_offsets_request::AlterShareGroupOffsetsRequestPartition as Wanted,
     };
 

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     alter_user_scram_credentials_response::AlterUserScramCredentialsResult,
 };
@@ -21,7 +21,7 @@ impl ControllerRequest for AlterUserScramCredentialsRequest {
     fn refuse(&self, _: i16, error: &ApiError) -> AlterUserScramCredentialsResponse {
         let deleted = self.deletions.iter().map(|one| &one.name);
         let users: BTreeSet<_> = deleted.chain(self.upsertions.iter().map(|one| &one.name)).collect();
-        let result = |user: &ottla_protocol::StrBytes| {
+        let result = |user: &ottla_codec::StrBytes| {
             AlterUserScramCredentialsResult::default()
                 .with_user(user.clone())
                 .with_error_code(error.code.0)

@@ -9,14 +9,14 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::{FeatureRange, Image, ImageCell, ResourceType, feature};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes, api,
     messages::{
         ApiVersionsRequest, ApiVersionsResponse,
         api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey},
     },
 };
+use ottla_metadata::{FeatureRange, Image, ImageCell, ResourceType, feature};
 use ottla_types::{ErrorCode, NodeId};
 
 use crate::{Authorization, Handler, KRaftVersion, Reply, RequestContext, Served};
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn lists_own_versions_when_version_is_unknown() {
-        let frame = ottla_protocol::encode_response(18, 0, 7, &unsupported(&(0..=5))).expect("it encodes");
+        let frame = ottla_codec::encode_response(18, 0, 7, &unsupported(&(0..=5))).expect("it encodes");
         assert_eq!(&frame[..], [0, 0, 0, 16, 0, 0, 0, 7, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5]);
     }
 }

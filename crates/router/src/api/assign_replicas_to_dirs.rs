@@ -4,9 +4,9 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_cluster::controller::OwnRequest;
-use ottla_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
-use ottla_security::acl::Operation;
+use ottla_codec::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
+use ottla_membership::controller::OwnRequest;
+use ottla_security_core::acl::Operation;
 use ottla_types::ApiError;
 
 use crate::controller_request::{CommandRequest, ControllerRequest, OnController};

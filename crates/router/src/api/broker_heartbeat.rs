@@ -5,9 +5,9 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_cluster::controller::OwnRequest;
-use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
-use ottla_security::acl::Operation;
+use ottla_codec::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use ottla_membership::controller::OwnRequest;
+use ottla_security_core::acl::Operation;
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{

@@ -13,11 +13,11 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_cluster::controller::OwnRequest;
-use ottla_controller::{Command, registration_refusal};
+use ottla_codec::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
+use ottla_controller_core::{Command, registration_refusal};
+use ottla_membership::controller::OwnRequest;
 use ottla_metadata::ImageCell;
-use ottla_protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
-use ottla_security::acl::Operation;
+use ottla_security_core::acl::Operation;
 use ottla_types::{ApiError, ErrorCode};
 use tracing::warn;
 
@@ -103,12 +103,12 @@ impl CommandRequest for BrokerRegistrationRequest {
 
 #[cfg(test)]
 mod tests {
-    use ottla_metadata::{Fact, Image};
-    use ottla_protocol::{
+    use ottla_codec::{
         api,
         messages::{BrokerId, broker_registration_request::Listener},
         persisted::metadata::{RegisterBrokerRecord, register_broker_record::BrokerEndpoint},
     };
+    use ottla_metadata::{Fact, Image};
     use ottla_types::NodeId;
     use uuid::Uuid;
 

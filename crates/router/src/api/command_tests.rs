@@ -4,9 +4,7 @@
 
 use std::sync::Arc;
 
-use ottla_controller::{Answer, Command};
-use ottla_net::Next;
-use ottla_protocol::{
+use ottla_codec::{
     Request,
     messages::{
         AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
@@ -16,6 +14,8 @@ use ottla_protocol::{
         alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
     },
 };
+use ottla_controller_core::{Answer, Command};
+use ottla_net::Next;
 use ottla_raft::VoterChange;
 use ottla_types::{ApiError, ErrorCode};
 use uuid::Uuid;

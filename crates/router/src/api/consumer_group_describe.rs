@@ -4,16 +4,16 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_coordinator::groups::{
+use ottla_codec::messages::{
+    ConsumerGroupDescribeRequest as Request, ConsumerGroupDescribeResponse as Response, TopicName,
+    consumer_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions},
+};
+use ottla_coordinator_manager::groups::{
     consumer::{Consumer, DescribeConsumerGroup, DescribedConsumerGroup},
     modern::MemberView,
 };
 use ottla_metadata::Image;
-use ottla_protocol::messages::{
-    ConsumerGroupDescribeRequest as Request, ConsumerGroupDescribeResponse as Response, TopicName,
-    consumer_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions},
-};
-use ottla_security::acl::Resource;
+use ottla_security_core::acl::Resource;
 use ottla_types::{ApiError, TopicPartitionId};
 
 use crate::{
@@ -124,13 +124,13 @@ impl Viewer<'_> {
 mod tests {
     use std::sync::Arc;
 
-    use ottla_coordinator::groups::{
+    use ottla_codec::{encode_response, messages::GroupId, persisted::metadata::TopicRecord};
+    use ottla_coordinator_manager::groups::{
         consumer::Assignor,
         modern::{Current, Described, GroupState},
     };
     use ottla_metadata::Fact;
-    use ottla_protocol::{encode_response, messages::GroupId, persisted::metadata::TopicRecord};
-    use ottla_security::acl::Operation;
+    use ottla_security_core::acl::Operation;
     use ottla_types::{ErrorCode, TopicId};
     use uuid::Uuid;
 

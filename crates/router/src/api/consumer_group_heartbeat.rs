@@ -4,17 +4,17 @@
 
 use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
 
+use ottla_codec::messages::{
+    ConsumerGroupHeartbeatRequest as Request, ConsumerGroupHeartbeatResponse as Response,
+    consumer_group_heartbeat_response::{Assignment, TopicPartitions},
+};
 use ottla_config::Pattern;
-use ottla_coordinator::groups::{
+use ottla_coordinator_manager::groups::{
     consumer::{Consumer, ConsumerAnswer, ConsumerHeartbeat, TopicFilter},
     modern::{Current, JOIN_EPOCH},
 };
 use ottla_net::blocking::Computations;
-use ottla_protocol::messages::{
-    ConsumerGroupHeartbeatRequest as Request, ConsumerGroupHeartbeatResponse as Response,
-    consumer_group_heartbeat_response::{Assignment, TopicPartitions},
-};
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
 
 use crate::{
@@ -122,7 +122,7 @@ fn assignment(current: &Current<Consumer>) -> Assignment {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions as Owned;
+    use ottla_codec::messages::consumer_group_heartbeat_request::TopicPartitions as Owned;
     use uuid::Uuid;
 
     use super::*;

@@ -4,9 +4,7 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::messages::{
-    CreateAclsRequest, CreateAclsResponse, create_acls_response::AclCreationResult,
-};
+use ottla_codec::messages::{CreateAclsRequest, CreateAclsResponse, create_acls_response::AclCreationResult};
 use ottla_types::ApiError;
 
 use crate::{

@@ -5,11 +5,11 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse},
 };
-use ottla_security::{
+use ottla_security_core::{
     Principal,
     acl::{Operation, Resource},
     token,

@@ -4,11 +4,11 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, create_partitions_request::CreatePartitionsTopic,
     create_partitions_response::CreatePartitionsTopicResult,
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{

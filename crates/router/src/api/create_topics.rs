@@ -6,12 +6,12 @@
 
 use std::{collections::HashSet, ops::RangeInclusive, time::Duration};
 
-use ottla_cluster::controller::OwnRequest;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     CreateTopicsRequest, CreateTopicsResponse, create_topics_request::CreatableTopic,
     create_topics_response::CreatableTopicResult,
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_membership::controller::OwnRequest;
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
@@ -80,7 +80,7 @@ impl CommandRequest for CreateTopicsRequest {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::{api, encode_response};
+    use ottla_codec::{api, encode_response};
     use ottla_types::{ErrorCode, TopicId};
 
     use super::*;

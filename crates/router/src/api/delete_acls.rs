@@ -4,10 +4,10 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_metadata::AclFilter;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DeleteAclsRequest, DeleteAclsResponse, delete_acls_response::DeleteAclsFilterResult,
 };
+use ottla_metadata::AclFilter;
 use ottla_types::ApiError;
 
 use crate::{

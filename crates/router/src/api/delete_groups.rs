@@ -7,11 +7,11 @@
 
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{Coordinators, Outcome, groups::DeleteGroup};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, GroupId, delete_groups_response::DeletableGroupResult,
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_coordinator_manager::{Coordinators, Outcome, groups::DeleteGroup};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{Authorization, Handler, Reply, RequestContext, coordinators::groups::ask_all, text::shared};

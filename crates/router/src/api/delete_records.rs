@@ -8,13 +8,13 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DeleteRecordsRequest, DeleteRecordsResponse, TopicName,
     delete_records_request::DeleteRecordsPartition,
     delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult},
 };
-use ottla_replica::{Replica, ReplicaManager, Ticket};
-use ottla_security::acl::{Operation, Resource};
+use ottla_replica_manager::{Replica, ReplicaManager, Ticket};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, Offset, is_internal_topic};
 
 use crate::{

@@ -7,14 +7,14 @@ use std::{
     ops::RangeInclusive,
 };
 
-use ottla_coordinator::groups::share::DeleteShareOffsets;
-use ottla_metadata::Image;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DeleteShareGroupOffsetsRequest as Request, DeleteShareGroupOffsetsResponse as Response,
     delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic as NamedTopic,
     delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as Topic,
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_coordinator_manager::groups::share::DeleteShareOffsets;
+use ottla_metadata::Image;
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode, TopicId};
 
 use crate::{
@@ -97,7 +97,7 @@ fn response(mut results: Vec<Topic>, failed: &BTreeMap<TopicId, ApiError>) -> Re
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::TopicName;
+    use ottla_codec::messages::TopicName;
 
     use super::*;
     use crate::{

@@ -4,12 +4,12 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DeleteShareGroupStateRequest, DeleteShareGroupStateResponse,
     delete_share_group_state_request::PartitionData,
     delete_share_group_state_response::{DeleteStateResult, PartitionResult},
 };
-use ottla_share::{ShareKey, state::Delete};
+use ottla_share_core::{ShareKey, state::Delete};
 use ottla_types::ApiError;
 
 use crate::coordinators::share_states::{StateApi, state_messages};

@@ -5,11 +5,11 @@
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
-use ottla_metadata::{Image, ImageCell};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse, TopicName, delete_topics_response::DeletableTopicResult,
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_metadata::{Image, ImageCell};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode, TopicId};
 use uuid::Uuid;
 
@@ -147,12 +147,12 @@ impl CommandRequest for DeleteTopicsRequest {
 
 #[cfg(test)]
 mod tests {
-    use ottla_controller::Command;
-    use ottla_metadata::Fact;
-    use ottla_protocol::{
+    use ottla_codec::{
         StrBytes, api, encode_response, messages::delete_topics_request::DeleteTopicState,
         persisted::metadata::TopicRecord,
     };
+    use ottla_controller_core::Command;
+    use ottla_metadata::Fact;
     use ottla_types::TopicId;
 
     use super::*;

@@ -5,12 +5,12 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::{AclFilter, ImageCell};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DescribeAclsRequest, DescribeAclsResponse,
     describe_acls_response::{AclDescription, DescribeAclsResource},
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_metadata::{AclFilter, ImageCell};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{Authorization, Handler, Reply, RequestContext, access::denied::denied, text::message};

@@ -5,13 +5,13 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::{ImageCell, QuotaEntity};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DescribeClientQuotasRequest, DescribeClientQuotasResponse,
     describe_client_quotas_request::ComponentData,
     describe_client_quotas_response::{EntityData, EntryData, ValueData},
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_metadata::{ImageCell, QuotaEntity};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
@@ -154,8 +154,8 @@ fn accepts(wanted: &BTreeMap<&str, Match<'_>>, strict: bool, entity: &QuotaEntit
 
 #[cfg(test)]
 mod tests {
+    use ottla_codec::persisted::metadata::{ClientQuotaRecord, client_quota_record};
     use ottla_metadata::{Fact, Image};
-    use ottla_protocol::persisted::metadata::{ClientQuotaRecord, client_quota_record};
 
     use super::*;
     use crate::testing::ask;

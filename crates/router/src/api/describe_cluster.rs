@@ -5,14 +5,14 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::ImageCell;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         BrokerId, DescribeClusterRequest, DescribeClusterResponse,
         describe_cluster_response::DescribeClusterBroker,
     },
 };
+use ottla_metadata::ImageCell;
 use ottla_types::ErrorCode;
 
 use super::metadata::any_broker;

@@ -9,13 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_config::{
-    ConfigEntry, ConfigSynonym, Layers, Settings, describe_broker, describe_broker_default,
-    describe_client_metrics, describe_group, describe_topic,
-};
-use ottla_controller::check_topic_name;
-use ottla_metadata::{ConfigResource, ConfigValues, Image, ImageCell, ResourceType};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         DescribeConfigsRequest, DescribeConfigsResponse,
@@ -25,7 +19,13 @@ use ottla_protocol::{
         },
     },
 };
-use ottla_security::acl::Operation;
+use ottla_config::{
+    ConfigEntry, ConfigSynonym, Layers, Settings, describe_broker, describe_broker_default,
+    describe_client_metrics, describe_group, describe_topic,
+};
+use ottla_controller_core::check_topic_name;
+use ottla_metadata::{ConfigResource, ConfigValues, Image, ImageCell, ResourceType};
+use ottla_security_core::acl::Operation;
 use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use crate::{
@@ -237,7 +237,7 @@ fn result(entry: ConfigEntry, request: &DescribeConfigsRequest) -> DescribeConfi
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::{api, encode_response};
+    use ottla_codec::{api, encode_response};
 
     use super::*;
 

@@ -5,8 +5,7 @@
 
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::ImageCell;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
@@ -15,7 +14,8 @@ use ottla_protocol::{
     },
     persisted::metadata::DelegationTokenRecord,
 };
-use ottla_security::{
+use ottla_metadata::ImageCell;
+use ottla_security_core::{
     acl::{Operation, Resource},
     token,
 };
@@ -111,7 +111,7 @@ fn names_requester(version: i16) -> bool {
 mod tests {
     use ottla_metadata::{Fact, Image};
     use ottla_net::SecurityProtocol;
-    use ottla_security::Principal;
+    use ottla_security_core::Principal;
 
     use super::*;
     use crate::testing::{answer, context, only};

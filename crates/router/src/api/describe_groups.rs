@@ -5,15 +5,15 @@
 
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{
-    Coordinators, Outcome,
-    groups::{DescribeGroup, DescribedGroup as Group, DescribedMember as Member},
-};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, GroupId,
     describe_groups_response::{DescribedGroup, DescribedGroupMember},
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_coordinator_manager::{
+    Coordinators, Outcome,
+    groups::{DescribeGroup, DescribedGroup as Group, DescribedMember as Member},
+};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
@@ -119,7 +119,7 @@ fn found(described: DescribedGroup, group: &Group) -> DescribedGroup {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::StrBytes;
+    use ottla_codec::StrBytes;
 
     use super::*;
     use crate::{testing, testing::recorded};

@@ -10,15 +10,15 @@ use std::{
     sync::Arc,
 };
 
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
         describe_log_dirs_response::{DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic},
     },
 };
-use ottla_replica::{DescribedDir, DescribedLog, ReplicaManager};
-use ottla_security::acl::{Operation, Resource};
+use ottla_replica_manager::{DescribedDir, DescribedLog, ReplicaManager};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicPartition};
 
 use crate::{Authorization, Handler, Reply, RequestContext};

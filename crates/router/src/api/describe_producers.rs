@@ -8,13 +8,13 @@ use std::{
     sync::Arc,
 };
 
-use ottla_controller::check_topic_name;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DescribeProducersRequest, DescribeProducersResponse, ProducerId,
     describe_producers_response::{PartitionResponse, ProducerState as WireState, TopicResponse},
 };
-use ottla_replica::{ProducerState, ReplicaManager};
-use ottla_security::acl::{Operation, Resource};
+use ottla_controller_core::check_topic_name;
+use ottla_replica_manager::{ProducerState, ReplicaManager};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{

@@ -12,16 +12,16 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::ImageCell;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         BrokerId, DescribeQuorumRequest, DescribeQuorumResponse, TopicName,
         describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData},
     },
 };
+use ottla_metadata::ImageCell;
 use ottla_raft::{QuorumView, ReplicaView};
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode, METADATA_TOPIC, NO_LEADER};
 use uuid::Uuid;
 
@@ -183,7 +183,7 @@ fn refuse_all(
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::{
+    use ottla_codec::{
         api,
         messages::describe_quorum_request::{PartitionData as RequestPartition, TopicData as RequestTopic},
     };

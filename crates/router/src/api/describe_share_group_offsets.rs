@@ -13,12 +13,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use ottla_coordinator::{
-    Pending, StateStore,
-    groups::share::{InitializedPartitions, StateTopic},
-};
-use ottla_metadata::Image;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DescribeShareGroupOffsetsRequest as Request, DescribeShareGroupOffsetsResponse as Response, GroupId,
     TopicName,
     describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic as NamedTopic,
@@ -28,8 +23,13 @@ use ottla_protocol::messages::{
         DescribeShareGroupOffsetsResponseTopic as Topic,
     },
 };
-use ottla_security::acl::{Operation, Resource};
-use ottla_share::{MAX_GROUP_ID_BYTES, ShareKey, StateSummary, UNKNOWN_START};
+use ottla_coordinator_manager::{
+    Pending, StateStore,
+    groups::share::{InitializedPartitions, StateTopic},
+};
+use ottla_metadata::Image;
+use ottla_security_core::acl::{Operation, Resource};
+use ottla_share_core::{MAX_GROUP_ID_BYTES, ShareKey, StateSummary, UNKNOWN_START};
 use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
 use tokio::time::Instant;
 
@@ -219,7 +219,7 @@ fn fill_partition(partition: &mut Partition, summary: &StateSummary, end: Option
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::encode_response;
+    use ottla_codec::encode_response;
 
     use super::*;
     use crate::testing::{allowing, context, image_with_topics, topic_partition};

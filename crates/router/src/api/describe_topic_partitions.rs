@@ -8,8 +8,7 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::{Image, ImageCell, Partition, Topic};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
@@ -18,7 +17,8 @@ use ottla_protocol::{
         },
     },
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_metadata::{Image, ImageCell, Partition, Topic};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, is_internal_topic};
 
 use super::metadata;

@@ -2,15 +2,15 @@
 
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{
-    Coordinators, Outcome,
-    transactions::{DescribeTransaction, Transaction, Transactions},
-};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName, TransactionalId,
     describe_transactions_response::{TopicData, TransactionState},
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_coordinator_manager::{
+    Coordinators, Outcome,
+    transactions::{DescribeTransaction, Transaction, Transactions},
+};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicPartition};
 
 use crate::{

@@ -4,15 +4,15 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::{ImageCell, Security};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
         describe_user_scram_credentials_response::{CredentialInfo, DescribeUserScramCredentialsResult},
     },
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_metadata::{ImageCell, Security};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{Authorization, Handler, Reply, RequestContext};

@@ -5,7 +5,7 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     ElectLeadersRequest, ElectLeadersResponse,
     elect_leaders_response::{PartitionResult, ReplicaElectionResult},
 };
@@ -54,7 +54,7 @@ fn has_whole_error(version: i16) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::{
+    use ottla_codec::{
         api,
         messages::{TopicName, elect_leaders_request::TopicPartitions},
     };

@@ -5,12 +5,12 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{
+use ottla_codec::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
+use ottla_coordinator_manager::{
     Coordinators, Outcome,
     transactions::{EndTxn as End, ProducerAnswer, Transactions},
 };
-use ottla_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{

@@ -8,12 +8,12 @@
 use std::{net::IpAddr, ops::RangeInclusive, sync::Arc};
 
 use bytes::{Buf, Bytes, BytesMut};
-use ottla_net::{Frame, Next, Part};
-use ottla_protocol::{
+use ottla_codec::{
     api, header,
     messages::{EnvelopeRequest, EnvelopeResponse},
 };
-use ottla_security::{
+use ottla_net::{Frame, Next, Part};
+use ottla_security_core::{
     Principal,
     acl::{Operation, Resource},
 };
@@ -191,13 +191,13 @@ mod tests {
     };
 
     use bytes::BufMut;
-    use ottla_controller::{Answer, Command};
-    use ottla_protocol::{
+    use ottla_codec::{
         Encodable, encode_request,
         messages::{CreateTopicsRequest, CreateTopicsResponse, EnvelopeRequest as Wire, HeartbeatRequest},
     };
+    use ottla_controller_core::{Answer, Command};
     use ottla_raft::SubmitError;
-    use ottla_security::quotas::{Kind, Quotas};
+    use ottla_security_core::quotas::{Kind, Quotas};
     use ottla_types::{Clock, Millis};
 
     use super::*;
@@ -297,7 +297,7 @@ mod tests {
         let (node, quorum) = node(created());
         let mut ctx = testing::context(api::ENVELOPE, 0);
         ctx.authorizer = testing::only(super_user);
-        let topic = ottla_protocol::messages::create_topics_request::CreatableTopic::default();
+        let topic = ottla_codec::messages::create_topics_request::CreatableTopic::default();
         let request = CreateTopicsRequest::default().with_timeout_ms(1000).with_topics(vec![topic]);
         let frame = encode_request(7, 33, None, &request).expect("encodes").slice(PREFIX..);
         let answer = testing::answer(serve(&node, &ctx, envelope(frame))).await;
@@ -354,7 +354,7 @@ mod tests {
     #[tokio::test]
     async fn returns_not_controller_for_the_whole_envelope() {
         let (node, _) = node(Err(SubmitError::NotLeader { leader: Some(2) }));
-        let topic = ottla_protocol::messages::create_topics_request::CreatableTopic::default();
+        let topic = ottla_codec::messages::create_topics_request::CreatableTopic::default();
         let request = CreateTopicsRequest::default().with_timeout_ms(1000).with_topics(vec![topic]);
         let frame = encode_request(7, 33, None, &request).expect("encodes").slice(PREFIX..);
         let answer = testing::ask(&node, 0, envelope(frame)).await;

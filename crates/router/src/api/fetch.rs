@@ -38,14 +38,14 @@ mod waiting_tests;
 
 use std::{sync::Arc, time::Duration};
 
+use ottla_codec::{StrBytes, messages::FetchRequest};
 use ottla_metrics::FetchSessionCounts;
 use ottla_net::{
     Work,
     blocking::{block_in_place_if, lock},
 };
-use ottla_protocol::{StrBytes, messages::FetchRequest};
-use ottla_replica::{LongPoll, REPAIR_TAG, ReadAs, ReplicaManager};
-use ottla_security::acl::{Operation, Resource};
+use ottla_replica_manager::{LongPoll, REPAIR_TAG, ReadAs, ReplicaManager};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, Millis};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;

@@ -6,8 +6,7 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::ImageCell;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         FetchSnapshotRequest, FetchSnapshotResponse, TopicName, fetch_snapshot_request,
@@ -16,8 +15,9 @@ use ottla_protocol::{
         },
     },
 };
+use ottla_metadata::ImageCell;
 use ottla_raft::SnapshotId;
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, METADATA_TOPIC};
 use tracing::error;
 
@@ -133,7 +133,7 @@ fn names_endpoints(ctx: &RequestContext) -> bool {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use ottla_protocol::messages::{BrokerId, fetch_snapshot_request::TopicSnapshot as AskedTopic};
+    use ottla_codec::messages::{BrokerId, fetch_snapshot_request::TopicSnapshot as AskedTopic};
 
     use super::*;
     use crate::testing::{FakeLog, FakeQuorum, ask, image};

@@ -14,15 +14,15 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::{Image, ImageCell, Partition};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         BrokerId, FindCoordinatorRequest, FindCoordinatorResponse, find_coordinator_response::Coordinator,
     },
 };
-use ottla_security::acl::{Operation, Resource};
-use ottla_share::ShareKey;
+use ottla_metadata::{Image, ImageCell, Partition};
+use ottla_security_core::acl::{Operation, Resource};
+use ottla_share_core::ShareKey;
 use ottla_types::{
     ErrorCode, NodeId, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, partition_for_key,
 };

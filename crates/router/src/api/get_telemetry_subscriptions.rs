@@ -5,13 +5,13 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::ImageCell;
-use ottla_protocol::{
+use ottla_client_metrics::Telemetry;
+use ottla_codec::{
     StrBytes,
     messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse},
 };
+use ottla_metadata::ImageCell;
 use ottla_records::Codec;
-use ottla_telemetry::Telemetry;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,

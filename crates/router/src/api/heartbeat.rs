@@ -4,9 +4,9 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{Coordinators, Outcome, groups};
-use ottla_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
-use ottla_security::acl::{Operation, Resource};
+use ottla_codec::messages::{HeartbeatRequest, HeartbeatResponse};
+use ottla_coordinator_manager::{Coordinators, Outcome, groups};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{Authorization, Handler, Reply, RequestContext, coordinators::groups::ask, text::shared};

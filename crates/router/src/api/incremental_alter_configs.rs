@@ -9,14 +9,14 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_controller::check_config_operations;
-use ottla_metadata::ResourceType;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     incremental_alter_configs_request::AlterConfigsResource,
     incremental_alter_configs_response::AlterConfigsResourceResponse,
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_controller_core::check_config_operations;
+use ottla_metadata::ResourceType;
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use crate::{

@@ -8,12 +8,12 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{
+use ottla_codec::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
+use ottla_coordinator_manager::{
     Coordinators, Outcome,
     transactions::{self, ProducerAnswer, ProducerIds, Transactions},
 };
-use ottla_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
-use ottla_security::acl::{Operation, Resource, ResourceKind};
+use ottla_security_core::acl::{Operation, Resource, ResourceKind};
 use ottla_types::ErrorCode;
 
 use crate::{

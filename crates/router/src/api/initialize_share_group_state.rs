@@ -5,12 +5,12 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     InitializeShareGroupStateRequest, InitializeShareGroupStateResponse,
     initialize_share_group_state_request::PartitionData,
     initialize_share_group_state_response::{InitializeStateResult, PartitionResult},
 };
-use ottla_share::{ShareKey, state::Initialize};
+use ottla_share_core::{ShareKey, state::Initialize};
 use ottla_types::ApiError;
 
 use crate::coordinators::share_states::{StateApi, state_messages};

@@ -9,14 +9,14 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{
+use ottla_codec::messages::{
+    JoinGroupRequest, JoinGroupResponse, join_group_response::JoinGroupResponseMember,
+};
+use ottla_coordinator_manager::{
     Coordinators, Outcome,
     groups::{JoinAnswer, JoinGroup as Join, JoinedMember, Protocol},
 };
-use ottla_protocol::messages::{
-    JoinGroupRequest, JoinGroupResponse, join_group_response::JoinGroupResponseMember,
-};
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{

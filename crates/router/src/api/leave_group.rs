@@ -5,12 +5,12 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{
+use ottla_codec::messages::{LeaveGroupRequest, LeaveGroupResponse, leave_group_response::MemberResponse};
+use ottla_coordinator_manager::{
     Coordinators, Outcome,
     groups::{LeaveAnswer, LeaveGroup as Leave, LeavingMember, LeftMember},
 };
-use ottla_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse, leave_group_response::MemberResponse};
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{

@@ -6,15 +6,15 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::{Image, ImageCell, ResourceType};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         ListConfigResourcesRequest, ListConfigResourcesResponse,
         list_config_resources_response::ConfigResource,
     },
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_metadata::{Image, ImageCell, ResourceType};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{Authorization, Handler, Reply, RequestContext};
@@ -102,11 +102,11 @@ fn names_types(version: i16) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use ottla_metadata::{BrokerRegistration, Endpoint, Fact};
-    use ottla_protocol::{
+    use ottla_codec::{
         api,
         persisted::metadata::{ConfigRecord, TopicRecord},
     };
+    use ottla_metadata::{BrokerRegistration, Endpoint, Fact};
     use uuid::Uuid;
 
     use super::*;

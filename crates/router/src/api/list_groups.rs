@@ -8,14 +8,14 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use futures::FutureExt;
-use ottla_coordinator::{
+use ottla_codec::messages::{
+    GroupId, ListGroupsRequest, ListGroupsResponse, list_groups_response::ListedGroup,
+};
+use ottla_coordinator_manager::{
     Coordinators, Listing,
     groups::{ListGroups as Filter, ListedGroup as Listed},
 };
-use ottla_protocol::messages::{
-    GroupId, ListGroupsRequest, ListGroupsResponse, list_groups_response::ListedGroup,
-};
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 
 use crate::text::wire;
 use crate::{Authorization, Handler, Reply, RequestContext};

@@ -21,15 +21,15 @@
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
-use ottla_metadata::ImageCell;
-use ottla_net::{Work, blocking::block_in_place};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     ListOffsetsRequest, ListOffsetsResponse,
     list_offsets_request::ListOffsetsPartition,
     list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse},
 };
-use ottla_replica::{FoundOffset, Isolation, LongPoll, OffsetQuery, Replica, ReplicaManager};
-use ottla_security::acl::{Operation, Resource};
+use ottla_metadata::ImageCell;
+use ottla_net::{Work, blocking::block_in_place};
+use ottla_replica_manager::{FoundOffset, Isolation, LongPoll, OffsetQuery, Replica, ReplicaManager};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, LeaderEpoch};
 use tokio::time::Instant;
 

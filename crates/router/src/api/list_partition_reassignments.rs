@@ -4,8 +4,8 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
-use ottla_security::acl::Operation;
+use ottla_codec::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
+use ottla_security_core::acl::Operation;
 use ottla_types::ApiError;
 
 use crate::controller_request::{CommandRequest, ControllerRequest, OnController};

@@ -6,19 +6,19 @@ use std::{ops::RangeInclusive, sync::Arc};
 
 use futures::FutureExt;
 use ottla_config::Pattern;
-use ottla_coordinator::{
+use ottla_coordinator_manager::{
     Coordinators,
     transactions::{ListTransactions as Filter, ListedTransaction, Transactions, is_state_name},
 };
 
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId,
         list_transactions_response::TransactionState,
     },
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{

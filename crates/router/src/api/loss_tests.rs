@@ -2,10 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_cluster::controller::{ActiveController, ControllerAccess};
-use ottla_metadata::{BrokerRegistration, Endpoint, Fact, Image, ImageCell};
-use ottla_net::peer::PeerOptions;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes, api,
     messages::{
         FindCoordinatorRequest, MetadataRequest, MetadataResponse, TopicName,
@@ -13,6 +10,9 @@ use ottla_protocol::{
     },
     persisted::metadata::{PartitionRecord, TopicRecord},
 };
+use ottla_membership::controller::{ActiveController, ControllerAccess};
+use ottla_metadata::{BrokerRegistration, Endpoint, Fact, Image, ImageCell};
+use ottla_net::peer::PeerOptions;
 use ottla_types::{NodeId, OFFSETS_TOPIC};
 use tokio::{
     sync::watch,

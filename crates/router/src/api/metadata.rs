@@ -22,9 +22,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_metadata::{BrokerRegistration, Image, ImageCell, Partition, Topic};
-use ottla_net::Work;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         BrokerId, MetadataRequest, MetadataResponse, TopicName,
@@ -32,7 +30,9 @@ use ottla_protocol::{
         metadata_response::{MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic},
     },
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_metadata::{BrokerRegistration, Image, ImageCell, Partition, Topic};
+use ottla_net::Work;
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, MAX_TOPIC_NAME, NO_LEADER, NodeId, TopicId, is_internal_topic};
 use uuid::Uuid;
 
@@ -371,7 +371,7 @@ pub(crate) fn leader(image: &Image, ctx: &RequestContext, partition: &Partition)
     if is_reachable(broker, ctx) {
         return (broker.id, ErrorCode::NONE);
     }
-    let says_listener = ctx.api_key != ottla_protocol::api::METADATA || knows_listener_error(ctx.api_version);
+    let says_listener = ctx.api_key != ottla_codec::api::METADATA || knows_listener_error(ctx.api_version);
     let code = if says_listener { ErrorCode::LISTENER_NOT_FOUND } else { ErrorCode::LEADER_NOT_AVAILABLE };
     (NO_LEADER, code)
 }

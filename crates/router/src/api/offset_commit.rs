@@ -9,17 +9,17 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{
-    Coordinators, Outcome,
-    groups::{CommitPartition, CommitTopic, OffsetCommit as Commit, OffsetCommitAnswer},
-};
-use ottla_metadata::{Image, ImageCell};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     OffsetCommitRequest, OffsetCommitResponse,
     offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic},
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_coordinator_manager::{
+    Coordinators, Outcome,
+    groups::{CommitPartition, CommitTopic, OffsetCommit as Commit, OffsetCommitAnswer},
+};
+use ottla_metadata::{Image, ImageCell};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicId};
 
 use crate::{
@@ -179,7 +179,7 @@ pub(super) fn fill_in(response: &mut OffsetCommitResponse, outcome: Outcome<Offs
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::TopicName;
+    use ottla_codec::messages::TopicName;
 
     use super::*;
     use crate::{testing::recorded, text::wire};

@@ -5,17 +5,17 @@
 
 use std::{collections::HashMap, ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{
-    Coordinators, Outcome,
-    groups::{OffsetDelete as Delete, OffsetDeleteAnswer, OffsetDeleteTopic},
-};
-use ottla_metadata::{Image, ImageCell};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     OffsetDeleteRequest, OffsetDeleteResponse, TopicName,
     offset_delete_request::OffsetDeleteRequestTopic,
     offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic},
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_coordinator_manager::{
+    Coordinators, Outcome,
+    groups::{OffsetDelete as Delete, OffsetDeleteAnswer, OffsetDeleteTopic},
+};
+use ottla_metadata::{Image, ImageCell};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{Authorization, Handler, Reply, RequestContext, coordinators::groups::ask, text::shared};
@@ -126,7 +126,7 @@ fn response(known: Topics, unknown: Topics, outcome: Outcome<OffsetDeleteAnswer>
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::offset_delete_request::OffsetDeleteRequestPartition;
+    use ottla_codec::messages::offset_delete_request::OffsetDeleteRequestPartition;
 
     use super::*;
     use crate::{testing::recorded, text::wire};

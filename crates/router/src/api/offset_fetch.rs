@@ -13,13 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_coordinator::{
-    Coordinators, Outcome,
-    groups::{FetchTopic, FetchedPartition, FetchedTopic, OffsetFetch as Fetch, OffsetFetchAnswer},
-};
-use ottla_metadata::{Image, ImageCell};
-use ottla_net::Work;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     GroupId, OffsetFetchRequest, OffsetFetchResponse, TopicName,
     offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics},
     offset_fetch_response::{
@@ -27,7 +21,13 @@ use ottla_protocol::messages::{
         OffsetFetchResponseTopic, OffsetFetchResponseTopics,
     },
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_coordinator_manager::{
+    Coordinators, Outcome,
+    groups::{FetchTopic, FetchedPartition, FetchedTopic, OffsetFetch as Fetch, OffsetFetchAnswer},
+};
+use ottla_metadata::{Image, ImageCell};
+use ottla_net::Work;
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicId};
 
 use crate::{

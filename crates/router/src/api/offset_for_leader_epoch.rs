@@ -8,14 +8,14 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::ImageCell;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     offset_for_leader_epoch_request::OffsetForLeaderPartition,
     offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult},
 };
-use ottla_replica::{EpochEnd, HostedTopic, ReplicaManager};
-use ottla_security::acl::{Operation, Resource};
+use ottla_metadata::ImageCell;
+use ottla_replica_manager::{EpochEnd, HostedTopic, ReplicaManager};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{Authorization, Handler, Reply, RequestContext, topics::topic_ref::TopicRef};

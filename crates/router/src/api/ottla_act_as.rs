@@ -4,8 +4,8 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::messages::{OttlaActAsRequest, OttlaConsoleResponse};
-use ottla_security::{
+use ottla_codec::messages::{OttlaActAsRequest, OttlaConsoleResponse};
+use ottla_security_core::{
     Principal,
     acl::{Operation, Resource},
 };
@@ -53,8 +53,8 @@ impl Handler for OttlaActAs {
 mod tests {
     use std::sync::Arc;
 
-    use ottla_protocol::persisted::metadata::AccessControlEntryRecord;
-    use ottla_security::acl::{Authorizer, AuthorizerOptions};
+    use ottla_codec::persisted::metadata::AccessControlEntryRecord;
+    use ottla_security_core::acl::{Authorizer, AuthorizerOptions};
 
     use super::*;
     use crate::{handler::serve, testing::context};

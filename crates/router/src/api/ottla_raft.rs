@@ -2,9 +2,9 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_protocol::messages::{OttlaRaftRequest, OttlaRaftResponse};
+use ottla_codec::messages::{OttlaRaftRequest, OttlaRaftResponse};
 use ottla_raft::{PeerInfo, RejectedSender, VoterEndpoint};
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, NodeId};
 use tracing::debug;
 

@@ -5,9 +5,9 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use futures::future::BoxFuture;
+use ottla_codec::messages::{OttlaConsoleResponse, OttlaReportRequest};
 use ottla_metrics::report::{Report, part};
-use ottla_protocol::messages::{OttlaConsoleResponse, OttlaReportRequest};
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use super::ottla_act_as::answer;

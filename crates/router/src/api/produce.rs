@@ -26,10 +26,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::FutureExt;
-use ottla_coordinator::{Coordinators, transactions::Transactions};
-use ottla_metadata::Image;
-use ottla_net::blocking::{TimeSlice, block_in_place_if};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         ProduceRequest, ProduceResponse, TopicName,
@@ -40,14 +37,17 @@ use ottla_protocol::{
         },
     },
 };
+use ottla_coordinator_manager::{Coordinators, transactions::Transactions};
+use ottla_metadata::Image;
+use ottla_net::blocking::{TimeSlice, block_in_place_if};
 use ottla_records::{
     Refusal,
     validate::{self, check_format, is_transactional},
 };
-use ottla_replica::{
+use ottla_replica_manager::{
     AppendOptions, Appended, FrameRef, HostedTopic, Origin, ProduceRefusal, ReplicaManager, Ticket,
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, MAX_TOPIC_NAME, TopicId, is_internal_topic};
 use tracing::debug;
 

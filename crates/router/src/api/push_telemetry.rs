@@ -4,9 +4,9 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
+use ottla_client_metrics::{Push, Telemetry};
+use ottla_codec::messages::{PushTelemetryRequest, PushTelemetryResponse};
 use ottla_metadata::ImageCell;
-use ottla_protocol::messages::{PushTelemetryRequest, PushTelemetryResponse};
-use ottla_telemetry::{Push, Telemetry};
 use ottla_types::ErrorCode;
 
 use crate::{

@@ -4,12 +4,12 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     ReadShareGroupStateRequest, ReadShareGroupStateResponse,
     read_share_group_state_request::PartitionData,
     read_share_group_state_response::{PartitionResult, ReadStateResult},
 };
-use ottla_share::{ShareKey, StoredState, state::Read};
+use ottla_share_core::{ShareKey, StoredState, state::Read};
 use ottla_types::ApiError;
 
 use crate::coordinators::share_states::{StateApi, state_messages};

@@ -4,7 +4,7 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+use ottla_codec::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ottla_raft::VoterChange;
 use ottla_types::ApiError;
 

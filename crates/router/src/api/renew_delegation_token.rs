@@ -4,8 +4,8 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
-use ottla_security::Principal;
+use ottla_codec::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
+use ottla_security_core::Principal;
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{

@@ -5,7 +5,7 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{SaslAuthenticateRequest, SaslAuthenticateResponse},
 };

@@ -6,7 +6,7 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
+use ottla_codec::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use ottla_types::ErrorCode;
 
 use crate::{Authorization, Handler, Reply, RequestContext};

@@ -6,8 +6,8 @@
 //!
 //! Versions: 2 renews locks (KIP-1222).
 
-use ottla_protocol::messages::ShareAcknowledgeRequest;
-use ottla_share::sessions::CLOSE;
+use ottla_codec::messages::ShareAcknowledgeRequest;
+use ottla_share_core::sessions::CLOSE;
 use ottla_types::ErrorCode;
 
 use crate::{

@@ -11,13 +11,13 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use ottla_delivery::Fetch;
+use ottla_codec::messages::ShareFetchRequest;
 use ottla_net::{Part, Work, blocking::block_in_place_if};
-use ottla_protocol::messages::ShareFetchRequest;
-use ottla_share::{
+use ottla_share_core::{
     delivery::AcquireMode,
     sessions::{CLOSE, Member, OPEN, Selection, SessionFetch},
 };
+use ottla_share_manager::Fetch;
 use ottla_types::{ErrorCode, TopicId, TopicPartitionId};
 use tokio::time::{Instant, sleep};
 

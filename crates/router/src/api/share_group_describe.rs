@@ -5,16 +5,16 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_coordinator::groups::{
+use ottla_codec::messages::{
+    ShareGroupDescribeRequest as Request, ShareGroupDescribeResponse as Response, TopicName,
+    share_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions},
+};
+use ottla_coordinator_manager::groups::{
     modern::MemberView,
     share::{ASSIGNOR, DescribeShareGroup, DescribedShareGroup, Share},
 };
 use ottla_metadata::Image;
-use ottla_protocol::messages::{
-    ShareGroupDescribeRequest as Request, ShareGroupDescribeResponse as Response, TopicName,
-    share_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions},
-};
-use ottla_security::acl::Resource;
+use ottla_security_core::acl::Resource;
 use ottla_types::ApiError;
 
 use crate::{
@@ -110,10 +110,10 @@ impl Viewer<'_> {
 mod tests {
     use std::sync::Arc;
 
-    use ottla_coordinator::groups::modern::{Current, Described, GroupState};
-    use ottla_protocol::{messages::GroupId, persisted::metadata::AccessControlEntryRecord};
-    use ottla_security::acl::Operation;
-    use ottla_security::acl::{Authorizer, AuthorizerOptions};
+    use ottla_codec::{messages::GroupId, persisted::metadata::AccessControlEntryRecord};
+    use ottla_coordinator_manager::groups::modern::{Current, Described, GroupState};
+    use ottla_security_core::acl::Operation;
+    use ottla_security_core::acl::{Authorizer, AuthorizerOptions};
     use ottla_types::ErrorCode;
 
     use super::*;

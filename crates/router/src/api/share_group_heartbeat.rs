@@ -2,16 +2,16 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::groups::{
-    modern::{Current, MemberHeartbeat},
-    share::{Share, ShareAnswer, ShareHeartbeat},
-};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     ShareGroupHeartbeatRequest as Request, ShareGroupHeartbeatResponse as Response,
     share_group_heartbeat_response::{Assignment, TopicPartitions},
 };
-use ottla_security::acl::Operation;
-use ottla_share::MAX_GROUP_ID_BYTES;
+use ottla_coordinator_manager::groups::{
+    modern::{Current, MemberHeartbeat},
+    share::{Share, ShareAnswer, ShareHeartbeat},
+};
+use ottla_security_core::acl::Operation;
+use ottla_share_core::MAX_GROUP_ID_BYTES;
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
@@ -105,7 +105,7 @@ fn assignment(current: &Current<Share>) -> Assignment {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::{GroupId, TopicName};
+    use ottla_codec::messages::{GroupId, TopicName};
 
     use super::*;
     use crate::testing::{allowing, context};

@@ -4,20 +4,20 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::groups::{
-    modern::MemberView,
-    streams::{
-        self, DescribeStreamsGroup, DescribedStreamsGroup, OffsetsByTask, Role, Streams, Task, TaskOffsets,
-    },
-};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     StreamsGroupDescribeRequest as Request, StreamsGroupDescribeResponse as Response, TopicName,
     streams_group_describe_response::{
         Assignment, DescribedGroup, Endpoint, KeyValue, Member, Subtopology, TaskIds, TaskOffset, TopicInfo,
         Topology,
     },
 };
-use ottla_security::acl::Resource;
+use ottla_coordinator_manager::groups::{
+    modern::MemberView,
+    streams::{
+        self, DescribeStreamsGroup, DescribedStreamsGroup, OffsetsByTask, Role, Streams, Task, TaskOffsets,
+    },
+};
+use ottla_security_core::acl::Resource;
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
@@ -195,12 +195,12 @@ fn assignment<'a>(tasks: impl Iterator<Item = &'a Task> + Clone) -> Assignment {
 mod tests {
     use std::collections::BTreeMap;
 
-    use ottla_coordinator::groups::{
+    use ottla_codec::messages::GroupId;
+    use ottla_coordinator_manager::groups::{
         modern::{Described, GroupState},
         streams::{ConfiguredSubtopology, ConfiguredTopology, Status, StatusCode},
     };
-    use ottla_protocol::messages::GroupId;
-    use ottla_security::acl::Operation;
+    use ottla_security_core::acl::Operation;
 
     use super::*;
     use crate::testing::{allowing, context};

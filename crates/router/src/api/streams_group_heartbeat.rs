@@ -9,13 +9,13 @@ mod request;
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::groups::streams::{Endpoints, Role, StatusCode, StreamsAnswer};
-use ottla_metadata::{Image, ImageCell};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     StreamsGroupHeartbeatRequest as Request, StreamsGroupHeartbeatResponse as Response, TopicName,
     streams_group_heartbeat_response::{Endpoint, EndpointToPartitions, Status, TaskIds, TopicPartition},
 };
-use ottla_security::acl::Operation;
+use ottla_coordinator_manager::groups::streams::{Endpoints, Role, StatusCode, StreamsAnswer};
+use ottla_metadata::{Image, ImageCell};
+use ottla_security_core::acl::Operation;
 use ottla_types::ApiError;
 
 use crate::{
@@ -152,11 +152,11 @@ fn partitions(topics: BTreeMap<Arc<str>, Vec<i32>>) -> Vec<TopicPartition> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_coordinator::groups::{
+    use ottla_codec::encode_response;
+    use ottla_coordinator_manager::groups::{
         modern::{Current, MemberAnswer},
         streams::{self, Streams, Task},
     };
-    use ottla_protocol::encode_response;
 
     use super::*;
 

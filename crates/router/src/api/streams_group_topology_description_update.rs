@@ -5,8 +5,7 @@
 use std::{collections::HashSet, hash::Hash, ops::RangeInclusive};
 
 use bytes::{Bytes, BytesMut};
-use ottla_coordinator::groups::streams::UpdateDescription;
-use ottla_protocol::{
+use ottla_codec::{
     Decodable, Encodable,
     messages::{
         StreamsGroupTopologyDescriptionUpdateRequest as Request,
@@ -18,7 +17,8 @@ use ottla_protocol::{
         streams_group_topology_description_update_request as sent,
     },
 };
-use ottla_security::acl::Operation;
+use ottla_coordinator_manager::groups::streams::UpdateDescription;
+use ottla_security_core::acl::Operation;
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
@@ -139,7 +139,7 @@ fn distinct<T: Clone + Eq + Hash>(names: &[T]) -> Vec<T> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::TopicName;
+    use ottla_codec::messages::TopicName;
 
     use super::*;
     use crate::text::wire;

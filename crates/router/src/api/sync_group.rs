@@ -6,12 +6,12 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{
+use ottla_codec::messages::{SyncGroupRequest, SyncGroupResponse};
+use ottla_coordinator_manager::{
     Coordinators, Outcome,
     groups::{SyncAnswer, SyncGroup as Sync},
 };
-use ottla_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{

@@ -10,20 +10,20 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{
-    Coordinators, Outcome,
-    groups::{OffsetCommit, OffsetCommitAnswer, TxnOffsetCommit as Commit},
-    transactions::{Producer, Transactions},
-};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     OffsetCommitResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
     offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     offset_commit_response::OffsetCommitResponseTopic,
     txn_offset_commit_request::TxnOffsetCommitRequestTopic,
     txn_offset_commit_response::{TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic},
 };
-use ottla_replica::{ReplicaManager, Verification};
-use ottla_security::acl::{Operation, Resource};
+use ottla_coordinator_manager::{
+    Coordinators, Outcome,
+    groups::{OffsetCommit, OffsetCommitAnswer, TxnOffsetCommit as Commit},
+    transactions::{Producer, Transactions},
+};
+use ottla_replica_manager::{ReplicaManager, Verification};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, OFFSETS_TOPIC, TopicId};
 
 use super::offset_commit::{fill_in, refused, sort_out};

@@ -4,7 +4,7 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use ottla_codec::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use ottla_types::ApiError;
 
 use crate::{

@@ -4,7 +4,7 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
+use ottla_codec::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 use ottla_types::ApiError;
 
 use crate::{

@@ -7,10 +7,10 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_cluster::{controller::is_not_controller, quorum::submit};
-use ottla_controller::{Asker, FeatureUpdate, Requested};
+use ottla_codec::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use ottla_controller_core::{Asker, FeatureUpdate, Requested};
+use ottla_membership::{controller::is_not_controller, quorum::submit};
 use ottla_metadata::feature;
-use ottla_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ottla_raft::VoterChange;
 use ottla_types::{ApiError, ErrorCode};
 
@@ -112,8 +112,8 @@ fn error_of_all(error: ApiError) -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use ottla_controller::{Answer, Command};
-    use ottla_protocol::messages::update_features_request::FeatureUpdateKey;
+    use ottla_codec::messages::update_features_request::FeatureUpdateKey;
+    use ottla_controller_core::{Answer, Command};
 
     use super::*;
     use crate::testing::{FakeQuorum, ask};

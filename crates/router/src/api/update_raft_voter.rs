@@ -4,15 +4,15 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::ImageCell;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         BrokerId, UpdateRaftVoterRequest, UpdateRaftVoterResponse, update_raft_voter_response::CurrentLeader,
     },
 };
+use ottla_metadata::ImageCell;
 use ottla_raft::{Voter, VoterChange};
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
@@ -93,7 +93,7 @@ impl Handler for UpdateRaftVoter {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::{api, messages::update_raft_voter_request::Listener};
+    use ottla_codec::{api, messages::update_raft_voter_request::Listener};
     use uuid::Uuid;
 
     use super::*;

@@ -7,12 +7,12 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     WriteShareGroupStateRequest, WriteShareGroupStateResponse,
     write_share_group_state_request::PartitionData,
     write_share_group_state_response::{PartitionResult, WriteStateResult},
 };
-use ottla_share::{ShareKey, StateBatch, StateWrite, state::Write};
+use ottla_share_core::{ShareKey, StateBatch, StateWrite, state::Write};
 use ottla_types::ApiError;
 
 use crate::coordinators::share_states::{StateApi, state_messages};

@@ -8,10 +8,10 @@
 
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{Coordinators, MarkerWriter};
-use ottla_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use ottla_replica::ReplicaManager;
-use ottla_security::acl::{Operation, Resource};
+use ottla_codec::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use ottla_coordinator_manager::{Coordinators, MarkerWriter};
+use ottla_replica_manager::ReplicaManager;
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{Authorization, Handler, Reply, RequestContext, topics::topic_key::TopicKey};

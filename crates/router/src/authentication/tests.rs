@@ -3,7 +3,7 @@
 use ottla_config::{FileText, Inputs, PasswordLogin, load};
 use ottla_metadata::{Fact, Image};
 use ottla_net::{Part, SecurityProtocol};
-use ottla_security::sasl::{
+use ottla_security_core::sasl::{
     Client,
     scram::{Credential, Hash, MIN_ITERATIONS},
 };

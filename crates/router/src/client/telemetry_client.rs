@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ottla_protocol::StrBytes;
-use ottla_telemetry::{Client, Telemetry};
+use ottla_client_metrics::{Client, Telemetry};
+use ottla_codec::StrBytes;
 use uuid::Uuid;
 
 use super::Purpose;

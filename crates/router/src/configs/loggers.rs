@@ -2,14 +2,14 @@
 
 use std::{fmt, sync::Arc};
 
-use ottla_config::{LogLevel, LogLevels, ROOT_LOGGER};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         describe_configs_response::DescribeConfigsResourceResult,
         incremental_alter_configs_request::AlterableConfig,
     },
 };
+use ottla_config::{LogLevel, LogLevels, ROOT_LOGGER};
 use ottla_types::{ApiError, ErrorCode};
 use parking_lot::Mutex;
 use tracing::warn;

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use ottla_config::{BrokerResource, Kind, Layers, Overrides, Scope, Settings, table, validate_broker_change};
-use ottla_controller::{apply_config_operation, named_twice};
-use ottla_metadata::{ConfigResource, ImageCell, ResourceType};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     alter_configs_request::AlterConfigsResource as Replacement,
     incremental_alter_configs_request::{AlterConfigsResource as Changes, AlterableConfig},
 };
+use ottla_config::{BrokerResource, Kind, Layers, Overrides, Scope, Settings, table, validate_broker_change};
+use ottla_controller_core::{apply_config_operation, named_twice};
+use ottla_metadata::{ConfigResource, ImageCell, ResourceType};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 
 const APPEND: i8 = 2;
@@ -69,7 +69,7 @@ impl OwnConfig {
             return Ok(());
         }
         let Some(which) = self.resource(values.resource_type, &values.resource_name)? else { return Ok(()) };
-        let value = |value: &Option<ottla_protocol::StrBytes>| value.as_deref().unwrap_or_default().into();
+        let value = |value: &Option<ottla_codec::StrBytes>| value.as_deref().unwrap_or_default().into();
         let wanted = values.configs.iter().map(|config| (config.name.as_str().into(), value(&config.value)));
         self.check(&wanted.collect(), which)
     }

@@ -6,14 +6,14 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::future::Either;
-use ottla_coordinator::{InternalTopic, StateStore};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         CreateTopicsRequest, CreateTopicsResponse, TopicName,
         create_topics_request::{CreatableTopic, CreatableTopicConfig},
     },
 };
+use ottla_coordinator_manager::{InternalTopic, StateStore};
 use ottla_types::{ErrorCode, SHARE_STATE_TOPIC};
 use tokio::time::timeout;
 

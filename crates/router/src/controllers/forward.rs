@@ -10,11 +10,11 @@ use futures::{
     FutureExt, TryFutureExt,
     future::{BoxFuture, ready},
 };
-use ottla_cluster::controller::{Channel, Question};
-use ottla_net::peer::{Peer, PeerError};
-use ottla_protocol::{
+use ottla_codec::{
     DecodeError, EncodeError, Request, decode_response, encode_request, header, messages::EnvelopeRequest,
 };
+use ottla_membership::controller::{Channel, Question};
+use ottla_net::peer::{Peer, PeerError};
 use ottla_types::{ApiError, ErrorCode};
 use tracing::warn;
 
@@ -166,7 +166,7 @@ fn active<R: ControllerRequest>(response: R::Response) -> Result<R::Response, Er
 
 /// Puts a client's request into an Envelope, in the version that the client used.
 fn envelope<R: Request>(ctx: &RequestContext, request: &R) -> Result<EnvelopeRequest, EncodeError> {
-    let client_id = ctx.client_id.as_ref().map(ottla_protocol::StrBytes::as_str);
+    let client_id = ctx.client_id.as_ref().map(ottla_codec::StrBytes::as_str);
     let mut frame = encode_request(ctx.api_version, CORRELATION_ID, client_id, request)?;
     frame.advance(PREFIX);
     let address = match ctx.peer.ip().to_canonical() {
@@ -189,7 +189,7 @@ fn open<R: Request>(version: i16, mut answer: Bytes) -> Result<R::Response, Deco
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::{
+    use ottla_codec::{
         decode, encode_response,
         messages::{CreateTopicsRequest, CreateTopicsResponse},
     };
@@ -201,7 +201,7 @@ mod tests {
     fn envelope_holds_request_principal_and_address() {
         let mut ctx = context(19, 5);
         ctx.client_id = Some("me".into());
-        ctx.principal = ottla_security::Principal::user("ann");
+        ctx.principal = ottla_security_core::Principal::user("ann");
         let request = CreateTopicsRequest::default().with_timeout_ms(5);
         let mut envelope = envelope(&ctx, &request).expect("it encodes");
         let head = header::parse(&mut envelope.request_data).expect("a head");

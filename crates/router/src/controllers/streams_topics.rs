@@ -4,12 +4,12 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use ottla_coordinator::groups::streams::TopicInfo;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     CreateTopicsRequest, CreateTopicsResponse, TopicName,
     create_topics_request::{CreatableTopic, CreatableTopicConfig},
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_coordinator_manager::groups::streams::TopicInfo;
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -191,7 +191,7 @@ impl Attempts {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
+    use ottla_codec::messages::create_topics_response::CreatableTopicResult;
 
     use super::*;
     use crate::testing::{allowing, context};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator::{Ask, Coordinators, Outcome, groups::Groups};
+use ottla_coordinator_manager::{Ask, Coordinators, Outcome, groups::Groups};
 
 use crate::{Reply, coordinators::pending::all};
 

@@ -5,7 +5,8 @@ use std::{
     sync::Arc,
 };
 
-use ottla_coordinator::{
+use ottla_codec::messages::GroupId;
+use ottla_coordinator_manager::{
     Ask, Coordinators, Outcome,
     groups::{
         Groups,
@@ -14,8 +15,7 @@ use ottla_coordinator::{
 };
 use ottla_metadata::{Image, ImageCell, feature};
 use ottla_net::blocking::Computations;
-use ottla_protocol::messages::GroupId;
-use ottla_security::acl::{Operation, Resource};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
@@ -121,7 +121,7 @@ pub(crate) fn is_share_member_id(id: &str) -> bool {
 
 /// Returns a feature with its highest level, such as `share.version=2`.
 fn highest(feature: &str) -> String {
-    let range = ottla_controller::supported_features().into_iter().find(|range| *range.name == *feature);
+    let range = ottla_controller_core::supported_features().into_iter().find(|range| *range.name == *feature);
     format!("{feature}={}", range.map_or(1, |range| range.max))
 }
 
@@ -148,7 +148,7 @@ fn sort_out<T>(
 /// Copies the fields that both heartbeat requests have. It is a macro, because their types share no trait.
 macro_rules! member_heartbeat {
     ($ctx:ident, $request:ident) => {
-        ottla_coordinator::groups::modern::MemberHeartbeat {
+        ottla_coordinator_manager::groups::modern::MemberHeartbeat {
             group_id: $crate::text::shared(&$request.group_id),
             member_id: $crate::text::shared(&$request.member_id),
             member_epoch: $request.member_epoch,

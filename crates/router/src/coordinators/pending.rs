@@ -1,7 +1,7 @@
 //! Turns the outcomes of coordinators into replies.
 
 use futures::FutureExt;
-use ottla_coordinator::{Outcome, Pending};
+use ottla_coordinator_manager::{Outcome, Pending};
 
 use crate::Reply;
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ottla_cluster::controller::ActiveController;
-use ottla_coordinator::transactions::ProducerIds;
+use ottla_codec::messages::{AllocateProducerIdsRequest, BrokerId};
+use ottla_coordinator_manager::transactions::ProducerIds;
+use ottla_membership::controller::ActiveController;
 use ottla_metadata::ImageCell;
-use ottla_protocol::messages::{AllocateProducerIdsRequest, BrokerId};
 use ottla_types::{ErrorCode, NodeId, ProducerId};
 
 /// Requests a new block of producer ids whenever the last one is used up.

@@ -5,11 +5,11 @@
 
 use std::{collections::BTreeMap, marker::PhantomData, ops::RangeInclusive, sync::Arc};
 
-use ottla_coordinator::{Coordinators, Outcome, Pending};
+use ottla_codec::{Request, StrBytes};
+use ottla_coordinator_manager::{Coordinators, Outcome, Pending};
 use ottla_net::Work;
-use ottla_protocol::{Request, StrBytes};
-use ottla_security::acl::{Operation, Resource};
-use ottla_share::{
+use ottla_security_core::acl::{Operation, Resource};
+use ottla_share_core::{
     ShareKey,
     state::{Question, ShareStates},
 };

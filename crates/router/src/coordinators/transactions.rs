@@ -1,11 +1,11 @@
 //! Requests of transactional producers.
 
-use ottla_coordinator::{
+use ottla_codec::messages::{ProducerId, TransactionalId};
+use ottla_coordinator_manager::{
     Coordinators,
     transactions::{Producer, Transactions},
 };
-use ottla_protocol::messages::{ProducerId, TransactionalId};
-use ottla_replica::Verification;
+use ottla_replica_manager::Verification;
 use ottla_types::{ErrorCode, ProducerEpoch};
 
 use crate::text::shared;

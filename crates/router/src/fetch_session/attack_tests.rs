@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use ottla_protocol::{StrBytes, messages::TopicName};
-use ottla_security::Principal;
+use ottla_codec::{StrBytes, messages::TopicName};
+use ottla_security_core::Principal;
 use ottla_types::TopicId;
 
 use super::{eviction::EVICTION_MS, request::PARTITION_BYTES, *};

@@ -2,8 +2,8 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use ottla_replica::{Changes, Mark};
-use ottla_security::Principal;
+use ottla_replica_manager::{Changes, Mark};
+use ottla_security_core::Principal;
 use ottla_types::{LeaderEpoch, Offset, TopicId};
 
 use crate::topics::topic_key::TopicKey;
@@ -94,7 +94,7 @@ pub(crate) struct SessionRequest {
     /// sessions. Its request reads only partitions that may have news. Other clients need a check for each
     /// partition.
     pub(crate) follower: bool,
-    /// See [`ReplicaManager::generation`](ottla_replica::ReplicaManager::generation). When the generation
+    /// See [`ReplicaManager::generation`](ottla_replica_manager::ReplicaManager::generation). When the generation
     /// changes, every partition is read.
     pub(crate) generation: u64,
 }

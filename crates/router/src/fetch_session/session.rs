@@ -6,7 +6,7 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_replica::Changes;
+use ottla_replica_manager::Changes;
 use ottla_types::{Millis, Offset};
 
 use super::{INITIAL_EPOCH, News, Owner, PartitionKey, SessionRequest, Wanted, Watched, next_epoch};

@@ -3,8 +3,8 @@
 use std::{error::Error, fmt::Write as _, path::Path};
 
 use goldenscript::{Command, Context, Runner};
-use ottla_protocol::{StrBytes, messages::TopicName};
-use ottla_security::Principal;
+use ottla_codec::{StrBytes, messages::TopicName};
+use ottla_security_core::Principal;
 use ottla_types::{Offset, TopicId, TopicPartitionId};
 use test_each_file::test_each_path;
 

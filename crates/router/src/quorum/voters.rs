@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use futures::future::ready;
-use ottla_cluster::controller::is_not_controller;
+use ottla_codec::StrBytes;
 use ottla_config::BrokerConfig;
-use ottla_protocol::StrBytes;
+use ottla_membership::controller::is_not_controller;
 use ottla_raft::{Voter, VoterChange, VoterEndpoint};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 use uuid::Uuid;

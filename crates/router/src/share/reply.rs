@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::BufMut;
-use ottla_delivery::Delivered;
+use ottla_codec::{EncodeError, ErrorCodes};
 use ottla_metadata::Image;
 use ottla_net::Frame;
-use ottla_protocol::{EncodeError, ErrorCodes};
+use ottla_share_manager::Delivered;
 use ottla_types::{ApiError, ErrorCode, LeaderEpoch, NodeId, TopicPartitionId};
 
 use crate::{

@@ -6,13 +6,13 @@ use std::{
 };
 
 use futures::future::join_all;
-use ottla_metadata::Image;
-use ottla_net::peer::Connections;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     BrokerId, ListOffsetsRequest, ListOffsetsResponse, TopicName,
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
 };
-use ottla_replica::{Isolation, OffsetQuery, ReplicaManager};
+use ottla_metadata::Image;
+use ottla_net::peer::Connections;
+use ottla_replica_manager::{Isolation, OffsetQuery, ReplicaManager};
 use ottla_types::{ErrorCode, NodeId, Offset, TopicPartitionId};
 
 use crate::{Services, coordinators::modern::grouped, text::wire};
@@ -98,7 +98,7 @@ fn take_answers(ends: &mut Ends, image: &Image, response: &ListOffsetsResponse) 
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::list_offsets_response::{
+    use ottla_codec::messages::list_offsets_response::{
         ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
     };
 

@@ -7,7 +7,7 @@ use std::{
     sync::LazyLock,
 };
 
-use ottla_protocol::messages::TopicName;
+use ottla_codec::messages::TopicName;
 use ottla_types::MAX_TOPIC_NAME;
 
 /// A topic name that is cheap to hash and compare, even if the client has sent 32 kB.

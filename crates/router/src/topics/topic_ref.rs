@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ottla_metadata::{Image, Topic};
-use ottla_replica::{HostedTopic, ReplicaManager};
-use ottla_security::acl::{Operation, Resource};
+use ottla_replica_manager::{HostedTopic, ReplicaManager};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicId};
 
 use crate::RequestContext;

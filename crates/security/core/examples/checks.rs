@@ -1,12 +1,12 @@
-//! Measures checks against ten thousand ACLs: `cargo run --release -p ottla-security --example checks`.
+//! Measures checks against ten thousand ACLs: `cargo run --release -p ottla-security-core --example checks`.
 //!
 //! Every request is checked, so this time is part of each Produce and Fetch.
 #![expect(clippy::disallowed_methods, reason = "a measurement needs a clock")]
 
 use std::{hint::black_box, net::IpAddr, time::Instant};
 
-use ottla_protocol::persisted::metadata::AccessControlEntryRecord as Acl;
-use ottla_security::{
+use ottla_codec::persisted::metadata::AccessControlEntryRecord as Acl;
+use ottla_security_core::{
     Principal,
     acl::{Authorizer, AuthorizerOptions, Operation, Resource},
 };

@@ -20,7 +20,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use ottla_protocol::persisted::metadata::ClientQuotaRecord;
+use ottla_codec::persisted::metadata::ClientQuotaRecord;
 use ottla_types::Millis;
 
 pub use fetch::FetchCharge;

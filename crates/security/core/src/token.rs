@@ -5,7 +5,7 @@
 //! knows the HMAC can use the token.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use ottla_protocol::{messages::CreateDelegationTokenRequest, persisted::metadata::DelegationTokenRecord};
+use ottla_codec::{messages::CreateDelegationTokenRequest, persisted::metadata::DelegationTokenRecord};
 use ottla_types::Millis;
 
 use crate::{Principal, sasl::scram::Hash};
@@ -90,7 +90,7 @@ pub fn has_expired(token: &DelegationTokenRecord, wall: Millis) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::create_delegation_token_request::CreatableRenewers;
+    use ottla_codec::messages::create_delegation_token_request::CreatableRenewers;
 
     use super::*;
 

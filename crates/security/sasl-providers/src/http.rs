@@ -4,7 +4,7 @@ use std::error::Error;
 
 use ottla_config::{Location, TlsConfig, WebAddress, WebTimeouts};
 use ottla_net::read_file;
-use ottla_pki::Settings;
+use ottla_tls::Settings;
 use reqwest::{Client, header, redirect::Policy};
 use rustls::{ClientConfig, RootCertStore, crypto::ring};
 

@@ -7,7 +7,7 @@
 mod library;
 
 use ottla_config::{KerberosIdentity, KerberosLogin};
-use ottla_security::sasl::{Kerberos, SecurityContext};
+use ottla_security_core::sasl::{Kerberos, SecurityContext};
 
 pub use library::use_config_file;
 use library::{Context, Credential, Library, NameType};

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use futures::{FutureExt, future::BoxFuture};
 use ottla_config::{KerberosLogin, TokenSource};
 use ottla_net::peer::Credentials;
-use ottla_security::sasl::SecurityContext;
+use ottla_security_core::sasl::SecurityContext;
 use ottla_types::Clock;
 
 use oauth::Tokens;

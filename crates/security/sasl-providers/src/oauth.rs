@@ -5,7 +5,7 @@ use std::time::Duration;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use ottla_config::{KeySource, Location, TokenProvider, TokenSource, WebTimeouts};
 use ottla_net::read_file;
-use ottla_security::sasl::{KeySet, token_expiry, token_in_response, unsigned_token};
+use ottla_security_core::sasl::{KeySet, token_expiry, token_in_response, unsigned_token};
 use ottla_types::{Clock, Millis};
 use tokio::{sync::Mutex, time::Instant};
 

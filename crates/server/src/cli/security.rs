@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ottla_config::{Loaded, SaslLogin, environment};
-use ottla_login::kerberos;
-use ottla_security::KerberosNames;
+use ottla_sasl_providers::kerberos;
+use ottla_security_core::KerberosNames;
 use ottla_storage::MetaProperties;
 use ottla_types::Clock;
 

@@ -6,11 +6,11 @@ use std::{
     sync::Arc,
 };
 
-use ottla_cluster::{
+use ottla_config::BrokerConfig;
+use ottla_membership::{
     endpoints::{self, Ports},
     registration::Registration,
 };
-use ottla_config::BrokerConfig;
 use ottla_metadata::Endpoint;
 use ottla_net::{Bound, FrameService, Server};
 use ottla_router::CheckFiles;

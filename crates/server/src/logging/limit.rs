@@ -12,8 +12,8 @@ const LOGGERS: [&str; 5] = [
     "kafka.authorizer.logger",
     "ottla_router",
     "ottla_net",
-    "ottla_coordinator::driver",
-    "ottla_cluster::controller::active",
+    "ottla_coordinator_manager::driver",
+    "ottla_membership::controller::active",
 ];
 /// A logger below these prefixes that limits itself. It names each client once, so no line may be left out.
 const SELF_LIMITED: &str = "ottla_router::unsupported";

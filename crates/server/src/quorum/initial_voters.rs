@@ -4,10 +4,10 @@
 use std::{net::IpAddr, path::Path};
 
 use anyhow::{Result, bail};
+use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_config::BrokerConfig;
-use ottla_controller::bootstrap_features;
+use ottla_controller_core::bootstrap_features;
 use ottla_metadata::records;
-use ottla_protocol::persisted::metadata::MetadataRecord;
 use ottla_raft::{Fault, InitialVoters, Membership, SnapshotId, Voter, VoterEndpoint, checkpoint};
 use uuid::Uuid;
 

@@ -142,8 +142,10 @@ fn settle(log: &mut Log, ranges: &[Damage], args: &CheckArgs) -> Result<bool> {
     {
         return Ok(false);
     }
-    let markers =
-        ottla_replica::abort_markers(log, ranges[0].offsets.start..ranges[ranges.len() - 1].offsets.end)?;
+    let markers = ottla_replica_manager::abort_markers(
+        log,
+        ranges[0].offsets.start..ranges[ranges.len() - 1].offsets.end,
+    )?;
     log.cut_out(ranges, &markers)
         .map_err(|fault| anyhow!("Cannot cut the damage out of {}: {fault}", path.display()))?;
     writeln!(io::stdout(), "{name}: cut the damage out of {}", path.display())?;

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use ottla_config::BrokerConfig;
-use ottla_controller::{ELR_NEEDS, LATEST, RELEASES, Release, SCRAM_NEEDS, supported_features};
-use ottla_metadata::{Fact, feature, records};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     persisted::metadata::{FeatureLevelRecord, UserScramCredentialRecord},
 };
+use ottla_config::BrokerConfig;
+use ottla_controller_core::{ELR_NEEDS, LATEST, RELEASES, Release, SCRAM_NEEDS, supported_features};
+use ottla_metadata::{Fact, feature, records};
 use ottla_raft::{Membership, Voter, VoterEndpoint, write_bootstrap};
 use ottla_tools::{parse_feature, parse_release};
 use ottla_types::{Clock, METADATA_TOPIC, SystemClock, TopicPartition};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use ottla_codec::persisted::metadata::UserScramCredentialRecord;
 use ottla_config::SaslMechanism;
-use ottla_protocol::persisted::metadata::UserScramCredentialRecord;
-use ottla_security::sasl::{
+use ottla_security_core::sasl::{
     Random,
     scram::{Credential, Hash, MAX_ITERATIONS, MIN_ITERATIONS, random_text},
 };

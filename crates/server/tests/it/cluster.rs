@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     MetadataRequest, MetadataResponse, ProduceRequest, metadata_request::MetadataRequestTopic,
 };
 use ottla_records::Producer;

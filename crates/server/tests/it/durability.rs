@@ -4,7 +4,7 @@
 use std::{collections::VecDeque, net::SocketAddr, sync::mpsc, thread};
 
 use bytes::Bytes;
-use ottla_protocol::messages::ProduceRequest;
+use ottla_codec::messages::ProduceRequest;
 use ottla_records::Producer;
 
 use crate::size::sized;

@@ -3,7 +3,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         BrokerHeartbeatRequest, MetadataRequest, MetadataResponse, OttlaRaftRequest, ProduceRequest,

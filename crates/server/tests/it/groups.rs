@@ -1,6 +1,6 @@
 //! Tests that groups survive the loss of their coordinator.
 
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         FindCoordinatorRequest, HeartbeatRequest, OffsetCommitRequest, SyncGroupRequest,

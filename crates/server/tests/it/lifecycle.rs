@@ -2,7 +2,7 @@
 
 use std::net::{TcpListener, TcpStream};
 
-use ottla_protocol::messages::{FetchRequest, JoinGroupRequest, MetadataRequest};
+use ottla_codec::messages::{FetchRequest, JoinGroupRequest, MetadataRequest};
 use ottla_records::Producer;
 
 use crate::support::{

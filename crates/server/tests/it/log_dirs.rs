@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         AlterReplicaLogDirsRequest, DescribeLogDirsRequest, MetadataRequest, ProduceRequest,

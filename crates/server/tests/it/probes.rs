@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes, api, encode_response, header,
     messages::{
         ApiVersionsRequest, ApiVersionsResponse, BrokerHeartbeatRequest, BrokerId, BrokerRegistrationRequest,

@@ -163,9 +163,9 @@ impl Default for DeliverySettings {
 
 #[cfg(test)]
 mod tests {
+    use ottla_codec::persisted::metadata::{ConfigRecord, FeatureLevelRecord};
     use ottla_config::{Overrides, validate_group_overrides};
     use ottla_metadata::{Fact, ResourceType};
-    use ottla_protocol::persisted::metadata::{ConfigRecord, FeatureLevelRecord};
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! The share coordinator: stores the state of share partitions in `__share_group_state`.
 //!
 //! [`ShareStates`] holds the share partitions of one partition of that topic. A
-//! [`Shard`](ottla_machine::Shard) runs it. The state of a share partition is its newest snapshot, and the
+//! [`Shard`](ottla_state_machine::Shard) runs it. The state of a share partition is its newest snapshot, and the
 //! updates after that snapshot. A tombstone deletes the state.
 //!
 //! The topic is not compacted. The coordinator deletes the log before the oldest snapshot that it needs. Idle
@@ -18,8 +18,8 @@ mod upkeep;
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use ottla_machine::{Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, Token};
 use ottla_metadata::Image;
+use ottla_state_machine::{Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, Token};
 use ottla_types::{ErrorCode, Millis, Offset, ProducerId};
 
 use crate::ShareKey;

@@ -7,8 +7,8 @@ use std::{
 };
 
 use ottla_net::blocking::{Computations, block_in_place_if};
-use ottla_replica::{LogBatch, ReadAs, Replica};
-use ottla_share::{DeliverySettings, delivery::BatchKeys};
+use ottla_replica_manager::{LogBatch, ReadAs, Replica};
+use ottla_share_core::{DeliverySettings, delivery::BatchKeys};
 use ottla_types::{ErrorCode, Offset};
 
 /// Sizes in bytes of the first and of the largest piece.

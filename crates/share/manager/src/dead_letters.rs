@@ -11,10 +11,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_cluster::{controller::ActiveController, producer::Producer};
+use ottla_membership::{controller::ActiveController, producer::Producer};
 use ottla_net::{blocking::block_in_place, peer::PeerOptions};
-use ottla_replica::{LongPoll, ReadAs, Replica, ReplicaManager};
-use ottla_share::{DeadLetterSettings, ShareKey, delivery::DeadLetter};
+use ottla_replica_manager::{LongPoll, ReadAs, Replica, ReplicaManager};
+use ottla_share_core::{DeadLetterSettings, ShareKey, delivery::DeadLetter};
 use ottla_types::{Clock, ErrorCode, Offset};
 use tokio::time::Instant;
 

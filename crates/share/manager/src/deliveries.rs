@@ -2,15 +2,15 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use ottla_coordinator::{Coordinators, StateStore};
-use ottla_machine::Ctx;
+use ottla_coordinator_manager::{Coordinators, StateStore};
 use ottla_net::blocking::{TimeSlice, block_in_place_if, lock};
-use ottla_replica::{Replica, ReplicaManager};
-use ottla_share::{
+use ottla_replica_manager::{Replica, ReplicaManager};
+use ottla_share_core::{
     DeliverySettings,
     delivery::Acknowledgement,
     sessions::{Member, Selection, SessionCounts, SessionFetch, Sessions},
 };
+use ottla_state_machine::Ctx;
 use ottla_types::{ApiError, Clock, ErrorCode, Millis, TopicPartitionId};
 use parking_lot::{Mutex, RwLock};
 use tokio::{
@@ -108,7 +108,7 @@ impl Deliveries {
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER`. `UNKNOWN_TOPIC_OR_PARTITION` if the group has not fetched from the
     /// partition. The errors of
-    /// [`SharePartition::acknowledge`](ottla_share::delivery::SharePartition::acknowledge).
+    /// [`SharePartition::acknowledge`](ottla_share_core::delivery::SharePartition::acknowledge).
     pub fn acknowledge(
         &self,
         member: &Member,

@@ -6,8 +6,8 @@ use ottla_net::{
     Part,
     blocking::{block_in_place_if, lock},
 };
-use ottla_replica::{LongPoll, ReadAs};
-use ottla_share::{
+use ottla_replica_manager::{LongPoll, ReadAs};
+use ottla_share_core::{
     delivery::{AcquireMode, Acquired, Acquisition, OfferedBatch, SharePartition},
     sessions::Member,
 };

@@ -1,7 +1,7 @@
 //! Delivers the records of this broker's partitions to share groups (KIP-932, ADR 0031).
 //!
 //! [`Deliveries`] is the interface. It keeps one `Queue` for each share partition that consumers have fetched
-//! from. A queue runs the pure rules of `ottla-share` under a lock, and reads the log without that lock.
+//! from. A queue runs the pure rules of `ottla-share-core` under a lock, and reads the log without that lock.
 //! Short tasks store its changes at the share coordinator, and write its dead letters. One task runs the
 //! timers of all queues. Without share groups, nothing of this runs.
 //!

@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_replica::{Isolation, OffsetQuery, Replica, View};
-use ottla_share::{DeliverySettings, OffsetReset, ShareKey, UNKNOWN_START, delivery::SharePartition};
+use ottla_replica_manager::{Isolation, OffsetQuery, Replica, View};
+use ottla_share_core::{DeliverySettings, OffsetReset, ShareKey, UNKNOWN_START, delivery::SharePartition};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, TopicPartitionId};
 use tokio::time::{Instant, sleep};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_metrics::{Counter, RecentTimes};
-use ottla_share::ShareKey;
+use ottla_share_core::ShareKey;
 
 /// Counters of all share partitions that this broker has led.
 #[derive(Debug, Default)]

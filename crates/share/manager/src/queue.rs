@@ -5,8 +5,8 @@ mod tasks;
 use std::sync::{Arc, Weak};
 
 use ottla_net::blocking::lock;
-use ottla_replica::{ReadAs, Replica};
-use ottla_share::{
+use ottla_replica_manager::{ReadAs, Replica};
+use ottla_share_core::{
     DeliverySettings, ShareKey,
     delivery::{Acknowledgement, Outcome, SharePartition},
 };

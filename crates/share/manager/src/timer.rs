@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_machine::TimerQueue;
-use ottla_share::ShareKey;
+use ottla_share_core::ShareKey;
+use ottla_state_machine::TimerQueue;
 use ottla_types::Millis;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::timeout};

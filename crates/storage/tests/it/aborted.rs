@@ -1,6 +1,6 @@
 //! Aborted transactions in the store.
 
-use ottla_partition::AbortedTransaction;
+use ottla_replica_core::AbortedTransaction;
 use ottla_storage::{DirOptions, Log, LogConfig};
 use ottla_types::Offset;
 

@@ -3,7 +3,7 @@
 use std::{fs, sync::Arc};
 
 use bytes::Bytes;
-use ottla_partition::repair::Copied;
+use ottla_replica_core::repair::Copied;
 use ottla_storage::{DirOptions, Log, LogConfig, LogDir, LogReader};
 use ottla_types::{Clock, Offset};
 use proptest::prelude::*;

@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf, sync::Arc};
 
-use ottla_partition::recovery::Loss;
+use ottla_replica_core::recovery::Loss;
 use ottla_storage::{Collect, DirOptions, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader};
 use ottla_types::{Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;

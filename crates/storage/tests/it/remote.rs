@@ -2,8 +2,8 @@
 
 use std::{fs, sync::Arc};
 
-use ottla_partition::{AbortedTransaction, LeaderEpochs, ProducerTable, RemoteHead};
 use ottla_records::{Codec, Producer};
+use ottla_replica_core::{AbortedTransaction, LeaderEpochs, ProducerTable, RemoteHead};
 use ottla_storage::{DirOptions, Log, LogConfig, LogDir};
 use ottla_types::Offset;
 

@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use bytes::{Buf as _, Bytes};
+use ottla_codec::persisted::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord};
 use ottla_config::table;
 use ottla_groups::Record;
 use ottla_metadata::{Fact, Image, ResourceType, feature};
-use ottla_protocol::persisted::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord};
 use ottla_types::{MAX_TOPIC_NAME, METADATA_TOPIC, Offset, TopicId, TopicPartitionId};
 use uuid::Uuid;
 
@@ -154,8 +154,8 @@ pub(crate) fn raise(starts: &mut Starts, id: TopicPartitionId, remote: Range<Off
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use ottla_codec::persisted::metadata::{DelegationTokenRecord, FeatureLevelRecord, TopicRecord};
     use ottla_groups::CommittedOffset;
-    use ottla_protocol::persisted::metadata::{DelegationTokenRecord, FeatureLevelRecord, TopicRecord};
 
     use super::*;
 

@@ -15,7 +15,7 @@ use ottla_bucket::Bucket;
 use ottla_config::{Layers, TopicConfig};
 use ottla_groups::Record;
 use ottla_metadata::{Image, Topic};
-use ottla_remote::names::topic_prefix;
+use ottla_tiered_core::names::topic_prefix;
 use ottla_types::{LeaderEpoch, Millis, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, TopicId, TopicPartitionId};
 
 pub use self::node::{BROKER_EPOCH, Target};

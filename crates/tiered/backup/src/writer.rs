@@ -10,12 +10,12 @@ use std::{
 use bytes::Bytes;
 use futures::future::join_all;
 use ottla_bucket::Bucket;
-use ottla_coordinator::Coordinators;
+use ottla_coordinator_manager::Coordinators;
 use ottla_groups::{CommittedOffset, ListGroups, OffsetFetch, Record};
 use ottla_metadata::Image;
 use ottla_metrics::Metrics;
 use ottla_net::blocking::{block_in_place, block_in_place_if};
-use ottla_replica::ReplicaManager;
+use ottla_replica_manager::ReplicaManager;
 use ottla_types::{Clock, LeaderEpoch, Millis, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, TopicId};
 use tokio::{task::JoinHandle, time::timeout};
 use tracing::warn;

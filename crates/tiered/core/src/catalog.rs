@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_partition::Lineage;
+use ottla_replica_core::Lineage;
 use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
 
 use crate::{Change, Record, RemoteSegment, SegmentId, SegmentState};

@@ -4,7 +4,7 @@
 //! broker applies them to its [`Catalog`]. The [`Segments`] of a partition then decide what is copied, what
 //! expires, and which segment has an offset. The objects have the layout of Aiven's plug-in for Kafka.
 //!
-//! This crate has no files, no clock and no tasks. `ottla-tiered` is its driver.
+//! This crate has no files, no clock and no tasks. `ottla-tiered-manager` is its driver.
 
 mod catalog;
 pub mod indexes;

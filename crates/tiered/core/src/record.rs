@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_protocol::{
+use ottla_codec::{
     Decodable, Encodable, StrBytes,
     persisted::remote::{
         RemoteLogSegmentMetadataRecord, RemoteLogSegmentMetadataUpdateRecord,

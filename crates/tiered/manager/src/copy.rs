@@ -7,13 +7,13 @@ use std::{
 
 use ottla_bucket::Upload;
 use ottla_net::blocking::block_in_place;
-use ottla_remote::{
+use ottla_replica_manager::SegmentCopy;
+use ottla_tiered_core::{
     CopyLag, Record, RemoteSegment, SegmentId, SegmentState,
     indexes::{EncodedIndexes, IndexBuilder},
     manifest::Manifest,
     names::ObjectNames,
 };
-use ottla_replica::SegmentCopy;
 use ottla_types::{LeaderEpoch, Offset};
 use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
 use tracing::{debug, info};

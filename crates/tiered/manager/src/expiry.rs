@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use ottla_net::blocking::block_in_place;
-use ottla_partition::Lineage;
-use ottla_remote::{Record, RemoteSegment, SegmentState, Segments, names::ObjectNames};
-use ottla_replica::LeaderLog;
+use ottla_replica_core::Lineage;
+use ottla_replica_manager::LeaderLog;
+use ottla_tiered_core::{Record, RemoteSegment, SegmentState, Segments, names::ObjectNames};
 use ottla_types::{Millis, Offset};
 use tracing::{info, warn};
 

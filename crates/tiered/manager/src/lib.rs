@@ -1,6 +1,6 @@
 //! Tiered storage (KIP-405): copies segments to a bucket, reads them, and deletes them.
 //!
-//! The rules and formats are in `ottla-remote`. This crate waits for the bucket, the disks and other brokers.
+//! The rules and formats are in `ottla-tiered-core`. This crate waits for the bucket, the disks and other brokers.
 //!
 //! | Part | Task |
 //! |---|---|
@@ -30,11 +30,11 @@ use std::{
 };
 
 use ottla_bucket::{Bucket, BucketError};
-use ottla_cluster::controller::ActiveController;
 use ottla_config::StoreConfig;
+use ottla_membership::controller::ActiveController;
 use ottla_metadata::ImageCell;
 use ottla_net::peer::PeerOptions;
-use ottla_replica::{RemoteLogs, ReplicaManager};
+use ottla_replica_manager::{RemoteLogs, ReplicaManager};
 use ottla_types::Clock;
 use parking_lot::Mutex;
 use tokio::{sync::watch, task::JoinSet};

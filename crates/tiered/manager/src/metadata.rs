@@ -16,11 +16,11 @@ use std::{
     time::Duration,
 };
 
-use ottla_cluster::producer::Producer;
+use ottla_membership::producer::Producer;
 use ottla_net::peer::PeerOptions;
 use ottla_records::BatchBuilder;
-use ottla_remote::{Catalog, Record, SegmentId, SegmentState, Segments, metadata_partition};
-use ottla_replica::ReplicaManager;
+use ottla_replica_manager::ReplicaManager;
+use ottla_tiered_core::{Catalog, Record, SegmentId, SegmentState, Segments, metadata_partition};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, NO_LEADER, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId,
     TopicPartitionId,

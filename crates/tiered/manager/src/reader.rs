@@ -26,9 +26,9 @@ use std::{
 
 use ottla_bucket::{Bucket, Buffers};
 use ottla_config::RemoteConfig;
-use ottla_partition::{LeaderEpochs, Lineage, RemoteHead};
-use ottla_remote::Segments;
-use ottla_replica::{FoundOffset, RemoteLogs, RemoteRead, RemoteRecords, Replica, ReplicaManager};
+use ottla_replica_core::{LeaderEpochs, Lineage, RemoteHead};
+use ottla_replica_manager::{FoundOffset, RemoteLogs, RemoteRead, RemoteRecords, Replica, ReplicaManager};
+use ottla_tiered_core::Segments;
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;

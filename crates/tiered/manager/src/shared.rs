@@ -3,11 +3,11 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use ottla_bucket::Bucket;
-use ottla_cluster::controller::ActiveController;
 use ottla_config::RemoteConfig;
+use ottla_membership::controller::ActiveController;
 use ottla_metadata::ImageCell;
-use ottla_remote::LocalLog;
-use ottla_replica::{LeaderLog, Replica, ReplicaManager};
+use ottla_replica_manager::{LeaderLog, Replica, ReplicaManager};
+use ottla_tiered_core::LocalLog;
 use ottla_types::{Clock, LeaderEpoch, Millis, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::watch;

@@ -9,7 +9,7 @@ use std::{collections::HashSet, sync::Arc, time::Duration};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use ottla_metadata::Image;
 use ottla_net::blocking::{TimeSlice, block_in_place};
-use ottla_remote::{RemoteSegment, SegmentState};
+use ottla_tiered_core::{RemoteSegment, SegmentState};
 use ottla_types::{TopicId, TopicPartitionId};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use ottla_config::{
     Jvm, KeyStoreConfig, REVOCATION_LISTS, SaslLogin, SecurityProtocol, TlsConfig, TokenSource, java_trim,
 };
-use ottla_login::SystemCredentials;
 use ottla_net::{
     Tls,
     peer::{Login, PeerSecurity},
 };
+use ottla_sasl_providers::SystemCredentials;
 use ottla_types::SystemClock;
 
 use super::settings::{Settings, config};

@@ -1,8 +1,8 @@
 //! `ottla cluster can-stop`: says whether a restart of a node is safe now.
 
 use anyhow::Result;
-use ottla_balance::Quorum;
-use ottla_balancer::Survey;
+use ottla_balancer_core::Quorum;
+use ottla_balancer_manager::Survey;
 use ottla_client::{Client, Node};
 use ottla_types::{NodeId, TopicPartition};
 use serde_json::json;

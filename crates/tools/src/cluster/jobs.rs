@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use ottla_balance::{Goals, Limits, Pause, Plan, plan};
-use ottla_balancer::{Outcome, Run, Survey, Watch, check_drains};
+use ottla_balancer_core::{Goals, Limits, Pause, Plan, plan};
+use ottla_balancer_manager::{Outcome, Run, Survey, Watch, check_drains};
 use ottla_client::{Client, Failure as _, Node, Topic};
 use ottla_types::{ErrorCode, NodeId, SystemClock};
 use tokio::time::sleep;
@@ -77,7 +77,8 @@ pub(super) async fn drain(
         outcome?;
         return interrupted(&plan, output);
     }
-    let voters = ottla_balancer::quorum(client).await?.map(|quorum| quorum.voters).unwrap_or_default();
+    let voters =
+        ottla_balancer_manager::quorum(client).await?.map(|quorum| quorum.voters).unwrap_or_default();
     for id in &goals.leaving {
         let advice = match voters.iter().any(|voter| voter.id == *id) {
             true => {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use indicatif::{HumanDuration, ProgressBar, ProgressFinish, ProgressStyle};
-use ottla_balance::Progress;
-use ottla_balancer::Operator;
+use ottla_balancer_core::Progress;
+use ottla_balancer_manager::Operator;
 use ottla_types::Millis;
 
 use crate::{

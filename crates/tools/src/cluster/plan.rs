@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Result, ensure};
 use indicatif::HumanDuration;
-use ottla_balance::{Load, Plan};
+use ottla_balancer_core::{Load, Plan};
 use serde_json::{Value, json};
 
 use super::{Output, args::Options, count, few, size};

@@ -1,8 +1,8 @@
 //! `ottla cluster status`: the health of a cluster on one screen.
 
 use anyhow::Result;
-use ottla_balance::{Broker, Dir, Load, Partition, Quorum, Unhealthy};
-use ottla_balancer::Survey;
+use ottla_balancer_core::{Broker, Dir, Load, Partition, Quorum, Unhealthy};
+use ottla_balancer_manager::Survey;
 use ottla_client::Client;
 use ottla_types::{NodeId, TopicPartition};
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use ottla_protocol::text;
+use ottla_codec::text;
 use ottla_records::{RecordView, TimestampType};
 use ottla_types::TopicPartition;
 

@@ -5,7 +5,7 @@ use std::{
     fmt,
 };
 
-use ottla_security::acl::{Operation, ResourceKind};
+use ottla_security_core::acl::{Operation, ResourceKind};
 
 /// Value of each numeric field of a filter that matches everything.
 pub(super) const ANY: i8 = 1;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ottla_client::text;
-use ottla_protocol::messages::{create_acls_request::AclCreation, delete_acls_request::DeleteAclsFilter};
+use ottla_codec::messages::{create_acls_request::AclCreation, delete_acls_request::DeleteAclsFilter};
 
 use super::acl::{ANY, Acls, Entry, Pattern};
 use crate::{client::Client, exception::Exception};

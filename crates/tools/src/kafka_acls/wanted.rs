@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_security::acl::{Operation, Resource, ResourceKind};
+use ottla_security_core::acl::{Operation, Resource, ResourceKind};
 
 use super::acl::{ALL, ALLOW, Acls, DENY, Entry, LITERAL, PATTERN_TYPES, Pattern, kind_name, operation_name};
 use crate::{

@@ -2,11 +2,11 @@
 
 use std::sync::LazyLock;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AlterUserScramCredentialsRequest,
     alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion},
 };
-use ottla_security::sasl::{
+use ottla_security_core::sasl::{
     Random,
     scram::{Hash, MIN_ITERATIONS, random_text},
 };

@@ -1,6 +1,6 @@
 //! Quotas of users, clients and addresses.
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     alter_client_quotas_request as altered, describe_client_quotas_request::ComponentData,
     describe_client_quotas_response::EntryData,
 };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ottla_config::{Scope, table};
-use ottla_controller::check_topic_name;
+use ottla_controller_core::check_topic_name;
 use ottla_types::ErrorCode;
 
 use super::entities::singular;

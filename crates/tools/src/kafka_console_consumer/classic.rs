@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut as _, Bytes};
-use ottla_protocol::{
+use ottla_codec::{
     Decodable, Encodable,
     messages::{
         ConsumerProtocolAssignment, ConsumerProtocolSubscription, HeartbeatRequest, JoinGroupRequest,

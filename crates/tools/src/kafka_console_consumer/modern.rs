@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
     consumer_group_heartbeat_request::TopicPartitions,
 };

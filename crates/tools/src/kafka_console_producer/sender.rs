@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use ottla_client::partition_of;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     InitProducerIdRequest, ProduceRequest,
     produce_request::{PartitionProduceData, TopicProduceData},
 };

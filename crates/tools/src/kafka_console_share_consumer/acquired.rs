@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     share_acknowledge_request::{AcknowledgePartition, AcknowledgementBatch},
     share_fetch_response::{AcquiredRecords, PartitionData},
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     ShareAcknowledgeRequest, ShareFetchRequest,
     share_acknowledge_request::AcknowledgeTopic,
     share_fetch_request::{FetchPartition, FetchTopic},

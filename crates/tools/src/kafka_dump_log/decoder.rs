@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
-use ottla_protocol::{
+use ottla_codec::{
     DecodeError,
     persisted::{
         json::{self, Json},

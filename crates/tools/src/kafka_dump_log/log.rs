@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use anyhow::{Context, Result};
-use ottla_protocol::persisted::{
+use ottla_codec::persisted::{
     control::{ControlType, decode_marker},
     json,
 };

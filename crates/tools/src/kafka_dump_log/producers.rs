@@ -4,7 +4,7 @@ use std::{fs, io::Write};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use ottla_protocol::{
+use ottla_codec::{
     Decodable, Message,
     persisted::{
         snapshot::{AbortedTxn, ProducerSnapshot},

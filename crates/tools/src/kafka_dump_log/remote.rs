@@ -1,7 +1,7 @@
 //! Prints the records of `__remote_log_metadata` as Kafka's tool does (KIP-1057).
 
 use bytes::Bytes;
-use ottla_remote::{Change, Record, RemoteSegment, SegmentId, SegmentState};
+use ottla_tiered_core::{Change, Record, RemoteSegment, SegmentId, SegmentState};
 use ottla_types::{TopicId, TopicPartitionId};
 
 /// Prints a value, or returns the reason why it cannot be read.

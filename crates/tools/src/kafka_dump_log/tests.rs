@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ottla_protocol::persisted::{
+use ottla_codec::persisted::{
     metadata::{MetadataRecord, TopicRecord},
     offsets::{self, GroupMetadataKey, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue},
 };

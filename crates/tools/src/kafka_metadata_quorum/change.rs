@@ -2,9 +2,7 @@
 
 use std::path::Path;
 
-use ottla_protocol::messages::{
-    AddRaftVoterRequest, RemoveRaftVoterRequest, add_raft_voter_request::Listener,
-};
+use ottla_codec::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest, add_raft_voter_request::Listener};
 use ottla_types::TopicId;
 
 use super::describe::show_address;

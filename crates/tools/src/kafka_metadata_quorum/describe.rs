@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use ottla_client::Quorum;
-use ottla_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
+use ottla_codec::messages::describe_quorum_response::{PartitionData, ReplicaState};
 use ottla_types::{Clock, SystemClock, show_id};
 
 use crate::{client::Client, console::Console, exception::Exception, table};

@@ -1,7 +1,7 @@
 //! `--generate`: proposes replicas by the rules for a new topic.
 
 use ottla_client::by_topic;
-use ottla_controller::{PlacementSpec, UsableBroker, place};
+use ottla_controller_core::{PlacementSpec, UsableBroker, place};
 use ottla_types::{ErrorCode, NodeId, TopicPartition, java_string_hash};
 
 use super::{

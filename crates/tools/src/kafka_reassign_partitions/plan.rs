@@ -6,7 +6,7 @@ use std::{
 };
 
 use ottla_client::text;
-use ottla_protocol::persisted::json::Json;
+use ottla_codec::persisted::json::Json;
 use ottla_types::{NodeId, TopicPartition};
 
 use super::{PLAN, commas, failed};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::messages::share_group_describe_response::Member;
+use ottla_codec::messages::share_group_describe_response::Member;
 use ottla_types::TopicPartition;
 
 use super::SHARE;

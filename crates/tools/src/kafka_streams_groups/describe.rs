@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_protocol::messages::streams_group_describe_response::Assignment;
+use ottla_codec::messages::streams_group_describe_response::Assignment;
 use ottla_types::TopicPartition;
 
 use super::STREAMS;

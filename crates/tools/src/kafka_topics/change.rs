@@ -1,10 +1,10 @@
 //! `--create`, `--alter` and `--delete`.
 
-use ottla_config::validate_topic_override;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic},
     create_topics_request::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig},
 };
+use ottla_config::validate_topic_override;
 use ottla_types::{ErrorCode, NodeId};
 
 use super::{ensure_found, selected};

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_protocol::messages::describe_producers_response::ProducerState;
+use ottla_codec::messages::describe_producers_response::ProducerState;
 use ottla_types::{ErrorCode, TopicPartition};
 
 use super::{now, number, partitions, refused};

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use axum::http::StatusCode;
 use futures::{FutureExt as _, future::LocalBoxFuture};
 use maud::{Markup, html};
-use ottla_security::Principal;
+use ottla_security_core::Principal;
 use tracing::info;
 
 use crate::{

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use maud::{Markup, html};
 use ottla_client::{Client, Error, Node, Spec, To, Topic, text};
-use ottla_metrics::report::Report;
-use ottla_protocol::{
+use ottla_codec::{
     Request,
     messages::{OttlaConsoleResponse, OttlaReportRequest},
 };
+use ottla_metrics::report::Report;
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use crate::{
@@ -58,7 +58,8 @@ pub(crate) async fn ask_all<R: Request, T>(
     let mut nodes = client.cluster_with_fenced().await?.nodes;
     nodes.sort_by_key(|node| node.id);
     let asked = nodes.iter().filter(|node| !node.fenced).map(async |node| {
-        let answer = client.once("console", To::Node(node.id), ottla_balancer::CALL_TIMEOUT, &request).await;
+        let answer =
+            client.once("console", To::Node(node.id), ottla_balancer_manager::CALL_TIMEOUT, &request).await;
         Some((node.id, read(answer.ok()?.1)?))
     });
     let by_node = join_all(asked).await.into_iter().flatten().collect();

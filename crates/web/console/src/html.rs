@@ -6,7 +6,7 @@ mod text;
 use std::ops::Range;
 
 use maud::{DOCTYPE, Markup, html};
-use ottla_security::Principal;
+use ottla_security_core::Principal;
 pub(crate) use text::*;
 
 use crate::visit::{Fault, Reply, Visit};

@@ -30,7 +30,7 @@ use ottla_config::BrokerConfig;
 use ottla_metadata::ImageCell;
 use ottla_metrics::Metrics;
 use ottla_net::{Tls, peer::PeerOptions};
-use ottla_security::{Principal, acl::Authorizer};
+use ottla_security_core::{Principal, acl::Authorizer};
 use ottla_types::Clock;
 use parking_lot::Mutex;
 use tokio::{

@@ -12,7 +12,7 @@ use axum::{
 };
 use futures::{FutureExt as _, future::LocalBoxFuture};
 use ottla_http::Remote;
-use ottla_security::Principal;
+use ottla_security_core::Principal;
 use tokio::{sync::OwnedSemaphorePermit, time::timeout};
 
 use crate::{

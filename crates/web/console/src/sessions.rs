@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ottla_config::{BrokerConfig, ClientAuth, ConsoleConfig, SecurityProtocol, TlsConfig};
-use ottla_security::Principal;
+use ottla_security_core::Principal;
 use ottla_types::Millis;
 
 use crate::Shared;

@@ -10,8 +10,8 @@ use std::{
 use axum::http::StatusCode;
 use maud::Markup;
 use ottla_client::{Client, ClientOptions, Error, Failure, PeerOptions, text};
-use ottla_protocol::messages::OttlaActAsRequest;
-use ottla_security::Principal;
+use ottla_codec::messages::OttlaActAsRequest;
+use ottla_security_core::Principal;
 use ottla_types::ErrorCode;
 
 use crate::{Shared, html};
@@ -194,7 +194,7 @@ impl Visit {
 
     /// Returns the client of this request. Its connections end with the request.
     pub(crate) fn client(&self) -> &Client {
-        let timeout = if self.is_post { ottla_balancer::CALL_TIMEOUT } else { QUESTION_TIMEOUT };
+        let timeout = if self.is_post { ottla_balancer_manager::CALL_TIMEOUT } else { QUESTION_TIMEOUT };
         self.client.get_or_init(|| self.new_client(timeout))
     }
 

@@ -22,7 +22,7 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use ottla_net::Tls;
-use ottla_security::Principal;
+use ottla_security_core::Principal;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},

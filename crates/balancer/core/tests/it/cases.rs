@@ -1,6 +1,6 @@
 //! Small examples.
 
-use ottla_balance::{Cluster, Goals, Problem, Reason, plan};
+use ottla_balancer_core::{Cluster, Goals, Problem, Reason, plan};
 
 use crate::{
     oracle::{leaders, topic_spreads},

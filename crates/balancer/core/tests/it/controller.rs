@@ -1,6 +1,6 @@
 //! A model of a cluster that answers the balancer's requests, by the rules of the real controller.
 
-use ottla_balance::{Actions, Cluster, Partition, Rates, Replica, Resource, Setting, Throttled};
+use ottla_balancer_core::{Actions, Cluster, Partition, Rates, Replica, Resource, Setting, Throttled};
 use ottla_types::{NodeId, TopicPartition};
 
 /// The true state. A broker's id is its position.

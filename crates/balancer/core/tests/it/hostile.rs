@@ -1,6 +1,6 @@
 //! Input that contradicts itself.
 
-use ottla_balance::plan;
+use ottla_balancer_core::plan;
 
 use crate::{properties::for_seeds, random::troubled, world::Dice};
 

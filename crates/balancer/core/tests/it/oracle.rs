@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_balance::{Broker, Cluster, Dir, Goals, Partition, Topic};
+use ottla_balancer_core::{Broker, Cluster, Dir, Goals, Partition, Topic};
 
 pub(crate) fn accepts(broker: &Broker, goals: &Goals) -> bool {
     broker.running

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_balance::{Cluster, Goals, Partition, Problem, Reason, plan};
+use ottla_balancer_core::{Cluster, Goals, Partition, Problem, Reason, plan};
 
 use crate::{
     oracle::{self, above_limit, accepts, crowding, leaders, replicas, spread},

@@ -1,6 +1,6 @@
 //! Random clusters.
 
-use ottla_balance::{Cluster, Goals};
+use ottla_balancer_core::{Cluster, Goals};
 
 use crate::world::{Dice, MIB, add_placed, broker};
 

@@ -7,7 +7,7 @@ mod text;
 use std::{error::Error, path::Path};
 
 use goldenscript::{Command, Context, Runner};
-use ottla_balance::{
+use ottla_balancer_core::{
     Actions, Cluster, Continuous, Goals, Limits, Move, Mover, Policy, Rates, Reason, Resource, Setting,
     Throttled,
 };

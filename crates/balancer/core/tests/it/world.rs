@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_balance::{Broker, Cluster, Dir, Partition, Plan, Replica, Throttled, Topic};
+use ottla_balancer_core::{Broker, Cluster, Dir, Partition, Plan, Replica, Throttled, Topic};
 use ottla_types::TopicId;
 
 pub(crate) const MIB: u64 = 1 << 20;

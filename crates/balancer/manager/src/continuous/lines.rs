@@ -5,7 +5,7 @@ use std::{
     mem::{Discriminant, discriminant},
 };
 
-use ottla_balance::{End, Pause, Plan, Problem, Report};
+use ottla_balancer_core::{End, Pause, Plan, Problem, Report};
 use ottla_client::Error;
 use ottla_types::{ErrorCode, NodeId};
 use tracing::{info, warn};

@@ -1,8 +1,8 @@
 //! Asks each broker for its log dirs and its limits of replication.
 
-use ottla_balance::{Broker, Dir, Rates, Topic};
+use ottla_balancer_core::{Broker, Dir, Rates, Topic};
 use ottla_client::{Client, Config, Error, Failure as _, Kind, Node, Resource, To};
-use ottla_protocol::messages::{ApiVersionsRequest, describe_log_dirs_response::DescribeLogDirsResult};
+use ottla_codec::messages::{ApiVersionsRequest, describe_log_dirs_response::DescribeLogDirsResult};
 use ottla_types::NodeId;
 
 use crate::CALL_TIMEOUT;

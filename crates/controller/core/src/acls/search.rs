@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_metadata::AclFilter;
-use ottla_protocol::{
+use ottla_codec::{
     messages::delete_acls_response::DeleteAclsMatchingAcl, persisted::metadata::AccessControlEntryRecord,
 };
+use ottla_metadata::AclFilter;
 use ottla_types::{ApiError, ErrorCode};
 use uuid::Uuid;
 
@@ -75,7 +75,7 @@ fn too_costly() -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::delete_acls_request::DeleteAclsFilter;
+    use ottla_codec::messages::delete_acls_request::DeleteAclsFilter;
 
     use super::*;
     use crate::text;

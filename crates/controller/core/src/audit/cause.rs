@@ -3,9 +3,9 @@
 use core::net::IpAddr;
 use std::sync::Arc;
 
+use ottla_codec::messages::BrokerHeartbeatRequest;
 use ottla_metadata::Image;
-use ottla_protocol::messages::BrokerHeartbeatRequest;
-use ottla_security::Principal;
+use ottla_security_core::Principal;
 use ottla_types::NodeId;
 
 use super::{Escaped, Event};

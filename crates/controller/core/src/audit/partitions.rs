@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::{Fact, Image, Partition};
-use ottla_protocol::persisted::metadata::MetadataRecord;
 use ottla_types::{NodeId, TopicId, show_id};
 use uuid::Uuid;
 

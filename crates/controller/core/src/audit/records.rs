@@ -1,12 +1,12 @@
 //! Describes the records that are a change on their own: nodes, configs, ACLs, users, tokens and quotas.
 
-use ottla_config::{Scope, table};
-use ottla_metadata::{Image, ResourceType};
-use ottla_protocol::persisted::metadata::{
+use ottla_codec::persisted::metadata::{
     AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
     DelegationTokenRecord, MetadataRecord,
 };
-use ottla_security::{
+use ottla_config::{Scope, table};
+use ottla_metadata::{Image, ResourceType};
+use ottla_security_core::{
     acl::{Operation, ResourceKind},
     sasl::scram::Hash,
 };

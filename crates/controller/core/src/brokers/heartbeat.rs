@@ -1,7 +1,7 @@
 //! BrokerHeartbeat: renews a broker's session and changes its state on request (KIP-631, KIP-858, KIP-1066).
 
+use ottla_codec::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ottla_metadata::BrokerRegistration;
-use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
 use crate::{DecisionBuilder, partitions::Affected, releases::levels};
 

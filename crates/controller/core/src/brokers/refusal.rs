@@ -1,7 +1,7 @@
 //! Explains refused registrations in the controller's log: the response has no field for a message.
 
+use ottla_codec::messages::BrokerRegistrationRequest;
 use ottla_metadata::Image;
-use ottla_protocol::messages::BrokerRegistrationRequest;
 use ottla_types::ErrorCode;
 
 use super::check_features;
@@ -52,11 +52,11 @@ fn registration_fault(image: &Image, request: &BrokerRegistrationRequest) -> Opt
 
 #[cfg(test)]
 mod tests {
-    use ottla_metadata::Fact;
-    use ottla_protocol::{
+    use ottla_codec::{
         messages::{BrokerId, broker_registration_request::Listener},
         persisted::metadata::RegisterBrokerRecord,
     };
+    use ottla_metadata::Fact;
     use uuid::Uuid;
 
     use super::*;

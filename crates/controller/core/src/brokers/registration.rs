@@ -1,13 +1,13 @@
 //! BrokerRegistration: a broker starts (KIP-631, KIP-858).
 
-use ottla_metadata::{BrokerRegistration, Image, Partition, feature};
-use ottla_protocol::{
+use ottla_codec::{
     messages::{BrokerRegistrationRequest, BrokerRegistrationResponse},
     persisted::metadata::{
         RegisterBrokerRecord,
         register_broker_record::{BrokerEndpoint, BrokerFeature},
     },
 };
+use ottla_metadata::{BrokerRegistration, Image, Partition, feature};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{DecisionBuilder, directories::is_reserved, partitions::Affected, releases::levels};
@@ -186,10 +186,10 @@ impl DecisionBuilder<'_, '_> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_metadata::Fact;
-    use ottla_protocol::{
+    use ottla_codec::{
         messages::broker_registration_request::Feature, persisted::metadata::FeatureLevelRecord,
     };
+    use ottla_metadata::Fact;
 
     use super::*;
 
@@ -201,7 +201,7 @@ mod tests {
             image.apply(&Fact::at_level(record, 30));
         }
         let feature = |(name, min, max): &(&str, i16, i16)| {
-            let name = ottla_protocol::StrBytes::from_string((*name).to_owned());
+            let name = ottla_codec::StrBytes::from_string((*name).to_owned());
             Feature::default()
                 .with_name(name)
                 .with_min_supported_version(*min)

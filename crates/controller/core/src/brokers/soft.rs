@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_machine::{AuditLine, TimerQueue};
-use ottla_security::quotas::Mutations;
+use ottla_security_core::quotas::Mutations;
+use ottla_state_machine::{AuditLine, TimerQueue};
 use ottla_types::{Millis, NodeId, Offset};
 
 use crate::{Command, State, recovery::Recovery};

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use ottla_metadata::Partition;
-use ottla_partition::recovery::{Epochs, LogReport};
+use ottla_replica_core::recovery::{Epochs, LogReport};
 use ottla_types::{NodeId, Offset};
 
 /// Knowledge about one replica.
@@ -153,7 +153,7 @@ fn has_more_after_hole(log: &LogReport, best: &LogReport, history: Option<&Epoch
 #[cfg(test)]
 mod tests {
     use ottla_metadata::LeaderRecoveryState;
-    use ottla_partition::recovery::Loss;
+    use ottla_replica_core::recovery::Loss;
     use ottla_types::{LeaderEpoch, NO_LEADER};
 
     use super::{

@@ -5,9 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_config::{ConfigSource, Layers, Overrides, describe_topic, validate_topic_overrides};
-use ottla_metadata::{ConfigValues, Fact, ResourceType};
-use ottla_protocol::{
+use ottla_codec::{
     messages::{
         CreateTopicsRequest, CreateTopicsResponse,
         create_topics_request::CreatableTopic,
@@ -15,6 +13,8 @@ use ottla_protocol::{
     },
     persisted::metadata::{ClearElrRecord, ConfigRecord, TopicRecord},
 };
+use ottla_config::{ConfigSource, Layers, Overrides, describe_topic, validate_topic_overrides};
+use ottla_metadata::{ConfigValues, Fact, ResourceType};
 use ottla_types::{ApiError, ErrorCode, METADATA_TOPIC, NodeId, TopicId};
 
 use super::{
@@ -292,7 +292,7 @@ fn too_many(topics: &[&CreatableTopic], layers: &Layers) -> bool {
 fn refused(name: &str, error: ApiError) -> CreatableTopicResult {
     CreatableTopicResult::default()
         .with_error_message(None)
-        .with_name(ottla_protocol::messages::TopicName(text(name)))
+        .with_name(ottla_codec::messages::TopicName(text(name)))
         .with_error_code(error.code.0)
         .with_error_message(error.message.as_deref().map(text))
         .with_num_partitions(-1)

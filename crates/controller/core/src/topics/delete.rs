@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::{
+use ottla_codec::{
     messages::{
         DeleteTopicsRequest, DeleteTopicsResponse, TopicName, delete_topics_request::DeleteTopicState,
         delete_topics_response::DeletableTopicResult,

@@ -1,11 +1,11 @@
 //! CreatePartitions (KIP-195).
 
-use ottla_metadata::{Fact, Topic};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, TopicName,
     create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic},
     create_partitions_response::CreatePartitionsTopicResult,
 };
+use ottla_metadata::{Fact, Topic};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use super::{MAX_PARTITIONS_PER_REQUEST, duplicate_name, replication_factor, without_duplicates};

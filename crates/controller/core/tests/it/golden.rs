@@ -5,14 +5,14 @@ use std::{error::Error, fmt::Write, sync::Arc};
 
 use bytes::Bytes;
 use goldenscript::{ArgumentConsumer, Command as Line};
-use ottla_controller::{
+use ottla_codec::{StrBytes, messages::*, persisted::metadata::BeginTransactionRecord};
+use ottla_controller_core::{
     Asker, Command, Controller, Settings, SoftState, State, bootstrap_features, supported_features,
 };
-use ottla_machine::{Ctx, Machine, Token};
 use ottla_metadata::Fact;
-use ottla_partition::recovery::{LogReport, Loss, REPORTS_TAG, encode_reports};
-use ottla_protocol::{StrBytes, messages::*, persisted::metadata::BeginTransactionRecord};
-use ottla_security::{Principal, quotas::Requester};
+use ottla_replica_core::recovery::{LogReport, Loss, REPORTS_TAG, encode_reports};
+use ottla_security_core::{Principal, quotas::Requester};
+use ottla_state_machine::{Ctx, Machine, Token};
 use ottla_types::{Millis, TopicPartitionId};
 use uuid::Uuid;
 

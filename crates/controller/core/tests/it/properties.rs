@@ -2,13 +2,13 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use ottla_controller::{
+use ottla_codec::{StrBytes, messages::*, persisted::metadata::MetadataRecord};
+use ottla_controller_core::{
     Command, Controller, Settings, SoftState, State, bootstrap_features, supported_features,
 };
-use ottla_machine::{Ctx, Machine, Token};
 use ottla_metadata::{Fact, records};
-use ottla_protocol::{StrBytes, messages::*, persisted::metadata::MetadataRecord};
 use ottla_records::Batch;
+use ottla_state_machine::{Ctx, Machine, Token};
 use ottla_types::{Millis, TopicId};
 use proptest::prelude::*;
 use uuid::Uuid;

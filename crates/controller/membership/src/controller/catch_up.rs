@@ -7,11 +7,11 @@
 use std::time::Duration;
 
 use futures::{FutureExt, TryFutureExt, future::BoxFuture};
-use ottla_net::peer::PeerError;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DescribeQuorumRequest, DescribeQuorumResponse, TopicName,
     describe_quorum_request::{PartitionData, TopicData},
 };
+use ottla_net::peer::PeerError;
 use ottla_types::{ErrorCode, METADATA_TOPIC, Offset};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
@@ -103,7 +103,7 @@ fn high_watermark_in(answer: &DescribeQuorumResponse) -> Result<Offset, ErrorCod
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::describe_quorum_response as response;
+    use ottla_codec::messages::describe_quorum_response as response;
 
     use super::*;
 

@@ -3,10 +3,7 @@
 use std::ops::RangeInclusive;
 
 use futures::{FutureExt, TryFutureExt, future::BoxFuture};
-use ottla_controller::Controller;
-use ottla_machine::Ask;
-use ottla_net::peer::{Peer, PeerError};
-use ottla_protocol::{
+use ottla_codec::{
     ErrorCodes, Request,
     messages::{
         AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionResponse,
@@ -14,7 +11,10 @@ use ottla_protocol::{
         BrokerRegistrationRequest, ControllerRegistrationRequest, CreateTopicsRequest,
     },
 };
-use ottla_replica::ControllerLink;
+use ottla_controller_core::Controller;
+use ottla_net::peer::{Peer, PeerError};
+use ottla_replica_manager::ControllerLink;
+use ottla_state_machine::Ask;
 use ottla_types::ErrorCode;
 
 use super::{ActiveController, Channel, Question};

@@ -7,9 +7,9 @@ use std::{
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use ottla_codec::DecodeError;
 use ottla_metadata::{Image, records};
 use ottla_metrics::Counter;
-use ottla_protocol::DecodeError;
 use ottla_raft::{
     Fault, Membership, MetadataLog, SegmentLog, SnapshotId, checkpoint,
     observer::{LogEnd, truncation_offset},

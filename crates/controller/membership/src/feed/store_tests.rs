@@ -2,8 +2,8 @@
 
 use std::{path::Path, sync::Arc};
 
+use ottla_codec::persisted::metadata::{FeatureLevelRecord, TopicRecord};
 use ottla_metadata::Fact;
-use ottla_protocol::persisted::metadata::{FeatureLevelRecord, TopicRecord};
 use ottla_storage::{DirOptions, LogConfig, LogDir, MetaProperties};
 use ottla_types::{Clock, SystemClock};
 use uuid::Uuid;

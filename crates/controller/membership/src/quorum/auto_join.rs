@@ -6,11 +6,9 @@
 
 use std::time::Duration;
 
-use ottla_controller::Controller;
+use ottla_codec::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest, add_raft_voter_request::Listener};
+use ottla_controller_core::Controller;
 use ottla_net::peer::{Peer, PeerError};
-use ottla_protocol::messages::{
-    AddRaftVoterRequest, RemoveRaftVoterRequest, add_raft_voter_request::Listener,
-};
 use ottla_raft::{Handle, QuorumView};
 use ottla_types::{ErrorCode, NodeId};
 use tracing::{debug, info};

@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 
 use futures::{FutureExt, future::BoxFuture};
-use ottla_controller::{Answer, Command, Controller};
-use ottla_machine::Ask;
+use ottla_controller_core::{Answer, Command, Controller};
 use ottla_raft::{
     Handle, MAX_BATCH_BYTES, Message, PeerInfo, QuorumView, RejectedSender, Status, SubmitError, VoterChange,
 };
+use ottla_state_machine::Ask;
 use ottla_types::{ApiError, ErrorCode, Millis, NodeId, Offset};
 use tokio::sync::watch;
 use uuid::Uuid;

@@ -11,10 +11,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_controller::Controller;
+use ottla_codec::messages::{OttlaRaftEndpoint, OttlaRaftRequest};
+use ottla_controller_core::Controller;
 use ottla_metrics::Channel;
 use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions, PeerSecurity};
-use ottla_protocol::messages::{OttlaRaftEndpoint, OttlaRaftRequest};
 use ottla_raft::{Handle, Message, MessageType, Transport, VoterEndpoint, encode_message, node_of};
 use ottla_types::{ErrorCode, NodeId};
 use parking_lot::Mutex;

@@ -1,7 +1,7 @@
 //! Decides on commands, and proposes their records to the quorum.
 
 use bytes::Bytes;
-use ottla_machine::{Ctx, Decision, Machine, Token};
+use ottla_state_machine::{Ctx, Decision, Machine, Token};
 use ottla_types::Millis;
 
 use super::{Core, epoch_of};

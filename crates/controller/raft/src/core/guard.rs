@@ -1,7 +1,7 @@
 //! Checks messages from other members before raft-rs sees them. raft-rs panics if a message contradicts the
 //! protocol, and messages come from the network.
 
-use ottla_machine::Machine;
+use ottla_state_machine::Machine;
 use raft::eraftpb::{ConfState, Entry, Message, MessageType};
 
 use super::{Core, rejoin::UNCOUNTED, snapshots::parse_snapshot};

@@ -1,6 +1,6 @@
 //! Leadership: gaining, losing and transferring it.
 
-use ottla_machine::{Ctx, Machine};
+use ottla_state_machine::{Ctx, Machine};
 
 use super::Core;
 use crate::{Fault, SubmitError, control};

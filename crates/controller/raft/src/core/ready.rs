@@ -1,6 +1,6 @@
 //! Processes the output of raft-rs: persists entries, sends messages, applies committed entries.
 
-use ottla_machine::Machine;
+use ottla_state_machine::Machine;
 use ottla_types::Millis;
 use raft::{
     StateRole,

@@ -7,7 +7,7 @@
 //! Questions and reports are messages of the types `MsgReadIndex` and `MsgReadIndexResp`. They never reach
 //! raft-rs.
 
-use ottla_machine::{Ctx, Machine};
+use ottla_state_machine::{Ctx, Machine};
 use ottla_types::Millis;
 use raft::{
     INVALID_ID, ProgressState,

@@ -4,7 +4,7 @@
 //! The node first follows as a learner. One entry removes the old member and records the new directory. A
 //! second entry gives the learner its vote. Any leader can take the second step, because the log shows it.
 
-use ottla_machine::{Ctx, Machine};
+use ottla_state_machine::{Ctx, Machine};
 use ottla_types::show_id;
 use raft::eraftpb::ConfChangeType;
 

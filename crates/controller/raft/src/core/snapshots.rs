@@ -1,8 +1,8 @@
 //! Writes snapshots, and then shortens the metadata log and raft's log.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ottla_machine::{Ctx, Machine};
 use ottla_records::batches;
+use ottla_state_machine::{Ctx, Machine};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 use raft::eraftpb::Snapshot;
 

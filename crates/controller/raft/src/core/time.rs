@@ -1,6 +1,6 @@
 //! Timers: raft's ticks, early elections, and the next deadline.
 
-use ottla_machine::{Ctx, Machine};
+use ottla_state_machine::{Ctx, Machine};
 use ottla_types::{Millis, NodeId};
 use raft::StateRole;
 

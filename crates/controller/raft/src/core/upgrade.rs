@@ -1,7 +1,7 @@
 //! Upgrade of `kraft.version` from 0 to 1 (KIP-853). Static voters from the configuration become voters in
 //! the log, identified by directory too. Their raft ids stay the same.
 
-use ottla_machine::{Ctx, Machine};
+use ottla_state_machine::{Ctx, Machine};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 use uuid::Uuid;
 

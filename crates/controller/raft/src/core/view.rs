@@ -1,6 +1,6 @@
 //! State of the quorum for `DescribeQuorum`: its replicas, and how far each one lags.
 
-use ottla_machine::{Ctx, Machine};
+use ottla_state_machine::{Ctx, Machine};
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 use uuid::Uuid;
 

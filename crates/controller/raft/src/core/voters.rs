@@ -6,7 +6,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
-use ottla_machine::{Ctx, Machine, Token};
+use ottla_state_machine::{Ctx, Machine, Token};
 use ottla_types::{ApiError, ErrorCode, Millis, NodeId, show_id};
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 use uuid::Uuid;

@@ -1,7 +1,7 @@
 //! Rebuilds the committed state from a snapshot and the metadata log.
 
-use ottla_machine::Machine;
 use ottla_records::Batch;
+use ottla_state_machine::Machine;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::snapshot::Chosen;

@@ -1,11 +1,11 @@
 //! A quorum with a single voter: first start, restart, and crashes that leave its two logs different.
 
-use ottla_controller::{Command, MAX_PARTITIONS_PER_REQUEST};
-use ottla_metadata::feature;
-use ottla_protocol::{
+use ottla_codec::{
     messages::{CreateAclsRequest, create_acls_request::AclCreation},
     persisted::metadata::AccessControlEntryRecord,
 };
+use ottla_controller_core::{Command, MAX_PARTITIONS_PER_REQUEST};
+use ottla_metadata::feature;
 use ottla_raft::{MAX_BATCH_BYTES, SubmitError, Voter, VoterChange, VoterEndpoint};
 use uuid::Uuid;
 
@@ -133,7 +133,8 @@ fn answers_all_queued_commands() {
         "the leader's log end is behind its high watermark"
     );
     let too_many = i32::try_from(MAX_PARTITIONS_PER_REQUEST + 1).expect("small");
-    let ottla_controller::Answer::CreateTopics(answer) = node.ask(support::create("huge", too_many)) else {
+    let ottla_controller_core::Answer::CreateTopics(answer) = node.ask(support::create("huge", too_many))
+    else {
         panic!("unexpected answer")
     };
     assert_eq!(answer.topics[0].error_code, ottla_types::ErrorCode::POLICY_VIOLATION.0);

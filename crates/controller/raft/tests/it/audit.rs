@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use ottla_controller::Command;
+use ottla_controller_core::Command;
 use ottla_raft::{AUDIT_LOGGER, Output};
 use tracing::{Event, Metadata, Subscriber, span};
 

@@ -2,12 +2,12 @@
 
 use std::{path::Path, sync::Arc};
 
-use ottla_controller::State;
-use ottla_machine::Ctx;
+use ottla_controller_core::State;
 use ottla_raft::{
     Core, Fault, InitialVoters, Membership, MemoryDisk, MetadataLog, Options, SegmentLog, Voter, checkpoint,
 };
 use ottla_records::Batch;
+use ottla_state_machine::Ctx;
 use ottla_storage::{DirOptions, LogConfig, LogDir, MetaProperties};
 use ottla_types::{Millis, NodeId, SystemClock};
 use uuid::Uuid;

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_controller::Controller;
+use ottla_controller_core::Controller;
 use ottla_raft::{Handle, Message};
 use ottla_types::NodeId;
 

@@ -389,7 +389,7 @@ fn keeps_acknowledged_topics_under_random_losses() {
         world.agree();
         let image = &world.members[&1].core.as_ref().expect("runs").committed().image;
         let is_created = |token: &u64| match world.answers.get(token) {
-            Some(Ok(ottla_controller::Answer::CreateTopics(answer))) => answer.topics[0].error_code == 0,
+            Some(Ok(ottla_controller_core::Answer::CreateTopics(answer))) => answer.topics[0].error_code == 0,
             _ => false,
         };
         asked.retain(|(token, _)| is_created(token));

@@ -2,7 +2,7 @@
 
 use std::{mem, sync::Arc};
 
-use ottla_machine::TimerQueue;
+use ottla_state_machine::TimerQueue;
 use ottla_types::ErrorCode;
 
 use super::{ClassicGroup, State};

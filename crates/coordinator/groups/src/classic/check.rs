@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use ottla_machine::TimerQueue;
+use ottla_state_machine::TimerQueue;
 
 use super::{ClassicGroup, State};
 use crate::{ClassicTimer, Timer};

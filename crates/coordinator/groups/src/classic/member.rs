@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_machine::Token;
+use ottla_state_machine::Token;
 
 use crate::{JoinGroup, MemberSnapshot, Protocol};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_machine::{Ctx, Decision, Token};
+use ottla_state_machine::{Ctx, Decision, Token};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_machine::Token;
+use ottla_state_machine::Token;
 use ottla_types::ErrorCode;
 
 use super::{ClassicGroup, Member, State};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use ottla_protocol::text;
+use ottla_codec::text;
 
 /// Returns the topics of an encoded `ConsumerProtocolSubscription` of any version. `None` if the bytes are
 /// malformed.

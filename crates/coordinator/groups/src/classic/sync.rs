@@ -3,7 +3,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
-use ottla_machine::Token;
+use ottla_state_machine::Token;
 use ottla_types::ErrorCode;
 
 use super::{ClassicGroup, State};

@@ -5,7 +5,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use ottla_machine::Token;
+use ottla_state_machine::Token;
 use ottla_types::{ApiError, ErrorCode};
 
 use super::{

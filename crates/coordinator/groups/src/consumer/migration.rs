@@ -5,8 +5,8 @@ use std::{
     sync::Arc,
 };
 
-use ottla_machine::Token;
 use ottla_metadata::Image;
+use ottla_state_machine::Token;
 use ottla_types::{ApiError, ErrorCode, TopicPartitionId};
 
 use super::{

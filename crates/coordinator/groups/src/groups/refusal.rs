@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, mem, sync::Arc};
 
-use ottla_machine::Ctx;
+use ottla_state_machine::Ctx;
 use ottla_types::ErrorCode;
 
 use super::{Decided, Groups};

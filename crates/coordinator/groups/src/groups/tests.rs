@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use ottla_machine::Ask;
+use ottla_state_machine::Ask;
 use proptest::prelude::*;
 
 use super::*;

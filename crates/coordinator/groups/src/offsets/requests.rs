@@ -1,6 +1,6 @@
 //! Requests about committed offsets. Each function finds the group, or answers that there is none.
 
-use ottla_machine::{Ctx, Decision, Token};
+use ottla_state_machine::{Ctx, Decision, Token};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
 
 use super::OffsetTable;

@@ -7,7 +7,7 @@ mod streams;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_protocol::{
+use ottla_codec::{
     DecodeError, EncodeError, StrBytes,
     persisted::{
         control::{ControlType, EndTxnMarker, encode_marker},

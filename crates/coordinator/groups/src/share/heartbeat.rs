@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, mem, sync::Arc};
 
-use ottla_machine::{Ctx, Decision, Token};
 use ottla_metadata::Image;
+use ottla_state_machine::{Ctx, Decision, Token};
 use ottla_types::{ApiError, ErrorCode, TopicPartitionId};
 
 use super::{Share, ShareGroup, ShareHeartbeat};

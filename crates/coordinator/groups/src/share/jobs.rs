@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_machine::Token;
+use ottla_state_machine::Token;
 use ottla_types::{ApiError, ErrorCode, Offset, TopicId, TopicPartitionId};
 
 use super::{

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use ottla_groups::{Command, MetadataChange};
-use ottla_metadata::{Fact, Image, ResourceType};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     persisted::metadata::{ConfigRecord, PartitionRecord, RemoveTopicRecord, TopicRecord},
 };
+use ottla_groups::{Command, MetadataChange};
+use ottla_metadata::{Fact, Image, ResourceType};
 use uuid::Uuid;
 
 #[derive(Default)]

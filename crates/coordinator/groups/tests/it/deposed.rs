@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_groups::{
     Answer, Command, CommitPartition, CommitTopic, FetchTopic, Groups, OffsetCommit, OffsetFetch, Record,
 };
-use ottla_machine::{Ask, Coordinator, Ctx, DecisionOf, Refusal, Shard, Token};
+use ottla_state_machine::{Ask, Coordinator, Ctx, DecisionOf, Refusal, Shard, Token};
 use ottla_types::{ErrorCode, Millis, TopicId};
 
 const TIMEOUT_MS: i64 = 5_000;

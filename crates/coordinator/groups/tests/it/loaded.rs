@@ -16,7 +16,7 @@ use ottla_groups::{
     modern::{Described, GroupState, Kind, MemberHeartbeat},
     streams::{DescribeStreamsGroup, Role, StreamsHeartbeat, Subtopology, TopicInfo, Topology},
 };
-use ottla_machine::{Ask, Coordinator, Core, Ctx, Decision, Token};
+use ottla_state_machine::{Ask, Coordinator, Core, Ctx, Decision, Token};
 use ottla_types::{ErrorCode, Millis};
 use proptest::prelude::*;
 

@@ -1,9 +1,9 @@
 //! Encodes the records of a decision as batches and appends them.
 
 use bytes::Bytes;
-use ottla_machine::{Marker, Refusal, Transactional};
 use ottla_records::{BatchBuilder, Codec, NO_SEQUENCE, Producer};
-use ottla_replica::Origin;
+use ottla_replica_manager::Origin;
+use ottla_state_machine::{Marker, Refusal, Transactional};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis};
 
 use super::Driver;

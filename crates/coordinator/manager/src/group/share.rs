@@ -3,16 +3,16 @@
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
+use ottla_codec::{
+    StrBytes,
+    messages::{GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse},
+};
 use ottla_groups::{
     Groups,
     share::{HasShareMember, StateChange, StateWork},
 };
 use ottla_net::blocking::block_in_place_if;
-use ottla_protocol::{
-    StrBytes,
-    messages::{GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse},
-};
-use ottla_share::ShareKey;
+use ottla_share_core::ShareKey;
 use ottla_types::{ApiError, ErrorCode, TopicPartitionId};
 use tokio::time::timeout;
 
@@ -88,7 +88,7 @@ fn has_member(response: &ShareGroupDescribeResponse, member_id: &str) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::messages::share_group_describe_response::{DescribedGroup, Member};
+    use ottla_codec::messages::share_group_describe_response::{DescribedGroup, Member};
 
     use super::*;
 

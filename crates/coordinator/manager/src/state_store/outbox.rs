@@ -14,9 +14,9 @@ use futures::{
     FutureExt,
     future::{BoxFuture, join_all},
 };
+use ottla_codec::Request;
 use ottla_net::peer::{Connections, PeerOptions};
-use ottla_protocol::Request;
-use ottla_share::{
+use ottla_share_core::{
     ShareKey,
     state::{Delete, Initialize, Question, Read, ShareStates, Summarize, Write},
 };

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         DeleteShareGroupStateRequest, DeleteShareGroupStateResponse, InitializeShareGroupStateRequest,
@@ -13,7 +13,7 @@ use ottla_protocol::{
         read_share_group_state_summary_request as summarize, write_share_group_state_request as write,
     },
 };
-use ottla_share::{
+use ottla_share_core::{
     StateBatch, StateSummary, StoredState,
     state::{Delete, Initialize, Read, Summarize, Write},
 };

@@ -1,12 +1,12 @@
 //! Share coordinators, and the store that asks them.
 
 use futures::future::join_all;
-use ottla_net::peer::PeerOptions;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     WriteShareGroupStateRequest, WriteShareGroupStateResponse,
     write_share_group_state_response::{PartitionResult, WriteStateResult},
 };
-use ottla_share::{
+use ottla_net::peer::PeerOptions;
+use ottla_share_core::{
     RecordState, ShareKey, StateBatch, StateWrite,
     state::{ShareStates, StateConfig, Write},
 };

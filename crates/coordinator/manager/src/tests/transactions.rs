@@ -1,7 +1,6 @@
 //! Transaction coordinators, and the markers that they send to the leaders of partitions.
 
-use ottla_metadata::Fact;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ShareGroupDescribeRequest,
@@ -15,6 +14,7 @@ use ottla_protocol::{
     },
     persisted::metadata::{MetadataRecord, RemoveTopicRecord},
 };
+use ottla_metadata::Fact;
 use ottla_transactions::{
     DescribeTransaction, EndTxn, InitProducerId, ListTransactions, Producer, ProducerAnswer, ProducerIds,
     State, Transactions, TransactionsConfig,
@@ -346,7 +346,7 @@ async fn retries_more_often_when_the_backoff_is_short() {
 /// The feature level decides about the format of records.
 #[tokio::test(start_paused = true)]
 async fn follows_the_version_of_the_cluster() {
-    use ottla_protocol::persisted::metadata::FeatureLevelRecord;
+    use ottla_codec::persisted::metadata::FeatureLevelRecord;
     let log = MemoryLog::new();
     let coordinators = start(&log, &Arc::new(TestBrokers::default()));
     coordinators.apply_image(&image());

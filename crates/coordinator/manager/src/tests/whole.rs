@@ -1,11 +1,11 @@
 //! All coordinators of a broker: they follow the metadata and run timers.
 
-use ottla_groups::DescribeGroup;
-use ottla_metadata::Fact;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     persisted::metadata::{MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord},
 };
+use ottla_groups::DescribeGroup;
+use ottla_metadata::Fact;
 use ottla_types::OFFSETS_TOPIC;
 
 use super::{

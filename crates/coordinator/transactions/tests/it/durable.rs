@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_machine::{Ctx, DecisionOf, Shard, Token};
+use ottla_state_machine::{Ctx, DecisionOf, Shard, Token};
 use ottla_transactions::{
     AddPartitions, Answer, Command, EndTxn, InitProducerId, Producer, ProducerIds, Transactions,
     TransactionsConfig,

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_machine::{Coordinator, Core, Ctx, DecisionOf, Token};
+use ottla_state_machine::{Coordinator, Core, Ctx, DecisionOf, Token};
 use ottla_transactions::{
     AddPartitions, Answer, Command, EndTxn, InitProducerId, Markers, Producer, ProducerIds, Record, State,
     Transactions, TransactionsConfig,

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ottla_balance::{Actions, Resource, Setting};
-use ottla_controller::{Answer, Command};
-use ottla_metadata::ResourceType;
-use ottla_protocol::messages::{
+use ottla_balancer_core::{Actions, Resource, Setting};
+use ottla_codec::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, ElectLeadersRequest, IncrementalAlterConfigsRequest,
     TopicName,
     alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
     elect_leaders_request::TopicPartitions,
     incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
 };
+use ottla_controller_core::{Answer, Command};
+use ottla_metadata::ResourceType;
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use crate::broker::text;
@@ -72,7 +72,7 @@ fn reassign(reassignments: &[(TopicPartition, Option<Vec<NodeId>>)], shrinks: bo
         ReassignableTopic::default().with_name(TopicName(text(&name.topic))).with_partitions(vec![partition])
     });
     let mut request = AlterPartitionReassignmentsRequest::default().with_topics(topics.collect());
-    request.unknown_tagged_fields.insert(ottla_protocol::SAFE_CANCEL_TAG, Default::default());
+    request.unknown_tagged_fields.insert(ottla_codec::SAFE_CANCEL_TAG, Default::default());
     Command::AlterPartitionReassignments(request.with_allow_replication_factor_change(shrinks))
 }
 

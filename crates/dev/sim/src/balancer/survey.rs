@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_balance::{Broker, Cluster, Dir, Partition, Rates, Replica, Throttled, Topic};
+use ottla_balancer_core::{Broker, Cluster, Dir, Partition, Rates, Replica, Throttled, Topic};
 use ottla_metadata::{self as metadata, ConfigValues, Image};
 use ottla_types::{NodeId, TopicPartitionId};
 

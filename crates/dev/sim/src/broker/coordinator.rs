@@ -1,12 +1,12 @@
-//! The broker's coordinators: the shards of `ottla-machine` over simulated replicas.
+//! The broker's coordinators: the shards of `ottla-state-machine` over simulated replicas.
 //!
-//! Simulates `ottla-coordinator` without threads: loads shards, appends records and sends answers.
+//! Simulates `ottla-coordinator-manager` without threads: loads shards, appends records and sends answers.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_machine::{Coordinator, Decision, DecisionOf, Marker, Refusal, Shard, Token, Transactional};
 use ottla_metadata::Image;
-use ottla_partition::{Origin, TransactionEnd};
+use ottla_replica_core::{Origin, TransactionEnd};
+use ottla_state_machine::{Coordinator, Decision, DecisionOf, Marker, Refusal, Shard, Token, Transactional};
 use ottla_types::{
     ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, TopicPartitionId, partition_for_key,
 };
@@ -26,7 +26,7 @@ const COMMIT_TIMEOUT_MS: i64 = 1_000;
 /// Pause before the next attempt to load a partition.
 const LOAD_RETRY_MS: i64 = 10;
 
-/// A coordinator that a simulated broker can run. Corresponds to `Kind` of `ottla-coordinator`.
+/// A coordinator that a simulated broker can run. Corresponds to `Kind` of `ottla-coordinator-manager`.
 pub(super) trait Kind: Coordinator<Command: Clone> + Sized {
     /// The name of the topic.
     const TOPIC: &'static str;
@@ -349,7 +349,7 @@ pub(super) fn marker_batch(
     (producer_id, epoch): (i64, i16),
     Marker { commit, coordinator_epoch, transaction_version }: Marker,
 ) -> (Origin, Batch) {
-    use ottla_partition::Marker::{Abort, Commit};
+    use ottla_replica_core::Marker::{Abort, Commit};
     let mut facts = unplaced((-1, -1, -1), 1, env.wall);
     (facts.producer_id, facts.epoch) = (producer_id, epoch);
     (facts.transactional, facts.control) = (true, true);
@@ -359,7 +359,7 @@ pub(super) fn marker_batch(
     (origin, Batch { facts, tp, leader_epoch: -1, content: env.id(), payload })
 }
 
-/// Applies all records before `end`, like `load` in `ottla-coordinator`.
+/// Applies all records before `end`, like `load` in `ottla-coordinator-manager`.
 fn load<C: Coordinator>(core: &mut C, log: &Log, end: Offset) {
     for Batch { facts, payload, .. } in log.read(0, end, usize::MAX) {
         match &*payload {
@@ -370,7 +370,7 @@ fn load<C: Coordinator>(core: &mut C, log: &Log, end: Offset) {
                 }
             }
             Payload::End(end) => {
-                core.load_marker(facts.producer_id, end.marker == ottla_partition::Marker::Commit);
+                core.load_marker(facts.producer_id, end.marker == ottla_replica_core::Marker::Commit);
             }
             Payload::Values(_) | Payload::Copies { .. } | Payload::DeadLetters { .. } => {}
         }

@@ -1,10 +1,10 @@
 //! Deletes old records: by retention, and on request (DeleteRecords).
 //!
-//! Simulates `retention.rs` and `deletion.rs` of `ottla-replica` without threads. Every batch is a segment of
+//! Simulates `retention.rs` and `deletion.rs` of `ottla-replica-manager` without threads. Every batch is a segment of
 //! one byte.
 
 use ottla_metadata::Image;
-use ottla_partition::retention::{RetentionLimits, StoredLog};
+use ottla_replica_core::retention::{RetentionLimits, StoredLog};
 use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
 
 use super::Broker;

@@ -1,6 +1,6 @@
 //! The metadata feed of a broker without the controller role: the real [`Observer`], with KRaft's messages.
 //!
-//! Simulates `feed.rs` of `ottla-cluster`. The local copy of the log is not kept, so each start fetches a
+//! Simulates `feed.rs` of `ottla-membership`. The local copy of the log is not kept, so each start fetches a
 //! snapshot or the whole log.
 
 use std::{collections::BTreeMap, sync::Arc};

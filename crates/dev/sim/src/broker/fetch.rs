@@ -1,11 +1,11 @@
 //! Followers: the real fetcher core, one for each leader of a local replica.
 //!
-//! Simulates `fetcher/task.rs` and `fetcher/replication.rs` of `ottla-replica`.
+//! Simulates `fetcher/task.rs` and `fetcher/replication.rs` of `ottla-replica-manager`.
 
 use std::ops::Range;
 
 use ottla_metadata::Image;
-use ottla_partition::{
+use ottla_replica_core::{
     Event,
     fetcher::{Core, Step, Verdict},
 };

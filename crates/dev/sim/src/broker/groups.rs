@@ -1,4 +1,4 @@
-//! Group coordinators. Corresponds to `group.rs` of `ottla-coordinator`.
+//! Group coordinators. Corresponds to `group.rs` of `ottla-coordinator-manager`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,8 +9,8 @@ use ottla_groups::{
     Answer, Bounded, Command, Computation, ConsumerConfig, Groups, GroupsConfig, MetadataChange,
     ModernConfig, ShareConfig, StreamsConfig, Work, consumer::ConsumerCommand,
 };
-use ottla_machine::DecisionOf;
 use ottla_metadata::Image;
+use ottla_state_machine::DecisionOf;
 use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC};
 
 use super::{

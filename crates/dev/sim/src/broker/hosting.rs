@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use ottla_groups::Groups;
 use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned, Topic, TopicsDelta, feature};
-use ottla_partition::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules};
-use ottla_share::state::{self, ShareStates};
+use ottla_replica_core::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules};
+use ottla_share_core::state::{self, ShareStates};
 use ottla_transactions::{self as transactions, Transactions};
 use ottla_types::TopicPartitionId;
 
@@ -161,7 +161,7 @@ impl Broker {
             let proposal = replica.on(env, log, event, done);
             if follows_anew && env.has(Fault::TruncateToHighWatermark) {
                 let to = replica.partition.high_watermark();
-                let end = ottla_partition::EpochEnd { epoch: i32::MAX, end_offset: to };
+                let end = ottla_replica_core::EpochEnd { epoch: i32::MAX, end_offset: to };
                 replica.on(env, log, Event::Diverged(end), done);
             }
             proposal

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use ottla_controller::{Answer, Command};
-use ottla_partition::{Event, IsrAnswer, IsrProposal};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AlterPartitionRequest, BrokerId,
     alter_partition_request::{BrokerState, PartitionData, TopicData},
     alter_partition_response,
 };
+use ottla_controller_core::{Answer, Command};
+use ottla_replica_core::{Event, IsrAnswer, IsrProposal};
 use ottla_types::{ErrorCode, Millis, NodeId, TopicId, TopicPartitionId};
 
 use super::{Broker, Life, REQUEST_TIMEOUT_MS};

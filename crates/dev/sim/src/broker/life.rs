@@ -1,14 +1,14 @@
 //! A broker's life cycle: registration, heartbeats and controlled shutdown.
 
-use ottla_controller::{Answer, Command, supported_features};
-use ottla_partition::recovery::{REPORTS_TAG, encode_reports};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         BrokerHeartbeatRequest, BrokerId, BrokerRegistrationRequest,
         broker_registration_request as registration,
     },
 };
+use ottla_controller_core::{Answer, Command, supported_features};
+use ottla_replica_core::recovery::{REPORTS_TAG, encode_reports};
 use ottla_types::{ErrorCode, NodeId};
 
 use super::{Asked, Broker, REQUEST_TIMEOUT_MS};

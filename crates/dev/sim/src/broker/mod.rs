@@ -1,6 +1,6 @@
 //! A broker: the real cores of replicas and coordinators, and its communication with other nodes.
 //!
-//! Simulates `ottla-replica`, `ottla-coordinator` and the broker's life cycle without threads and sockets.
+//! Simulates `ottla-replica-manager`, `ottla-coordinator-manager` and the broker's life cycle without threads and sockets.
 
 mod coordinator;
 mod deletion;
@@ -25,8 +25,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_groups::{self as groups_core, Groups};
 use ottla_metadata::Image;
-use ottla_partition::IsrProposal;
-use ottla_share::state::ShareStates;
+use ottla_replica_core::IsrProposal;
+use ottla_share_core::state::ShareStates;
 use ottla_transactions::Transactions;
 use ottla_types::{ErrorCode, Millis, NodeId, TopicPartitionId};
 use uuid::Uuid;

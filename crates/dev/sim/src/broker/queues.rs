@@ -1,10 +1,10 @@
-//! The share partitions that a broker leads. Simulates `ottla-delivery` without threads and sessions.
+//! The share partitions that a broker leads. Simulates `ottla-share-manager` without threads and sessions.
 
 mod writes;
 
 use std::sync::Arc;
 
-use ottla_share::{
+use ottla_share_core::{
     Backoff, DeadLetterSettings, DeliverySettings, RecordState, ShareKey, StateBatch, StoredState,
     delivery::{self, Acknowledgement, AcquireMode, Acquisition, BatchKeys, OfferedBatch, SharePartition},
     state::{Command, Read},

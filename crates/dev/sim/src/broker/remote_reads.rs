@@ -1,11 +1,11 @@
 //! Reads from the bucket: records for consumers, and the head of a log for followers.
 //!
-//! Simulates `reader.rs` of `ottla-tiered`, without a cache.
+//! Simulates `reader.rs` of `ottla-tiered-manager`, without a cache.
 
 use std::{ops::Range, sync::Arc};
 
-use ottla_partition::{AbortedTransaction, Event, Lineage, Partition, RemoteHead};
-use ottla_remote::{Found, SegmentState, Segments};
+use ottla_replica_core::{AbortedTransaction, Event, Lineage, Partition, RemoteHead};
+use ottla_tiered_core::{Found, SegmentState, Segments};
 use ottla_types::{ErrorCode, Offset};
 
 use super::Broker;

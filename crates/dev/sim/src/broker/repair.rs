@@ -1,11 +1,11 @@
 //! Repairs damaged replicas with the real [`Repair`]. Repairs have no timers: they advance after each event.
 //!
-//! Simulates `repair.rs` and `repair/sources.rs` of `ottla-replica`.
+//! Simulates `repair.rs` and `repair/sources.rs` of `ottla-replica-manager`.
 
 use std::collections::BTreeMap;
 
 use ottla_metadata::{Partition, directory};
-use ottla_partition::{
+use ottla_replica_core::{
     Event,
     repair::{Copied, Facts, Repair, Step},
 };

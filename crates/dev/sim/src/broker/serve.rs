@@ -1,6 +1,6 @@
 //! Requests that brokers serve: Produce, and Fetch with long polls.
 
-use ottla_partition::Origin;
+use ottla_replica_core::Origin;
 use ottla_types::{ErrorCode, Millis, TopicId, TopicPartitionId};
 
 use super::Broker;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_partition::{
+use ottla_replica_core::{
     FetchPosition,
     fetcher::{PartitionFetch, SessionRequest},
 };

@@ -1,6 +1,6 @@
 //! Share coordinators, and the requests that other parts of a broker send to them.
 //!
-//! Simulates `StateStore` of `ottla-coordinator` without threads. The log is not pruned.
+//! Simulates `StateStore` of `ottla-coordinator-manager` without threads. The log is not pruned.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,7 +8,7 @@ use ottla_groups::{
     Groups,
     share::{StateChange, StateWork},
 };
-use ottla_share::{
+use ottla_share_core::{
     ShareKey, StoredState,
     state::{Answer, Command, Delete, Initialize, Prune, ShareStates, StateConfig},
 };

@@ -1,6 +1,6 @@
 //! Tiered storage with the real rules: leaders copy, expire and sweep, and all replicas offload.
 //!
-//! Simulates the driver of `ottla-tiered`, and the local retention of `ottla-replica`. The work has no
+//! Simulates the driver of `ottla-tiered-manager`, and the local retention of `ottla-replica-manager`. The work has no
 //! timers: it advances after each event. A job goes on after its broker has lost the leadership.
 
 use std::{
@@ -8,11 +8,13 @@ use std::{
     sync::Arc,
 };
 
-use ottla_partition::{
+use ottla_replica_core::{
     Event, Partition,
     retention::{RetentionLimits, StoredLog},
 };
-use ottla_remote::{Catalog, CopyLag, LocalLog, Record, RemoteSegment, SegmentId, SegmentState, Segments};
+use ottla_tiered_core::{
+    Catalog, CopyLag, LocalLog, Record, RemoteSegment, SegmentId, SegmentState, Segments,
+};
 use ottla_types::{Millis, Offset, TopicPartitionId, is_internal_topic};
 use uuid::Uuid;
 

@@ -1,11 +1,11 @@
 //! Transaction coordinators, and the markers that they send.
 //!
-//! Simulates `transaction.rs` and `markers.rs` of `ottla-coordinator` without threads.
+//! Simulates `transaction.rs` and `markers.rs` of `ottla-coordinator-manager` without threads.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_machine::{DecisionOf, Token};
 use ottla_metadata::feature;
+use ottla_state_machine::{DecisionOf, Token};
 use ottla_transactions::{
     AddPartitions, Answer, Command, EndTxn, MarkerQueue, Markers, Next, ProducerIds, Record, State,
     Transactions, TransactionsConfig, Unwritten,

@@ -1,15 +1,15 @@
 //! Hung disks, and withdrawals of replicas (AssignReplicasToDirs).
 //!
-//! Simulates `watchdog.rs`, `assignments.rs` and `Hosting::resume` of `ottla-replica`.
+//! Simulates `watchdog.rs`, `assignments.rs` and `Hosting::resume` of `ottla-replica-manager`.
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_controller::{Answer, Command};
-use ottla_metadata::{Image, directory};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AssignReplicasToDirsRequest, BrokerId,
     assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData},
 };
+use ottla_controller_core::{Answer, Command};
+use ottla_metadata::{Image, directory};
 use ottla_types::{Millis, NodeId, TopicPartitionId};
 
 use super::{Asked, Broker, REQUEST_TIMEOUT_MS, life::log_dir};

@@ -3,7 +3,7 @@
 //! Simulates the handlers of Produce, TxnOffsetCommit and WriteTxnMarkers without threads.
 
 use ottla_groups::{EndTransaction, Groups, OffsetCommit, TxnOffsetCommit};
-use ottla_machine::{Ask as _, Marker};
+use ottla_state_machine::{Ask as _, Marker};
 use ottla_transactions::{AddPartitions, Answer, Command, Markers, Producer, Unwritten, VerifyPartitions};
 use ottla_types::{
     ErrorCode, LeaderEpoch, Millis, NodeId, OFFSETS_TOPIC, ProducerId, TRANSACTIONS_TOPIC, TopicPartition,

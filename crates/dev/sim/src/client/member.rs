@@ -7,7 +7,7 @@ use ottla_groups::{
     Answer, Command, CommitPartition, CommitTopic, FetchTopic, Heartbeat, JoinGroup, LeaveGroup,
     LeavingMember, OffsetCommit, Protocol, SyncGroup,
 };
-use ottla_machine::Ask as _;
+use ottla_state_machine::Ask as _;
 use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC, Offset, TopicId, TopicPartitionId, partition_for_key};
 
 use super::{CLIENT_TIMEOUT_MS, Cluster, Known, fetch_offsets};

@@ -15,8 +15,8 @@ mod worker;
 use std::sync::Arc;
 
 use ottla_groups::{Command, FetchTopic, OffsetFetch};
-use ottla_machine::Ask as _;
 use ottla_metadata::Image;
+use ottla_state_machine::Ask as _;
 use ottla_types::{Millis, NodeId, TopicPartitionId};
 
 pub(crate) use auditor::Auditor;

@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ottla_controller::{Answer, Command};
-use ottla_metadata::feature;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, CreatePartitionsRequest, CreateTopicsRequest,
     DeleteTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest, TopicName,
     UpdateFeaturesRequest,
@@ -16,6 +14,8 @@ use ottla_protocol::messages::{
     incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
     update_features_request::FeatureUpdateKey,
 };
+use ottla_controller_core::{Answer, Command};
+use ottla_metadata::feature;
 use ottla_raft::VoterChange;
 use ottla_types::{ErrorCode, Millis, NodeId, is_internal_topic};
 use uuid::Uuid;

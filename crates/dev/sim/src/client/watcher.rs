@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ottla_groups::{Answer, FetchTopic, OffsetFetch};
-use ottla_machine::Ask as _;
+use ottla_state_machine::Ask as _;
 use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC, TopicId};
 
 use super::{Cluster, Known};

@@ -10,7 +10,7 @@ use ottla_groups::{
     modern::{JOIN_EPOCH, LEAVE_EPOCH, MemberHeartbeat},
     share::ShareHeartbeat,
 };
-use ottla_machine::Ask as _;
+use ottla_state_machine::Ask as _;
 use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
 use super::{Cluster, Known};

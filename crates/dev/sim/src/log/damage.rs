@@ -1,6 +1,6 @@
 //! Damaged batches. Reads and the scrub find them, like `verify.rs` and `scrub.rs` of `ottla-storage`.
 
-use ottla_partition::repair::Copied;
+use ottla_replica_core::repair::Copied;
 use ottla_types::{ErrorCode, Offset};
 
 use super::{Batch, Log};

@@ -2,7 +2,7 @@
 //!
 //! Simulates `recover.rs` and `rebuild.rs` of `ottla-storage`.
 
-use ottla_partition::recovery::{Expected, Gaps, Loss, Segment, judge};
+use ottla_replica_core::recovery::{Expected, Gaps, Loss, Segment, judge};
 use ottla_types::Offset;
 
 use super::{File, Log};

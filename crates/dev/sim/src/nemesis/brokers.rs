@@ -1,6 +1,6 @@
 //! Work for the balancer: brokers join, get cordoned, or die for good.
 
-use ottla_balance::{Resource, Setting};
+use ottla_balancer_core::{Resource, Setting};
 use ottla_types::NodeId;
 
 use crate::{

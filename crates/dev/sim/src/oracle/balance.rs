@@ -1,4 +1,4 @@
-//! Checks of the balancer. They read the committed metadata, and use no rule of `ottla-balance`.
+//! Checks of the balancer. They read the committed metadata, and use no rule of `ottla-balancer-core`.
 //!
 //! - No reassignment takes an in-sync set below `min.insync.replicas`, or changes the replication factor.
 //! - After the faults, dead and cordoned brokers get empty. The others get even numbers of replicas and

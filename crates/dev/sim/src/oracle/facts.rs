@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::{Fact, Image, Partition};
-use ottla_protocol::persisted::metadata::MetadataRecord;
 use ottla_types::{NodeId, Offset, TopicId, TopicPartitionId};
 
 use super::{

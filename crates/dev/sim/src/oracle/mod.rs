@@ -38,7 +38,7 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_partition::repair::Copied;
+use ottla_replica_core::repair::Copied;
 use ottla_types::{LeaderEpoch, Millis, NodeId, OFFSETS_TOPIC, TopicPartitionId};
 
 use crate::{

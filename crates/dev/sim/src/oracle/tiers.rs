@@ -10,7 +10,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_metadata::Image;
-use ottla_remote::{Record, SegmentId, SegmentState};
+use ottla_tiered_core::{Record, SegmentId, SegmentState};
 use ottla_types::{Millis, NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Violation, wrong};

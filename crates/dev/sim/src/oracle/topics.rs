@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::ResourceType;
-use ottla_protocol::persisted::metadata::MetadataRecord;
 use ottla_types::{Offset, TopicId, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, wrong};

@@ -8,7 +8,7 @@ use std::{
 };
 
 use ottla_groups::Record;
-use ottla_partition::Marker;
+use ottla_replica_core::Marker;
 use ottla_types::{Offset, ProducerId, TopicPartitionId};
 
 use super::{Violation, groups::Key, wrong};

@@ -10,8 +10,8 @@
 
 use std::collections::BTreeSet;
 
+use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::{Fact, Image, Partition, directory};
-use ottla_protocol::persisted::metadata::MetadataRecord;
 use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, partition::History, wrong};

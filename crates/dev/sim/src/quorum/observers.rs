@@ -4,7 +4,7 @@
 
 use std::cmp::Ordering;
 
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     BrokerId, FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse,
     fetch_response::{self, EpochEndOffset, FetchableTopicResponse, PartitionData},
     fetch_snapshot_response::{self, PartitionSnapshot, TopicSnapshot},

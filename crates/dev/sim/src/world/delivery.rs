@@ -1,6 +1,6 @@
 //! Messages between nodes and clients: how they travel, and how connections break.
 
-use ottla_controller::Answer;
+use ottla_controller_core::Answer;
 use ottla_types::NodeId;
 
 use super::{Actor, Event, World};

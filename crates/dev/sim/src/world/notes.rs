@@ -12,7 +12,7 @@ use crate::{
 impl World {
     /// Describes new metadata records about partitions and brokers for the trace.
     pub(super) fn describe_records(&self, node: NodeId, from: usize) -> String {
-        use ottla_protocol::persisted::metadata::MetadataRecord;
+        use ottla_codec::persisted::metadata::MetadataRecord;
         let Some(node) = self.nodes.get(&node) else { return String::new() };
         let mut text = "committed:".to_owned();
         for batch in &node.disk.quorum.facts[from..] {

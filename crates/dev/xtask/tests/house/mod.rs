@@ -73,7 +73,8 @@ pub(crate) fn crates() -> Vec<Crate> {
 /// Returns every Rust file of every crate.
 pub(crate) fn sources() -> Vec<Source> {
     let source = |(path, text): (PathBuf, String)| {
-        let read_manifest = |directory| std::fs::read_to_string(root().join(directory).join("Cargo.toml")).ok();
+        let read_manifest =
+            |directory| std::fs::read_to_string(root().join(directory).join("Cargo.toml")).ok();
         let manifest = path.ancestors().find_map(read_manifest).expect("a source file belongs to a crate");
         let name = manifest.lines().find_map(|line| line.strip_prefix("name = \"ottla-"));
         Source { krate: name.expect("a crate has a name").trim_end_matches('"').to_owned(), path, text }

@@ -1,4 +1,4 @@
-//! Tests of the generated messages and records in `ottla-protocol`. They instantiate every encoder and
+//! Tests of the generated messages and records in `ottla-codec`. They instantiate every encoder and
 //! decoder. That crate's tests are optimised, so they would take two minutes to compile there.
 
 mod malformed;

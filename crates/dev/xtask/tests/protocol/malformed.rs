@@ -3,8 +3,8 @@
 //! in Kafka.
 
 use bytes::{Bytes, BytesMut};
-use ottla_protocol::samples::{self, Fill, Malformed};
-use ottla_protocol::{Decodable, DecodeError, Encodable, Message, api, for_each_api, for_each_record};
+use ottla_codec::samples::{self, Fill, Malformed};
+use ottla_codec::{Decodable, DecodeError, Encodable, Message, api, for_each_api, for_each_record};
 use proptest::prelude::*;
 
 use crate::support::numbers;
@@ -28,7 +28,7 @@ fn check<T: Decodable + Encodable>(key: i16, version: i16, decode: Decode<T>, sa
 macro_rules! messages {
     ($($key:literal => $request:ident, $response:ident;)*) => {
         fn check_messages(fill: Fill, random: &mut dyn FnMut() -> u32) {
-            use ottla_protocol::{decode, decode_response, messages::*};
+            use ottla_codec::{decode, decode_response, messages::*};
             $({
                 let api = api::by_key($key).expect("the key is in the table");
                 for version in api.min..=api.max {
@@ -47,7 +47,7 @@ macro_rules! records {
     ($($module:ident::$record:ident;)*) => {
         fn check_records(fill: Fill, random: &mut dyn FnMut() -> u32) {
             $({
-                use ottla_protocol::persisted::$module::$record;
+                use ottla_codec::persisted::$module::$record;
                 for version in $record::VERSIONS.min..=$record::VERSIONS.max {
                     let sample = samples::malformed_record(stringify!($record), version, fill, random).expect("a sample");
                     check(0, version, |_, version, body| {

@@ -6,9 +6,9 @@ use std::error::Error;
 use std::path::Path;
 
 use goldenscript::{Command, Context, Runner};
-use ottla_protocol::persisted::metadata::MetadataRecord;
-use ottla_protocol::persisted::{control, offsets, share, snapshot, transactions};
-use ottla_protocol::{Decodable, Encodable};
+use ottla_codec::persisted::metadata::MetadataRecord;
+use ottla_codec::persisted::{control, offsets, share, snapshot, transactions};
+use ottla_codec::{Decodable, Encodable};
 use test_each_file::test_each_path;
 
 test_each_path! { in "crates/protocol/codec/tests/golden/records" => run }

@@ -2,8 +2,8 @@
 //! bytes. If kafka-protocol has the version, too, it must agree with our types.
 
 use bytes::{Bytes, BytesMut};
-use ottla_protocol::samples::{self, Fill};
-use ottla_protocol::{Decodable, Encodable, Message, Request, api, for_each_api, for_each_record};
+use ottla_codec::samples::{self, Fill};
+use ottla_codec::{Decodable, Encodable, Message, Request, api, for_each_api, for_each_record};
 use proptest::prelude::*;
 
 use crate::support::numbers;
@@ -26,7 +26,7 @@ fn pair<R: Request<Response = A>, A>() {}
 macro_rules! check_api {
     ($($key:literal => $request:ident, $response:ident;)*) => {
         fn check_api(key: i16, version: i16, request: &[u8], response: &[u8]) {
-            use ottla_protocol::messages::*;
+            use ottla_codec::messages::*;
             match key {
                 $($key => {
                     assert_eq!(again::<$request>(stringify!($request), version, request), request,
@@ -40,7 +40,7 @@ macro_rules! check_api {
 
         #[test]
         fn types_have_the_versions_of_the_api_table() {
-            use ottla_protocol::messages::*;
+            use ottla_codec::messages::*;
             $(
                 let api = api::by_key($key).expect("the key is in the table");
                 assert_eq!($request::KEY, $key);
@@ -52,8 +52,8 @@ macro_rules! check_api {
 
         #[test]
         fn header_versions_agree_with_the_types() {
-            use ottla_protocol::HeaderVersion;
-            use ottla_protocol::messages::*;
+            use ottla_codec::HeaderVersion;
+            use ottla_codec::messages::*;
             $(
                 let api = api::by_key($key).expect("the key is in the table");
                 for version in api.min..=api.max {
@@ -70,7 +70,7 @@ macro_rules! check_record {
     ($($module:ident::$record:ident;)*) => {
         fn check_records(fill: Fill, random: &mut dyn FnMut() -> u32) {
             $({
-                use ottla_protocol::persisted::$module::$record;
+                use ottla_codec::persisted::$module::$record;
                 let range = $record::VERSIONS;
                 for version in range.min..=range.max {
                     let body = samples::record(stringify!($record), version, fill, random).expect("a sample");
@@ -89,7 +89,7 @@ macro_rules! against_kafka_protocol {
         fn against_kafka_protocol(fill: Fill, random: &mut dyn FnMut() -> u32) {
             $({
                 use kafka_protocol::messages as theirs;
-                use ottla_protocol::messages as ours;
+                use ottla_codec::messages as ours;
                 let range = theirs::$type::VERSIONS;
                 for version in range.min..=range.max {
                     let name = stringify!($type);

@@ -68,8 +68,8 @@ impl Connections<NodeId> {
 
 #[cfg(test)]
 mod tests {
+    use ottla_codec::persisted::metadata::{RegisterBrokerRecord, register_broker_record::BrokerEndpoint};
     use ottla_metadata::Fact;
-    use ottla_protocol::persisted::metadata::{RegisterBrokerRecord, register_broker_record::BrokerEndpoint};
 
     use super::*;
 

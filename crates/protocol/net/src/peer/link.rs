@@ -10,12 +10,12 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use ottla_metrics::Channel;
-use ottla_protocol::{
+use ottla_codec::{
     Decodable, DecodeError, HeaderVersion, Request, StrBytes, api, encode_request,
     guard::{Limits, tag_section_len},
     messages::{ApiVersionsRequest, ApiVersionsResponse},
 };
+use ottla_metrics::Channel;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf},
@@ -213,7 +213,7 @@ impl Link {
 
     /// Decodes the body of a response. Closes the connection if the body is malformed.
     pub(super) fn decode<R: Request>(&self, version: i16, mut body: Bytes) -> Result<R::Response, PeerError> {
-        let answer = ottla_protocol::decode_response(R::KEY, version, &mut body);
+        let answer = ottla_codec::decode_response(R::KEY, version, &mut body);
         Ok(answer.inspect_err(|_| self.close())?)
     }
 
@@ -271,7 +271,7 @@ impl Link {
 }
 
 fn decode_versions<T: Decodable>(version: i16, body: &mut Bytes) -> Result<T, DecodeError> {
-    ottla_protocol::decode_response(api::API_VERSIONS, version, body)
+    ottla_codec::decode_response(api::API_VERSIONS, version, body)
 }
 
 /// Writes and reads until the peer closes the connection, an error occurs, or [`Link::close`] is called.

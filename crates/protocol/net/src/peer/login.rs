@@ -4,12 +4,12 @@ use std::{fmt, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
-use ottla_config::{KerberosLogin, SaslLogin, TokenSource};
-use ottla_protocol::{
+use ottla_codec::{
     Request, StrBytes,
     messages::{SaslAuthenticateRequest, SaslHandshakeRequest},
 };
-use ottla_security::sasl::{Client, Random, SecurityContext};
+use ottla_config::{KerberosLogin, SaslLogin, TokenSource};
+use ottla_security_core::sasl::{Client, Random, SecurityContext};
 use parking_lot::Mutex;
 
 use super::{PeerError, link::Link};

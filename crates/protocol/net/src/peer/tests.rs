@@ -3,15 +3,15 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{BufMut, BytesMut};
-use ottla_config::{KerberosLogin, PasswordLogin, SaslLogin, SaslMechanism, TokenSource};
-use ottla_protocol::{
+use ottla_codec::{
     api, encode_response, header,
     messages::{
         ApiVersionsResponse, HeartbeatRequest, HeartbeatResponse, MetadataRequest, SaslAuthenticateResponse,
         SaslHandshakeResponse, api_versions_response::ApiVersion,
     },
 };
-use ottla_security::sasl::SecurityContext;
+use ottla_config::{KerberosLogin, PasswordLogin, SaslLogin, SaslMechanism, TokenSource};
+use ottla_security_core::sasl::SecurityContext;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpSocket},

@@ -3,7 +3,7 @@
 use std::{error::Error, fmt::Write as _, path::Path};
 
 use goldenscript::{Command, Context, Runner};
-use ottla_partition::{
+use ottla_replica_core::{
     Admitted, BatchInfo, BrokerRegistration, Brokers, Effects, EpochEnd, Event, FollowerFetch, IsrAnswer,
     IsrProposal, LeaderEpochs, LeaderTerm, Marker, Origin, Partition, ProducerTable, Role, Rules,
     TransactionEnd,

@@ -3,7 +3,7 @@
 use std::{error::Error, fmt::Write as _, path::Path};
 
 use goldenscript::{Command, Context, Runner};
-use ottla_partition::{BatchInfo, Marker, Origin, ProducerTable, TransactionEnd, Verdict, next_sequence};
+use ottla_replica_core::{BatchInfo, Marker, Origin, ProducerTable, TransactionEnd, Verdict, next_sequence};
 use ottla_types::Millis;
 use test_each_file::test_each_path;
 

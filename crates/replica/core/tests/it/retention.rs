@@ -3,7 +3,7 @@
 use std::{error::Error, path::Path};
 
 use goldenscript::{Command, Context, Runner};
-use ottla_partition::retention::{Expired, RetentionLimits, StoredLog, StoredSegment};
+use ottla_replica_core::retention::{Expired, RetentionLimits, StoredLog, StoredSegment};
 use ottla_types::Millis;
 use proptest::prelude::*;
 use test_each_file::test_each_path;

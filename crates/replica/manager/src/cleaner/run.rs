@@ -2,10 +2,10 @@
 
 use std::{cell::Cell, hash::RandomState, ops::ControlFlow, slice, sync::atomic::Ordering, time::Duration};
 
-use ottla_partition::compaction::{
+use ottla_records::{BatchHeader, DEFAULT_RECORD_LIMIT, write_empty};
+use ottla_replica_core::compaction::{
     BatchOutcome, Cleaning, CleaningFacts, Dirtiness, OffsetMap, SegmentFacts, groups,
 };
-use ottla_records::{BatchHeader, DEFAULT_RECORD_LIMIT, write_empty};
 use ottla_storage::{Fault, Piece, SealedSegment, SegmentRewrite, Transfers};
 use ottla_types::Offset;
 

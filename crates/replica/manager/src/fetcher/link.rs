@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use ottla_net::peer::{Peer, PeerError};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 };
+use ottla_net::peer::{Peer, PeerError};
 use ottla_types::NodeId;
 
 /// Reason why a leader did not answer, for the log.

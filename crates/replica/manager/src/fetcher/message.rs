@@ -1,14 +1,14 @@
 //! Writes a follower's requests and reads the responses.
 
 use bytes::Bytes;
-use ottla_partition::{EpochEnd, fetcher::SessionRequest};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, TopicName,
     fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState},
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
     offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
 };
+use ottla_replica_core::{EpochEnd, fetcher::SessionRequest};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId};
 
 use crate::registry::Registry;

@@ -1,6 +1,6 @@
 //! Fetches records from the leaders of the partitions that this broker follows.
 //!
-//! The pure [`ottla_partition::fetcher`] decides what to fetch next: partitions, offsets, and pauses after
+//! The pure [`ottla_replica_core::fetcher`] decides what to fetch next: partitions, offsets, and pauses after
 //! errors. Requests are full or incremental (KIP-227).
 //!
 //! A [`task`] runs one core per leader and fetcher number

@@ -10,12 +10,12 @@ use std::{
     time::Duration,
 };
 
+use ottla_codec::messages::{FetchRequest, FetchResponse};
 use ottla_config::AcksAllFsync;
-use ottla_partition::{
+use ottla_replica_core::{
     Event,
     fetcher::{Core, Step, Verdict},
 };
-use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NodeId, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::Notify};

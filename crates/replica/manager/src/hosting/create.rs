@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_config::TopicConfig;
 use ottla_metadata::{Partition as Assigned, Topic, directory};
 use ottla_metrics::Traffic;
-use ottla_partition::{LeaderEpochs, Partition, recovery::Loss};
+use ottla_replica_core::{LeaderEpochs, Partition, recovery::Loss};
 use ottla_storage::Log;
 use ottla_types::{Offset, TopicId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;

@@ -5,11 +5,11 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use ottla_partition::{
+use ottla_records::BatchHeader;
+use ottla_replica_core::{
     AbortedTransaction, Lineage, ProducerTable, Role,
     retention::{RetentionLimits, StoredSegment},
 };
-use ottla_records::BatchHeader;
 use ottla_storage::{Fault, Piece, SealedSegment, Transfers};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 

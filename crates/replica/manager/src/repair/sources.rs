@@ -4,7 +4,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     FetchRequest,
     fetch_request::{FetchPartition, FetchTopic},
 };

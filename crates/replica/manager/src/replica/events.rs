@@ -3,7 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use ottla_config::AcksAllFsync;
-use ottla_partition::{Effects, Event, FollowerFetch, Partition, Role, View};
+use ottla_replica_core::{Effects, Event, FollowerFetch, Partition, Role, View};
 use ottla_storage::Log;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, SHARE_STATE_TOPIC};
 use parking_lot::MutexGuard;

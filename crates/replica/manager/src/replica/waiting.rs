@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{Ordering, fence},
 };
 
-use ottla_partition::View;
+use ottla_replica_core::View;
 
 use super::Replica;
 use crate::{Changes, LongPoll, changes::Watchers, poll::Waiting};

@@ -4,9 +4,9 @@ mod cleaner;
 
 use std::{collections::BTreeMap, fs, sync::Arc, thread, time::Duration};
 
-use ottla_protocol::persisted::metadata::ConfigRecord;
+use ottla_codec::persisted::metadata::ConfigRecord;
 use ottla_records::{BatchBuilder, Codec};
-use ottla_replica::{
+use ottla_replica_manager::{
     AppendOptions, FetchPosition, Isolation, OffsetQuery, Origin, ReadAs, ReadRequest, Replica,
     ReplicaManager,
 };

@@ -15,9 +15,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use ottla_metadata::{Fact, Image, directory};
-use ottla_net::peer::{Peer, PeerOptions};
-use ottla_protocol::{
+use ottla_codec::{
     messages::{
         AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest,
         AssignReplicasToDirsResponse, assign_replicas_to_dirs_response as response,
@@ -27,7 +25,9 @@ use ottla_protocol::{
         TopicRecord,
     },
 };
-use ottla_replica::{
+use ottla_metadata::{Fact, Image, directory};
+use ottla_net::peer::{Peer, PeerOptions};
+use ottla_replica_manager::{
     AppendOptions, ControllerLink, LongPoll, Origin, ReplicaManager, ReplicaOptions, ReplicationParts,
 };
 use ottla_storage::{DirOptions, LogDir, MetaProperties};

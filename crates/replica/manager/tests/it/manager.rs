@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_protocol::persisted::metadata::{ConfigRecord, PartitionChangeRecord};
-use ottla_replica::{
+use ottla_codec::persisted::metadata::{ConfigRecord, PartitionChangeRecord};
+use ottla_replica_manager::{
     AppendOptions, FetchPosition, FollowerFetch, Isolation, Leadership, LongPoll, OffsetQuery, Origin,
     ReadAs, ReadRequest, Replica, Ticket,
 };
@@ -386,7 +386,8 @@ async fn acks_all_waits_for_in_sync_followers() {
     let proposals = manager.take_isr_proposals();
     assert_eq!(proposals.len(), 1);
     assert_eq!(proposals[0].1.isr, [1]);
-    let answer = ottla_replica::IsrAnswer::Decided { leader_epoch: 0, partition_epoch: 1, isr: vec![1] };
+    let answer =
+        ottla_replica_manager::IsrAnswer::Decided { leader_epoch: 0, partition_epoch: 1, isr: vec![1] };
     manager.isr_answered(proposals[0].0, proposals[0].1.clone(), answer);
     // The decision may be based on other settings. It counts once an image has it.
     assert_eq!(waiting.ticket.ready(), None);

@@ -3,15 +3,15 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use ottla_net::peer::{Peer, PeerOptions};
-use ottla_protocol::{
+use ottla_codec::{
     messages::{
         AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest,
         AssignReplicasToDirsResponse,
     },
     persisted::metadata::{PartitionRecord, TopicRecord},
 };
-use ottla_replica::{ControllerLink, ReplicationParts};
+use ottla_net::peer::{Peer, PeerOptions};
+use ottla_replica_manager::{ControllerLink, ReplicationParts};
 use ottla_types::ErrorCode;
 use tokio::sync::watch;
 use uuid::Uuid;

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_records::{BatchBuilder, Producer};
-use ottla_replica::{AppendOptions, Origin, Replica, ReplicaManager, Ticket};
+use ottla_replica_manager::{AppendOptions, Origin, Replica, ReplicaManager, Ticket};
 use ottla_types::{ErrorCode, NodeId, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 

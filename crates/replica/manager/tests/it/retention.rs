@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, thread, time::Duration};
 
-use ottla_protocol::persisted::metadata::ConfigRecord;
-use ottla_replica::{
+use ottla_codec::persisted::metadata::ConfigRecord;
+use ottla_replica_manager::{
     AppendOptions, FetchPosition, Isolation, OffsetQuery, Origin, ReadAs, ReadRequest, Replica,
     ReplicaManager,
 };

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, sync::Arc};
 
-use ottla_replica::{AppendOptions, Origin, ReplicaManager, ReplicaOptions};
+use ottla_replica_manager::{AppendOptions, Origin, ReplicaManager, ReplicaOptions};
 use ottla_storage::{DirOptions, Fault, LogDir};
 use ottla_types::{Clock, SystemClock};
 

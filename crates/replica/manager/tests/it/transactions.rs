@@ -1,7 +1,7 @@
 //! Transactions on a leader and its follower, also after a restart.
 
 use ottla_records::{BatchBuilder, Producer};
-use ottla_replica::{
+use ottla_replica_manager::{
     AbortedTransaction, AppendOptions, FetchPosition, Marker, Origin, ReadAs, ReadRequest, Replica,
     TransactionEnd,
 };

@@ -7,8 +7,8 @@ use std::{
     time::Duration,
 };
 
-use ottla_protocol::persisted::metadata::PartitionChangeRecord;
-use ottla_replica::{AppendOptions, LongPoll, Origin, Replica, ReplicaManager};
+use ottla_codec::persisted::metadata::PartitionChangeRecord;
+use ottla_replica_manager::{AppendOptions, LongPoll, Origin, Replica, ReplicaManager};
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::time::Instant;

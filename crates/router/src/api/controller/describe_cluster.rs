@@ -5,15 +5,15 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_metadata::ImageCell;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         BrokerId, DescribeClusterRequest, DescribeClusterResponse,
         describe_cluster_response::DescribeClusterBroker,
     },
 };
-use ottla_security::acl::{Operation, Resource};
+use ottla_metadata::ImageCell;
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, NO_LEADER};
 
 use crate::{
@@ -92,7 +92,7 @@ impl Handler for DescribeCluster {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::api;
+    use ottla_codec::api;
 
     use super::*;
     use crate::{

@@ -19,14 +19,14 @@ mod tests;
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
-use ottla_metadata::ImageCell;
-use ottla_partition::{EpochEnd, LeaderEpochs};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{FetchRequest, TopicName, fetch_request::FetchPartition},
 };
+use ottla_metadata::ImageCell;
 use ottla_raft::SnapshotId;
-use ottla_security::acl::{Operation, Resource};
+use ottla_replica_core::{EpochEnd, LeaderEpochs};
+use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, METADATA_TOPIC, Offset, TopicId};
 use tokio::{sync::watch, time::Instant};
 

@@ -4,9 +4,9 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_controller::list_reassignments;
+use ottla_codec::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
+use ottla_controller_core::list_reassignments;
 use ottla_metadata::ImageCell;
-use ottla_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 
 use crate::{Authorization, Handler, Reply, RequestContext, controller_request::ControllerRequest};
 
@@ -44,7 +44,7 @@ impl Handler for ListPartitionReassignments {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::api;
+    use ottla_codec::api;
 
     use super::*;
     use crate::testing::{ask, body};

@@ -1,6 +1,6 @@
 //! Makes the response from what was read: quotas, sessions, and the addresses of new leaders.
 
-use ottla_replica::ReadAs;
+use ottla_replica_manager::ReadAs;
 use ottla_types::{ErrorCode, NO_LEADER};
 
 use super::{

@@ -8,13 +8,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_coordinator::{
-    ClusterBrokers, Coordinators, GroupParts, MarkerSender, ReplicasLog, StateParts, StateStore,
-    TransactionParts, groups::GroupsConfig, transactions::TransactionsConfig,
-};
-use ottla_metadata::{BrokerRegistration, Endpoint, Fact, Image, ImageCell, ResourceType};
-use ottla_net::{Part, peer::PeerOptions};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes, api,
     messages::{
         BrokerId, FetchRequest, OffsetForLeaderEpochRequest, ProduceRequest, ProduceResponse, TopicName,
@@ -27,8 +21,14 @@ use ottla_protocol::{
     },
     persisted::metadata::{ConfigRecord, PartitionChangeRecord, PartitionRecord, TopicRecord},
 };
+use ottla_coordinator_manager::{
+    ClusterBrokers, Coordinators, GroupParts, MarkerSender, ReplicasLog, StateParts, StateStore,
+    TransactionParts, groups::GroupsConfig, transactions::TransactionsConfig,
+};
+use ottla_metadata::{BrokerRegistration, Endpoint, Fact, Image, ImageCell, ResourceType};
+use ottla_net::{Part, peer::PeerOptions};
 use ottla_records::BatchBuilder;
-use ottla_replica::{AppendOptions, Origin, ReplicaManager, ReplicaOptions};
+use ottla_replica_manager::{AppendOptions, Origin, ReplicaManager, ReplicaOptions};
 use ottla_storage::{DirOptions, LogDir, MetaProperties};
 use ottla_types::{Clock, ErrorCode, Millis, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TopicId};
 use uuid::Uuid;
@@ -152,7 +152,7 @@ pub(super) fn request(offset: i64, replica: (i32, i64), leader_epoch: i32) -> Fe
 }
 
 fn consumer(offset: i64, rack: &str) -> FetchRequest {
-    request(offset, (NONE, -1), -1).with_rack_id(ottla_protocol::StrBytes::from_string(rack.to_owned()))
+    request(offset, (NONE, -1), -1).with_rack_id(ottla_codec::StrBytes::from_string(rack.to_owned()))
 }
 
 async fn response(node: &Node, version: i16, request: FetchRequest) -> String {

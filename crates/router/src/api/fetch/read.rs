@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use ottla_metadata::Image;
 use ottla_net::blocking::TimeSlice;
-use ottla_replica::{FetchPosition, Fetched, FollowerFetch, HostedTopic, ReadAs, ReadRequest, Replica};
+use ottla_replica_manager::{
+    FetchPosition, Fetched, FollowerFetch, HostedTopic, ReadAs, ReadRequest, Replica,
+};
 use ottla_types::{ErrorCode, NodeId, TopicId};
 
 use super::{

@@ -1,9 +1,9 @@
 //! Encodes Fetch responses without copying the records, which stay in memory or in a file.
 
 use bytes::{BufMut, BytesMut};
+use ottla_codec::{EncodeError, ErrorCodes};
 use ottla_net::{Frame, Part};
-use ottla_protocol::{EncodeError, ErrorCodes};
-use ottla_replica::{AbortedTransaction, EpochEnd, Fetched};
+use ottla_replica_manager::{AbortedTransaction, EpochEnd, Fetched};
 use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, NodeId, Offset, TopicId};
 use smallvec::SmallVec;
 

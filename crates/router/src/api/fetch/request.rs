@@ -1,9 +1,9 @@
 //! The parts of a request, and the checks before anything is read.
 
+use ottla_codec::messages::{FetchRequest, TopicName};
 use ottla_metadata::Image;
-use ottla_protocol::messages::{FetchRequest, TopicName};
-use ottla_replica::ReadAs;
-use ottla_security::acl::Operation;
+use ottla_replica_manager::ReadAs;
+use ottla_security_core::acl::Operation;
 use ottla_types::{ErrorCode, TopicId};
 
 use super::{

@@ -3,8 +3,7 @@
 use std::{io::Write as _, os::unix::fs::FileExt, sync::Arc};
 
 use bytes::Bytes;
-use ottla_net::{Frame, Part};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         BrokerId, FetchResponse, TopicName,
@@ -14,7 +13,8 @@ use ottla_protocol::{
         },
     },
 };
-use ottla_replica::{AbortedTransaction, EpochEnd};
+use ottla_net::{Frame, Part};
+use ottla_replica_manager::{AbortedTransaction, EpochEnd};
 use ottla_types::{ErrorCode, TopicId};
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -190,7 +190,7 @@ proptest! {
         for version in 4..=18 {
             let frame = reply.clone().into_frame(1, version, correlation_id).expect("encodes");
             let expected =
-                ottla_protocol::encode_response(1, version, correlation_id, &at_version(response.clone(), version));
+                ottla_codec::encode_response(1, version, correlation_id, &at_version(response.clone(), version));
             prop_assert_eq!(flatten(&frame), expected.expect("encodes"), "version {}", version);
             prop_assert_eq!(frame.len(), flatten(&frame).len());
         }

@@ -4,14 +4,14 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_metadata::{Fact, Image};
-use ottla_protocol::{
+use ottla_codec::{
     messages::{
         ProduceRequest, TopicName,
         produce_request::{PartitionProduceData, TopicProduceData},
     },
     persisted::metadata::{MetadataRecord, PartitionChangeRecord, RemoveTopicRecord},
 };
+use ottla_metadata::{Fact, Image};
 use ottla_records::BatchBuilder;
 use ottla_types::{LeaderEpoch, NodeId};
 

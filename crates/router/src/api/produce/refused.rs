@@ -28,8 +28,8 @@ use std::{
     sync::atomic::{AtomicI64, Ordering},
 };
 
-use ottla_partition::next_sequence;
 use ottla_records::BatchHeader;
+use ottla_replica_core::next_sequence;
 use ottla_types::{
     ErrorCode, LeaderEpoch, MAX_TOPIC_NAME, Millis, NO_PRODUCER_ID, ProducerEpoch, ProducerId, Sequence,
     TopicId,

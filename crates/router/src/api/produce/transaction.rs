@@ -7,13 +7,13 @@
 
 use std::collections::HashMap;
 
-use ottla_coordinator::{
+use ottla_codec::messages::ProduceRequest;
+use ottla_coordinator_manager::{
     Coordinators,
     transactions::{Producer, Transactions},
 };
-use ottla_protocol::messages::ProduceRequest;
 use ottla_records::BatchHeader;
-use ottla_replica::{ProduceRefusal, ReplicaManager, Verification};
+use ottla_replica_manager::{ProduceRefusal, ReplicaManager, Verification};
 use ottla_types::{ErrorCode, TopicId, TopicPartition};
 
 use super::uses_ids;

@@ -5,16 +5,16 @@ use std::{
     sync::Arc,
 };
 
-use ottla_coordinator::groups::{
+use ottla_codec::{
+    StrBytes,
+    messages::{StreamsGroupHeartbeatRequest as Request, TopicName, streams_group_heartbeat_request as sent},
+};
+use ottla_coordinator_manager::groups::{
     modern::JOIN_EPOCH,
     streams::{
         CopartitionGroup, Endpoint, MAX_SUBTOPOLOGY_ID, OffsetsByTask, Role, StreamsHeartbeat, Subtopology,
         Task, TopicInfo, Topology,
     },
-};
-use ottla_protocol::{
-    StrBytes,
-    messages::{StreamsGroupHeartbeatRequest as Request, TopicName, streams_group_heartbeat_request as sent},
 };
 use ottla_types::{ApiError, ErrorCode, is_internal_topic};
 
@@ -166,7 +166,7 @@ fn offsets(tasks: &[sent::TaskOffset]) -> Arc<OffsetsByTask> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_security::acl::Operation;
+    use ottla_security_core::acl::Operation;
 
     use super::*;
     use crate::{

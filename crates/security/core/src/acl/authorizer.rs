@@ -7,7 +7,7 @@
 use core::net::IpAddr;
 use std::fmt;
 
-use ottla_protocol::persisted::metadata::AccessControlEntryRecord;
+use ottla_codec::persisted::metadata::AccessControlEntryRecord;
 
 use super::{
     Operation, Resource, ResourceKind,

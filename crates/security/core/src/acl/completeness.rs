@@ -41,8 +41,8 @@ impl Completeness {
 
 #[cfg(test)]
 mod tests {
+    use ottla_codec::persisted::metadata::FeatureLevelRecord;
     use ottla_metadata::Fact;
-    use ottla_protocol::persisted::metadata::FeatureLevelRecord;
 
     use super::*;
 

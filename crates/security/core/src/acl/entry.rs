@@ -3,7 +3,7 @@
 use core::net::IpAddr;
 use std::fmt;
 
-use ottla_protocol::persisted::metadata::AccessControlEntryRecord;
+use ottla_codec::persisted::metadata::AccessControlEntryRecord;
 
 use super::{AddressRange, Operation, ResourceKind};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use ottla_protocol::persisted::metadata::AccessControlEntryRecord;
+use ottla_codec::persisted::metadata::AccessControlEntryRecord;
 
 use super::entry::{EVERY_USER, Entry, LITERAL, PREFIXED, WILDCARD};
 

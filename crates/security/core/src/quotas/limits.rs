@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use ottla_protocol::persisted::metadata::ClientQuotaRecord;
+use ottla_codec::persisted::metadata::ClientQuotaRecord;
 
 use super::Group;
 
@@ -141,7 +141,7 @@ impl Limits {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use ottla_protocol::{StrBytes, persisted::metadata::client_quota_record::EntityData};
+    use ottla_codec::{StrBytes, persisted::metadata::client_quota_record::EntityData};
 
     use super::*;
 

@@ -6,8 +6,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use ottla_codec::persisted::metadata::ClientQuotaRecord;
 use ottla_metadata::QuotaEntity;
-use ottla_protocol::persisted::metadata::ClientQuotaRecord;
 use ottla_types::Millis;
 
 use super::{

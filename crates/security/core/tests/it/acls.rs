@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use ottla_protocol::persisted::metadata::AccessControlEntryRecord as Acl;
-use ottla_security::{
+use ottla_codec::persisted::metadata::AccessControlEntryRecord as Acl;
+use ottla_security_core::{
     Principal,
     acl::{Authorizer, AuthorizerOptions, Operation, Resource, ResourceKind},
 };

@@ -17,10 +17,10 @@ use std::{collections::BTreeMap, error::Error, path::Path, sync::Arc};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use goldenscript::{Command, Context};
+use ottla_codec::persisted::metadata::{DelegationTokenRecord, FeatureLevelRecord};
 use ottla_config::{BearerRules, Claim, PasswordLogin, SaslListener, SaslMechanism, SaslRules, Secret};
 use ottla_metadata::{Fact, Image, feature::METADATA_VERSION};
-use ottla_protocol::persisted::metadata::{DelegationTokenRecord, FeatureLevelRecord};
-use ottla_security::{
+use ottla_security_core::{
     sasl::{
         Authentication, Client, Failure, KeySets, Surroundings, TokenProblem,
         scram::{Credential, Hash, MIN_ITERATIONS, TokenCredentials},

@@ -12,7 +12,7 @@ use std::{
     sync::OnceLock,
 };
 
-use ottla_security::sasl::SecurityContext;
+use ottla_security_core::sasl::SecurityContext;
 
 /// File name of the library.
 const FILE: &str = "libgssapi_krb5.so.2";

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use ottla_protocol::messages::ProduceRequest;
+use ottla_codec::messages::ProduceRequest;
 use ottla_records::Producer;
 
 use super::Random;

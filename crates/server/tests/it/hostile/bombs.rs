@@ -1,7 +1,7 @@
 //! Small batches that decompress to gigabytes.
 
 use bytes::Bytes;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     ListOffsetsRequest,
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
 };

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, ops::RangeInclusive, thread};
 
 use bytes::Bytes;
-use ottla_protocol::{
+use ottla_codec::{
     HeaderVersion, Message, Request, StrBytes, api, encode_request,
     messages::{
         DescribeGroupsRequest, HeartbeatRequest, LeaveGroupRequest, ListOffsetsRequest, MetadataRequest,

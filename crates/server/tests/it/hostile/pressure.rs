@@ -1,6 +1,6 @@
 //! Clients that do not read their answers, or disconnect after a request.
 
-use ottla_protocol::messages::ProduceRequest;
+use ottla_codec::messages::ProduceRequest;
 use ottla_records::Producer;
 
 use crate::support::{

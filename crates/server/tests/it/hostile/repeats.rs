@@ -1,7 +1,7 @@
 //! Requests that name the same thing many times, and frames that are longer than their content.
 
 use bytes::Bytes;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes, encode_request,
     messages::{
         CreateTopicsRequest, DescribeConfigsRequest, DescribeGroupsRequest, FetchRequest, MetadataRequest,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
-use ottla_protocol::{
+use ottla_codec::{
     guard::{Limits, check_response},
     header::parse_response,
     samples::{self, Fill},

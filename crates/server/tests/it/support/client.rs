@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_protocol::{
+use ottla_codec::{
     Decodable, HeaderVersion, Message, Request, decode_response, encode_request, header::parse_response,
 };
 

@@ -1,7 +1,7 @@
 //! Requests of an ordinary client, and functions that read the answers.
 
 use bytes::Bytes;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         ApiVersionsRequest, ApiVersionsResponse, CreateTopicsRequest, DescribeGroupsRequest, FetchRequest,

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use ottla_machine::Ctx;
+use ottla_state_machine::Ctx;
 use ottla_types::{ApiError, ErrorCode, Offset};
 
 use super::{

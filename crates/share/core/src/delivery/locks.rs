@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
-use ottla_machine::Ctx;
+use ottla_state_machine::Ctx;
 use ottla_types::{Millis, Offset};
 
 use super::{

@@ -1,6 +1,6 @@
 //! Merges the batches of a share partition, and converts them to and from Kafka's structures.
 
-use ottla_protocol::{
+use ottla_codec::{
     messages::{read_share_group_state_response, write_share_group_state_request},
     persisted::share::{share_snapshot_value, share_update_value},
 };

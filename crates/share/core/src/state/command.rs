@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ottla_machine::{Ask, asks};
 use ottla_metadata::{Image, TopicsDelta};
+use ottla_state_machine::{Ask, asks};
 use ottla_types::{ApiError, LeaderEpoch, Offset};
 
 use super::ShareStates;

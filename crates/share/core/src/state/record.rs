@@ -1,14 +1,14 @@
 //! Records of `__share_group_state` in Kafka's encoding.
 
 use bytes::Bytes;
-use ottla_machine::RecordError;
-use ottla_protocol::{
+use ottla_codec::{
     DecodeError, StrBytes,
     persisted::share::{
         Record as Persisted, ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue,
         read_version,
     },
 };
+use ottla_state_machine::RecordError;
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 
 use crate::{ShareKey, StateBatch};

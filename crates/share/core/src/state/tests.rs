@@ -3,8 +3,8 @@
 mod golden;
 mod properties;
 
+use ottla_codec::persisted::metadata::{MetadataRecord, PartitionRecord, TopicRecord};
 use ottla_metadata::Fact;
-use ottla_protocol::persisted::metadata::{MetadataRecord, PartitionRecord, TopicRecord};
 use ottla_types::{TopicId, TopicPartitionId};
 
 use super::*;
@@ -150,7 +150,7 @@ fn keeps_the_largest_snapshot_within_a_batch() {
 
 #[test]
 fn refuses_batches_that_no_leader_writes() {
-    use ottla_protocol::messages::write_share_group_state_request::StateBatch as Sent;
+    use ottla_codec::messages::write_share_group_state_request::StateBatch as Sent;
     let sent = |first, last| Sent::default().with_first_offset(first).with_last_offset(last);
     assert_eq!(StateBatch::try_from(&sent(3, 4).with_delivery_count(1)), Ok(available(3..5)));
     let (state, count) = (sent(0, 0).with_delivery_state(5), sent(0, 0).with_delivery_count(-1));

@@ -2,7 +2,7 @@
 //!
 //! Records start the timers. So a shard without writes has no timer after its log is pruned.
 
-use ottla_machine::{Ctx, Decision, DecisionOf};
+use ottla_state_machine::{Ctx, Decision, DecisionOf};
 use ottla_types::{Millis, Offset};
 
 use super::{Command, Prune, Record, ShareStates, Snapshot, StateConfig};

@@ -22,11 +22,11 @@
 use std::{error::Error, ops::Range, path::Path, str::FromStr, sync::Arc};
 
 use goldenscript::{ArgumentConsumer, Command as Line, Context};
-use ottla_machine::Ctx;
-use ottla_share::{
+use ottla_share_core::{
     Backoff, DeadLetterSettings, DeliverySettings, RecordState, StateBatch, StateWrite,
     delivery::{Acknowledgement, AcquireMode, Acquisition, Numbers, Outcome, SharePartition, WireBatch},
 };
+use ottla_state_machine::Ctx;
 use ottla_types::{Millis, Offset};
 
 use crate::stand_ins::{Log, Store};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_share::{Backoff, DeliverySettings, RecordState, delivery::Outcome};
+use ottla_share_core::{Backoff, DeliverySettings, RecordState, delivery::Outcome};
 use ottla_types::Offset;
 
 use crate::stand_ins::{Log, Store};

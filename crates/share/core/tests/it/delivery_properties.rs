@@ -2,11 +2,11 @@
 
 use std::{ops::Range, sync::Arc};
 
-use ottla_machine::Ctx;
-use ottla_share::{
+use ottla_share_core::{
     Backoff, DeadLetterSettings, DeliverySettings, StateWrite,
     delivery::{Acknowledgement, AcquireMode, Acquisition, Outcome, SharePartition},
 };
+use ottla_state_machine::Ctx;
 use ottla_types::{Millis, Offset};
 use proptest::prelude::*;
 

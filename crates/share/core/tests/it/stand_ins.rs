@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use ottla_share::{
+use ottla_share_core::{
     RecordState, StateBatch, StateWrite, StoredState, UNKNOWN_START,
     delivery::{Acquisition, BatchKeys, OfferedBatch, SharePartition},
 };

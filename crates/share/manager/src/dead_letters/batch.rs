@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ottla_records::{Batch, BatchBuilder, BatchError, Header, Headers, RecordView};
-use ottla_share::delivery::{Cause, DeadLetter};
+use ottla_share_core::delivery::{Cause, DeadLetter};
 use ottla_types::{Millis, Offset, TopicPartition};
 
 /// The header of a dead letter that was too large for its topic. Its value is [`VALUE`] or [`RECORD`].

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use ottla_config::{BrokerConfig, TopicConfig};
-use ottla_metadata::Image;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         CreateTopicsRequest, TopicName,
         create_topics_request::{CreatableTopic, CreatableTopicConfig},
     },
 };
+use ottla_config::{BrokerConfig, TopicConfig};
+use ottla_metadata::Image;
 use ottla_types::{ErrorCode, NO_LEADER, NodeId, TopicPartitionId};
 
 /// The topic config that allows dead letters.

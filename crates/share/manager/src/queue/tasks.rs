@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_share::{StateWrite, delivery::DeadLetter};
+use ottla_share_core::{StateWrite, delivery::DeadLetter};
 use ottla_types::{ApiError, ErrorCode, Offset};
 use tokio::time::sleep;
 use tracing::{info, warn};

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use ottla_partition::{LeaderEpochs, Lineage, ProducerTable, RemoteHead};
-use ottla_remote::{Catalog, Record, RemoteSegment, SegmentState};
+use ottla_replica_core::{LeaderEpochs, Lineage, ProducerTable, RemoteHead};
+use ottla_tiered_core::{Catalog, Record, RemoteSegment, SegmentState};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 /// The log of a tiered partition, as far as the bucket has it.

@@ -3,17 +3,17 @@
 use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
-use ottla_groups::Record;
-use ottla_metadata::{Fact, ResourceType, Topic, directory, feature};
-use ottla_partition::{Marker, RemoteHead, TransactionEnd};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     persisted::metadata::{MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord},
 };
+use ottla_groups::Record;
+use ottla_metadata::{Fact, ResourceType, Topic, directory, feature};
 use ottla_records::{Batch, BatchBuilder};
-use ottla_remote::metadata_partition;
-use ottla_replica::marker;
+use ottla_replica_core::{Marker, RemoteHead, TransactionEnd};
+use ottla_replica_manager::marker;
 use ottla_storage::{Fault, Log, LogDir};
+use ottla_tiered_core::metadata_partition;
 use ottla_types::{
     LeaderEpoch, Millis, NO_LEADER, NodeId, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, TopicId, TopicPartition,
     TopicPartitionId, partition_for_key,

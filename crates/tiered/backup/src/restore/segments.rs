@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use ottla_bucket::Bucket;
 use ottla_metadata::Topic;
-use ottla_remote::{
+use ottla_tiered_core::{
     RemoteSegment,
     indexes::Indexes,
     manifest::{MAX_MANIFEST_BYTES, Manifest},

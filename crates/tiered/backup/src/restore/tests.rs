@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use ottla_metadata::ResourceType;
-use ottla_partition::{AbortedTransaction, ProducerTable};
-use ottla_remote::{RemoteSegment, SegmentId};
+use ottla_replica_core::{AbortedTransaction, ProducerTable};
+use ottla_tiered_core::{RemoteSegment, SegmentId};
 use ottla_types::{NO_LEADER, Offset, REMOTE_METADATA_TOPIC};
 use uuid::Uuid;
 

@@ -1,8 +1,8 @@
 //! Builds the object with the indexes from the headers of a segment's batches.
 
 use bytes::BufMut;
-use ottla_partition::{AbortedTransaction, ProducerTable};
 use ottla_records::{BatchHeader, NO_TIMESTAMP};
+use ottla_replica_core::{AbortedTransaction, ProducerTable};
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::{EncodedIndexes, Layout, Seal, chunk::digest, parts};

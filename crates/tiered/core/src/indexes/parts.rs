@@ -1,8 +1,8 @@
 //! The formats of Kafka's index files. Numbers are big-endian, and offsets count from the base offset.
 
 use bytes::{Buf, BufMut, Bytes};
-use ottla_partition::{AbortedTransaction, ProducerTable};
-use ottla_protocol::{Decodable, Encodable, persisted::snapshot::AbortedTxn};
+use ottla_codec::{Decodable, Encodable, persisted::snapshot::AbortedTxn};
+use ottla_replica_core::{AbortedTransaction, ProducerTable};
 use ottla_types::{LeaderEpoch, Offset};
 
 use crate::{FormatError, RemoteSegment, record::epochs_ascend, require};

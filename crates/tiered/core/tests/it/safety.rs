@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use ottla_partition::{
+use ottla_replica_core::{
     LeaderEpochs, Lineage,
     retention::{RetentionLimits, StoredSegment},
 };
-use ottla_remote::{
+use ottla_tiered_core::{
     Catalog, CopyLag, LocalLog, Record,
     SegmentState::{self, CopyFinished, CopyStarted, DeleteFinished, DeleteStarted},
     Segments,

@@ -3,11 +3,11 @@
 use std::{error::Error, ops::Range, path::Path};
 
 use goldenscript::{Command, Context, Runner};
-use ottla_partition::{
+use ottla_replica_core::{
     LeaderEpochs, Lineage,
     retention::{RetentionLimits, StoredSegment},
 };
-use ottla_remote::{
+use ottla_tiered_core::{
     Catalog, Change, CopyLag, Found, LocalLog, Record, RemoteSegment, SegmentId, SegmentState,
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};

@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_config::TopicTiering;
-use ottla_partition::retention::StoredSegment;
-use ottla_remote::{CopyLag, LocalLog, Segments};
-use ottla_replica::{LeaderLog, Replica};
+use ottla_replica_core::retention::StoredSegment;
+use ottla_replica_manager::{LeaderLog, Replica};
+use ottla_tiered_core::{CopyLag, LocalLog, Segments};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::{TICK_MS, last_tick};

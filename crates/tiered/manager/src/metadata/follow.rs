@@ -9,7 +9,7 @@ use std::{
 use ottla_metadata::{Image, ImageCell};
 use ottla_net::blocking::block_in_place_if;
 use ottla_records::Batch;
-use ottla_remote::{Record, metadata_partition};
+use ottla_tiered_core::{Record, metadata_partition};
 use ottla_types::{NO_LEADER, NodeId, REMOTE_METADATA_TOPIC, TopicId};
 use parking_lot::RwLock;
 use tokio::{task::JoinSet, time::sleep};
@@ -236,7 +236,7 @@ impl Decoded {
 mod tests {
     use bytes::Bytes;
     use ottla_records::{BatchBuilder, Codec};
-    use ottla_remote::{Change, SegmentId, SegmentState};
+    use ottla_tiered_core::{Change, SegmentId, SegmentState};
     use ottla_types::{Millis, TopicPartitionId};
     use uuid::Uuid;
 

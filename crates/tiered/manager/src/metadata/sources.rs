@@ -2,11 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use ottla_net::{
-    blocking::block_in_place,
-    peer::{Connections, Peer},
-};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         BrokerId, FetchRequest, ListOffsetsRequest, TopicName,
@@ -15,8 +11,12 @@ use ottla_protocol::{
         list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
     },
 };
+use ottla_net::{
+    blocking::block_in_place,
+    peer::{Connections, Peer},
+};
 use ottla_records::{Batch, batches_lenient};
-use ottla_replica::{FetchPosition, LongPoll, ReadAs, ReadRequest, Replica};
+use ottla_replica_manager::{FetchPosition, LongPoll, ReadAs, ReadRequest, Replica};
 use ottla_types::{ErrorCode, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId};
 use tokio::time::Instant;
 

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use ottla_cluster::controller::ActiveController;
-use ottla_config::BrokerConfig;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         CreateTopicsRequest, TopicName,
         create_topics_request::{CreatableTopic, CreatableTopicConfig},
     },
 };
+use ottla_config::BrokerConfig;
+use ottla_membership::controller::ActiveController;
 use ottla_types::{ErrorCode, REMOTE_METADATA_TOPIC};
 use tokio::time::sleep;
 use tracing::{info, warn};

@@ -5,8 +5,8 @@ use std::{
     task::{Poll, ready},
 };
 
-use ottla_partition::{AbortedTransaction, Lineage};
-use ottla_remote::{SegmentId, Segments};
+use ottla_replica_core::{AbortedTransaction, Lineage};
+use ottla_tiered_core::{SegmentId, Segments};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::{

@@ -7,9 +7,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_partition::Lineage;
-use ottla_remote::{Found, RemoteSegment, SegmentId, Segments};
-use ottla_replica::{RemoteRead, RemoteRecords};
+use ottla_replica_core::Lineage;
+use ottla_replica_manager::{RemoteRead, RemoteRecords};
+use ottla_tiered_core::{Found, RemoteSegment, SegmentId, Segments};
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::{

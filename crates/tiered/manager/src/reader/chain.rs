@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use ottla_partition::Lineage;
-use ottla_remote::{Found, RemoteSegment, Segments};
+use ottla_replica_core::Lineage;
+use ottla_tiered_core::{Found, RemoteSegment, Segments};
 use ottla_types::Offset;
 
 use super::cache::MIN_ENTRY_BYTES;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_bucket::BucketError;
-use ottla_remote::{
+use ottla_tiered_core::{
     FormatError, RemoteSegment, SegmentState,
     indexes::Indexes,
     manifest::{MAX_INDEXES_BYTES, MAX_MANIFEST_BYTES, Manifest},

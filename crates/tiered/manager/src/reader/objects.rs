@@ -3,7 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use ottla_remote::{FormatError, RemoteSegment, indexes::Indexes, manifest::Manifest};
+use ottla_tiered_core::{FormatError, RemoteSegment, indexes::Indexes, manifest::Manifest};
 use ottla_types::Offset;
 
 /// The manifest and the indexes of a segment.

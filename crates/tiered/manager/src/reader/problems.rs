@@ -2,8 +2,8 @@
 
 use std::task::Poll;
 
-use ottla_remote::SegmentId;
-use ottla_replica::Replica;
+use ottla_replica_manager::Replica;
+use ottla_tiered_core::SegmentId;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::{

@@ -2,9 +2,9 @@
 
 use std::task::{Poll, ready};
 
-use ottla_partition::Lineage;
 use ottla_records::Batch;
-use ottla_replica::FoundOffset;
+use ottla_replica_core::Lineage;
+use ottla_replica_manager::FoundOffset;
 use ottla_types::{Offset, TopicPartitionId};
 
 use super::{

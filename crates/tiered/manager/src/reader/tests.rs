@@ -3,9 +3,9 @@
 use std::{collections::HashMap, ops::Range};
 
 use bytes::Bytes;
-use ottla_partition::{AbortedTransaction, ProducerTable};
 use ottla_records::{Batch, BatchBuilder, Producer, batches};
-use ottla_remote::{
+use ottla_replica_core::{AbortedTransaction, ProducerTable};
+use ottla_tiered_core::{
     Catalog, Record, RemoteSegment, SegmentId, SegmentState,
     indexes::{IndexBuilder, Indexes},
     manifest::Manifest,

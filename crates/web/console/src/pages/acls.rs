@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 use ottla_client::{Client, text};
-use ottla_protocol::messages::{create_acls_request::AclCreation, delete_acls_request::DeleteAclsFilter};
-use ottla_security::{
+use ottla_codec::messages::{create_acls_request::AclCreation, delete_acls_request::DeleteAclsFilter};
+use ottla_security_core::{
     Principal,
     acl::{Operation, Resource, ResourceKind, Rule},
 };

@@ -4,9 +4,9 @@
 use std::{sync::Arc, time::Duration};
 
 use maud::{Markup, html};
-use ottla_balance::{Goals, Limits, Load, Pause, Plan, Progress, plan};
-use ottla_balancer::{CALL_TIMEOUT, Operator, Outcome, Run, Survey, Watch, check_drains};
-use ottla_security::Principal;
+use ottla_balancer_core::{Goals, Limits, Load, Pause, Plan, Progress, plan};
+use ottla_balancer_manager::{CALL_TIMEOUT, Operator, Outcome, Run, Survey, Watch, check_drains};
+use ottla_security_core::Principal;
 use ottla_types::{Millis, NodeId};
 
 use crate::{

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use maud::{Markup, html};
-use ottla_balance::Load;
+use ottla_balancer_core::Load;
 use ottla_client::{Client, Error, Quorum};
 use ottla_metrics::report::{Report, part};
 use ottla_types::NodeId;

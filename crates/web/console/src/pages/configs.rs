@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 use ottla_client::{Kind, Resource};
+use ottla_codec::messages::describe_configs_response::DescribeConfigsResourceResult as Entry;
 use ottla_config::{Key, Scope, Update, table};
-use ottla_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as Entry;
 
 use super::{group, topics};
 use crate::{

@@ -2,7 +2,7 @@
 
 use maud::html;
 use ottla_client::text;
-use ottla_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use ottla_codec::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 
 use super::acls::head;
 use crate::{

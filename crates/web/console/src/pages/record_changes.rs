@@ -2,7 +2,7 @@
 
 use maud::html;
 use ottla_client::{Error, To, partition_of, topic_name};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     ProduceRequest,
     produce_request::{PartitionProduceData, TopicProduceData},
 };
@@ -143,8 +143,10 @@ async fn send(visit: &Visit, name: &str, partition: Option<i32>, record: &Record
             .with_topic_data(vec![topic.clone()])
     };
     // A second attempt could write the record twice.
-    let (_, answer) =
-        visit.client().once("produce", To::Node(leader), ottla_balancer::CALL_TIMEOUT, request).await?;
+    let (_, answer) = visit
+        .client()
+        .once("produce", To::Node(leader), ottla_balancer_manager::CALL_TIMEOUT, request)
+        .await?;
     let mut results = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
     Ok(results.try_for_each(|one| Error::check(one.error_code, one.error_message.as_deref()))?)
 }

@@ -2,7 +2,7 @@
 
 use maud::html;
 use ottla_client::{Error, Spec, To, by_topic, text, topic_name};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     DeleteRecordsRequest,
     create_partitions_request::CreatePartitionsTopic,
     create_topics_request::{CreatableTopic, CreatableTopicConfig},

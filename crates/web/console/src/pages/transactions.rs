@@ -3,12 +3,12 @@
 use futures::future::join_all;
 use maud::{Markup, html};
 use ottla_client::{Abort, Client, text};
-use ottla_metrics::report::part;
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     ListTransactionsRequest, describe_producers_response::ProducerState,
     describe_transactions_response::TransactionState,
     list_transactions_response::TransactionState as Listing,
 };
+use ottla_metrics::report::part;
 use ottla_types::TopicPartition;
 
 use crate::{

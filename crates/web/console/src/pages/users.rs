@@ -2,11 +2,11 @@
 
 use maud::html;
 use ottla_client::{Client, text};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     AlterUserScramCredentialsRequest,
     alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion},
 };
-use ottla_security::sasl::scram::{Hash, MIN_ITERATIONS};
+use ottla_security_core::sasl::scram::{Hash, MIN_ITERATIONS};
 
 use super::acls::head;
 use crate::{

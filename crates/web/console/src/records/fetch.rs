@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use ottla_client::{Aborted, Client, Error, To, topic_name};
-use ottla_protocol::messages::{
+use ottla_codec::messages::{
     FetchRequest,
     fetch_request::{FetchPartition, FetchTopic},
     fetch_response::PartitionData,
@@ -111,8 +111,10 @@ impl Source<'_> {
                 .with_session_epoch(-1)
                 .with_topics(vec![topic.with_partitions(vec![wanted.with_partition_max_bytes(bytes)])])
         };
-        let (_, mut answer) =
-            self.client.once("fetch", To::Node(self.leader), ottla_balancer::CALL_TIMEOUT, request).await?;
+        let (_, mut answer) = self
+            .client
+            .once("fetch", To::Node(self.leader), ottla_balancer_manager::CALL_TIMEOUT, request)
+            .await?;
         Error::check(answer.error_code, None)?;
         let Some(mut data) = answer.responses.pop().and_then(|mut topic| topic.partitions.pop()) else {
             return Err(Fault::busy("Your quota for reading is used up. Try again in a moment."));

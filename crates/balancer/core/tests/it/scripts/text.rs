@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_balance::{Actions, Cluster, Progress, Report, Resource};
+use ottla_balancer_core::{Actions, Cluster, Progress, Report, Resource};
 
 use crate::world::MIB;
 

@@ -2,13 +2,13 @@
 
 use std::fmt::Write;
 
-use ottla_controller::{Answer, State};
-use ottla_metadata::Fact;
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::BrokerId,
     persisted::metadata::{MetadataRecord, client_quota_record},
 };
+use ottla_controller_core::{Answer, State};
+use ottla_metadata::Fact;
 use ottla_types::{ErrorCode, TopicId};
 use uuid::Uuid;
 

@@ -3,9 +3,9 @@
 use std::error::Error;
 
 use goldenscript::{ArgumentConsumer, Command as Line};
-use ottla_controller::{Command, State, supported_features};
-use ottla_protocol::{StrBytes, messages::*};
-use ottla_security::{Principal, token};
+use ottla_codec::{StrBytes, messages::*};
+use ottla_controller_core::{Command, State, supported_features};
+use ottla_security_core::{Principal, token};
 use ottla_types::Millis;
 use uuid::Uuid;
 
@@ -222,7 +222,7 @@ fn reassign(args: &mut ArgumentConsumer<'_>) -> Result<Command, Box<dyn Error>> 
     use alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
     let to = list(args, "to").map(|ids| ids.into_iter().map(BrokerId).collect::<Vec<_>>());
     let grow = key(args, "grow", true)?;
-    let safe = key(args, "safe", false)?.then(|| (ottla_protocol::SAFE_CANCEL_TAG, Default::default()));
+    let safe = key(args, "safe", false)?.then(|| (ottla_codec::SAFE_CANCEL_TAG, Default::default()));
     let topics = partitions(args).into_iter().map(|(name, indexes)| {
         let one =
             |index| ReassignablePartition::default().with_partition_index(index).with_replicas(to.clone());

@@ -2,8 +2,8 @@
 
 use std::{sync::Weak, time::Duration};
 
-use ottla_controller::Controller;
-use ottla_protocol::messages::OttlaRaftRequest;
+use ottla_codec::messages::OttlaRaftRequest;
+use ottla_controller_core::Controller;
 use ottla_raft::Handle;
 use ottla_types::ErrorCode;
 use tokio::{task::JoinSet, time::Instant};

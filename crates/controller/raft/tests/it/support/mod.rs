@@ -7,11 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_controller::{
-    Answer, Command, Controller, Settings, State, bootstrap_features, supported_features,
-};
-use ottla_metadata::{Fact, Image, ImageCell, records};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     messages::{
         BrokerHeartbeatRequest, BrokerId, BrokerRegistrationRequest, CreateTopicsRequest, TopicName,
@@ -20,6 +16,10 @@ use ottla_protocol::{
     },
     persisted::metadata::MetadataRecord,
 };
+use ottla_controller_core::{
+    Answer, Command, Controller, Settings, State, bootstrap_features, supported_features,
+};
+use ottla_metadata::{Fact, Image, ImageCell, records};
 use ottla_raft::{
     Codec, Fault, InitialVoters, MemoryLog, Message, MetadataLog, Options, Parts, Running, Voter,
 };

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ottla_controller::{Answer, Command, Controller, State};
-use ottla_machine::{Ctx, Token};
+use ottla_controller_core::{Answer, Command, Controller, State};
 use ottla_raft::{
     Core, Fault, InitialVoters, MemoryDisk, Message, MessageType, MetadataLog, Options, Output, PeerInfo,
     SubmitError, Voter, VoterChange, VoterEndpoint, node_of,
 };
+use ottla_state_machine::{Ctx, Token};
 use ottla_types::{ApiError, Millis, NodeId};
 use uuid::Uuid;
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use ottla_protocol::{
+use ottla_codec::{
     EncodeError, StrBytes,
     persisted::offsets::{
         Record as Stored,

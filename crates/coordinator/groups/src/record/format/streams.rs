@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_protocol::{
+use ottla_codec::{
     EncodeError, StrBytes,
     persisted::offsets::{
         Record as Stored, streams_group_current_member_assignment_value::TaskIds,

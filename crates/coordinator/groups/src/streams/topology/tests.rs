@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use ottla_metadata::{Fact, Image};
-use ottla_protocol::{
+use ottla_codec::{
     StrBytes,
     persisted::metadata::{MetadataRecord, PartitionRecord, TopicRecord},
 };
+use ottla_metadata::{Fact, Image};
 use ottla_types::ErrorCode;
 use proptest::{collection::vec, prelude::*};
 use uuid::Uuid;

@@ -14,7 +14,7 @@ use ottla_groups::{
     Groups, GroupsConfig, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, ListGroups, OffsetCommit,
     OffsetDelete, OffsetDeleteTopic, OffsetFetch, Protocol, Record, SyncGroup, TxnOffsetCommit, Work,
 };
-use ottla_machine::{Ask, Coordinator, Core, Ctx, Decision, Marker, Token};
+use ottla_state_machine::{Ask, Coordinator, Core, Ctx, Decision, Marker, Token};
 use ottla_types::{ErrorCode, Millis, TopicId};
 
 use crate::cluster::{self, Cluster};

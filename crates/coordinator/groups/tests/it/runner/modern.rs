@@ -13,7 +13,7 @@ use ottla_groups::{
         UpdateDescription,
     },
 };
-use ottla_machine::Ask;
+use ottla_state_machine::Ask;
 use ottla_types::TopicPartitionId;
 
 use super::{Conversation, Result, UNASKED, list, number, required, show};

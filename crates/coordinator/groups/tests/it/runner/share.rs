@@ -10,7 +10,7 @@ use ottla_groups::{
         Share, ShareHeartbeat, StartOffsets, StateChange,
     },
 };
-use ottla_machine::Ask;
+use ottla_state_machine::Ask;
 use ottla_types::{ApiError, ErrorCode, TopicId};
 
 use super::{

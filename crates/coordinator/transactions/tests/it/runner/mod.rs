@@ -5,7 +5,7 @@ mod show;
 use std::{collections::BTreeMap, error::Error, sync::Arc};
 
 use goldenscript::{ArgumentConsumer, Command as Line, Context};
-use ottla_machine::{Coordinator, Core, Ctx, Decision, Token};
+use ottla_state_machine::{Coordinator, Core, Ctx, Decision, Token};
 use ottla_transactions::{
     AddPartitions, Answer, Command, EndTxn, InitProducerId, ListTransactions, Producer, ProducerIds, Record,
     State, Transaction, Transactions, TransactionsConfig, VerifyPartitions,

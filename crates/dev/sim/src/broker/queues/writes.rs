@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_metadata::Image;
-use ottla_share::{
+use ottla_share_core::{
     delivery::{DeadLetter, SharePartition},
     state::{Command, Write},
 };

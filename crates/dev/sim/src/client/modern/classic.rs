@@ -3,18 +3,18 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::{Buf as _, Bytes};
-use ottla_groups::{
-    Answer, ClassicCommand, Command, Heartbeat, JoinAnswer, JoinGroup, LeaveGroup, LeavingMember, Protocol,
-    SyncGroup,
-};
-use ottla_machine::Ask as _;
-use ottla_protocol::{
+use ottla_codec::{
     Decodable as _, Encodable,
     messages::{
         ConsumerProtocolAssignment, ConsumerProtocolSubscription, TopicName,
         consumer_protocol_assignment::TopicPartition,
     },
 };
+use ottla_groups::{
+    Answer, ClassicCommand, Command, Heartbeat, JoinAnswer, JoinGroup, LeaveGroup, LeavingMember, Protocol,
+    SyncGroup,
+};
+use ottla_state_machine::Ask as _;
 use ottla_types::ErrorCode;
 
 use super::ModernMember;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_groups::{Answer, CommitPartition, CommitTopic, OffsetCommit};
-use ottla_machine::Ask as _;
+use ottla_state_machine::Ask as _;
 use ottla_types::ErrorCode;
 
 use super::ModernMember;

@@ -8,7 +8,7 @@ use ottla_groups::{
     modern::{AWAY_EPOCH, JOIN_EPOCH, Kind, LEAVE_EPOCH, MemberAnswer, MemberHeartbeat},
     streams::{Role, StreamsHeartbeat, Subtopology, Task, TopicInfo, Topology},
 };
-use ottla_machine::Ask as _;
+use ottla_state_machine::Ask as _;
 use ottla_types::TopicPartitionId;
 
 use super::{ModernMember, Protocol};

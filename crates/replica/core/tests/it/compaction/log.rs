@@ -3,11 +3,11 @@
 use std::{collections::HashMap, hash::RandomState};
 
 use bytes::Bytes;
-use ottla_partition::{
+use ottla_records::{Batch, BatchBuilder, Codec, Producer};
+use ottla_replica_core::{
     AbortedTransaction, BatchInfo, Marker, ProducerTable, TransactionEnd,
     compaction::{BatchOutcome, Cleaning, CleaningFacts, OffsetMap},
 };
-use ottla_records::{Batch, BatchBuilder, Codec, Producer};
 use ottla_types::{Millis, Offset};
 
 const RETENTION_MS: i64 = 100;

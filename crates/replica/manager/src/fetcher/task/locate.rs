@@ -2,8 +2,8 @@
 
 use std::task::Poll;
 
-use ottla_partition::{Event, RemoteHead, fetcher::Position};
-use ottla_protocol::messages::ListOffsetsResponse;
+use ottla_codec::messages::ListOffsetsResponse;
+use ottla_replica_core::{Event, RemoteHead, fetcher::Position};
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartition, TopicPartitionId};
 
 use super::Task;

@@ -13,9 +13,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
-use ottla_metadata::{Fact, Image, Partition, ResourceType, partition_record};
-use ottla_net::Part;
-use ottla_protocol::{
+use ottla_codec::{
     messages::{
         AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest,
         AssignReplicasToDirsResponse, BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest,
@@ -26,7 +24,9 @@ use ottla_protocol::{
         register_broker_record::BrokerEndpoint,
     },
 };
-use ottla_replica::{
+use ottla_metadata::{Fact, Image, Partition, ResourceType, partition_record};
+use ottla_net::Part;
+use ottla_replica_manager::{
     ControllerLink, FetchPosition, FollowerFetch, Isolation, LeaderLink, LeaderLinks, LinkError, LongPoll,
     OffsetQuery, ReadAs, ReadRequest, Replica, ReplicaManager, ReplicaOptions, ReplicationParts,
 };
@@ -373,7 +373,7 @@ impl ControllerLink for Controller {
                     .with_partition_index(wanted.partition_index);
                 let stale = after.leader != request.broker_id.0 || after.leader_epoch != wanted.leader_epoch;
                 let image = cluster.image.lock().clone();
-                let gone = |member: &ottla_protocol::messages::alter_partition_request::BrokerState| {
+                let gone = |member: &ottla_codec::messages::alter_partition_request::BrokerState| {
                     let id = member.broker_id.0;
                     cluster.broker(id).is_none()
                         || (member.broker_epoch != -1
@@ -623,8 +623,8 @@ impl LeaderLink for Link {
 
     fn end_of_epoch(
         &self,
-        _: ottla_protocol::messages::OffsetForLeaderEpochRequest,
-    ) -> BoxFuture<'_, Result<ottla_protocol::messages::OffsetForLeaderEpochResponse, LinkError>> {
+        _: ottla_codec::messages::OffsetForLeaderEpochRequest,
+    ) -> BoxFuture<'_, Result<ottla_codec::messages::OffsetForLeaderEpochResponse, LinkError>> {
         panic!("only followers of tiered partitions ask for the end of an epoch")
     }
 

@@ -1,8 +1,8 @@
 //! Moves of compacted logs.
 
-use ottla_protocol::persisted::metadata::ConfigRecord;
+use ottla_codec::persisted::metadata::ConfigRecord;
 use ottla_records::{BatchBuilder, Producer};
-use ottla_replica::{FetchPosition, ReadAs, ReadRequest};
+use ottla_replica_manager::{FetchPosition, ReadAs, ReadRequest};
 
 use super::*;
 

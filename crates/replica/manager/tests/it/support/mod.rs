@@ -11,11 +11,11 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
+use ottla_codec::persisted::metadata::{MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
 use ottla_metadata::{Fact, Image};
 use ottla_net::Part;
-use ottla_protocol::persisted::metadata::{MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
 use ottla_records::{BatchBuilder, Producer};
-use ottla_replica::{Replica, ReplicaManager, ReplicaOptions};
+use ottla_replica_manager::{Replica, ReplicaManager, ReplicaOptions};
 use ottla_storage::{DirOptions, LogDir, MetaProperties};
 use ottla_types::{Clock, Millis};
 use parking_lot::Mutex;

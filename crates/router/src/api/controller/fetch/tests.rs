@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_protocol::{
+use ottla_codec::{
     api,
     messages::{
         BrokerId, FetchRequest,

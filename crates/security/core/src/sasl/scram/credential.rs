@@ -1,7 +1,7 @@
 //! Credentials of SCRAM, and the calculations behind them.
 
 use hmac::{Hmac, KeyInit, Mac};
-use ottla_protocol::persisted::metadata::UserScramCredentialRecord;
+use ottla_codec::persisted::metadata::UserScramCredentialRecord;
 use sha2::{Digest, Sha256, Sha512};
 
 use crate::sasl::Random;

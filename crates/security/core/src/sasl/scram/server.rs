@@ -180,8 +180,8 @@ fn first_32(block: &[u8]) -> Random {
 
 #[cfg(test)]
 mod tests {
+    use ottla_codec::persisted::metadata::{DelegationTokenRecord, RegisterBrokerRecord};
     use ottla_metadata::Fact;
-    use ottla_protocol::persisted::metadata::{DelegationTokenRecord, RegisterBrokerRecord};
     use uuid::Uuid;
 
     use super::*;

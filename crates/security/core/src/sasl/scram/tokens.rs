@@ -72,8 +72,8 @@ impl TokenCredentials {
 mod tests {
     use std::cell::Cell;
 
+    use ottla_codec::persisted::metadata::DelegationTokenRecord;
     use ottla_metadata::Fact;
-    use ottla_protocol::persisted::metadata::DelegationTokenRecord;
 
     use super::*;
 
