@@ -25,7 +25,8 @@ impl Aborted {
     /// # Errors
     /// The batch is malformed.
     pub fn hides(&mut self, batch: &Batch) -> Result<bool, BatchError> {
-        let (last, producer) = (batch.header.last_offset(), batch.header.producer_id);
+        let last = batch.header.last_offset();
+        let producer = batch.header.producer_id;
         while let Some((_, id)) = self.later.pop_if(|(first, _)| *first <= last) {
             self.open.push(id);
         }

@@ -40,7 +40,8 @@ impl<'a> Retries<'a> {
     /// # Errors
     /// The given error, if it is not retriable or no time is left.
     pub(crate) fn after<E: Failure>(&mut self, error: E) -> Result<Sleep, E> {
-        let (pause, left) = (self.backoff, self.left());
+        let pause = self.backoff;
+        let left = self.left();
         if !error.is_retriable() || pause >= left {
             return Err(error);
         }

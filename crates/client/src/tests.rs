@@ -39,7 +39,8 @@ async fn fail(times: u32, code: ErrorCode) -> (Result<(), Error>, u32) {
 async fn runs_calls_when_they_are_spawned() {
     let client = Arc::new(client(Vec::new(), Duration::from_secs(1)));
     let task = tokio::spawn(async move {
-        let (request, topic) = (MetadataRequest::default(), Resource::new(Kind::Topic, "a"));
+        let request = MetadataRequest::default();
+        let topic = Resource::new(Kind::Topic, "a");
         let call = client.call("metadata", To::Group("g"), |_| request.clone(), |_, _| Ok::<_, Error>(()));
         [
             call.await.err(),
@@ -100,7 +101,8 @@ async fn gives_one_notice_when_requests_are_pending() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let port = listener.local_addr().expect("bound").port();
     let client = client(vec![("127.0.0.1".into(), port)], Duration::from_secs(60));
-    let (left, patience) = (Duration::from_secs(60), Duration::from_secs(4));
+    let left = Duration::from_secs(60);
+    let patience = Duration::from_secs(4);
     let polls = join(
         client.once("fetch", To::Any, left, |_| FetchRequest::default()),
         client.once("joinGroup", To::Any, left, |_| JoinGroupRequest::default()),

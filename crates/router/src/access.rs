@@ -223,7 +223,8 @@ mod tests {
 
     #[test]
     fn log_line_names_client_resource_and_rule() {
-        let (ctx, operation) = (context(0, 9), Operation::Write);
+        let ctx = context(0, 9);
+        let operation = Operation::Write;
         let line = Line {
             ctx: &ctx,
             allowed: false,

@@ -89,7 +89,8 @@ impl Authenticator {
     }
 
     fn random(&self) -> Random {
-        let (mut bytes, mut random) = (Random::default(), self.random.lock());
+        let mut bytes = Random::default();
+        let mut random = self.random.lock();
         bytes.chunks_exact_mut(8).for_each(|chunk| chunk.copy_from_slice(&random().to_le_bytes()));
         bytes
     }
@@ -220,7 +221,8 @@ impl Authenticator {
         rules: &SaslListener,
         token: &[u8],
     ) -> Result<ottla_security_core::sasl::Accepted, Failure> {
-        let (image, config) = (self.image.load(), self.configs.borrow().clone());
+        let image = self.image.load();
+        let config = self.configs.borrow().clone();
         // The library is loaded only if clients may use it.
         let kerberos = rules.mechanism(SaslMechanism::Gssapi.name()).and_then(|_| kerberos::library().ok());
         let around = Surroundings {

@@ -115,7 +115,8 @@ impl<T: Send + 'static> PendingChange<T> {
 
 /// Returns the sender of a request, for the audit log.
 pub(crate) fn asker(ctx: &RequestContext) -> Arc<Asker> {
-    let (principal, address) = (ctx.principal.clone(), ctx.peer.ip().to_canonical());
+    let principal = ctx.principal.clone();
+    let address = ctx.peer.ip().to_canonical();
     Arc::new(Asker { principal, address, client_id: ctx.client_id().to_owned() })
 }
 

@@ -96,8 +96,10 @@ fn lines() -> Vec<Line<ControllerServices>> {
 fn about_the_quorum() -> Vec<Line<ControllerServices>> {
     vec![
         line(|s| {
-            let (log, cluster_id) = (s.metadata_log.clone(), s.cluster_id.clone());
-            let (quorum, image) = (s.quorum.clone(), s.image.clone());
+            let log = s.metadata_log.clone();
+            let cluster_id = s.cluster_id.clone();
+            let quorum = s.quorum.clone();
+            let image = s.image.clone();
             controller::fetch::Fetch::new(quorum, image, log, cluster_id, s.clock.clone())
         }),
         line(|s| {
@@ -131,7 +133,8 @@ fn from_brokers() -> Vec<Line<ControllerServices>> {
         line(|_| apis::sasl_handshake::SaslHandshake),
         line(|_| apis::sasl_authenticate::SaslAuthenticate),
         line(|s| {
-            let (connections, image) = (s.broker_connections.clone(), s.image.clone());
+            let connections = s.broker_connections.clone();
+            let image = s.image.clone();
             apis::broker_registration::BrokerRegistration::new(s.quorum.clone(), connections, image)
         }),
         line(|s| {
@@ -156,13 +159,15 @@ fn from_operators() -> Vec<Line<ControllerServices>> {
         }),
         line(|s| apis::create_partitions::CreatePartitions::new(s.quorum.clone())),
         line(|s| {
-            let (image, settings) = (s.image.clone(), s.settings.clone());
+            let image = s.image.clone();
+            let settings = s.settings.clone();
             apis::describe_configs::DescribeConfigs::new(image, settings, s.node_id, s.loggers.clone())
         }),
         line(|s| apis::alter_configs::AlterConfigs::new(s.quorum.clone())),
         line(|s| {
             let controller = OnController::new(s.quorum.clone());
-            let (id, loggers) = (s.node_id, s.loggers.clone());
+            let id = s.node_id;
+            let loggers = s.loggers.clone();
             apis::incremental_alter_configs::IncrementalAlterConfigs::on_controller(controller, id, loggers)
         }),
         line(|s| apis::elect_leaders::ElectLeaders::new(s.quorum.clone())),

@@ -87,7 +87,8 @@ impl FetchSessions {
         if session.uses_ids != request.uses_ids {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         }
-        let (before, others) = (session.order.len(), self.bytes - session.bytes);
+        let before = session.order.len();
+        let others = self.bytes - session.bytes;
         let most = MAX_SESSION_BYTES.min(MAX_BYTES - others);
         let fits = wanted.into_iter().all(|one| {
             session.want(one, image);

@@ -238,7 +238,9 @@ impl<H: Handler> Erased for Erase<H> {
         body: Bytes,
         metrics: &Arc<ApiMetrics>,
     ) -> Result<Reply<Encoded>, DecodeError> {
-        let (key, version, correlation_id) = (ctx.api_key, ctx.api_version, ctx.correlation_id);
+        let key = ctx.api_key;
+        let version = ctx.api_version;
+        let correlation_id = ctx.correlation_id;
         let metrics = Arc::clone(metrics);
         self.run(ctx, body, move |answer| {
             metrics.count_errors(|each| answer.error_codes(version, each));
@@ -247,7 +249,9 @@ impl<H: Handler> Erased for Erase<H> {
     }
 
     fn serve_inner(&self, ctx: &RequestContext, body: Bytes) -> Result<Reply<Inner>, DecodeError> {
-        let (key, version, correlation_id) = (ctx.api_key, ctx.api_version, ctx.correlation_id);
+        let key = ctx.api_key;
+        let version = ctx.api_version;
+        let correlation_id = ctx.correlation_id;
         self.run(ctx, body, move |answer| {
             if H::says_not_controller(&answer) {
                 Inner::NotController

@@ -56,7 +56,8 @@ impl LoopbackListeners {
                     endpoint.name, endpoint.port
                 ),
             };
-            let (name, told) = (endpoint.name.clone(), address(endpoint));
+            let name = endpoint.name.clone();
+            let told = address(endpoint);
             Arc::new(Listener { name, told, remedy, clients: Mutex::default() })
         };
         Self(advertised.iter().filter(is_loopback).map(listener).collect())
@@ -99,7 +100,8 @@ impl Visit {
             return None;
         }
         let open = Arc::downgrade(self.asked.insert(Arc::default()));
-        let (listener, peer) = (self.listener.clone(), self.peer);
+        let listener = self.listener.clone();
+        let peer = self.peer;
         Some(async move {
             tokio::time::sleep(PATIENCE).await;
             let is_lost = open.strong_count() > 0 && !is_own(peer) && listener.clients.lock().miss(peer);

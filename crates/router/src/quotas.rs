@@ -184,7 +184,8 @@ impl Charge {
     /// have a time, from the active controller or from [`add_fetch`](Self::add_fetch). The longest time
     /// counts.
     pub(crate) fn throttle(&self, response: &mut impl Throttled) {
-        let (now, mut field) = (self.client.now(), response.throttle_time_ms());
+        let now = self.client.now();
+        let mut field = response.throttle_time_ms();
         let known = field.as_ref().map_or(0, |field| **field).max(self.owed_ms);
         let excess = self.client.time_excess(now);
         if excess > known {

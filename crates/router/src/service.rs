@@ -57,7 +57,8 @@ impl Router {
         quotas: Arc<Quotas>,
     ) -> Self {
         table.count_in(&metrics.requests);
-        let (anonymous, software) = (Principal::anonymous(), metrics.software.clone());
+        let anonymous = Principal::anonymous();
+        let software = metrics.software.clone();
         let meter = Meter::new(quotas, clock.clone());
         Self {
             table,
@@ -104,14 +105,16 @@ impl Router {
 
     /// True if the client has the permission of a node.
     fn is_node(&self, session: &Session) -> bool {
-        let (principal, host) = (session.principal.as_ref().unwrap_or(&self.anonymous), session.peer.ip());
+        let principal = session.principal.as_ref().unwrap_or(&self.anonymous);
+        let host = session.peer.ip();
         self.authorizer.as_ref().is_none_or(|cell| {
             cell.load().decide(principal, host, Operation::ClusterAction, Resource::CLUSTER).allowed
         })
     }
 
     fn route(&self, session: &mut Session, mut frame: Bytes) -> Result<Outcome, String> {
-        let (frame_bytes, arrived) = (frame.len(), self.clock.monotonic());
+        let frame_bytes = frame.len();
+        let arrived = self.clock.monotonic();
         let (key, version, correlation_id) = header::peek(&frame).map_err(|e| e.to_string())?;
         let entry = self.table.get(key).ok_or_else(|| format!("API key {key} is not served"))?;
         if !entry.served.versions.contains(&version) {
@@ -151,7 +154,8 @@ impl Router {
         };
         let reply = entry.serve(&ctx, frame);
         let reply = reply.map_err(|e| format!("{} version {version}: {e}", entry.served.name))?;
-        let (name, handled) = (entry.served.name, self.clock.monotonic());
+        let name = entry.served.name;
+        let handled = self.clock.monotonic();
         let local = handled.saturating_sub(arrived);
         if let Some(charge) = &ctx.charge {
             charge.add_time(local);
@@ -164,7 +168,8 @@ impl Router {
         Ok(match reply {
             Reply::Now(encoded) => sendable(encoded, name).map_or(Outcome::Close, Outcome::Now),
             Reply::Later { answer, holds, next } => {
-                let (clock, metrics) = (self.clock.clone(), entry.metrics.wait());
+                let clock = self.clock.clone();
+                let metrics = entry.metrics.wait();
                 let answer = answer.map(move |encoded| {
                     let remote = clock.monotonic().saturating_sub(handled);
                     metrics.answered(version, local, remote);

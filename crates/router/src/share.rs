@@ -110,12 +110,14 @@ macro_rules! acknowledgements {
         for topic in &$request.topics {
             for entry in &topic.partitions {
                 let batches = entry.acknowledgement_batches.iter().map(|batch| {
-                    let (first, last) = (batch.first_offset, batch.last_offset);
+                    let first = batch.first_offset;
+                    let last = batch.last_offset;
                     ottla_share_core::delivery::WireBatch { first, last, types: &batch.acknowledge_types }
                 });
                 let parsed =
                     ottla_share_core::delivery::Acknowledgement::parse(batches, $request.is_renew_ack);
-                let (topic, partition) = (ottla_types::TopicId(topic.topic_id), entry.partition_index);
+                let topic = ottla_types::TopicId(topic.topic_id);
+                let partition = entry.partition_index;
                 $crate::share::add_entry(
                     &mut all,
                     ottla_types::TopicPartitionId { topic, partition },

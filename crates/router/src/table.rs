@@ -110,7 +110,8 @@ impl Served {
         let key = H::Request::KEY;
         let known = api::by_key(key).expect("every request type has a key");
         let schema = <H::Request as Message>::VERSIONS;
-        let (from, to) = (*H::VERSIONS.start(), *H::VERSIONS.end());
+        let from = *H::VERSIONS.start();
+        let to = *H::VERSIONS.end();
         assert!(
             schema.min <= from && to <= schema.max,
             "{}: versions {from}-{to} are not all in the schema",
@@ -309,7 +310,8 @@ fn lines() -> Vec<Line<Services>> {
         line(|s| apis::consumer_group_heartbeat::ConsumerGroupHeartbeat(ModernGroups::consumer(s))),
         line(|s| apis::consumer_group_describe::ConsumerGroupDescribe(ModernGroups::consumer(s))),
         line(|s| {
-            let (groups, controllers) = (ModernGroups::streams(s), s.controllers.clone());
+            let groups = ModernGroups::streams(s);
+            let controllers = s.controllers.clone();
             apis::streams_group_heartbeat::StreamsGroupHeartbeat::new(groups, controllers)
         }),
         line(|s| apis::streams_group_describe::StreamsGroupDescribe(ModernGroups::streams(s))),
@@ -341,8 +343,8 @@ fn lines() -> Vec<Line<Services>> {
         line(|_| apis::sasl_handshake::SaslHandshake),
         line(|_| apis::sasl_authenticate::SaslAuthenticate),
         line(|s| {
-            let (image, kraft_version) =
-                (s.image.clone(), s.controllers.active.access().kraft_version.clone());
+            let image = s.image.clone();
+            let kraft_version = s.controllers.active.access().kraft_version.clone();
             let mut served = served();
             served.retain(|api| is_on(s, api.key));
             apis::api_versions::ApiVersions::new(&served, image, &s.cluster_id, s.node_id, kraft_version)
@@ -366,18 +368,21 @@ fn lines() -> Vec<Line<Services>> {
         line(|s| apis::end_txn::EndTxn::new(s.transactions.clone())),
         line(|s| apis::write_txn_markers::WriteTxnMarkers::new(s.replicas.clone(), s.coordinators.clone())),
         line(|s| {
-            let (groups, transactions) = (s.coordinators.clone(), s.transactions.clone());
+            let groups = s.coordinators.clone();
+            let transactions = s.transactions.clone();
             apis::txn_offset_commit::TxnOffsetCommit::new(s.replicas.clone(), groups, transactions)
         }),
         line(|s| apis::describe_transactions::DescribeTransactions::new(s.transactions.clone())),
         line(|s| apis::list_transactions::ListTransactions::new(s.transactions.clone())),
         line(|s| {
-            let (ids, controller) = (s.producer_ids.clone(), s.controllers.active.clone());
+            let ids = s.producer_ids.clone();
+            let controller = s.controllers.active.clone();
             let blocks = ProducerIdBlocks::new(ids.clone(), controller, s.image.clone(), s.node_id);
             apis::init_producer_id::InitProducerId::new(s.transactions.clone(), ids, blocks)
         }),
         line(|s| {
-            let (image, settings) = (s.image.clone(), s.settings.clone());
+            let image = s.image.clone();
+            let settings = s.settings.clone();
             apis::describe_configs::DescribeConfigs::new(image, settings, s.node_id, s.loggers.clone())
         }),
         line(|s| apis::alter_replica_log_dirs::AlterReplicaLogDirs::new(s.replicas.clone())),
@@ -388,7 +393,8 @@ fn lines() -> Vec<Line<Services>> {
         line(|s| forwarded(s, apis::create_partitions::CreatePartitions::new)),
         line(|s| {
             let controller = forwarded(s, OnController::new);
-            let (own, loggers) = (own_config(s), s.loggers.clone());
+            let own = own_config(s);
+            let loggers = s.loggers.clone();
             let id = s.node_id;
             apis::incremental_alter_configs::IncrementalAlterConfigs::on_broker(controller, id, own, loggers)
         }),

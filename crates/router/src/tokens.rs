@@ -77,7 +77,8 @@ where
         }
         let question = ByClient { request: request.clone(), client: ctx.principal.clone() };
         let question = Requested { question, asker: asker(ctx) };
-        let (answer, version) = (submit(&*self.quorum, question), ctx.api_version);
+        let answer = submit(&*self.quorum, question);
+        let version = ctx.api_version;
         PendingChange::new(answer.map_ok(move |response| R::fit(response, version)))
             .reply_to(request, version)
     }

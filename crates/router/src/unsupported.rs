@@ -47,7 +47,8 @@ impl UnsupportedVersions {
         if !self.warned.lock().is_new(host, client_id, now) {
             return;
         }
-        let (oldest, newest) = (*api.versions.start(), *api.versions.end());
+        let oldest = *api.versions.start();
+        let newest = *api.versions.end();
         let remedy =
             if version < oldest { "Upgrade the client" } else { "Let the client use an older version" };
         warn!(

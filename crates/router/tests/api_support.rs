@@ -24,7 +24,8 @@ This page compares the APIs and versions of Ottla with those of Apache Kafka 4.4
 ";
 
 fn range(versions: &RangeInclusive<i16>) -> String {
-    let (from, to) = (versions.start(), versions.end());
+    let from = versions.start();
+    let to = versions.end();
     if from == to { from.to_string() } else { format!("{from}–{to}") }
 }
 
@@ -84,7 +85,8 @@ fn missing(path: &Path) -> Option<String> {
 }
 
 fn render() -> String {
-    let (served, on_controllers) = (served(), controller_served());
+    let served = served();
+    let on_controllers = controller_served();
     let mut page = HEAD.to_owned();
     let of = |listed: fn(&Api) -> bool| api::APIS.iter().filter(move |api| listed(api)).collect::<Vec<_>>();
     section(

@@ -175,7 +175,8 @@ impl Applier {
 
     fn apply(&self, image: &Arc<Image>) {
         let before = self.config.borrow().clone();
-        let (cluster, own) = (image.configs.broker_default(), image.configs.broker(before.node_id));
+        let cluster = image.configs.broker_default();
+        let own = image.configs.broker(before.node_id);
         let config = before.reconfigure(cluster, own);
         if let Some((replicas, coordinators)) = &self.followers {
             replicas.apply_image(image, &config);
@@ -308,7 +309,8 @@ mod tests {
     }
 
     fn allows(applier: &Applier) -> bool {
-        let (client, address) = (Principal::anonymous(), [127, 0, 0, 1].into());
+        let client = Principal::anonymous();
+        let address = [127, 0, 0, 1].into();
         let authorizer = applier.authorizer().expect("enabled").load_full();
         authorizer.decide(&client, address, Operation::ClusterAction, Resource::CLUSTER).allowed
     }
@@ -324,7 +326,8 @@ mod tests {
 
     #[test]
     fn denies_requests_until_a_new_controller_has_caught_up() {
-        let (applier, mut image) = (permissive(), of_version(25));
+        let applier = permissive();
+        let mut image = of_version(25);
         applier.publish(Arc::new(Image::new()));
         assert!(!allows(&applier), "the log is empty");
         applier.publish(Arc::new(image.clone()));
@@ -343,7 +346,8 @@ mod tests {
     fn uses_acls_without_the_registration_of_a_controller() {
         let restarted = permissive();
         restarted.publish(Arc::new(of_version(25)));
-        let (broker, old) = (permissive(), permissive());
+        let broker = permissive();
+        let old = permissive();
         for (applier, level) in [(&broker, 25), (&old, 14)] {
             applier.publish(Arc::new(Image::new()));
             applier.publish(Arc::new(of_version(level)));

@@ -62,7 +62,8 @@ impl BrokerParts {
         metrics: &Arc<Metrics>,
         security: &Security,
     ) -> Result<Self> {
-        let (offline_dirs, metrics) = (dirs.offline.clone(), metrics.clone());
+        let offline_dirs = dirs.offline.clone();
+        let metrics = metrics.clone();
         let options = ReplicaOptions { offline_dirs, metrics, ..ReplicaOptions::of(config.clone()) };
         // The dirs were opened before the dynamic values were known.
         let threads = usize::try_from(config.dirs.num_recovery_threads_per_data_dir).unwrap_or(0);
@@ -130,7 +131,8 @@ impl BrokerRole {
         replication::start(config, &parts.replicas, controller.clone(), security);
         let links = Links { controller, image: image.clone(), replicas: parts.replicas.clone() };
         let advertised = endpoints::of_broker(config, &endpoints::ports(&bound));
-        let (listeners, incarnation) = (advertised.clone(), incarnation_id());
+        let listeners = advertised.clone();
+        let incarnation = incarnation_id();
         let request =
             registration::request(config, &dirs.all, &parts.replicas, listeners, cluster_id, incarnation);
         let registration = registration::register(config, request, links).await?;
@@ -146,7 +148,8 @@ impl BrokerRole {
         let _ = tokio::time::timeout(DIRS_ASSIGNED, parts.replicas.dirs_assigned()).await;
         registration.unfence().await;
         let deleted_topics = applier.deleted_topics().clone();
-        let (configs, authorizer) = (applier.config(), applier.authorizer());
+        let configs = applier.config();
+        let authorizer = applier.authorizer();
         let quotas = applier.quotas().clone();
         Ok(Self {
             parts,
@@ -217,7 +220,8 @@ impl BrokerRole {
             clock.clone(),
             random(),
         );
-        let (metrics, quotas) = (exporter.metrics(), self.quotas.clone());
+        let metrics = exporter.metrics();
+        let quotas = self.quotas.clone();
         let router = Router::new(table(&services), authenticator, clock, metrics, authorizer, quotas);
         let router = Arc::new(router.advertising(&config.listeners.advertised));
         drop(services);

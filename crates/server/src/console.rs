@@ -77,7 +77,8 @@ fn reachable(mut bound: SocketAddr) -> SocketAddr {
 pub(crate) fn reporter(exporter: &Arc<Exporter>, controller: Option<ActiveController>) -> Reporter {
     let exporter = exporter.clone();
     Arc::new(move |request| {
-        let (exporter, controller) = (exporter.clone(), controller.clone());
+        let exporter = exporter.clone();
+        let controller = controller.clone();
         Box::pin(async move {
             let mut report = exporter.report(request.parts, request.name.map(|name| name.to_string())).await;
             if let Some(controller) = controller.filter(|_| request.parts & part::DECISIONS != 0) {

@@ -21,7 +21,8 @@ pub(crate) fn apply(fixed: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
             fault.problem()
         );
     }
-    let (cluster, own) = (configs.broker_default(), configs.broker(fixed.node_id));
+    let cluster = configs.broker_default();
+    let own = configs.broker(fixed.node_id);
     if cluster.is_empty() && own.is_empty() {
         return fixed.clone();
     }
@@ -83,7 +84,8 @@ pub(crate) fn report(config: &BrokerConfig, before: &BrokerConfig) {
 
 /// Reads the newest snapshot and the records after it.
 fn read(log: &SegmentLog, configs: &mut Configs) -> Result<(), Fault> {
-    let (dir, mut next) = (log.path(), log.start());
+    let dir = log.path();
+    let mut next = log.start();
     let mut apply = |batch: &ottla_records::Batch| {
         let invalid = |why| Fault::InvalidRecords { offset: batch.header.base_offset, why };
         configs.apply_brokers(batch).map_err(invalid)
@@ -138,7 +140,8 @@ mod tests {
 
     #[test]
     fn names_a_topic_once_when_it_becomes_tiered() {
-        let (first, mut later) = (tiered(), tiered());
+        let first = tiered();
+        let mut later = tiered();
         later.apply(&set("", "log.retention.ms", "7"));
         let config = load(&Default::default()).expect("valid").broker;
         let problems = missing_store(&config, &Image::new(), &first);

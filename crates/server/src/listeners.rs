@@ -62,7 +62,8 @@ pub(crate) async fn bind(
 /// Binds a listener.
 async fn bind_one(configured: &Configured, security: &Security, limits: &Limits) -> Result<Bound> {
     let name = configured.endpoint.name.as_str();
-    let (protocol, tls) = (configured.protocol, security.tls(name));
+    let protocol = configured.protocol;
+    let tls = security.tls(name);
     let is_plain = matches!(protocol, SecurityProtocol::Plaintext | SecurityProtocol::SaslPlaintext);
     ensure!(is_plain || tls.is_some(), "listener {name} has no usable certificate");
     let listener = Listener {

@@ -42,7 +42,8 @@ impl OpenDirs {
 /// start fails if the metadata's dir cannot be opened, or if another process uses a dir.
 pub(crate) fn open(config: &BrokerConfig, clock: &Arc<dyn Clock>, metrics: &Metrics) -> Result<OpenDirs> {
     let options = DirOptions { flushes: metrics.log_flushes.clone(), ..options(config) };
-    let (mut all, mut offline) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut offline = Vec::new();
     let metadata_path = absolute(&config.dirs.metadata_log_dir);
     for path in config.dirs.log_dirs.iter().map(|path| absolute(path)) {
         match LogDir::open(&path, options.clone(), clock.clone()) {

@@ -81,7 +81,8 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
     open_files::raise_limit();
     let run = || -> anyhow::Result<()> {
         let cluster_id = environment.iter().find(|(name, _)| name == "CLUSTER_ID").map(|(_, id)| id.as_str());
-        let (config, format_all) = (&loaded.broker, args.formats_at_start());
+        let config = &loaded.broker;
+        let format_all = args.formats_at_start();
         let identity =
             storage_tool::ensure_formatted(config, format_all, cluster_id, &mut StdRng::from_os_rng());
         for dir in identity.map_err(anyhow::Error::msg)?.formatted {

@@ -51,13 +51,15 @@ fn unchanged_code(smaps: &str) -> Vec<(usize, usize)> {
 /// Returns start and length of a mapping if it is a part of one of the files `programs`, and is not writable.
 fn code(line: &str, programs: &[&str]) -> Option<(usize, usize)> {
     let mut fields = line.split_ascii_whitespace();
-    let (range, access) = (fields.next()?, fields.next()?);
+    let range = fields.next()?;
+    let access = fields.next()?;
     let path = fields.nth(3)?;
     if !matches!(access, "r-xp" | "r--p") || !path.starts_with('/') || !programs.contains(&path) {
         return None;
     }
     let (start, end) = range.split_once('-')?;
-    let (start, end) = (usize::from_str_radix(start, 16).ok()?, usize::from_str_radix(end, 16).ok()?);
+    let start = usize::from_str_radix(start, 16).ok()?;
+    let end = usize::from_str_radix(end, 16).ok()?;
     Some((start, end.checked_sub(start)?))
 }
 

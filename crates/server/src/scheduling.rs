@@ -133,7 +133,8 @@ mod tests {
 
     #[test]
     fn becomes_busy_at_an_eighth_and_idle_below_a_twelfth() {
-        let (mut worker, mut now) = (Awake::default(), Duration::from_secs(7));
+        let mut worker = Awake::default();
+        let mut now = Duration::from_secs(7);
         assert_eq!(worker.sleeps(now), None, "a new worker");
         assert_eq!(run(&mut worker, &mut now, MS / 10, MS), None);
         let before = now;

@@ -90,7 +90,8 @@ impl Server {
     /// The reason why the node cannot start, for the operator. Examples are a dir that is not formatted, a
     /// used port, damaged files, and a cluster that refuses this node.
     async fn start(loaded: &Loaded, clock: Arc<dyn Clock>, stop: Stop<'_>) -> Result<Option<Self>> {
-        let (image, metrics) = (Arc::new(ImageCell::default()), Arc::new(Metrics::default()));
+        let image = Arc::new(ImageCell::default());
+        let metrics = Arc::new(Metrics::default());
         let dirs = log_dirs::open(&loaded.broker, &clock, &metrics)?;
         let metadata_log = quorum::open_log(&loaded.broker, &dirs)?;
         let config = Arc::new(dynamic_values::apply(&loaded.broker, &metadata_log));
@@ -296,8 +297,10 @@ impl MetadataStage<'_> {
             let access = access(None, feed.leader(), Arc::new(move || *version.borrow()));
             return Ok((Metadata::Feed(feed), access));
         }
-        let (configs, authorizer) = (applier.config(), applier.authorizer());
-        let (credentials, quotas) = (applier.newest().clone(), applier.quotas().clone());
+        let configs = applier.config();
+        let authorizer = applier.authorizer();
+        let credentials = applier.newest().clone();
+        let quotas = applier.quotas().clone();
         let receiver = applier.clone();
         let publish = Box::new(move |state: &ottla_controller_core::State| {
             receiver.publish(Arc::new(state.image.clone()));

@@ -26,7 +26,8 @@ pub(crate) fn quotas(config: &BrokerConfig) -> Quotas {
 
 /// Returns limits and times of groups.
 pub(crate) fn groups(config: &BrokerConfig) -> GroupsConfig {
-    let (groups, offsets) = (&config.groups, &config.offsets);
+    let groups = &config.groups;
+    let offsets = &config.offsets;
     GroupsConfig {
         min_session_timeout_ms: groups.min_session_timeout_ms,
         max_session_timeout_ms: groups.max_session_timeout_ms,
@@ -88,7 +89,8 @@ fn modern_groups(limits: &ModernGroupLimits) -> ModernConfig {
 
 /// Returns the settings of the topics that are created at their first use.
 pub(crate) fn internal_topics(config: &BrokerConfig) -> Vec<InternalTopic> {
-    let (offsets, state) = (&config.offsets, &config.transactions);
+    let offsets = &config.offsets;
+    let state = &config.transactions;
     let replicas = |factor: i32| i16::try_from(factor).unwrap_or(i16::MAX);
     vec![
         InternalTopic::offsets(
@@ -126,7 +128,8 @@ pub(crate) fn peers(config: &BrokerConfig, security: &Arc<PeerSecurity>) -> Peer
 
 /// Returns the settings for the connections of followers to their leaders.
 pub(crate) fn fetchers(config: &BrokerConfig, security: &Arc<PeerSecurity>) -> PeerOptions {
-    let (fetch, usual) = (&config.replica_fetch, PeerOptions::default());
+    let fetch = &config.replica_fetch;
+    let usual = PeerOptions::default();
     let receive_buffer = usize::try_from(fetch.receive_buffer_bytes).ok();
     PeerOptions {
         client_id: format!("broker-{}-fetcher", config.node_id).into(),
@@ -177,9 +180,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn gives_up_when_a_configured_timeout_ends() {
-        let (setup, most) =
-            ("socket.connection.setup.timeout.ms=3000", "socket.connection.setup.timeout.max.ms=10000");
-        let (security, growing) = (Arc::default(), config(&[setup, most]));
+        let setup = "socket.connection.setup.timeout.ms=3000";
+        let most = "socket.connection.setup.timeout.max.ms=10000";
+        let security = Arc::default();
+        let growing = config(&[setup, most]);
         assert_eq!(waits(peers(&config(&[]), &security)).await, [2, 2, 2]);
         assert_eq!(waits(peers(&config(&["request.timeout.ms=1000"]), &security)).await, [1, 1, 1]);
         assert_eq!(waits(peers(&config(&[setup]), &security)).await, [3, 3, 3]);

@@ -146,7 +146,8 @@ mod tests {
             backoff_ms: (100, 10_000),
         };
         let bearer = Some(Arc::new(BearerRules { keys: Some(source), ..BearerRules::default() }));
-        let (mechanism, users) = (SaslMechanism::OauthBearer, Default::default());
+        let mechanism = SaslMechanism::OauthBearer;
+        let users = Default::default();
         let rules = SaslRules { mechanism, users, max_reauth_ms: 0, bearer, kerberos: None };
         let listener = Arc::new(SaslListener { mechanisms: vec![rules], max_receive_bytes: 1 });
         let listeners = [("A".to_owned(), listener.clone()), ("B".to_owned(), listener)].into();
@@ -161,7 +162,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn follows_changes_of_files_and_settings() {
         let home = tempfile::tempdir().expect("a temporary directory");
-        let (first, second) = (home.path().join("first"), home.path().join("second"));
+        let first = home.path().join("first");
+        let second = home.path().join("second");
         write(&first, "a");
         write(&second, "b");
         let name = |path: &std::path::Path| path.to_string_lossy().into_owned();
@@ -187,7 +189,8 @@ mod tests {
         let home = tempfile::tempdir().expect("a temporary directory");
         let file = home.path().join("keys");
         write(&file, "a");
-        let (mut documents, keys) = (Vec::new(), SigningKeys::default());
+        let mut documents = Vec::new();
+        let keys = SigningKeys::default();
         update(&mut documents, &config(&file.to_string_lossy()));
         load(&mut documents, &keys).await;
         let loaded = keys.load();

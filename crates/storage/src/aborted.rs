@@ -15,7 +15,8 @@ impl Log {
     /// # Errors
     /// [`Fault`] if the disk is full or the store fails.
     pub fn store_aborted(&mut self, aborted: &[AbortedTransaction]) -> Result<(), Fault> {
-        let (reader, end) = (&self.reader, self.reader.aborted_end());
+        let reader = &self.reader;
+        let end = self.reader.aborted_end();
         let new = &aborted[aborted.partition_point(|known| known.last_offset < end)..];
         let Some(last) = new.last() else { return Ok(()) };
         let key = |offset| names::aborted_key(self.partition(), offset);
@@ -83,7 +84,10 @@ impl LogReader {
 }
 
 fn decode(key: &[u8], value: &[u8]) -> Option<AbortedTransaction> {
-    let (last_offset, mut value) = (Offset::from_be_bytes(*key.last_chunk()?), Reader(value));
-    let (producer_id, first_offset, last_stable_offset) = (value.i64()?, value.i64()?, value.i64()?);
+    let last_offset = Offset::from_be_bytes(*key.last_chunk()?);
+    let mut value = Reader(value);
+    let producer_id = value.i64()?;
+    let first_offset = value.i64()?;
+    let last_stable_offset = value.i64()?;
     Some(AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset })
 }

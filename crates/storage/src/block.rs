@@ -79,7 +79,9 @@ impl Block {
     }
 
     fn wrong_checksums(&self, bytes: &[u8]) -> Vec<Span> {
-        let (mut found, mut at, mut batches) = (Vec::new(), 0, batches(bytes).peekable());
+        let mut found = Vec::new();
+        let mut at = 0;
+        let mut batches = batches(bytes).peekable();
         while let Some(batch) = batches.next() {
             let end = batches.peek().map_or(self.offsets.end, |(next, _)| next.base_offset);
             if !is_sound(&batch) {
@@ -147,7 +149,8 @@ mod tests {
             bytes.extend(&batch[BatchHeader::LEN..]);
         }
         let digests = [7, batches(&bytes).fold(7, |sum, (header, _)| digest(sum, &header))];
-        let (offsets, has_gaps) = (bases[0]..bases[2] + 2, bases[2] != bases[0] + 4);
+        let offsets = bases[0]..bases[2] + 2;
+        let has_gaps = bases[2] != bases[0] + 4;
         (Block { bytes: 0..bytes.len() as u64, offsets, digests, has_gaps }, bytes)
     }
 
@@ -165,7 +168,8 @@ mod tests {
         assert!(block.is_whole(&bytes));
         let size = bytes.len() / 3;
         for (at, damaged) in flips(&bytes) {
-            let (number, base) = (at / size, 10 + 2 * (at / size) as Offset);
+            let number = at / size;
+            let base = 10 + 2 * (at / size) as Offset;
             assert!(!block.is_whole(&damaged), "byte {at}");
             let expected = (number * size..(number + 1) * size, base..base + 2);
             assert_eq!(block.damage(&damaged, &EPOCHS), [expected], "byte {at}");

@@ -49,7 +49,8 @@ impl BlockWriter {
     /// Creates a writer for an empty file.
     pub(crate) fn new(shared: &Arc<Shared>, path: PathBuf, file: File) -> Self {
         let direct = shared.direct.load(Ordering::Relaxed) && set_direct(&file, true).is_ok();
-        let (shared, buffer) = (Arc::clone(shared), Vec::new());
+        let shared = Arc::clone(shared);
+        let buffer = Vec::new();
         Self { shared, path, file, direct, buffer, begin: 0, written: 0 }
     }
 
@@ -108,7 +109,8 @@ impl BlockWriter {
         self.buffer.reserve(PAGE_BYTES);
         let begin = self.buffer.as_ptr().align_offset(PAGE_BYTES);
         if begin != self.begin {
-            let (from, len) = (self.begin, self.unwritten());
+            let from = self.begin;
+            let len = self.unwritten();
             self.buffer.resize((begin + len).max(from + len), 0);
             self.buffer.copy_within(from..from + len, begin);
             self.buffer.truncate(begin + len);

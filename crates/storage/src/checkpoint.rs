@@ -145,10 +145,14 @@ impl Checkpoint {
             _ => return None,
         };
         let topic_id = TopicId(uuid::Uuid::from_slice(reader.bytes(16)?).ok()?);
-        let (log_start, log_end, recovery_point) = (reader.i64()?, reader.i64()?, reader.i64()?);
+        let log_start = reader.i64()?;
+        let log_end = reader.i64()?;
+        let recovery_point = reader.i64()?;
         let known = |offset: Offset| (offset >= 0).then_some(offset);
-        let (latest_snapshot, synced_snapshot) = (known(reader.i64()?), known(reader.i64()?));
-        let (index_entries, index_interval) = (usize::try_from(reader.u32()?).ok()?, reader.u32()?);
+        let latest_snapshot = known(reader.i64()?);
+        let synced_snapshot = known(reader.i64()?);
+        let index_entries = usize::try_from(reader.u32()?).ok()?;
+        let index_interval = reader.u32()?;
         let epochs =
             (0..reader.count(12)?).map(|_| Some((reader.i32()?, reader.i64()?))).collect::<Option<_>>()?;
         let segment = |reader: &mut Reader<'_>| {
@@ -196,7 +200,8 @@ pub(crate) struct Written {
 /// the changes and called [`written`].
 pub(crate) fn describe(reader: &LogReader, state: &State, changes: &mut Changes<'_>) -> Written {
     let partition = reader.partition();
-    let (mut checkpoint, snapshots) = (Checkpoint::of(state, reader.topic_id()), &state.snapshots);
+    let mut checkpoint = Checkpoint::of(state, reader.topic_id());
+    let snapshots = &state.snapshots;
     let fits = reader.shared.has_room_for_producers(snapshots.unstored_bytes());
     if !fits {
         // The next start reads the producers from the log.
@@ -312,7 +317,8 @@ pub(crate) fn store_one(reader: &LogReader, log_start: bool, synced: bool) -> Re
 /// dies during the replacement, the next start verifies only the segments in `range`, old or new. The caller
 /// holds the dir's checkpoint lock.
 pub(crate) fn write_before_replacement(reader: &LogReader, range: &Range<Offset>) -> Result<(), Fault> {
-    let (partition, mut changes) = (reader.partition(), reader.shared.store.changes());
+    let partition = reader.partition();
+    let mut changes = reader.shared.store.changes();
     let done = {
         let state = reader.state.read();
         let done = describe(reader, &state, &mut changes);
@@ -340,7 +346,8 @@ pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), Fault> {
         state.epochs_changed = false;
         (state.epochs.clone(), state.remote_start.is_some())
     };
-    let (path, text) = (reader.path().join(names::EPOCHS), text::epochs_text(&epochs));
+    let path = reader.path().join(names::EPOCHS);
+    let text = text::epochs_text(&epochs);
     let replaced = reader.shared.files.with_room(|| text::replace(&path, text.as_bytes(), has_remote));
     // The next checkpoint tries again.
     replaced.inspect_err(|_| reader.state.write().epochs_changed = true)

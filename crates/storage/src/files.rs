@@ -173,7 +173,8 @@ mod tests {
     #[test]
     fn knows_whether_a_reader_holds_a_file() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let (files, handles) = (Files::new(1), [0, 1, 2].map(Handle::new));
+        let files = Files::new(1);
+        let handles = [0, 1, 2].map(Handle::new);
         let get = |handle: &Arc<Handle>| {
             files.get(handle, true, || dir.path().join(handle.base.to_string())).expect("opens")
         };

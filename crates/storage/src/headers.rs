@@ -107,7 +107,9 @@ fn true_length(
     header: BatchHeader,
     next_offset: Offset,
 ) -> io::Result<Option<i32>> {
-    let (mut at, mut crc, wanted) = (position + BatchHeader::CRC_FROM as u64, 0, next_offset.to_be_bytes());
+    let mut at = position + BatchHeader::CRC_FROM as u64;
+    let mut crc = 0;
+    let wanted = next_offset.to_be_bytes();
     loop {
         let piece = scanner.bytes(at, PIECE)?;
         let found =

@@ -12,7 +12,8 @@ impl Log {
     /// # Errors
     /// [`Fault`] if the store fails.
     pub fn set_history(&self, history: &Epochs) -> Result<(), Fault> {
-        let (mut value, shared) = (self.topic_id().0.as_bytes().to_vec(), &self.reader.shared);
+        let mut value = self.topic_id().0.as_bytes().to_vec();
+        let shared = &self.reader.shared;
         encode_epochs(history, &mut value);
         let mut changes = shared.store.changes();
         changes.put(Family::Index, &names::history_key(self.partition()), &value);

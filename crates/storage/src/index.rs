@@ -61,7 +61,9 @@ impl End {
     }
 
     pub(crate) fn read(reader: &mut Reader<'_>) -> Option<Self> {
-        let (relative, position, digest) = (reader.u32()?, reader.u64()?, reader.u32()?);
+        let relative = reader.u32()?;
+        let position = reader.u64()?;
+        let digest = reader.u32()?;
         Some(Self { relative, position, digest, has_gaps: reader.u8()? == 1 })
     }
 }
@@ -240,7 +242,8 @@ fn read_entries(mut reader: Reader<'_>, len: usize) -> Option<Vec<Entry>> {
     (len.checked_mul(WIDTH)? == reader.0.len()).then_some(())?;
     let mut entries: Vec<Entry> = Vec::with_capacity(len);
     for _ in 0..len {
-        let (relative, position) = (reader.u32()?, reader.u32()?);
+        let relative = reader.u32()?;
+        let position = reader.u32()?;
         let entry = Entry { relative, position, max_before: reader.i64()?, digest: reader.u32()? };
         let grows = entries.last().is_none_or(|last| {
             last.relative < entry.relative

@@ -27,7 +27,9 @@ pub(crate) struct Listing {
 /// complete ones.
 pub(crate) fn list(dir: &Path) -> Result<Listing, Fault> {
     let mut listing = Listing::default();
-    let (mut swaps, mut cleaned, mut unfinished) = (Vec::new(), Offset::MAX, Vec::new());
+    let mut swaps = Vec::new();
+    let mut cleaned = Offset::MAX;
+    let mut unfinished = Vec::new();
     for entry in fs::read_dir(dir).map_err(Fault::io("list", dir))? {
         let entry = entry.map_err(Fault::io("list", dir))?;
         let name = entry.file_name();
@@ -108,7 +110,8 @@ fn end_of(path: &Path) -> Result<(Offset, u64), Fault> {
     let size = file.metadata().map_err(Fault::io("read the size of", path))?.len();
     let mut window = Vec::new();
     let mut scanner = Scanner::new(&file, size, HEADERS, &mut window);
-    let (mut at, mut end) = (0, 0);
+    let mut at = 0;
+    let mut end = 0;
     while let At::Batch(header) = scanner.at(at).map_err(Fault::io("read", path))? {
         end = header.next_offset();
         at += header.size_in_bytes() as u64;

@@ -135,7 +135,8 @@ impl Log {
     /// stays valid.
     pub fn set_producer_snapshot(&mut self, offset: Offset, snapshot: Bytes) {
         let mut state = self.reader.state.write();
-        let (log_end, recovery_point) = (state.log_end, state.recovery_point);
+        let log_end = state.log_end;
+        let recovery_point = state.recovery_point;
         state.snapshots.set(offset.min(log_end), snapshot, log_end, recovery_point);
         drop(state);
         self.reader.mark_dirty();

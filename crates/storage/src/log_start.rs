@@ -88,7 +88,8 @@ impl LogStart {
     }
 
     fn decode(mut reader: Reader<'_>) -> Option<Self> {
-        let (offset, mut remote) = (reader.i64()?, None);
+        let offset = reader.i64()?;
+        let mut remote = None;
         if let [HAS_REMOTE, rest @ ..] = reader.0 {
             reader = Reader(rest);
             let start = reader.i64()?;
@@ -270,7 +271,8 @@ impl Log {
     }
 
     fn set_start(&mut self, start: &LogStart) -> Result<(), Fault> {
-        let (offset, log_end) = (start.offset, self.log_end());
+        let offset = start.offset;
+        let log_end = self.log_end();
         if offset > log_end {
             return Err(Fault::OutOfOrder { path: self.reader.path(), given: offset, log_end });
         }

@@ -49,7 +49,8 @@ pub(crate) fn read_all(store: &Store) -> Result<Losses, Fault> {
 fn decode(value: &[u8]) -> Option<(TopicId, Loss)> {
     let mut reader = Reader(value);
     let topic_id = TopicId(uuid::Uuid::from_slice(reader.bytes(16)?).ok()?);
-    let (synced, hole) = (reader.i64()?, reader.i64()?);
+    let synced = reader.i64()?;
+    let hole = reader.i64()?;
     Some((topic_id, Loss { synced, hole: (hole >= 0).then_some(hole) }))
 }
 
@@ -69,7 +70,8 @@ impl Log {
         if loss == self.loss() {
             return Ok(());
         }
-        let (key, mut changes) = (names::loss_key(self.partition()), self.reader.shared.store.changes());
+        let key = names::loss_key(self.partition());
+        let mut changes = self.reader.shared.store.changes();
         match loss {
             Some(Loss { synced, hole }) => {
                 let id = self.topic_id().0.into_bytes();
@@ -94,7 +96,8 @@ impl Log {
         let is_ours = |id: TopicId| id == self.topic_id() || id.is_zero() || self.topic_id().is_zero();
         self.loss = stored.filter(|(id, _)| is_ours(*id)).map(|(_, loss)| Box::new(*loss));
         let Some(loss) = Loss::merge(self.loss(), found, self.log_end()) else { return Ok(()) };
-        let (partition, path) = (self.partition(), self.reader.path());
+        let partition = self.partition();
+        let path = self.reader.path();
         let what = match (loss.hole, found) {
             (_, None) => "an earlier start has found that, and they are not fetched yet".to_owned(),
             (Some(hole), _) => format!("{} lacks offset {hole}, but has later ones", path.display()),

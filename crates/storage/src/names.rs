@@ -291,7 +291,8 @@ mod tests {
 
     #[test]
     fn sorts_keys_by_log_segment_and_chunk() {
-        let (a, b) = (TopicPartition::new("t", 1), TopicPartition::new("t", 11));
+        let a = TopicPartition::new("t", 1);
+        let b = TopicPartition::new("t", 11);
         let (from, to) = all_of(b'a', &a);
         for key in [chunk_key(&a, 0, 0), chunk_key(&a, i64::MAX, u32::MAX)] {
             assert!(from <= key && key < to);

@@ -100,14 +100,16 @@ impl Disk {
 
     /// Copies the log dir, with these files in the log.
     fn copy(&self, files: BTreeMap<&OsString, u64>) -> TempDir {
-        let (from, to) = (self.path.parent().expect("a log dir"), TempDir::new().expect("creates"));
+        let from = self.path.parent().expect("a log dir");
+        let to = TempDir::new().expect("creates");
         copy_files(from, to.path());
         copy_files(&from.join(names::STORE), &to.path().join(names::STORE));
         let log = to.path().join(self.path.file_name().expect("a name"));
         fs::create_dir(&log).expect("creates");
         let empty = Content::default();
         for (name, file) in files {
-            let (path, content) = (log.join(name), self.contents.get(&file).unwrap_or(&empty));
+            let path = log.join(name);
+            let content = self.contents.get(&file).unwrap_or(&empty);
             fs::write(&path, &content.bytes).expect("writes");
             if let Some(time) = content.modified {
                 File::open(path).and_then(|file| file.set_modified(time)).expect("sets the time");

@@ -31,7 +31,8 @@ pub(crate) fn restore(
     has_damage: bool,
     loader: &mut dyn PartitionLoader,
 ) -> Result<(), Fault> {
-    let (log_start, log_end) = (reader.log_start(), reader.log_end());
+    let log_start = reader.log_start();
+    let log_end = reader.log_end();
     let mut snapshots = match known {
         Some(checkpoint) => valid_snapshots(reader, checkpoint, checkpoint.recovery_point.min(log_end))?,
         None => Snapshots::default(),
@@ -139,7 +140,8 @@ fn replay(
     offsets: Range<Offset>,
     loader: &mut dyn PartitionLoader,
 ) -> Result<bool, Fault> {
-    let (from, mut seen) = (offsets.start, false);
+    let from = offsets.start;
+    let mut seen = false;
     for view in reader.views().into_iter().filter(|view| overlaps(view, &offsets)) {
         let file = reader.open_segment(&view.handle)?;
         let mut window = Vec::new();

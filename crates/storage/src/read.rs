@@ -74,7 +74,9 @@ impl LogReader {
     /// # Errors
     /// [`Fault`] if the disk fails.
     pub fn headers(&self, file: &File, bytes: Range<u64>) -> Result<Vec<BatchHeader>, Fault> {
-        let (mut window, mut headers, mut at) = (Vec::new(), Vec::new(), bytes.start);
+        let mut window = Vec::new();
+        let mut headers = Vec::new();
+        let mut at = bytes.start;
         let mut scanner = Scanner::new(file, bytes.end, HEADERS, &mut window);
         while let At::Batch(header) = scanner.at(at).map_err(|e| Fault::io("read", self.path())(e))? {
             at += header.size_in_bytes() as u64;

@@ -112,7 +112,8 @@ impl<'a> Rebuild<'a> {
         }
         for (segment, (base, size)) in self.segments.iter().zip(&mut listing.segments) {
             if segment.size < *size {
-                let (path, cut) = (self.path(*base), *size - segment.size);
+                let path = self.path(*base);
+                let cut = *size - segment.size;
                 tracing::warn!(path = %path.display(), position = segment.size, bytes = cut, "removed a damaged end");
                 let file = fs::File::options().write(true).open(&path).map_err(Fault::io("open", &path))?;
                 file.set_len(segment.size).map_err(Fault::io("truncate", &path))?;
@@ -135,7 +136,8 @@ impl<'a> Rebuild<'a> {
     fn verify(&mut self, listing: &mut Listing) -> Result<Vec<recovery::Segment>, Fault> {
         // Segments before the checkpoint's first one were deleted. A power cut has restored their files.
         let first = self.checkpoint.map_or(Offset::MIN, |checkpoint| checkpoint.segments[0].base);
-        let (files, mut found) = (std::mem::take(&mut listing.segments), Vec::new());
+        let files = std::mem::take(&mut listing.segments);
+        let mut found = Vec::new();
         for (place, &(base, size)) in files.iter().enumerate() {
             if base < first {
                 self.remove(base, "it lies before the log start")?;
@@ -185,7 +187,8 @@ impl<'a> Rebuild<'a> {
                 None => self.index = index,
             }
         }
-        let (empty, torn) = (segment.size == 0, segment.size < size);
+        let empty = segment.size == 0;
+        let torn = segment.size < size;
         self.segments.push(segment);
         let known_end = self.known_end(base, size).filter(|_| !torn);
         Ok(recovery::Segment { base, end: self.log_end.max(known_end.unwrap_or(base)), empty, torn })
@@ -193,7 +196,8 @@ impl<'a> Rebuild<'a> {
 
     /// Returns the offset at which the checkpoint expects the next file, if it knows this file as it is.
     fn known_end(&self, base: Offset, size: u64) -> Option<Offset> {
-        let (checkpoint, (place, _)) = (self.checkpoint?, self.known(base)?);
+        let checkpoint = self.checkpoint?;
+        let (place, _) = self.known(base)?;
         let is_sealed = place + 1 < checkpoint.segments.len();
         let known = checkpoint.segments[place].size;
         (known == size || (is_sealed && known == UNVERIFIED)).then(|| checkpoint.next_needed(place + 1))
@@ -253,7 +257,8 @@ impl<'a> Rebuild<'a> {
         };
         if holds {
             if active {
-                let (entries, generation) = (index.len(), index.generation());
+                let entries = index.len();
+                let generation = index.generation();
                 self.stored = Some(Stored { base, entries, generation });
             }
             from.index = Some(index);
@@ -373,7 +378,8 @@ impl<'a> Rebuild<'a> {
             if header.has_producer_id() || header.is_control() || is_rotten {
                 self.quiet_from = self.log_end;
             }
-            let (epoch, base) = (header.partition_leader_epoch, header.base_offset);
+            let epoch = header.partition_leader_epoch;
+            let base = header.base_offset;
             if self.epochs.last().is_none_or(|&(last, _)| epoch > last) {
                 epochs::assign(&mut self.epochs, epoch, base);
             }

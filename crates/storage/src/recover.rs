@@ -131,7 +131,8 @@ fn load_found(shared: &Arc<Shared>, place: &Place, loader: &dyn Loader) -> Resul
 /// Returns the topic id of a log. It is [`TopicId::ZERO`] if the log exists but its topic is unknown. `None`
 /// means that the process died while it created the log.
 pub(crate) fn read_topic_id(shared: &Shared, place: &Place) -> Result<Option<TopicId>, Fault> {
-    let (partition, dir) = (&place.partition, place.path(shared));
+    let partition = &place.partition;
+    let dir = place.path(shared);
     let path = dir.join(names::PARTITION_METADATA);
     let text = text::read_optional(&path)?.unwrap_or_default();
     let written = text::parse_partition_metadata(&text).filter(|id| *id != TopicId::ZERO);
@@ -162,7 +163,8 @@ pub(crate) fn read_topic_id(shared: &Shared, place: &Place) -> Result<Option<Top
 /// checkpoint's topic. Returns that topic's id then.
 fn mend_topic_id(dir: &Path, text: &str, checkpoint: Option<&Checkpoint>) -> Result<Option<TopicId>, Fault> {
     let Some(id) = checkpoint.map(|known| known.topic_id).filter(|id| !id.is_zero()) else { return Ok(None) };
-    let (path, expected) = (dir.join(names::PARTITION_METADATA), text::partition_metadata_text(id));
+    let path = dir.join(names::PARTITION_METADATA);
+    let expected = text::partition_metadata_text(id);
     // Two random ids differ in almost all characters.
     if text.is_empty() || expected.chars().zip(text.chars()).filter(|(a, b)| a != b).count() > 2 {
         return Ok(None);
@@ -183,7 +185,8 @@ pub(crate) fn load_one(
     mut topic_id: TopicId,
 ) -> Result<LoadReport, Fault> {
     let config = loader.config();
-    let (partition, dir) = (&place.partition, place.path(shared));
+    let partition = &place.partition;
+    let dir = place.path(shared);
     let mut listing = leftovers::list(&dir)?;
     let stored = stored_checkpoint(shared, partition)?;
     let parsed = stored.as_deref().and_then(Checkpoint::from_bytes);
@@ -202,9 +205,12 @@ pub(crate) fn load_one(
     };
     let mut rebuild = Rebuild::new(shared, partition, &dir, &config, checkpoint.as_ref());
     let loss = rebuild.run(&mut listing, &expected)?.filter(|_| &*partition.topic != METADATA_TOPIC);
-    let (mut report, quiet_from, has_damage) = (rebuild.report, rebuild.quiet_from, rebuild.has_damage);
+    let mut report = rebuild.report;
+    let quiet_from = rebuild.quiet_from;
+    let has_damage = rebuild.has_damage;
     let changed = report.recovered > 0;
-    let (last_of, stale) = (std::mem::take(&mut rebuild.last_of), rebuild.stale || loss.is_some());
+    let last_of = std::mem::take(&mut rebuild.last_of);
+    let stale = rebuild.stale || loss.is_some();
     let mut state = rebuild.into_state(&listing);
     let stale = checkpoint.as_ref().filter(|known| stale || state.log_end < known.log_end);
     restore_log_start(shared, partition, &dir, start, &mut state)?;

@@ -46,7 +46,8 @@ impl LogReader {
     fn repair_block(&self, view: &View, block: &Block, source: &mut Source<'_>) -> Result<Copied, Fault> {
         let mut own = vec![0; block.len()];
         self.read_stored(view, block.bytes.start, &mut own)?;
-        let (spans, mut bytes) = (block.damage(&own, &self.epochs()), own.clone());
+        let spans = block.damage(&own, &self.epochs());
+        let mut bytes = own.clone();
         let copied =
             spans.into_iter().map(|span| fill(&mut bytes, span, source)).fold(Copied::All, Copied::max);
         let is_whole = block.is_whole(&bytes);
@@ -68,7 +69,8 @@ impl LogReader {
         if self.state.read().truncations != view.truncations {
             return Ok(());
         }
-        let (file, path) = (self.open_segment(&view.handle)?, self.segment_path(view.handle.base));
+        let file = self.open_segment(&view.handle)?;
+        let path = self.segment_path(view.handle.base);
         file.write_all_at(bytes, block.bytes.start).map_err(Fault::io("repair", &path))?;
         let synced = self.shared.witness.watch(|| file.sync_data().map_err(Fault::io("sync", &path)));
         // Unsynced appends to this file may be lost now.
@@ -79,7 +81,9 @@ impl LogReader {
 
 /// Replaces a damaged part of a block. Keeps a batch that looks sound if no other replica has it.
 fn fill(block: &mut [u8], (span, offsets): Span, source: &mut Source<'_>) -> Copied {
-    let (mut at, mut next, mut copied) = (span.start, offsets.start, Copied::All);
+    let mut at = span.start;
+    let mut next = offsets.start;
+    let mut copied = Copied::All;
     while at < span.end && next < offsets.end {
         let fetched = source(next, span.end - at).unwrap_or_else(|| {
             copied = Copied::NoCopy;
@@ -109,7 +113,8 @@ impl Log {
     /// # Errors
     /// [`Fault`] if the disk is full or fails.
     pub fn restore_files(&mut self) -> Result<(), Fault> {
-        let (reader, damage) = (&self.reader, self.reader.damage());
+        let reader = &self.reader;
+        let damage = self.reader.damage();
         let _files = reader.syncing.lock();
         for view in
             reader.views().iter().filter(|view| damage.iter().any(|one| one.segment == view.handle.base))
@@ -182,7 +187,8 @@ fn add(batch: &Batch, to: &mut SegmentRewrite) -> Result<(), Fault> {
 }
 
 fn copy(from: &Arc<LogReader>, offsets: Range<Offset>, to: &mut SegmentRewrite) -> Result<(), ReadError> {
-    let (mut batches, mut next) = (from.batches_from(offsets.start), offsets.start);
+    let mut batches = from.batches_from(offsets.start);
+    let mut next = offsets.start;
     while next < offsets.end {
         let batch = match batches.next() {
             Some(Ok(batch)) if batch.header.base_offset < offsets.end => batch,

@@ -59,8 +59,10 @@ impl SegmentRewrite {
     /// # Panics
     /// If `old` is empty.
     pub fn begin(old: &[SealedSegment], interval: u32) -> Result<Self, Fault> {
-        let (first, last) = (old.first().expect("a segment to replace"), old.last().expect("a last segment"));
-        let (reader, base) = (Arc::clone(&first.reader), first.base_offset());
+        let first = old.first().expect("a segment to replace");
+        let last = old.last().expect("a last segment");
+        let reader = Arc::clone(&first.reader);
+        let base = first.base_offset();
         // Removals take this lock. After a removal, a new log may use the same path.
         let not_removed = reader.syncing.lock();
         if reader.is_removed() || reader.state.read().broken {

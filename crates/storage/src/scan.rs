@@ -115,7 +115,8 @@ impl<'a> Scanner<'a> {
             Some(1) => 26,
             _ => return Ok(false),
         };
-        let (size, key) = (number(head, 8), number(head, key_at));
+        let size = number(head, 8);
+        let key = number(head, key_at);
         let Some(size) = size.filter(|&size| size + 12 <= left) else { return Ok(false) };
         // A length of -1 means that there is no key or value.
         let value_at = key_at as u64 + 4 + key.unwrap_or(0);

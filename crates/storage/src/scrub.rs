@@ -56,14 +56,16 @@ impl LogReader {
             let view = state.view(state.segment_of(from)).filter(|view| from < view.end);
             drop(state);
             let Some(view) = view else { return Ok(None) };
-            let (base, start) = (view.handle.base, self.start_for(&view, from)?.map_or(0, |(at, _)| at));
+            let base = view.handle.base;
+            let start = self.start_for(&view, from)?.map_or(0, |(at, _)| at);
             let run: Vec<Block> =
                 self.with_index(&view, |index| index.blocks(base, start..start + STEP).collect())?;
             let Some(last) = run.last() else { return Ok(Some(Scrubbed { bytes: 0, next: view.end })) };
 
             let skipped = (start % PAGE) as usize;
             let len = skipped + run.iter().map(Block::len).sum::<usize>();
-            let (out, path) = (aligned(buffer, len), self.segment_path(base));
+            let out = aligned(buffer, len);
+            let path = self.segment_path(base);
             self.read_or_zeros(start - skipped as u64, out, |at, out| {
                 read_past_cache(&path, at, out).map_err(Fault::io("read", &path))
             })?;
@@ -76,7 +78,8 @@ impl LogReader {
 
 /// Returns whole pages of the buffer that hold at least `len` bytes, as `O_DIRECT` needs them.
 fn aligned(buffer: &mut Vec<u8>, len: usize) -> &mut [u8] {
-    let (page, len) = (PAGE as usize, len.next_multiple_of(PAGE as usize));
+    let page = PAGE as usize;
+    let len = len.next_multiple_of(PAGE as usize);
     buffer.resize(buffer.len().max(len + page), 0);
     let begin = buffer.as_ptr().align_offset(page);
     &mut buffer[begin..begin + len]

@@ -139,7 +139,9 @@ impl SealedSegment {
         let file = self.reader.open_segment(&self.handle)?;
         forget_cached(&file, &self.reader.shared.dont_cache);
         // The buffer has `filled` bytes from `position` on.
-        let (mut position, mut filled, mut sum) = (0, 0, 0);
+        let mut position = 0;
+        let mut filled = 0;
+        let mut sum = 0;
         while position < self.size {
             let step = transfers.next_bytes();
             let got = self.read_step(&file, position + filled as u64, step, filled, buffer)?;

@@ -81,7 +81,8 @@ impl LogReader {
             let truncations = {
                 let state = self.state.read();
                 if from < state.log_start || from > state.log_end {
-                    let (log_start, log_end) = (state.log_start, state.log_end);
+                    let log_start = state.log_start;
+                    let log_end = state.log_end;
                     return Err(ReadError::OutOfRange { offset: from, log_start, log_end });
                 }
                 if from >= upper_bound.min(state.log_end) {
@@ -110,8 +111,8 @@ impl LogReader {
         upper_bound: Offset,
         at_least_one_batch: bool,
     ) -> Option<Slice> {
-        let (state, args) =
-            (self.state.read(), ReadArgs { from, max_bytes, upper_bound, at_least_one_batch });
+        let state = self.state.read();
+        let args = ReadArgs { from, max_bytes, upper_bound, at_least_one_batch };
         (state.log_start..state.log_end).contains(&from).then(|| self.read_tail(&state, &args))?
     }
 
@@ -211,7 +212,8 @@ impl LogReader {
         }
         let mut window = Vec::new();
         let mut scanner = Scanner::new(file, end, HEADERS, &mut window);
-        let (mut at, mut end_offset) = (found.position, found.offset);
+        let mut at = found.position;
+        let mut end_offset = found.offset;
         while let Some(header) = self.header(&mut scanner, &found.view, at)? {
             let next = at + header.size_in_bytes() as u64;
             if next > last {
@@ -369,7 +371,8 @@ impl LogReader {
         let file = self.open_segment(&view.handle)?;
         let mut window = Vec::new();
         let mut scanner = Scanner::new(&file, view.size, HEADERS, &mut window);
-        let (mut index, mut segment) = (Index::default(), Segment::new(view.handle.base, 0));
+        let mut index = Index::default();
+        let mut segment = Segment::new(view.handle.base, 0);
         while let Some(header) = self.header(&mut scanner, view, segment.size)? {
             let is_ordered = header.base_offset >= segment.base + i64::from(index.end().relative);
             if !is_ordered || header.next_offset() > view.end || !segment.note(&mut index, &header, 4096) {
@@ -384,7 +387,8 @@ impl LogReader {
     pub(crate) fn cut_at(&self, offset: Offset, interval: u32) -> Result<Cut, Fault> {
         let place = self.state.read().segment_of(offset);
         let view = self.state.read().view(place).expect("a log has a segment");
-        let (base, mut index) = (view.handle.base, self.with_index(&view, Index::clone)?);
+        let base = view.handle.base;
+        let mut index = self.with_index(&view, Index::clone)?;
         let mut kept = Segment::new(base, 0);
         let floor = index.floor(index::relative(base, offset).unwrap_or(u32::MAX));
         let entry = floor.unwrap_or(index::Entry { relative: 0, position: 0, max_before: NONE, digest: 0 });

@@ -110,7 +110,8 @@ impl LogReader {
     /// Syncs the topic id and the directory names. Otherwise a power cut could leave synced records without a
     /// known topic.
     fn sync_all_names(&self) -> Result<(), Fault> {
-        let (path, room) = (self.path(), &self.shared.files);
+        let path = self.path();
+        let room = &self.shared.files;
         room.with_room(|| text::sync_data_if_there(&path.join(names::PARTITION_METADATA)))?;
         room.with_room(|| text::sync_path(&path))?;
         room.with_room(|| text::sync_path(&self.shared.path))

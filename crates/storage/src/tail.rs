@@ -129,7 +129,8 @@ impl<L> TailCache<L> {
                     (batch.rest.clone(), None)
                 }
             };
-            let (base, next) = (batch.header.base_offset, batch.header.next_offset());
+            let base = batch.header.base_offset;
+            let next = batch.header.next_offset();
             kept.batches.push(TailBatch { base, next, head, rest, place, _pin: pin });
         }
         Some(kept)

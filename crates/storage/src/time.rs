@@ -50,7 +50,8 @@ impl LogReader {
     /// Returns the greatest timestamp at or after the log start. Reads only the segment that contains the log
     /// start.
     fn max_after_log_start(&self) -> Result<i64, Fault> {
-        let (log_start, mut max) = (self.log_start(), NONE);
+        let log_start = self.log_start();
+        let mut max = NONE;
         for view in self.views().iter().rev().filter(|view| view.end > log_start) {
             if view.handle.base >= log_start {
                 max = max.max(view.max_timestamp);
@@ -63,7 +64,8 @@ impl LogReader {
 
     /// Returns the greatest timestamp of a segment at or after the log start.
     fn max_in(&self, view: &View, log_start: Offset) -> Result<i64, Fault> {
-        let (start, mut max) = (self.start_for(view, log_start)?.map_or(0, |(position, _)| position), NONE);
+        let start = self.start_for(view, log_start)?.map_or(0, |(position, _)| position);
+        let mut max = NONE;
         self.walk(view, (start, log_start), |scanner, at, header| {
             if header.base_offset >= log_start && header.records_count > 0 {
                 max = max.max(header.max_timestamp);
@@ -111,13 +113,15 @@ fn first_at(
     timestamp: i64,
     log_start: Offset,
 ) -> Result<Option<TimestampHit>, ottla_records::BatchError> {
-    let (entry, leader_epoch) = (batch.first_at(timestamp, log_start)?, batch.header.partition_leader_epoch);
+    let entry = batch.first_at(timestamp, log_start)?;
+    let leader_epoch = batch.header.partition_leader_epoch;
     Ok(entry.map(|entry| TimestampHit { offset: entry.offset, timestamp: entry.timestamp, leader_epoch }))
 }
 
 /// Returns the greatest timestamp of a batch at or after the log start.
 fn max_from(batch: &Batch, log_start: Offset) -> Result<i64, ottla_records::BatchError> {
-    let (mut entries, mut max) = (batch.entries()?, NONE);
+    let mut entries = batch.entries()?;
+    let mut max = NONE;
     while let Some(entry) = entries.try_next()? {
         if entry.offset >= log_start {
             max = max.max(entry.timestamp);

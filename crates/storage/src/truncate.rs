@@ -56,7 +56,8 @@ impl Log {
         // completed or reverted later.
         let (file, leftovers) = self.prepare_cut(&cut, offset)?;
         self.lower_cleaned(offset)?;
-        let (kept, position) = (cut.segment + 1, cut.position);
+        let kept = cut.segment + 1;
+        let position = cut.position;
         let old = self.change_state(false, |old| state_after(old, cut, offset))?;
         self.change_files(|| {
             self.remove_segments(&old.segments[kept..], false)?;
@@ -234,7 +235,8 @@ fn state_after(old: &mut State, cut: Cut, offset: Offset) -> State {
     if tail.back().is_some_and(|batch| batch.next != offset) {
         tail.clear();
     }
-    let (mut epochs, mut snapshots) = (old.epochs.clone(), old.snapshots.clone());
+    let mut epochs = old.epochs.clone();
+    let mut snapshots = old.snapshots.clone();
     let epochs_changed = epochs::truncate_from_end(&mut epochs, offset);
     snapshots.truncate(offset);
     State {

@@ -150,7 +150,8 @@ impl LogReader {
 
     /// Verifies the blocks in `span`, except recent ones. `size` is the segment's size.
     fn verify_unless_recent(&self, view: &View, span: Range<u64>, size: u64) -> Result<(), Fault> {
-        let (now, handle) = (self.shared.clock.monotonic(), &view.handle);
+        let now = self.shared.clock.monotonic();
+        let handle = &view.handle;
         {
             let mut recent = handle.recent.lock();
             recent.take_if(|recent| now.saturating_sub(recent.since) >= self.shared.verify_interval);
@@ -244,7 +245,8 @@ impl LogReader {
     /// Replaces the known damage of a block by that of `bytes`. Fails if the log's files have changed since
     /// `view` was taken, because the bytes may then belong to another segment.
     pub(crate) fn note_damage(&self, view: &View, block: &Block, bytes: &[u8]) -> Result<(), Fault> {
-        let (segment, start) = (view.handle.base, block.bytes.start);
+        let segment = view.handle.base;
+        let start = block.bytes.start;
         let found = block.damage(bytes, &self.epochs()).into_iter().map(|(span, offsets)| Damage {
             segment,
             bytes: start + span.start as u64..start + span.end as u64,

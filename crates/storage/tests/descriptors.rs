@@ -82,7 +82,8 @@ fn truncates_completely_or_not_at_all() {
     dir.checkpoint().expect("checkpoints");
     let size =
         || fs::metadata(files.path().join("topic-0/00000000000000000000.log")).expect("is there").len();
-    let (whole, each) = (size(), old[0].size_in_bytes() as u64);
+    let whole = size();
+    let each = old[0].size_in_bytes() as u64;
 
     let slice = pinned(&log);
     let mut full = Full::new();
@@ -123,7 +124,8 @@ fn repeats_a_sync_that_lacked_descriptors() {
     full.give_back();
     drop(slice);
     // The directories still need a sync. Move one away to see whether the log tries it.
-    let (path, away) = (files.path().join("topic-0"), files.path().join("away"));
+    let path = files.path().join("topic-0");
+    let away = files.path().join("away");
     fs::rename(&path, &away).expect("renames");
     let refused = log.flush().expect_err("cannot be synced");
     assert!(refused.to_string().contains("sync"), "{refused}");

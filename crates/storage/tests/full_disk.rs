@@ -181,7 +181,8 @@ fn child_truncates_on_a_full_disk() {
     let batches: Vec<Stamped> = (0..20).map(|epoch| of_epoch(epoch).stamped()).collect();
     log.append(&batches).expect("appends");
     dir.checkpoint().expect("checkpoints");
-    let (bytes, epochs) = (read_all(&log.reader(), 0, 1 << 20), log.epochs());
+    let bytes = read_all(&log.reader(), 0, 1 << 20);
+    let epochs = log.epochs();
 
     fill_with_zeros(path);
     // The store has allocated some space in advance.
@@ -204,7 +205,8 @@ fn child_truncates_on_a_full_disk() {
     fs::remove_file(path.join("other")).expect("removes");
     log.truncate_to(15).expect("there is room");
     log.append(&[batch(15, 30, &[0], b"new", Producer::NONE, Codec::None).stamped()]).expect("appends");
-    let (bytes, epochs) = (read_all(&log.reader(), 0, 1 << 20), log.epochs());
+    let bytes = read_all(&log.reader(), 0, 1 << 20);
+    let epochs = log.epochs();
     drop((log, dir));
     let collect = Collect::new(LogConfig::default());
     open(path).load(&collect).expect("loads");

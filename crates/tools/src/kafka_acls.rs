@@ -71,7 +71,8 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 fn check(given: &Given) -> Result<(), Exit> {
     let has = |name: &str| given.has(name);
     let refuse = |wrong: bool, text: &str| if wrong { Err(given.usage(text)) } else { Ok(()) };
-    let (brokers, controllers) = (has("bootstrap-server"), has("bootstrap-controller"));
+    let brokers = has("bootstrap-server");
+    let controllers = has("bootstrap-controller");
     let choice = "of --bootstrap-server or --bootstrap-controller must be specified";
     refuse(brokers && controllers, &format!("Only one {choice}"))?;
     refuse(!brokers && !controllers, &format!("One {choice}"))?;

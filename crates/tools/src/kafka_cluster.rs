@@ -129,8 +129,8 @@ fn list(cluster: &Cluster, controllers: bool, console: &mut Console) {
     };
     row(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]);
     for Node { id, address: (host, port), rack, fenced } in &cluster.nodes {
-        let (state, kind) =
-            (if *fenced { "fenced" } else { "unfenced" }, if controllers { "controller" } else { "broker" });
+        let state = if *fenced { "fenced" } else { "unfenced" };
+        let kind = if controllers { "controller" } else { "broker" };
         row([&id.to_string(), host, &port.to_string(), rack.as_deref().unwrap_or("null"), state, kind]);
     }
 }

@@ -242,7 +242,8 @@ impl<'a> Run<'a> {
     /// stay the next ones of their partitions, so that they are not committed.
     async fn print(&mut self, fetched: fetcher::Fetched, console: &mut Console) -> Result<bool, Exception> {
         let before = self.printed;
-        let (limit, skips) = (self.limits.records, self.given.has("skip-message-on-error"));
+        let limit = self.limits.records;
+        let skips = self.given.has("skip-message-on-error");
         let Self { fetcher, formatter, printed, .. } = self;
         // The first record of each partition that is still in the console's buffer.
         let mut buffered: Vec<(TopicPartition, i64)> = Vec::new();

@@ -185,7 +185,9 @@ fn read_lines(size: usize) -> mpsc::Receiver<io::Result<Vec<String>>> {
     let has_prompt = io::stdin().is_terminal() && io::stdout().is_terminal();
     std::thread::spawn(move || {
         let mut input = io::BufReader::with_capacity(64 << 10, io::stdin().lock());
-        let (mut lines, mut bytes, mut line) = (Vec::new(), 0, Vec::new());
+        let mut lines = Vec::new();
+        let mut bytes = 0;
+        let mut line = Vec::new();
         loop {
             if has_prompt {
                 let _ = io::stdout().write_all(b">").and_then(|()| io::stdout().flush());

@@ -103,8 +103,8 @@ async fn consume(
     }
     let amount = amount(settings)?;
     let client = connect(settings)?;
-    let (group, topic) =
-        (settings.get("group.id").unwrap_or(NAME), given.value("topic")?.unwrap_or_default());
+    let group = settings.get("group.id").unwrap_or(NAME);
+    let topic = given.value("topic")?.unwrap_or_default();
     check_names(group, topic)?;
     let member = Member::new(&client, group, topic);
     let (assign, assignment) = watch::channel(Assignment::new());

@@ -129,7 +129,8 @@ fn check(given: &Given) -> Result<(), Exit> {
 }
 
 async fn list(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
-    let (with_type, with_state) = (given.has("type"), given.has("state"));
+    let with_type = given.has("type");
+    let with_state = given.has("state");
     let kinds = selected(given.value("type")?, "types", &TYPES)?;
     let states = selected(given.value("state")?, "state", &STATES)?;
     let groups = client.consumer_groups(&kinds, &states).await.map_err(Exception::from_future);

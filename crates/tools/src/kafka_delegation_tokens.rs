@@ -216,8 +216,8 @@ impl Tool<'_> {
             ["TOKENID", "HMAC", "OWNER", "REQUESTER", "RENEWERS", "ISSUEDATE", "EXPIRYDATE", "MAXDATE"];
         let rows = tokens.iter().map(|Token { id, hmac, owner, requester, renewers, times }| {
             let [issue, expiry, max] = times.map(|time| show_time(time, self.zone));
-            let (hmac, renewers) =
-                (BASE64_STANDARD.encode(hmac), format!("[{}]", java::join(renewers, ", ")));
+            let hmac = BASE64_STANDARD.encode(hmac);
+            let renewers = format!("[{}]", java::join(renewers, ", "));
             [id.clone(), hmac, owner.to_string(), requester.to_string(), renewers, issue, expiry, max]
         });
         for row in [head.map(str::to_owned)].into_iter().chain(rows) {

@@ -176,7 +176,8 @@ async fn offsets(
     without_internal: bool,
     spec: Spec,
 ) -> Result<Vec<(TopicPartition, i64)>, Exception> {
-    let (mut selected, mut offline) = (Vec::new(), Vec::new());
+    let mut selected = Vec::new();
+    let mut offline = Vec::new();
     for topic in client.topics().await?.iter().filter(|topic| !(without_internal && topic.internal)) {
         for partition in &topic.partitions {
             if rules.iter().any(|rule| rule.selects(&topic.name, partition.index)) {
@@ -187,7 +188,8 @@ async fn offsets(
         }
     }
     if let Some(first) = offline.first() {
-        let (count, all) = (offline.len(), selected.len());
+        let count = offline.len();
+        let all = selected.len();
         hints::now(format_args!(
             "Waiting for leaders: {count} of {all} partitions are offline, such as {first}."
         ));

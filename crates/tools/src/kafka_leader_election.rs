@@ -129,7 +129,9 @@ async fn elect(
 
 /// Prints the results. Fails if a partition has no new leader, although it needs one.
 fn report(kind: Election, results: Elected, console: &mut Console) -> Result<(), Exception> {
-    let (mut succeeded, mut unneeded, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+    let mut succeeded = Vec::new();
+    let mut unneeded = Vec::new();
+    let mut errors = Vec::new();
     for (at, result) in results {
         match result {
             Ok(()) => succeeded.push(at),

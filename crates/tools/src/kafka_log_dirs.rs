@@ -59,7 +59,8 @@ async fn describe(client: &Client, given: &Given, console: &mut Console) -> Resu
     let missing: Vec<_> = wanted.difference(&all).copied().collect();
     let show = |ids: &mut dyn Iterator<Item = NodeId>| java::join(&ids.collect::<Vec<_>>(), ",");
     if !missing.is_empty() {
-        let (missing, all) = (show(&mut missing.into_iter()), show(&mut all.into_iter()));
+        let missing = show(&mut missing.into_iter());
+        let all = show(&mut all.into_iter());
         return Err(Exception::terse(format!(
             "ERROR: The given brokers do not exist from --broker-list: {missing}. Current existent brokers: {all}"
         )));

@@ -152,7 +152,8 @@ async fn list(client: &Client, call: &Call, console: &mut Console) -> Result<(),
     let mut rows =
         vec![["TransactionalId", "Coordinator", "ProducerId", "TransactionState"].map(str::to_owned)];
     rows.extend(found.into_iter().map(|(coordinator, listing)| {
-        let (id, state) = (listing.transactional_id.to_string(), listing.transaction_state.to_string());
+        let id = listing.transactional_id.to_string();
+        let state = listing.transaction_state.to_string();
         [id, coordinator.to_string(), listing.producer_id.0.to_string(), state]
     }));
     table::print_with_tabs(&rows, console);
@@ -206,7 +207,8 @@ fn partitions(state: &TransactionState) -> Vec<TopicPartition> {
 }
 
 async fn producers(client: &Client, call: &Call, console: &mut Console) -> Result<(), Exit> {
-    let (at, broker) = (partition(call)?, number(call, "broker-id")?);
+    let at = partition(call)?;
+    let broker = number(call, "broker-id")?;
     let found = client.producers(std::slice::from_ref(&at), broker).await.map_err(|exception| {
         let place = broker.map_or_else(|| "leader".to_owned(), |id| format!("broker {id}"));
         refused(&format!("Failed to describe producers for partition {at} on {place}"), exception)

@@ -47,7 +47,8 @@ fn versioned(text: &str) -> Result<Map<String, Value>, Exception> {
 fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>, Exception> {
     let file = versioned(text)?;
     let list = file.get("partitions").ok_or_else(|| wrong("Missing partitions field"))?;
-    let (mut offsets, mut twice) = (BTreeMap::new(), Vec::new());
+    let mut offsets = BTreeMap::new();
+    let mut twice = Vec::new();
     for (at, entry) in partitions(list)? {
         if offsets.insert(at.clone(), number(entry, "offset")?).is_some() {
             twice.push(at);

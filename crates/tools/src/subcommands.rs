@@ -251,7 +251,8 @@ impl<'a> Parser<'a> {
             if option.need == Need::OneOf
                 && let Some(other) = given.iter().find(exclusive)
             {
-                let (option, other) = (option.names(), other.names());
+                let option = option.names();
+                let other = other.names();
                 return Err(self.wrong(format_args!("argument {option}: not allowed with argument {other}")));
             }
             let value = self.value(option, attached)?;

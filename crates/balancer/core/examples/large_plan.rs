@@ -19,7 +19,8 @@ fn cluster(old: i32, all: i32, racks: i32, size: fn(&mut Dice) -> u64) -> Cluste
     let mut cluster = Cluster { brokers: brokers(0..old).collect(), topics: Vec::new() };
     let mut dice = Dice(1);
     for topic in 0..2000 {
-        let (start, typical) = (dice.below(1000), size(&mut dice));
+        let start = dice.below(1000);
+        let typical = size(&mut dice);
         add_topic(&mut cluster, [10, 30, 60, 100][topic % 4], 3, start, || {
             let bytes = (typical + size(&mut dice)) / 2;
             (bytes, bytes / 10_000)

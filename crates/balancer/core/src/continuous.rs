@@ -87,7 +87,8 @@ impl Continuous {
             (self.postponed, self.problems) = Default::default();
         }
         let (actions, mut progress) = self.mover.step(cluster, &goals, policy.limits, now);
-        let (mut begun, mut ended) = (None, None);
+        let mut begun = None;
+        let mut ended = None;
         if progress.end.is_some() {
             self.mover.begin(Vec::new());
         }
@@ -107,8 +108,9 @@ impl Continuous {
         progress.moves_left += self.postponed.0;
         progress.bytes_left = progress.bytes_left.saturating_add(self.postponed.1);
         let is_busy = begun.is_some() || (progress.end.is_none() && progress.pause.is_none());
-        let (problems, nearly_full, given_up) =
-            (self.problems.clone(), self.nearly_full.clone(), goals.leaving);
+        let problems = self.problems.clone();
+        let nearly_full = self.nearly_full.clone();
+        let given_up = goals.leaving;
         Report { actions, progress, begun, ended, problems, nearly_full, given_up, is_busy }
     }
 

@@ -160,7 +160,9 @@ impl Mover {
 
     /// Ends the moves that are over. True if another tool seems to have changed a move.
     fn follow(&mut self, cluster: &Cluster, goals: &Goals, now: Millis, actions: &mut Actions) -> bool {
-        let (stops, mut end, mut doubts) = (self.end == End::Stopped, End::Done, false);
+        let stops = self.end == End::Stopped;
+        let mut end = End::Done;
+        let mut doubts = false;
         self.running.retain(|_, run| {
             let verdict = run.follow(cluster, goals, stops, now, actions);
             match verdict {

@@ -33,7 +33,9 @@ impl Traffic {
         let earlier = std::mem::take(&mut self.partitions);
         for topic in &mut cluster.topics {
             for partition in &mut topic.partitions {
-                let (key, leader, bytes) = ((topic.id, partition.index), partition.leader, partition.bytes);
+                let key = (topic.id, partition.index);
+                let leader = partition.leader;
+                let bytes = partition.bytes;
                 let first = Sample { leader, bytes, rate: 0.0, covered_ms: 0 };
                 let old = earlier.get(&key).copied().unwrap_or(first);
                 let mut new = Sample { leader, bytes, ..old };
@@ -71,7 +73,8 @@ mod tests {
         let mut rate = |seconds: i64, leader, bytes| {
             let replicas = vec![Replica { broker: leader, dir: Some(0), ..Replica::default() }];
             let partitions = vec![Partition { leader, bytes, replicas, ..Partition::default() }];
-            let (id, throttled) = (TopicId::default(), Throttled::default());
+            let id = TopicId::default();
+            let throttled = Throttled::default();
             let topics = vec![Topic { name: "t".into(), id, min_in_sync: 1, throttled, partitions }];
             let mut cluster = Cluster { brokers: Vec::new(), topics };
             traffic.estimate(&mut cluster, Millis(seconds * 1000));

@@ -65,7 +65,8 @@ impl Drop for Balancer {
 /// Gives the balancer a thread while it is on. A plan or a large response would block a worker for too long.
 async fn wait_for_setting(mut parts: BalancerParts) {
     while parts.configs.wait_for(|config| config.balance.enable).await.is_ok() {
-        let (runtime, own) = (Handle::current(), parts.clone());
+        let runtime = Handle::current();
+        let own = parts.clone();
         let (mut runs, ended) = oneshot::channel::<()>();
         let work = move || {
             runtime.block_on(async {
@@ -126,7 +127,8 @@ impl BalancerParts {
         let image = self.image.get();
         let lowest = image.brokers.values().find(|broker| broker.is_active());
         let own = lowest.filter(|broker| broker.id == self.node_id)?.listener(&self.listener)?;
-        let (client_id, max_response_bytes) = ("ottla-balancer".into(), i32::MAX as usize);
+        let client_id = "ottla-balancer".into();
+        let max_response_bytes = i32::MAX as usize;
         Some(ClientOptions {
             bootstrap: vec![(own.host.clone(), own.port)],
             controllers: false,

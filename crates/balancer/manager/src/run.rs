@@ -136,7 +136,8 @@ impl<'a, O: Operator> Run<'a, O> {
     /// The cluster refuses a request, another tool cancels a move, or a broker cannot be drained any more.
     pub async fn carry_out(mut self, plan: &Plan) -> Result<Outcome, RunError> {
         self.begin(plan);
-        let (mut refusals, mut stops) = (0, false);
+        let mut refusals = 0;
+        let mut stops = false;
         loop {
             if !stops && self.operator.stops() {
                 stops = true;

@@ -166,7 +166,8 @@ mod tests {
     #[test]
     fn takes_in_sync_sets_only_when_topic_is_the_same() {
         let known = |id: u8, isr: &[i32]| {
-            let (replicas, isr) = (vec![1, 2], isr.to_vec());
+            let replicas = vec![1, 2];
+            let isr = isr.to_vec();
             let one = ottla_client::Partition {
                 index: 0,
                 leader: 1,

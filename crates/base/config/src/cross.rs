@@ -79,7 +79,8 @@ fn voters(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule>) {
     let quorum = &config.quorum;
     let ids: Vec<String> = quorum.voters.iter().map(|voter| voter.id.to_string()).collect();
     let is_voter = quorum.voters.iter().any(|voter| voter.id == config.node_id);
-    let (id, shown) = (config.node_id, ids.join(","));
+    let id = config.node_id;
+    let shown = ids.join(",");
     // A missing node id is reported by `not_empty` alone.
     let is_numbered = layers.set_text("node.id").is_some();
     if config.is_controller && is_numbered && !ids.is_empty() && !is_voter {
@@ -125,7 +126,8 @@ fn auto_join(config: &BrokerConfig, rules: &mut Vec<Rule>) {
 
 fn cordoned(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule>) {
     const KEY: &str = "cordoned.log.dirs";
-    let (named, dirs) = (layers.list(KEY), &config.dirs.log_dirs);
+    let named = layers.list(KEY);
+    let dirs = &config.dirs.log_dirs;
     let missing: Vec<&str> = named.iter().filter(|dir| !dirs.contains(dir)).map(String::as_str).collect();
     let problem = if named.iter().any(|dir| dir == "*") {
         let problem = "When cordoned.log.dirs is set to *, it must not contain other values";
@@ -179,8 +181,8 @@ fn limits(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule>) {
         "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides property is set.",
         "use 1 or more, or set max.connections.per.ip.overrides",
     );
-    let (idle, delay) =
-        (connections.connections_max_idle_ms, layers.number("connection.failed.authentication.delay.ms"));
+    let idle = connections.connections_max_idle_ms;
+    let delay = layers.number("connection.failed.authentication.delay.ms");
     must(
         idle < 0 || delay < idle,
         "connections.max.idle.ms",

@@ -139,7 +139,8 @@ pub struct Bounded {
 impl Bounded {
     fn read(layers: &Layers, kind: &str, name: &str) -> Self {
         let limit = |which: &str| limit_key(kind, which, name).map(|key| layers.int(key));
-        let (min, max) = (limit("min").unwrap_or(0), limit("max").unwrap_or(i32::MAX));
+        let min = limit("min").unwrap_or(0);
+        let max = limit("max").unwrap_or(i32::MAX);
         // A dynamic value may be older than its limits. Kafka also uses the nearest limit then.
         Self { value: layers.int(&format!("group.{kind}.{name}")).min(max).max(min), min, max }
     }

@@ -53,7 +53,8 @@ impl KerberosRules {
 impl KerberosLogin {
     /// Reads the login of this node or of a tool.
     pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, Rule> {
-        let (key, option) = (get(SERVICE), module.option("serviceName").map(str::to_owned));
+        let key = get(SERVICE);
+        let option = module.option("serviceName").map(str::to_owned);
         if let (Some(key), Some(option)) = (&key, &option)
             && key != option
         {

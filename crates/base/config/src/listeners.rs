@@ -151,7 +151,8 @@ impl Listeners {
 
     pub(crate) fn read(from: &mut Reader<'_>) -> Self {
         let is_broker = from.has_role("broker");
-        let (layers, rules) = (from.layers, &mut from.rules);
+        let layers = from.layers;
+        let rules = &mut from.rules;
         let controllers = names(&layers.list("controller.listener.names"));
         let endpoints = read_endpoints(layers, "listeners", rules);
         let protocols = read_protocols(layers, &controllers, &endpoints, rules);

@@ -30,7 +30,8 @@ impl Pattern {
         if found.ignores_case && found.wide > MAX_WIDE {
             return None;
         }
-        let (mut whole, mut copied) = (String::from(r"\A(?:"), 0);
+        let mut whole = String::from(r"\A(?:");
+        let mut copied = 0;
         for (span, ascii) in &found.perl {
             whole.extend([&text[copied..span.start.offset], ascii]);
             copied = span.end.offset;

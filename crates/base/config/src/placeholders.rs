@@ -90,7 +90,8 @@ pub(crate) type Unfilled = (String, String);
 pub(crate) fn fill(settings: &mut Settings, sources: Sources) -> Vec<Unfilled> {
     let names = settings.text(PROVIDERS).unwrap_or_default().split(',').map(str::trim).map(str::to_owned);
     let names: Vec<String> = names.filter(|name| !name.is_empty()).collect();
-    let (mut providers, mut problems) = (Vec::new(), Vec::new());
+    let mut providers = Vec::new();
+    let mut problems = Vec::new();
     for name in names {
         match Provider::read(settings, &name) {
             Ok(provider) => providers.extend(provider),
@@ -115,7 +116,9 @@ pub(crate) fn fill(settings: &mut Settings, sources: Sources) -> Vec<Unfilled> {
 
 /// Returns the text with the values of its placeholders. `None` if there are none.
 fn replace(text: &str, providers: &Providers) -> Result<Option<String>, String> {
-    let (mut out, mut rest, mut is_changed) = (String::new(), text, false);
+    let mut out = String::new();
+    let mut rest = text;
+    let mut is_changed = false;
     while let Some((before, inside, behind)) = placeholder(rest) {
         out.push_str(before);
         let provider = inside.split_once(':').and_then(|(name, at)| {

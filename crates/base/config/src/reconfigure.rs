@@ -142,7 +142,8 @@ fn reporters(now: &Layers, next: &Layers) -> Option<String> {
 
 /// Refuses a new security protocol for an open listener.
 fn protocols(now: &Layers, next: &Layers) -> Option<String> {
-    let (now, next) = (BrokerConfig::resolve(now).ok()?, BrokerConfig::resolve(next).ok()?);
+    let now = BrokerConfig::resolve(now).ok()?;
+    let next = BrokerConfig::resolve(next).ok()?;
     let changed = next.listeners.listeners.iter().find(|listener| {
         now.listeners.protocol(&listener.endpoint.name).is_some_and(|protocol| protocol != listener.protocol)
     })?;

@@ -87,7 +87,8 @@ pub fn check_inherited<'a>(
     mut topics: impl Iterator<Item = (&'a str, &'a Overrides)>,
 ) -> Result<(), String> {
     if let Some(rule) = rules(layers).first() {
-        let (key, problem) = (rule.key, rule.problem.trim_end_matches('.'));
+        let key = rule.key;
+        let problem = rule.problem.trim_end_matches('.');
         return Err(format!("The dynamic value of {key} is refused: {problem}. Delete it while Kafka runs"));
     }
     topics.try_for_each(|(topic, values)| check_tiering_is_on(layers, topic, values))

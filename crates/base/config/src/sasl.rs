@@ -86,7 +86,8 @@ impl SaslConfig {
     pub(crate) fn read(from: &mut Reader<'_>) -> Self {
         // The configuration reads the listeners, too, and reports their errors.
         let listeners = Listeners::read(&mut Reader { layers: from.layers, rules: Vec::new() });
-        let (layers, rules) = (from.layers, &mut from.rules);
+        let layers = from.layers;
+        let rules = &mut from.rules;
         let uses_sasl = |name: &str| listeners.protocol(name).is_some_and(|protocol| protocol.sasl());
         let mut config = Self::default();
         for listener in listeners.listeners.iter().filter(|listener| listener.protocol.sasl()) {

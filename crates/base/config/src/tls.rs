@@ -36,7 +36,8 @@ impl KeyStoreConfig {
 
     fn read(certificates: &str, get: impl Fn(&str) -> Option<String>) -> Self {
         let text = |end| get(end).filter(|text| !text.is_empty());
-        let (format, location) = (text("type").unwrap_or("JKS".into()).to_uppercase(), text("location"));
+        let format = text("type").unwrap_or("JKS".into()).to_uppercase();
+        let location = text("location");
         // The password of a file may be empty. Without such a file, an empty value means that there is no
         // password.
         let password = if location.is_some() && format != "PEM" { get("password") } else { text("password") };
@@ -200,7 +201,8 @@ mod tests {
 
     #[test]
     fn requests_certificates_with_sasl_only_by_own_key() {
-        let (general, own) = ("ssl.client.auth", "listener.name.internal.ssl.client.auth");
+        let general = "ssl.client.auth";
+        let own = "listener.name.internal.ssl.client.auth";
         let auth = |protocol, key| config(protocol, &[(key, "required")]).client_auth;
         assert_eq!(auth(SecurityProtocol::Ssl, general), ClientAuth::Required);
         assert_eq!(auth(SecurityProtocol::SaslSsl, general), ClientAuth::None);

@@ -46,7 +46,8 @@ pub fn validate_topic_overrides(overrides: &Overrides, layers: &Layers) -> Resul
         Some(Value::Number(number)) => number,
         _ => unreachable!("{name} has a numeric default"),
     };
-    let (least, most) = (number("min.compaction.lag.ms"), number("max.compaction.lag.ms"));
+    let least = number("min.compaction.lag.ms");
+    let most = number("max.compaction.lag.ms");
     if least > most {
         return Err(format!(
             "conflict topic config setting min.compaction.lag.ms ({least}) > max.compaction.lag.ms ({most})"
@@ -108,7 +109,8 @@ pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource
             return Err(format!("Configuration '{}' values must not be duplicated.", key.name));
         }
         if key.kind == Kind::Class && !text.is_empty() && !is_built_in(key, text.trim()) {
-            let (name, class) = (key.name, text.trim());
+            let name = key.name;
+            let class = text.trim();
             return Err(format!(
                 "Invalid value {class} for configuration {name}: Class {class} could not be found."
             ));

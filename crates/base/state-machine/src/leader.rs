@@ -59,7 +59,8 @@ struct Waiting<A> {
 impl<C: Core> Leader<C> {
     /// Returns the state of a new leader. All records of the log, up to `position`, are committed.
     pub(crate) fn new(core: C, position: u64) -> Self {
-        let (waiting, unconfirmed) = (VecDeque::new(), VecDeque::new());
+        let waiting = VecDeque::new();
+        let unconfirmed = VecDeque::new();
         Self { core, accepted: position, committed: position, waiting, unconfirmed }
     }
 
@@ -94,7 +95,8 @@ impl<C: Core> Leader<C> {
     /// Holds answers back until the next record is committed, or until `deadline`. A deposed leader cannot
     /// commit that record.
     pub(crate) fn hold_until_confirmed(&mut self, answers: Vec<(Token, C::Answer)>, deadline: Millis) {
-        let (position, answers) = (self.accepted + 1, answers.into_iter());
+        let position = self.accepted + 1;
+        let answers = answers.into_iter();
         self.unconfirmed.extend(answers.map(|(to, answer)| Waiting { position, deadline, to, answer }));
     }
 

@@ -161,7 +161,8 @@ impl<M: Machine> Replicated<M> {
     /// all records of the draft were accepted.
     pub fn hold_audit(&mut self) {
         let Some(leader) = &mut self.leader else { return };
-        let (position, lines) = (leader.accepted(), M::take_audit(&mut leader.core.soft));
+        let position = leader.accepted();
+        let lines = M::take_audit(&mut leader.core.soft);
         leader.core.audit.extend(lines.into_iter().map(|line| (position, line)));
     }
 

@@ -33,7 +33,8 @@ impl FirstFew {
         if self.is_full() {
             return;
         }
-        let (separator, most) = (if self.shown > 0 { ", " } else { "" }, self.text.len() + MAX_NAME);
+        let separator = if self.shown > 0 { ", " } else { "" };
+        let most = self.text.len() + MAX_NAME;
         // Writing to a string cannot fail.
         let _ = write!(self.text, "{separator}{name}");
         if self.text.len() > most {

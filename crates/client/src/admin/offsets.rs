@@ -63,7 +63,8 @@ impl Client {
         partitions: &[TopicPartition],
         spec: Spec,
     ) -> Result<BTreeMap<TopicPartition, i64>, Error> {
-        let (left, mut offsets) = (self.request_timeout, BTreeMap::new());
+        let left = self.request_timeout;
+        let mut offsets = BTreeMap::new();
         let request = |_| request(partitions, spec, left.as_millis());
         for topic in self.once("listOffsets", To::Node(leader), left, request).await?.1.topics {
             for one in topic.partitions.iter().filter(|one| one.error_code == 0) {

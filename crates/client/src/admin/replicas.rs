@@ -69,7 +69,8 @@ impl Client {
             let mut running = BTreeMap::new();
             for topic in &answer.topics {
                 for one in &topic.partitions {
-                    let (adding, removing) = (ids(&one.adding_replicas), ids(&one.removing_replicas));
+                    let adding = ids(&one.adding_replicas);
+                    let removing = ids(&one.removing_replicas);
                     let at = TopicPartition::new(topic.name.as_str(), one.partition_index);
                     running.insert(at, Reassignment { replicas: ids(&one.replicas), adding, removing });
                 }

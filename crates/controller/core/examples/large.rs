@@ -45,7 +45,8 @@ impl World {
         let applied = start.elapsed() - encoded - decided;
         drop(published);
         if !what.is_empty() {
-            let (facts, bytes) = (decision.records.len(), bytes.len());
+            let facts = decision.records.len();
+            let bytes = bytes.len();
             println!(
                 "{what:<42} {facts:>6} facts {bytes:>8} bytes  decided {decided:>10.1?}  encoded {encoded:>10.1?}  \
                  applied {applied:>10.1?}"

@@ -33,7 +33,9 @@ type Contents = (i8, StrBytes, i8, StrBytes, StrBytes, i8, i8);
 
 fn contents(acl: &AccessControlEntryRecord) -> Contents {
     let AccessControlEntryRecord { resource_type, pattern_type, operation, permission_type, .. } = *acl;
-    let (name, principal, host) = (acl.resource_name.clone(), acl.principal.clone(), acl.host.clone());
+    let name = acl.resource_name.clone();
+    let principal = acl.principal.clone();
+    let host = acl.host.clone();
     (resource_type, name, pattern_type, principal, host, operation, permission_type)
 }
 

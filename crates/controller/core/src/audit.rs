@@ -73,7 +73,8 @@ fn line(state: &State, cause: &Cause, event: Event, names: &FirstFew) -> AuditLi
         1 => format!("{before} {noun} {names}{after}"),
         count => format!("{before} {count} {noun}s{after}: {names}"),
     };
-    let (reason, principal) = (cause.reason(event), cause.principal(state));
+    let reason = cause.reason(event);
+    let principal = cause.principal(state);
     let requester = cause.asker().map_or_else(
         || principal.clone(),
         |Asker { principal, address, client_id }| {

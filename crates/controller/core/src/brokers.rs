@@ -103,7 +103,8 @@ impl DecisionBuilder<'_, '_> {
 
     /// Records that a broker is fenced or unfenced, in the record type of the finalized `metadata.version`.
     fn set_fenced(&mut self, broker: &BrokerRegistration, fenced: bool) {
-        let (id, epoch) = (broker.id, broker.epoch);
+        let id = broker.id;
+        let epoch = broker.epoch;
         if self.state.level() >= levels::REGISTRATION_CHANGES {
             self.change_registration(broker, |change| change.fenced = if fenced { 1 } else { -1 });
         } else if fenced {

@@ -33,7 +33,8 @@ impl DecisionBuilder<'_, '_> {
         let mut proposed: BTreeMap<&str, i16> = self.state.image.features.iter().collect();
         let updates = request.feature_updates.iter();
         proposed.extend(updates.map(|update| (update.feature.as_str(), update.max_version_level)));
-        let (mut facts, mut checked) = (Vec::new(), BTreeSet::new());
+        let mut facts = Vec::new();
+        let mut checked = BTreeSet::new();
         for update in &request.feature_updates {
             let level = update.max_version_level;
             let is_raft = *update.feature == *feature::KRAFT_VERSION;

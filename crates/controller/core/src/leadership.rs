@@ -223,7 +223,8 @@ impl<'a> Change<'a> {
         if self.most_complete.is_some() {
             return self.most_complete;
         }
-        let (fit, any) = (|node: &NodeId| (self.may_lead)(*node), self.election == Election::Unclean);
+        let fit = |node: &NodeId| (self.may_lead)(*node);
+        let any = self.election == Election::Unclean;
         if self.rules.elr_enabled
             && (any || !self.waits_for_reports)
             && self.isr.is_empty()

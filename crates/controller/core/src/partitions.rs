@@ -135,7 +135,8 @@ impl DecisionBuilder<'_, '_> {
         let state = self.state;
         let old = self.partition(topic, index)?;
         let rules = self.rules(topic);
-        let (reports, id) = (&self.soft.recovery, TopicPartitionId { topic: topic.id, partition: index });
+        let reports = &self.soft.recovery;
+        let id = TopicPartitionId { topic: topic.id, partition: index };
         let may_lead = |node| {
             may(node)
                 && state.is_active(node)
@@ -170,8 +171,8 @@ impl DecisionBuilder<'_, '_> {
                 if made == affected.limit {
                     return true;
                 }
-                let (reports, id) =
-                    (&self.soft.recovery, TopicPartitionId { topic: topic.id, partition: index });
+                let reports = &self.soft.recovery;
+                let id = TopicPartitionId { topic: topic.id, partition: index };
                 let may_lead = |node| {
                     up(node)
                         && dir_online(&state.image, partition, node)

@@ -79,7 +79,8 @@ proptest! {
             leads[replicas[0] as usize] += 1;
         }
         if racks.len() == 1 && active == brokers.len() {
-            let (least, most) = (leads.iter().min().expect("some"), leads.iter().max().expect("some"));
+            let least = leads.iter().min().expect("some");
+            let most = leads.iter().max().expect("some");
             // After a shuffle a broker may get its next turn early.
             prop_assert!(most - least <= 1 + partitions / active as i32);
         }

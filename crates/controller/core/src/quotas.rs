@@ -64,7 +64,8 @@ impl DecisionBuilder<'_, '_> {
     /// THROTTLING_QUOTA_EXCEEDED if the client has used up its quota.
     pub(crate) fn charge(&mut self, partitions: usize) -> Result<(), ApiError> {
         let Some(payer) = &mut self.payer else { return Ok(()) };
-        let (quotas, now) = (&self.state.image.security.quotas, self.ctx.now);
+        let quotas = &self.state.image.security.quotas;
+        let now = self.ctx.now;
         let charged = self.soft.mutations.charge(quotas, &payer.client, payer.window, now, partitions);
         let (Ok(throttle_ms) | Err(throttle_ms)) = charged;
         payer.throttle_ms = payer.throttle_ms.max(throttle_ms);

@@ -110,7 +110,8 @@ impl DecisionBuilder<'_, '_> {
 
     /// Elects leaders in all partitions that need not wait any longer for reports.
     pub(crate) fn recover(&mut self) {
-        let (state, now) = (self.state, self.ctx.now);
+        let state = self.state;
+        let now = self.ctx.now;
         let timeout_ms = state.settings.config.controller.unclean_recovery_timeout_ms;
         let leaderless = |partition: &Partition| !partition.has_leader() && partition.replicas.len() > 1;
         let before = std::mem::take(&mut self.soft.recovery.waiting);

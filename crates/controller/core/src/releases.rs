@@ -155,8 +155,8 @@ mod tests {
         };
         assert_eq!(of("3.9"), "metadata.version=21");
         assert_eq!(of("4.0-IV1"), "metadata.version=23 group.version=1");
-        let (before, behind) =
-            ("eligible.leader.replicas.version=1 group.version=1", "streams.version=1 transaction.version=2");
+        let before = "eligible.leader.replicas.version=1 group.version=1";
+        let behind = "streams.version=1 transaction.version=2";
         assert!(!of("4.1").contains("share"));
         assert!(!of("4.2-IV0").contains("streams") && of("4.2-IV0").contains("share.version=1"));
         assert_eq!(of("4.2"), format!("metadata.version=29 {before} share.version=1 {behind}"));

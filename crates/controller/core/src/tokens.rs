@@ -56,7 +56,8 @@ impl DecisionBuilder<'_, '_> {
         if !token::has_room(&owner, self.state.image.security.tokens.values()) {
             return response.with_error_code(ErrorCode::POLICY_VIOLATION.0);
         }
-        let (config, now) = (&self.state.settings.config.tokens, self.ctx.wall);
+        let config = &self.state.settings.config.tokens;
+        let now = self.ctx.wall;
         let longest = config.max_lifetime_ms;
         let wanted = Some(request.max_lifetime_ms).filter(|ms| *ms > 0);
         let max = now.plus(wanted.map_or(longest, |ms| ms.min(longest)));
@@ -115,7 +116,8 @@ impl DecisionBuilder<'_, '_> {
         request: &ExpireDelegationTokenRequest,
         client: &Principal,
     ) -> ExpireDelegationTokenResponse {
-        let (response, period) = (ExpireDelegationTokenResponse::default(), request.expiry_time_period_ms);
+        let response = ExpireDelegationTokenResponse::default();
+        let period = request.expiry_time_period_ms;
         let found = self.find_token(&request.hmac).and_then(|token| {
             check_owner(&token, client)?;
             // A token that has expired can still be removed.
@@ -140,7 +142,8 @@ impl DecisionBuilder<'_, '_> {
         if self.state.token_secret() == Err(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED) {
             return;
         }
-        let (wall, tokens) = (self.ctx.wall, &self.state.image.security.tokens);
+        let wall = self.ctx.wall;
+        let tokens = &self.state.image.security.tokens;
         let expired = tokens.values().filter(|one| token::has_expired(one, wall)).take(REMOVED_AT_ONCE);
         let expired: Vec<_> = expired.cloned().collect();
         let interval = match expired.len() == REMOVED_AT_ONCE {

@@ -22,7 +22,8 @@ pub const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
 /// Splits the topics of a request into topics with a unique name, and the names that occur several times. As
 /// in Kafka, duplicate names are refused, and do not count towards any limit.
 fn without_duplicates<T>(topics: &[T], name: fn(&T) -> &str) -> (Vec<&T>, BTreeSet<&str>) {
-    let (mut seen, mut duplicates) = (BTreeSet::new(), BTreeSet::new());
+    let mut seen = BTreeSet::new();
+    let mut duplicates = BTreeSet::new();
     duplicates.extend(topics.iter().map(name).filter(|name| !seen.insert(*name)));
     (topics.iter().filter(|topic| !duplicates.contains(name(topic))).collect(), duplicates)
 }

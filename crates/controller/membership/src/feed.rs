@@ -115,7 +115,8 @@ pub fn start(
     if bootstrap.is_empty() {
         bootstrap = voters.values().cloned().collect();
     }
-    let (epoch, log_stopping) = (store.end().epoch, store.stopping());
+    let epoch = store.end().epoch;
+    let log_stopping = store.stopping();
     let observer = Observer::new(identity, bootstrap, voters, epoch);
     let timeout = Duration::from_millis(quorum.fetch_timeout_ms.max(1).unsigned_abs().into());
     let options = PeerOptions {
@@ -133,7 +134,8 @@ pub fn start(
     let (leader, leader_receiver) = watch::channel(None);
     let (version, kraft_version) = watch::channel(0);
     let (fault, fault_receiver) = watch::channel(None);
-    let (logged, followed) = (None, false);
+    let logged = None;
+    let followed = false;
     let retry = Duration::from_millis(quorum.retry_backoff_ms.into());
     let runner = Runner { observer, store, publish, connections, retry, leader, version, logged, followed };
     let runtime = tokio::runtime::Handle::current();
@@ -200,7 +202,8 @@ impl Runner {
     }
 
     async fn exchange(&mut self, target: &Address) -> Result<Action, PeerError> {
-        let (observer, end) = (&self.observer, self.store.end());
+        let observer = &self.observer;
+        let end = self.store.end();
         // Close connections to former leaders, unless the configuration names their addresses.
         self.connections.retain(|address| address == target || observer.is_configured(address));
         let peer = self.connections.at(target.clone(), &target.0, target.1);

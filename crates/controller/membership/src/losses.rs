@@ -60,7 +60,8 @@ struct Known {
 impl Losses {
     /// Creates the state without any lost broker.
     pub fn new(image: Arc<ImageCell>) -> Self {
-        let (known, any_missing) = (Mutex::default(), AtomicBool::new(false));
+        let known = Mutex::default();
+        let any_missing = AtomicBool::new(false);
         Self { image, known, any_missing, found: Notify::new(), probes: Arc::default() }
     }
 
@@ -107,7 +108,8 @@ impl Losses {
 
     /// True if Metadata responses list this broker.
     pub fn is_listed(&self, broker: &BrokerRegistration) -> bool {
-        let (id, epoch) = (broker.id, broker.epoch);
+        let id = broker.id;
+        let epoch = broker.epoch;
         // A missing broker may be fenced before `gone` is called.
         !broker.fenced || self.has_just_gone(id, epoch) || self.is_missing(id, epoch)
     }

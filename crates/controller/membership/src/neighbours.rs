@@ -58,7 +58,8 @@ impl Neighbours {
         image: &Arc<ImageCell>,
         losses: &Arc<Losses>,
     ) -> Self {
-        let (listener, losses) = (listener.into(), losses.clone());
+        let listener = listener.into();
+        let losses = losses.clone();
         let mut watcher = Watcher { node_id, listener, security, losses, watched: HashMap::new() };
         let mut watch = image.watch();
         Self(tokio::spawn(async move {
@@ -131,7 +132,8 @@ impl Watcher {
     fn watch_broker(&self, broker: &BrokerRegistration) -> Option<Watched> {
         let at = broker.listener(&self.listener)?.clone();
         let connected = Arc::new(AtomicBool::new(false));
-        let (start, security) = ((broker.id, broker.epoch), self.security.clone());
+        let start = (broker.id, broker.epoch);
+        let security = self.security.clone();
         let watching = keep_connected(start, at.clone(), security, connected.clone(), self.losses.clone());
         let task = tokio::spawn(watching).abort_handle();
         Some(Watched { epoch: broker.epoch, at, stopping: broker.in_controlled_shutdown, connected, task })

@@ -83,7 +83,8 @@ impl Presence {
         // If the quorum's leader used this connection, the voters start an election.
         self.quorum.connection_closed(connection);
         let Some((broker, epoch)) = self.connections.lock().closed(connection) else { return };
-        let (since, presence) = (self.clock.ticks(), self.clone());
+        let since = self.clock.ticks();
+        let presence = self.clone();
         debug!("The connection of the last heartbeat of broker {broker} was closed");
         // When this process ends, a connection may close after the runtime has stopped.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
@@ -106,7 +107,9 @@ impl Presence {
             let since = self.clock.ticks();
             let image = self.image.get();
             for known in image.alive_brokers().filter(|known| known.id != self.node_id) {
-                let (presence, broker, epoch) = (self.clone(), known.id, known.epoch);
+                let presence = self.clone();
+                let broker = known.id;
+                let epoch = known.epoch;
                 tokio::spawn(async move { presence.check(broker, epoch, since).await });
             }
         }
@@ -215,7 +218,8 @@ impl<S: FrameService> FrameService for Watched<S> {
     type Session = WatchedSession<S::Session>;
 
     fn open(&self, connection: ConnectionInfo) -> Self::Session {
-        let (id, presence) = (connection.id, self.presence.clone());
+        let id = connection.id;
+        let presence = self.presence.clone();
         WatchedSession { session: self.service.open(connection), connection: id, presence }
     }
 

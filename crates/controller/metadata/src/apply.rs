@@ -212,7 +212,9 @@ impl Partition {
 
 /// Returns a placeholder for a partition whose record is still to come.
 fn absent() -> Partition {
-    let (leader, leader_epoch, partition_epoch) = (NO_LEADER, 0, 0);
+    let leader = NO_LEADER;
+    let leader_epoch = 0;
+    let partition_epoch = 0;
     partition(&PartitionRecord { leader, leader_epoch, partition_epoch, ..Default::default() })
 }
 

@@ -115,7 +115,9 @@ impl<M: Machine> Core<M> {
         ctx: &mut Ctx<'_>,
     ) -> Result<Self, Fault> {
         let found = recover::recover(&codec, initial, disk, &options)?;
-        let (conf, id, directory) = (found.store.conf_state(), options.node_id, options.directory_id);
+        let conf = found.store.conf_state();
+        let id = options.node_id;
+        let directory = options.directory_id;
         let raft_id = found.store.raft_id().unwrap_or_else(|| member_raft_id(conf, id, directory, None));
         let config = Config {
             id: raft_id,
@@ -224,7 +226,8 @@ impl<M: Machine> Core<M> {
     /// Handles a message from another member. An invalid message is dropped, as if the network had lost it.
     pub fn step(&mut self, message: Message, ctx: &mut Ctx<'_>) {
         if let Err(why) = self.check(&message) {
-            let (kind, node) = (message.msg_type, node_of(message.from).unwrap_or(-1));
+            let kind = message.msg_type;
+            let node = node_of(message.from).unwrap_or(-1);
             let refused = Some((message.from, why.to_string()));
             if self.last_refusal != refused {
                 tracing::warn!("Rejected a raft message of type {kind} from node {node}: {why}");

@@ -157,7 +157,8 @@ impl<M: Machine> Effects<M> {
             Output::Send(messages) => self.transport.send(messages),
             Output::Committed(state) => (self.publish)(state),
             Output::Audited(line) => {
-                let (time, is_warning) = (self.clock.wall().0, line.is_warning);
+                let time = self.clock.wall().0;
+                let is_warning = line.is_warning;
                 self.metrics.decisions.add(Decision { time, is_warning, message: line.message });
             }
             Output::Addresses(addresses) => self.transport.addresses(addresses),
@@ -300,7 +301,8 @@ impl<M: Machine> Driver<M> {
 
     /// Measures how long this member had no leader.
     fn measure_election(&mut self, leader: Option<NodeId>) {
-        let (now, metrics) = (self.clock.monotonic(), &self.effects.metrics);
+        let now = self.clock.monotonic();
+        let metrics = &self.effects.metrics;
         if leader.is_some() && self.status.borrow().leader != leader {
             metrics.new_leaders.add(1);
         }

@@ -32,7 +32,8 @@ impl Drain for ToTracing {
         // Fields that cannot be formatted are left out.
         let _ = record.kv().serialize(record, &mut fields);
         let _ = values.serialize(record, &mut fields);
-        let (message, fields) = (record.msg(), fields.0);
+        let message = record.msg();
+        let fields = fields.0;
         match level {
             tracing::Level::ERROR => tracing::error!("{message}{fields}"),
             tracing::Level::WARN => tracing::warn!("{message}{fields}"),

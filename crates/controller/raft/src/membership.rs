@@ -78,7 +78,8 @@ impl InitialVoters {
 /// `owner` is the directory of the member with the plain raft id, if known. A node with another directory
 /// does not get the plain raft id.
 pub(crate) fn member_raft_id(conf: &ConfState, id: NodeId, directory: Uuid, owner: Option<Uuid>) -> u64 {
-    let (plain, own) = (raft_id(id, Uuid::nil()), raft_id(id, directory));
+    let plain = raft_id(id, Uuid::nil());
+    let own = raft_id(id, directory);
     let is_member = |id: &u64| conf.voters.contains(id) || conf.learners.contains(id);
     let is_plain = if is_member(&own) {
         // A leader may have added the node a second time, because it did not know the plain raft id. The
@@ -96,8 +97,10 @@ mod tests {
 
     #[test]
     fn keeps_plain_raft_id_when_a_leader_added_another() {
-        let (one, other) = (Uuid::from_u128(10), Uuid::from_u128(11));
-        let (plain, own) = (raft_id(1, Uuid::nil()), raft_id(1, one));
+        let one = Uuid::from_u128(10);
+        let other = Uuid::from_u128(11);
+        let plain = raft_id(1, Uuid::nil());
+        let own = raft_id(1, one);
         let conf = |voters: &[u64], learners: &[u64]| ConfState {
             voters: voters.to_vec(),
             learners: learners.to_vec(),

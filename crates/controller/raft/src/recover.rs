@@ -126,7 +126,8 @@ fn is_outdated<S>(raft: &RaftStore, replayed: &Replayed<S>) -> bool {
 /// are missing in between.
 fn end_of(raft: &RaftStore) -> Result<Option<Offset>, Fault> {
     let cut = raft.cut();
-    let (mut index, mut end) = (cut.index, cut.offset);
+    let mut index = cut.index;
+    let mut end = cut.offset;
     while index < raft.last() {
         let entries = raft.read(index + 1, raft.last() + 1, 1 << 20)?;
         if entries.is_empty() {
@@ -213,7 +214,8 @@ fn last_applied(
     compaction_points: &mut CompactionPoints,
 ) -> Result<u64, Fault> {
     let cut = raft.cut();
-    let (mut applied, mut offset) = (cut.index, cut.offset);
+    let mut applied = cut.index;
+    let mut offset = cut.offset;
     while applied < raft.last() && offset < log_end {
         let entries = raft.read(applied + 1, raft.last() + 1, 1 << 20)?;
         if entries.is_empty() {

@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn has_no_goal_until_all_voters_have_reported() {
-        let (mut survey, voters) = (Survey::new(1), [1, 2, 3]);
+        let mut survey = Survey::new(1);
+        let voters = [1, 2, 3];
         assert_eq!(survey.goal(&voters), None);
         assert!(survey.record(2, report(4, 90, &voters)));
         assert_eq!((survey.goal(&voters), survey.missing(&voters)), (None, vec![3]));

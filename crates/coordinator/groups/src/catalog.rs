@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn hashes_topics_and_racks_as_kafka_does() {
-        let (mut image, topic_id) = (Image::new(), uuid::Uuid::from_u128(7));
+        let mut image = Image::new();
+        let topic_id = uuid::Uuid::from_u128(7);
         for (broker_id, rack) in [(1, Some("bü")), (2, None), (3, Some("a"))] {
             let broker = RegisterBrokerRecord { broker_id, rack: rack.map(Into::into), ..Default::default() };
             image.apply(&Fact::at_level(broker, i16::MAX));

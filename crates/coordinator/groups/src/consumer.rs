@@ -160,7 +160,8 @@ impl Rules for Consumer {
     }
 
     fn assignor(group: &ConsumerGroup, turn: &Turn<'_, '_>) -> modern::Assignor<Self> {
-        let (image, resolved) = (turn.catalog.image.clone(), group.own.resolved.clone());
+        let image = turn.catalog.image.clone();
+        let resolved = group.own.resolved.clone();
         let topics = group.own.existing_topics(&image);
         let size = topics.values().map(|topic| topic.partitions.len() + group.len()).sum();
         // Names of missing topics cost time too.
@@ -202,7 +203,8 @@ fn assign(
     resolved: &BTreeMap<Arc<str>, Arc<ResolvedRegex>>,
     image: &Image,
 ) -> Vec<BTreeSet<TopicPartitionId>> {
-    let (mut partitions, mut lists) = (BTreeMap::new(), HashMap::<_, Arc<[TopicId]>>::new());
+    let mut partitions = BTreeMap::new();
+    let mut lists = HashMap::<_, Arc<[TopicId]>>::new();
     let mut ids_of = |subscription: &Subscription| {
         let matched = resolved.get(&subscription.regex).into_iter().flat_map(|regex| &regex.topics);
         let topics = subscription.topics.iter().chain(matched).filter_map(|name| image.topic(name));

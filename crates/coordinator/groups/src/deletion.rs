@@ -19,7 +19,8 @@ impl Group {
         if !self.members.is_empty() {
             return ErrorCode::NON_EMPTY_GROUP;
         }
-        let (id, before) = (&self.id, turn.records.len());
+        let id = &self.id;
+        let before = turn.records.len();
         for (topic, partition) in self.offsets.stored() {
             self.delete_offset(turn, &topic, partition);
         }
@@ -81,7 +82,8 @@ impl Group {
     }
 
     fn delete_offset(&self, turn: &mut Turn<'_, '_>, topic: &Arc<str>, partition: i32) {
-        let (group, topic) = (self.id.clone(), topic.clone());
+        let group = self.id.clone();
+        let topic = topic.clone();
         turn.records.push(Record::OffsetTombstone { group, topic, partition });
     }
 

@@ -108,7 +108,8 @@ impl Group {
         for (topic, partition, offset) in self.offsets.iter() {
             let expired = expires_at(&base, topic, offset, retention_ms).is_some_and(|at| at <= now);
             if expired && !self.offsets.is_unstable(topic, partition) {
-                let (group, topic) = (self.id.clone(), topic.clone());
+                let group = self.id.clone();
+                let topic = topic.clone();
                 turn.records.push(Record::OffsetTombstone { group, topic, partition });
             } else {
                 stays = true;

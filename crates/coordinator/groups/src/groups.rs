@@ -47,7 +47,8 @@ pub struct Groups {
 impl Groups {
     /// Returns a coordinator without groups. [`Command::Metadata`] reports later images.
     pub fn new(config: Arc<GroupsConfig>, image: Arc<Image>) -> Self {
-        let (catalog, timers) = (Catalog::new(image), TimerQueue::default());
+        let catalog = Catalog::new(image);
+        let timers = TimerQueue::default();
         Self {
             groups: HashMap::new(),
             shared: Shared { config, catalog, timers, notes: Vec::new(), work: Vec::new() },

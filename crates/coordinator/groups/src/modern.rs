@@ -324,7 +324,8 @@ impl<K: Rules> ModernGroup<K> {
     }
 
     pub(crate) fn describe(&self) -> Described<K> {
-        let (epoch, target_epoch) = (self.group_epoch(), self.target_epoch());
+        let epoch = self.group_epoch();
+        let target_epoch = self.target_epoch();
         Described { state: self.state(), epoch, target_epoch, members: self.members() }
     }
 }

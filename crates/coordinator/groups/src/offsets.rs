@@ -159,7 +159,8 @@ fn is_of_topic(committed: TopicId, asked: TopicId) -> bool {
 /// # Errors
 /// `UNKNOWN_SERVER_ERROR`. Kafka has this code for every commit that does not fit into one batch.
 pub(crate) fn check_size(commit: &OffsetCommit) -> Result<(), ErrorCode> {
-    let (length, records) = (commit.group_id.len(), commit.topics.iter().map(|topic| topic.partitions.len()));
+    let length = commit.group_id.len();
+    let records = commit.topics.iter().map(|topic| topic.partitions.len());
     let fits = length <= LONG_ID || length.saturating_mul(records.sum()) <= MAX_ID_BYTES;
     if fits { Ok(()) } else { Err(ErrorCode::UNKNOWN_SERVER_ERROR) }
 }
@@ -195,7 +196,8 @@ fn commit_topic(
             expire_timestamp_ms,
             topic_id: topic.topic_id,
         };
-        let (group, topic) = (group.clone(), topic.name.clone());
+        let group = group.clone();
+        let topic = topic.name.clone();
         turn.records.push(Record::Offset { group, topic, partition: partition.partition, value });
         errors.push(ErrorCode::NONE);
     }

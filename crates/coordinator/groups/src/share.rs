@@ -121,7 +121,8 @@ impl Rules for Share {
     }
 
     fn assignor(group: &ShareGroup, turn: &Turn<'_, '_>) -> modern::Assignor<Self> {
-        let (image, state) = (turn.catalog.image.clone(), group.own.state_partitions());
+        let image = turn.catalog.image.clone();
+        let state = group.own.state_partitions();
         let partitions: usize = group.own.existing_topics(&image).iter().map(|it| it.partitions.len()).sum();
         let names: usize = group.profiles.values().map(|it| it.details.len()).sum();
         modern::Assignor {

@@ -25,7 +25,9 @@ impl Shared {
     /// Begins a decision.
     pub(crate) fn turn<'a, 'c>(&'a mut self, ctx: &'a mut Ctx<'c>) -> Turn<'a, 'c> {
         let Self { config, catalog, timers, notes, work } = self;
-        let (records, answers, undo) = (Vec::new(), Vec::new(), Vec::new());
+        let records = Vec::new();
+        let answers = Vec::new();
+        let undo = Vec::new();
         Turn { config, catalog, timers, notes, work, ctx, records, answers, undo }
     }
 }

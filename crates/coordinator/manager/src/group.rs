@@ -35,7 +35,8 @@ impl GroupParts {
     /// Returns the parts with the first configuration. [`Coordinators::reconfigure`] replaces it.
     #[must_use]
     pub fn new(config: GroupsConfig, state_store: Arc<StateStore>, brokers: Arc<dyn Brokers>) -> Self {
-        let (config, computations) = (Mutex::new(Arc::new(config)), Semaphore::new(COMPUTATIONS));
+        let config = Mutex::new(Arc::new(config));
+        let computations = Semaphore::new(COMPUTATIONS);
         Self { config, computations, state_store, brokers }
     }
 }

@@ -20,7 +20,8 @@ const LAST_RETRY: Duration = Duration::from_secs(16);
 /// Meanwhile no other broker can serve this partition. `image` is the metadata that made this broker the
 /// leader.
 pub(crate) async fn load_with_retries<C: Kind>(driver: Arc<Driver<C>>, image: Arc<Image>) {
-    let (mut pause, started) = (FIRST_RETRY, driver.world.clock.monotonic());
+    let mut pause = FIRST_RETRY;
+    let started = driver.world.clock.monotonic();
     while let Err(error) = load_when_settled(&driver, C::new(&driver.world.parts, &image)).await {
         if !driver.with_shard(|shard| shard.load_failed()) {
             return;

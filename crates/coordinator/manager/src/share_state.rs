@@ -64,7 +64,8 @@ async fn prune(shard: Arc<Driver<ShareStates>>, before: Offset) {
     let world = shard.world.clone();
     let _permit = world.parts.pruning.acquire().await;
     let delete = move || {
-        let (log, partition) = (&shard.world.log, shard.partition);
+        let log = &shard.world.log;
+        let partition = shard.partition;
         let is_done = log.bounds(partition).is_ok_and(|bounds| bounds.start >= before);
         if is_done || shard.with_shard(|shard| shard.is_closed()) {
             return;
@@ -90,7 +91,8 @@ impl Coordinators<ShareStates> {
         if !Q::IS_WRITE {
             return self.submit(&key, question);
         }
-        let (world, started) = (self.world.clone(), self.world.clock.monotonic());
+        let world = self.world.clone();
+        let started = self.world.clock.monotonic();
         let count = move || {
             world.counts.writes.add(1);
             world.counts.write_times.add(world.clock.monotonic().saturating_sub(started));

@@ -59,7 +59,8 @@ impl StateStore {
     }
 
     pub(crate) fn with_outboxes(shards: Arc<Coordinators<ShareStates>>, outboxes: Outboxes) -> Arc<Self> {
-        let (create_topic, is_creating) = (OnceLock::new(), AtomicBool::new(false));
+        let create_topic = OnceLock::new();
+        let is_creating = AtomicBool::new(false);
         Arc::new(Self { shards, outboxes, new_image: Notify::new(), create_topic, is_creating })
     }
 
@@ -119,7 +120,8 @@ impl StateStore {
     }
 
     async fn ask<Q: Remote>(self: Arc<Self>, question: Q) -> Result<Q::Value, ApiError> {
-        let (deadline, mut pause) = (Instant::now() + PATIENCE, FIRST_RETRY);
+        let deadline = Instant::now() + PATIENCE;
+        let mut pause = FIRST_RETRY;
         let key = question.key().to_string();
         loop {
             let answer = match self.coordinator(&key) {
@@ -198,7 +200,8 @@ impl StateStore {
         if self.is_creating.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (store, created) = (self.clone(), create());
+        let store = self.clone();
+        let created = create();
         self.shards.world.runtime.spawn(async move {
             created.await;
             sleep(LAST_RETRY).await;

@@ -43,7 +43,8 @@ impl<S: Clone> Unwritten<S> {
     }
 
     fn part(&self, partitions: Vec<TopicPartition>) -> Self {
-        let (shard, markers) = (self.shard.clone(), Arc::clone(&self.markers));
+        let shard = self.shard.clone();
+        let markers = Arc::clone(&self.markers);
         Self { shard, markers, partitions, ..*self }
     }
 }
@@ -195,7 +196,8 @@ impl<S: Clone> MarkerQueue<S> {
             });
         }
         if !done.partitions.is_empty() {
-            let (producer, partitions) = (done.markers.producer.clone(), done.partitions);
+            let producer = done.markers.producer.clone();
+            let partitions = done.partitions;
             next.reports.push((done.shard, Command::MarkersWritten { producer, partitions }));
         }
     }

@@ -36,7 +36,8 @@ impl Transactions {
         };
         let answer = match &next {
             Ok(next) if next.state == State::Empty => {
-                let (producer, epoch) = (next.producer_id, next.producer_epoch);
+                let producer = next.producer_id;
+                let epoch = next.producer_epoch;
                 self.notes.push(format!(
                     "Initialized transactionalId {id} with producerId {producer} and producer epoch {epoch}"
                 ));
@@ -141,7 +142,8 @@ impl Transactions {
 
     /// Completes a transaction, and begins the next one if partitions wait for it.
     fn complete(&mut self, ctx: &Ctx<'_>, id: &Arc<str>, completed: Transaction) -> Decided {
-        let (mut next, mut answers) = (None, Vec::new());
+        let mut next = None;
+        let mut answers = Vec::new();
         for waiting in self.waiting.remove(id).unwrap_or_default() {
             let WaitingPartitions { producer, partitions, client_version, .. } = waiting;
             let current = next.as_ref().unwrap_or(&completed);

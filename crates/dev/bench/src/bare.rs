@@ -122,7 +122,8 @@ pub fn round_trip() -> Result<(f64, f64)> {
         Ok(())
     });
     let mut micros = Histogram::<u64>::new(3)?;
-    let (request, mut answer) = ([7u8; 1024], [0u8; 64]);
+    let request = [7u8; 1024];
+    let mut answer = [0u8; 64];
     for _ in 0..3000 {
         std::thread::sleep(Duration::from_millis(1));
         let started = Instant::now();

@@ -51,8 +51,10 @@ fn serve(size: usize, logs: &[File]) -> Result<f64> {
         (0..count).try_for_each(|_| answers.read_exact(&mut answer))?;
         Ok(())
     });
-    let (mut buffer, mut filled) = (vec![0u8; BUFFER.max(2 * size)], 0);
-    let (mut done, mut ends) = (0, vec![0u64; logs.len()]);
+    let mut buffer = vec![0u8; BUFFER.max(2 * size)];
+    let mut filled = 0;
+    let mut done = 0;
+    let mut ends = vec![0u64; logs.len()];
     let before = thread_cpu();
     while done < count {
         let came = stream.read(&mut buffer[filled..])?;

@@ -52,7 +52,8 @@ pub fn receive(connection: &mut dyn Connection) -> Result<Vec<u8>> {
 /// Holds idle connections. Each sends one ApiVersions request and then nothing more.
 pub fn run(args: &Args) -> Result<()> {
     let count: usize = args.number("count")?;
-    let (connector, started) = (Connector::new(args)?, Instant::now());
+    let connector = Connector::new(args)?;
+    let started = Instant::now();
     let mut held = Vec::with_capacity(count);
     for _ in 0..count {
         let mut connection = connector.connect()?;

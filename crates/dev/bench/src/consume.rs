@@ -11,7 +11,8 @@ use rdkafka::{
 use crate::args::Args;
 
 pub fn run(args: &Args) -> Result<()> {
-    let (topic, count): (&str, u64) = (args.text("topic")?, args.number("count")?);
+    let topic: &str = args.text("topic")?;
+    let count: u64 = args.number("count")?;
     let partitions: i32 = args.number_or("partitions", 1)?;
     let mut config = args.client()?;
     config
@@ -27,7 +28,8 @@ pub fn run(args: &Args) -> Result<()> {
     }
     let started = Instant::now();
     consumer.assign(&assignment)?;
-    let (mut seen, mut bytes) = (0u64, 0u64);
+    let mut seen = 0u64;
+    let mut bytes = 0u64;
     while seen < count {
         let message = consumer.poll(Duration::from_secs(30)).context("no record within 30 s")??;
         bytes += message.payload_len() as u64;

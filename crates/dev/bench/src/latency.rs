@@ -49,8 +49,10 @@ pub fn histogram() -> Histogram<u64> {
 }
 
 pub fn run(args: &Args) -> Result<()> {
-    let (topic, size): (String, usize) = (args.text("topic")?.to_owned(), args.number("size")?);
-    let (rate, seconds): (u32, u64) = (args.number("rate")?, args.number("seconds")?);
+    let topic: String = args.text("topic")?.to_owned();
+    let size: usize = args.number("size")?;
+    let rate: u32 = args.number("rate")?;
+    let seconds: u64 = args.number("seconds")?;
     let partitions: i32 = args.number_or("partitions", 1)?;
     let warm_up = Duration::from_secs(args.number_or("warm", 3)?);
     wait_for_ack(args, &topic, 0)?;

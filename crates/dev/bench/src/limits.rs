@@ -72,7 +72,8 @@ fn rate(bytes: usize, mut each: impl FnMut()) -> f64 {
 }
 
 fn memcpy(size: usize) -> f64 {
-    let (from, mut to) = (vec![1u8; size], vec![2u8; size]);
+    let from = vec![1u8; size];
+    let mut to = vec![2u8; size];
     rate(size, || black_box(&mut to).copy_from_slice(black_box(&from)))
 }
 
@@ -95,7 +96,8 @@ fn loopback(size: usize) -> Result<(f64, f64, f64)> {
     });
     let mut stream = TcpStream::connect(addr)?;
     let buf = vec![3u8; size];
-    let (started, before) = (Instant::now(), thread_cpu());
+    let started = Instant::now();
+    let before = thread_cpu();
     for _ in 0..TOTAL / size {
         stream.write_all(&buf)?;
     }
@@ -121,7 +123,8 @@ fn sequential_write(size: usize) -> Result<(f64, f64)> {
     const TOTAL: usize = 1 << 30;
     let (mut file, path) = scratch()?;
     let buf = vec![5u8; size];
-    let (started, before) = (Instant::now(), thread_cpu());
+    let started = Instant::now();
+    let before = thread_cpu();
     for _ in 0..TOTAL / size {
         file.write_all(&buf)?;
     }

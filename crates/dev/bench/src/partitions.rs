@@ -21,7 +21,8 @@ use crate::args::Args;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 pub fn run(args: &Args) -> Result<()> {
-    let (topic, partitions): (&str, i32) = (args.text("topic")?, args.number("partitions")?);
+    let topic: &str = args.text("topic")?;
+    let partitions: i32 = args.number("partitions")?;
     let started = Instant::now();
     let admin: AdminClient<DefaultClientContext> = args.client()?.create()?;
     let mut new =

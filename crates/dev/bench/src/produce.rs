@@ -33,7 +33,8 @@ impl ProducerContext for Count {
 }
 
 pub fn run(args: &Args) -> Result<()> {
-    let (size, count): (usize, u64) = (args.number("size")?, args.number("count")?);
+    let size: usize = args.number("size")?;
+    let count: u64 = args.number("count")?;
     let producers: u64 = args.number_or("producers", 1)?;
     let started = Instant::now();
     let failed: u64 = std::thread::scope(|scope| {

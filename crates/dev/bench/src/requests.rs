@@ -15,7 +15,8 @@ const TOGETHER: usize = 5;
 const VALUE: usize = 100;
 
 pub fn run(args: &Args) -> Result<()> {
-    let (topic, count): (&str, usize) = (args.text("topic")?, args.number("count")?);
+    let topic: &str = args.text("topic")?;
+    let count: usize = args.number("count")?;
     let request = request(topic)?;
     let together = request.repeat(TOGETHER);
     let mut connection = Connector::new(args)?.connect()?;

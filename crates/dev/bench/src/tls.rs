@@ -44,8 +44,11 @@ pub fn run(args: &Args) -> Result<()> {
     shake_hands(&mut client, &mut server)?;
 
     let data: Vec<u8> = (0..BLOCK).map(|i| (i * 31 % 251) as u8).collect();
-    let (mut sent, mut out) = (Vec::new(), vec![0; 2 * BLOCK]);
-    let (mut decrypting, mut encrypting, mut seen) = (Duration::ZERO, Duration::ZERO, 0);
+    let mut sent = Vec::new();
+    let mut out = vec![0; 2 * BLOCK];
+    let mut decrypting = Duration::ZERO;
+    let mut encrypting = Duration::ZERO;
+    let mut seen = 0;
     for _ in 0..TOTAL / BLOCK {
         client.writer().write_all(&data)?;
         send(&mut client, &mut sent)?;

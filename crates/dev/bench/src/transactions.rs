@@ -35,8 +35,10 @@ impl ProducerContext for Acks {
 }
 
 pub fn run(args: &Args) -> Result<()> {
-    let (topic, partitions): (&str, i32) = (args.text("topic")?, args.number("partitions")?);
-    let (count, records): (u64, i32) = (args.number("count")?, args.number("records")?);
+    let topic: &str = args.text("topic")?;
+    let partitions: i32 = args.number("partitions")?;
+    let count: u64 = args.number("count")?;
+    let records: i32 = args.number("records")?;
     let pause = Duration::from_millis(args.number_or("pause", 0)?);
     let payload = vec![b'x'; args.number("size")?];
     let (acks, acked) = channel();

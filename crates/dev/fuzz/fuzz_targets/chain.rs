@@ -67,7 +67,8 @@ fn certificates(text: &str) -> Chain {
 /// Returns for each verifier whether it accepts the chain in the year 2050.
 fn accepts(chain: &[Vec<u8>]) -> [bool; 3] {
     let chain: Vec<_> = chain.iter().map(|one| CertificateDer::from(&one[..])).collect();
-    let (own, others) = (&chain[0], &chain[1..]);
+    let own = &chain[0];
+    let others = &chain[1..];
     let now = UnixTime::since_unix_epoch(Duration::from_secs(80 * 31_557_600));
     let host = ServerName::try_from("localhost").expect("a host");
     let client = |index: usize| PREPARED.clients[index].verify_client_cert(own, others, now).is_ok();
@@ -131,9 +132,11 @@ fn pick<T>(all: &[T], number: usize) -> Option<&T> {
 
 /// Changes the order or the number of the certificates, or one of their elements.
 fn change(chain: &mut Chain, [kind, which, place, high, low, byte]: [u8; 6]) -> Option<()> {
-    let (which, other) = (usize::from(which) % chain.len(), usize::from(place) % chain.len());
+    let which = usize::from(which) % chain.len();
+    let other = usize::from(place) % chain.len();
     let number = usize::from(u16::from_be_bytes([high, low]));
-    let (certificate, donor) = (chain[which].clone(), pick(&PREPARED.known, number)?);
+    let certificate = chain[which].clone();
+    let donor = pick(&PREPARED.known, number)?;
     match kind % 16 {
         0 => chain.insert(other, certificate),
         1 => chain.insert(which, donor.clone()),

@@ -126,7 +126,9 @@ fuzz_target!(|data: &[u8]| {
         return forge(parts);
     }
     let rules = &SERVER.0.listeners["CLIENTS"];
-    let (mut server, mut now, mut drawn) = (Authentication::default(), 0, 0_u8);
+    let mut server = Authentication::default();
+    let mut now = 0;
+    let mut drawn = 0_u8;
     // Our own client, and its next token.
     let mut own: Option<(Client, Vec<u8>)> = None;
     let mut rest = data;
@@ -134,7 +136,8 @@ fuzz_target!(|data: &[u8]| {
         let (step, after) = after.split_at(after.len().min(usize::from(*length)));
         rest = after;
         let chosen = usize::from(step.first().copied().unwrap_or_default());
-        let (mut token, mut is_own) = (step.to_vec(), false);
+        let mut token = step.to_vec();
+        let mut is_own = false;
         match kind % 6 {
             0 if server.handshake(rules, &String::from_utf8_lossy(step), 1).is_err() => return,
             1 if server
@@ -193,7 +196,8 @@ fn forge(parts: &[u8]) {
     let mut parts = parts.split(|byte| *byte == 0);
     let [header, claims] = [(); 2].map(|()| BASE64_URL_SAFE_NO_PAD.encode(parts.next().unwrap_or_default()));
     let user = |listener: &str, signature: &str, keys: &KeySets| {
-        let (rules, mut server) = (&SERVER.0.listeners[listener], Authentication::default());
+        let rules = &SERVER.0.listeners[listener];
+        let mut server = Authentication::default();
         server.handshake(rules, "OAUTHBEARER", 1).expect("enabled");
         let (_, message) = Client::with_token(&format!("{header}.{claims}.{signature}"), &BTreeMap::new());
         let _ = server.token(rules, &message, &around(keys, 0, 0));

@@ -12,7 +12,8 @@ use ottla_net::Tls;
 fuzz_target!(|data: &[u8]| {
     let [kind, rest @ ..] = data else { return };
     let secret = || Some("secret".to_owned());
-    let (mut config, mut store) = (TlsConfig::default(), KeyStoreConfig::default());
+    let mut config = TlsConfig::default();
+    let mut store = KeyStoreConfig::default();
     config.protocols = vec!["TLSv1.3".into()];
     config.key_password = secret();
     let path = temp_dir().join(format!("ottla-fuzz-{}", process::id()));

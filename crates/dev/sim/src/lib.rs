@@ -203,7 +203,9 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
             Violation { check: "no-panic", what: text.unwrap_or_default() }
         }
     };
-    let (step, millis, trace) = (world.steps, world.now / 1000, world.trace.take());
+    let step = world.steps;
+    let millis = world.now / 1000;
+    let trace = world.trace.take();
     Err(Box::new(Failure { seed, step, millis, violation, trace, options: *options }))
 }
 
@@ -276,7 +278,8 @@ fn populate(world: &mut World) {
     }
     let min_isr = |world: &mut World| i32::try_from(world.rng.between(1, 2)).expect("few");
     (21..21 + world.variant.joiners).for_each(|id| world.add_node(id, true, false));
-    let (unclean, transactions) = (world.variant.unclean, world.variant.transactions.is_some());
+    let unclean = world.variant.unclean;
+    let transactions = world.variant.transactions.is_some();
     let share_groups = world.variant.share_groups;
     let mut topic = |name: &str, partitions| {
         let min_isr = min_isr(world);
@@ -289,7 +292,8 @@ fn populate(world: &mut World) {
     } else {
         vec![topic(OFFSETS_TOPIC, 1), topic("orders", 3), topic("events", 2)]
     };
-    let (hint, factor) = (world.known.controllers[0], if world.variant.single { 1 } else { 3 });
+    let hint = world.known.controllers[0];
+    let factor = if world.variant.single { 1 } else { 3 };
     world.add_client(OPERATOR, Client::Operator(Operator::new(hint, factor, plan, world.variant)));
     for number in 0..2 {
         let pace = world.rng.between(10, 60);

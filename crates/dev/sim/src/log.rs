@@ -65,8 +65,9 @@ impl Batch {
 
     /// Returns the record at `offset`, if this batch has it.
     pub(crate) fn entry(&self, offset: Offset) -> Option<Entry> {
-        let (leader_epoch, content, index) =
-            (self.leader_epoch, self.content, offset - self.facts.base_offset);
+        let leader_epoch = self.leader_epoch;
+        let content = self.content;
+        let index = offset - self.facts.base_offset;
         (index >= 0 && offset <= self.facts.last_offset).then_some(Entry { leader_epoch, content, index })
     }
 }
@@ -179,7 +180,8 @@ impl Log {
     pub(crate) fn append(&mut self, batch: Batch) {
         assert!(batch.facts.base_offset >= self.end, "batches are appended at the log end");
         self.epochs.assign(batch.leader_epoch, batch.facts.base_offset);
-        let (base, end) = (self.end, batch.facts.last_offset + 1);
+        let base = self.end;
+        let end = batch.facts.last_offset + 1;
         match self.files.last_mut().filter(|file| file.end - file.base < SEGMENT_RECORDS) {
             Some(file) => file.end = end,
             None => self.files.push(File { base, end, is_torn: false }),
@@ -203,7 +205,9 @@ impl Log {
 
     /// Removes all records. The next one gets `offset`.
     pub(crate) fn start_over_at(&mut self, offset: Offset) {
-        let (recovery_point, checkpoint, loss) = (offset, Some(offset), self.loss);
+        let recovery_point = offset;
+        let checkpoint = Some(offset);
+        let loss = self.loss;
         let history = std::mem::take(&mut self.history);
         *self =
             Self { start: offset, end: offset, recovery_point, checkpoint, loss, history, ..Self::default() };

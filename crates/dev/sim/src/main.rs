@@ -101,7 +101,8 @@ fn parse() -> Result<Asked, lexopt::Error> {
 fn range(text: &str) -> Result<Range<u64>, lexopt::Error> {
     let wrong = || format!("--seeds needs a range such as 0..200, not {text}");
     let (first, end) = text.split_once("..").ok_or_else(wrong)?;
-    let (first, end) = (first.parse().map_err(|_| wrong())?, end.parse().map_err(|_| wrong())?);
+    let first = first.parse().map_err(|_| wrong())?;
+    let end = end.parse().map_err(|_| wrong())?;
     if first < end { Ok(first..end) } else { Err(wrong().into()) }
 }
 
@@ -132,7 +133,9 @@ impl Sums {
 fn run_seeds(arguments: &Arguments) -> ExitCode {
     // Prints nothing at a panic, because the panic is reported as the failure of its seed.
     std::panic::set_hook(Box::new(|_| {}));
-    let (next, failed, sums) = (AtomicU64::new(arguments.seeds.start), AtomicUsize::new(0), Sums::default());
+    let next = AtomicU64::new(arguments.seeds.start);
+    let failed = AtomicUsize::new(0);
+    let sums = Sums::default();
     let total = arguments.seeds.end - arguments.seeds.start;
     let started = Instant::now();
     let shows = std::io::stderr().is_terminal();

@@ -386,7 +386,8 @@ impl Message {
                 format!("GroupAnswer {}", text.chars().take(200).collect::<String>())
             }
             Self::Write { producer, adds, write, .. } => {
-                let (id, epoch) = (producer.producer_id, producer.producer_epoch);
+                let id = producer.producer_id;
+                let epoch = producer.producer_epoch;
                 let what = match &**write {
                     Write::Batch(tp, batch) => format!("{} seq {}", short(*tp), batch.facts.first_sequence),
                     Write::Offsets(_) => "offsets".to_owned(),

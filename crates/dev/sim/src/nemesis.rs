@@ -46,8 +46,12 @@ enum Replacement {
 impl Nemesis {
     pub(crate) fn draw(rng: &mut Rng) -> Self {
         let mut weight = |often: u64| if rng.permille(700) { rng.below(often) + 1 } else { 0 };
-        let (kill, power, pause) = (weight(10), weight(8), weight(8));
-        let (cut, network_fault, shutdown) = (weight(10), weight(6), weight(5));
+        let kill = weight(10);
+        let power = weight(8);
+        let pause = weight(8);
+        let cut = weight(10);
+        let network_fault = weight(6);
+        let shutdown = weight(5);
         let every_ms = rng.between(120, 1_500);
         Self {
             kill,

@@ -208,7 +208,8 @@ pub(crate) const FOUNDERS: usize = 3;
 
 /// Returns the options of a member. Snapshots are frequent and logs short, so that both are tested often.
 fn options(env: &Env<'_>, controllers: &[NodeId], disk: &QuorumDisk) -> Options {
-    let (node, dynamic) = (env.node, env.variant.is_dynamic());
+    let node = env.node;
+    let dynamic = env.variant.is_dynamic();
     // An operator formats a new disk with the old command, or without voters and with a new directory id.
     let is_new = disk.is_replacement && env.variant.changes_directory;
     let fixed = |id: &NodeId| Voter { id: *id, directory_id: Uuid::nil(), endpoints: Vec::new() };
@@ -394,7 +395,9 @@ impl Controller {
     }
 
     fn process(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
-        let (mut messages, mut answers, mut committed) = (Vec::new(), Vec::new(), false);
+        let mut messages = Vec::new();
+        let mut answers = Vec::new();
+        let mut committed = false;
         let mut changed = Vec::new();
         let core = &mut self.core;
         let settled = env.with_ctx(|ctx| {

@@ -72,7 +72,8 @@ impl Replica {
         .with_remote_start(log.remote_start())
         .after_restart(unclean, log.loss);
         let seen_high_watermark = partition.high_watermark();
-        let (history, waiting) = (log.history.clone(), WaitingAcks::default());
+        let history = log.history.clone();
+        let waiting = WaitingAcks::default();
         Self { tp, partition, history, waiting, syncs: Vec::new(), seen_high_watermark }
     }
 
@@ -106,7 +107,8 @@ impl Replica {
         done: &mut Vec<Done>,
     ) -> Option<IsrProposal> {
         let before = self.leads();
-        let (mut effects, is_repair) = (Effects::default(), matches!(event, Event::StartOver));
+        let mut effects = Effects::default();
+        let is_repair = matches!(event, Event::StartOver);
         self.partition.on(env.now, event, &mut effects);
         if let Some(at) = effects.start_over_at.take_if(|_| is_repair) {
             env.note(Note::StartedOver { tp: self.tp });
@@ -181,10 +183,12 @@ impl Replica {
         if !effects.moved {
             return;
         }
-        let (from, to) = (self.seen_high_watermark, self.partition.high_watermark());
+        let from = self.seen_high_watermark;
+        let to = self.partition.high_watermark();
         if to > from {
             self.seen_high_watermark = to;
-            let (epoch, leads) = (self.epoch(), self.leads().is_some());
+            let epoch = self.epoch();
+            let leads = self.leads().is_some();
             env.note(Note::HighWatermark { tp: self.tp, epoch, leads, from, to });
         }
         if effects.resigned {
@@ -259,7 +263,8 @@ impl Replica {
                 batch.facts.last_offset += base_offset - batch.facts.base_offset;
                 batch.facts.base_offset = base_offset;
                 batch.leader_epoch = leader_epoch;
-                let (facts, end) = (batch.facts, batch.end());
+                let facts = batch.facts;
+                let end = batch.end();
                 log.append(batch);
                 let mut effects = Effects::default();
                 self.partition.appended((env.now, env.wall), &facts, origin, end, &mut effects);
@@ -387,7 +392,8 @@ impl Replica {
         if env.has(Fault::IgnoreLeaderEpochs) {
             (position.current_leader_epoch, position.last_fetched_epoch) = (-1, -1);
         }
-        let (epochs, log_end) = (self.partition.epochs(), self.partition.log_end());
+        let epochs = self.partition.epochs();
+        let log_end = self.partition.log_end();
         let divergence = || epochs.divergence(position.last_fetched_epoch, position.from, log_end);
         View::of(&self.partition).check_fetch(&position, divergence)
     }
@@ -402,7 +408,8 @@ impl Replica {
     ) {
         self.on(env, log, Event::LeaderAnswered, done);
         for batch in batches {
-            let (facts, leader_epoch) = (batch.facts, batch.leader_epoch);
+            let facts = batch.facts;
+            let leader_epoch = batch.leader_epoch;
             let mut effects = Effects::default();
             if facts.base_offset < self.partition.log_end() {
                 let is_taken = self.partition.may_start_over(facts.last_offset, leader_start);

@@ -110,7 +110,8 @@ impl World {
     pub(crate) fn new(seed: u64, fault: Option<Fault>, trace: usize) -> Self {
         let mut rng = Rng::new(seed);
         let network = Network::default();
-        let (nemesis, variant) = (Nemesis::draw(&mut rng), Variant::of(seed, fault));
+        let nemesis = Nemesis::draw(&mut rng);
+        let variant = Variant::of(seed, fault);
         Self {
             rng,
             now: 0,
@@ -259,7 +260,8 @@ impl World {
 
     /// Runs `work` on a node or client. Then sends its messages, plans its next wake-up and checks its notes.
     fn act(&mut self, addr: Addr, work: impl FnOnce(Actor<'_>, &mut Env<'_>)) -> Result<(), Violation> {
-        let (mut out, mut notes) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut notes = Vec::new();
         let now = self.now;
         let node = self.nodes.get_mut(&addr);
         let skew = node.as_ref().map_or(Skew::TRUE, |node| node.skew);

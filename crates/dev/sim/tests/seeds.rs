@@ -50,19 +50,23 @@ fn keeps_all_promises_in_fifty_seeds() {
     // A cluster without commits loses nothing, and an allowed loss relaxes some checks. Both would hide
     // faults.
     let sum = |count: fn(&Report) -> usize| reports.iter().map(count).sum::<usize>();
-    let (transactions, committed) = (sum(|it| it.transactions), sum(|it| it.committed));
-    let (recoveries, tainted) = (sum(|it| it.recoveries), sum(|it| it.tainted));
+    let transactions = sum(|it| it.transactions);
+    let committed = sum(|it| it.committed);
+    let recoveries = sum(|it| it.recoveries);
+    let tainted = sum(|it| it.tainted);
     assert!(transactions > 50, "only {transactions} transactions were committed");
     assert!(committed > 12_500, "only {committed} records were committed");
     assert!(recoveries > 25, "only {recoveries} recovery elections were held");
-    let (repairs, starts_over) = (sum(|it| it.repairs), sum(|it| it.starts_over));
+    let repairs = sum(|it| it.repairs);
+    let starts_over = sum(|it| it.starts_over);
     assert!(
         repairs > 10 && starts_over > 2,
         "only {repairs} batches were repaired, {starts_over} replicas started over"
     );
     assert!(tainted < recoveries / 2, "{tainted} partitions had allowed losses");
-    let (handovers, upgrades, downgrades) =
-        (sum(|it| it.handovers), sum(|it| it.upgrades), sum(|it| it.downgrades));
+    let handovers = sum(|it| it.handovers);
+    let upgrades = sum(|it| it.upgrades);
+    let downgrades = sum(|it| it.downgrades);
     assert!(handovers > 75, "only {handovers} partitions and tasks moved to another member");
     assert!(upgrades > 2 && downgrades > 2, "only {upgrades} upgrades and {downgrades} downgrades of groups");
 }
@@ -107,7 +111,8 @@ fn balances_and_stops_when_the_faults_end() {
 fn repeats_a_run_when_the_seed_is_equal() {
     for seed in [3, 17, 42, FIRST_SHARE_SEED + 3, FIRST_TIERED_SEED + 3, FIRST_BALANCE_SEED + 3] {
         let options = Options { steps: 2_000, ..Options::default() };
-        let (first, second) = (run(seed, &options), run(seed, &options));
+        let first = run(seed, &options);
+        let second = run(seed, &options);
         match (first, second) {
             (Ok(first), Ok(second)) => assert_eq!(first, second, "seed {seed}"),
             (first, second) => panic!("seed {seed}: {first:?}, {second:?}"),

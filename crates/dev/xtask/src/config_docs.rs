@@ -114,7 +114,9 @@ fn row(page: &mut String, key: &Key) {
         Status::Needless => "needless",
         Status::Refused => "refused",
     };
-    let (name, kind, valid) = (key.name, key.kind.name().to_lowercase(), key.valid_values());
+    let name = key.name;
+    let kind = key.kind.name().to_lowercase();
+    let valid = key.valid_values();
     writeln!(page, "| `{name}` | {kind} | {default} | {valid} | {change} | {effect} | {} |", key.doc)
         .expect("strings take everything");
 }

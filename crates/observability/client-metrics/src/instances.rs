@@ -141,7 +141,8 @@ impl Instances {
 
     fn new_id(&mut self) -> Uuid {
         loop {
-            let (high, low) = ((self.random)(), (self.random)());
+            let high = (self.random)();
+            let low = (self.random)();
             let id =
                 uuid::Builder::from_random_bytes((u128::from(high) << 64 | u128::from(low)).to_be_bytes());
             if !self.clients.contains(*id.as_uuid()) {

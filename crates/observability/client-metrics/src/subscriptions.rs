@@ -89,7 +89,8 @@ impl Subscriptions {
             conditions
                 .all(|condition| value(condition.property).is_some_and(|value| condition.matches(value)))
         });
-        let (mut metrics, mut interval_ms) = (Vec::<Arc<str>>::new(), DEFAULT_INTERVAL_MS);
+        let mut metrics = Vec::<Arc<str>>::new();
+        let mut interval_ms = DEFAULT_INTERVAL_MS;
         for (subscription, names) in own {
             interval_ms = interval_ms.min(subscription.interval_ms);
             for name in names {

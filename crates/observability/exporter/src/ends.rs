@@ -102,7 +102,8 @@ impl Leaders {
         image: &Image,
         partitions: &HashSet<TopicPartition>,
     ) -> Ends {
-        let (mut ends, mut elsewhere) = (Ends::new(), HashMap::<NodeId, Vec<TopicPartition>>::new());
+        let mut ends = Ends::new();
+        let mut elsewhere = HashMap::<NodeId, Vec<TopicPartition>>::new();
         for partition in partitions {
             let Some(assigned) = image.partition(&partition.topic, partition.partition) else { continue };
             match replicas.by_name(partition) {

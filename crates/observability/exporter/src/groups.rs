@@ -78,7 +78,8 @@ impl KnownGroups {
     fn update(&self, answers: Vec<(i32, Option<Shard>)>) -> (Vec<Arc<Group>>, usize) {
         let mut known = self.0.lock();
         let mut before = std::mem::take(&mut *known);
-        let (mut groups, mut stale) = (Vec::new(), 0);
+        let mut groups = Vec::new();
+        let mut stale = 0;
         for (partition, answer) in answers {
             let shard = answer.unwrap_or_else(|| {
                 let kept = before.remove(&partition).unwrap_or_default();

@@ -77,13 +77,15 @@ impl Exporter {
     /// Takes samples until the runtime ends. Has no effect on a node without the broker role.
     pub async fn keep_history(self: Arc<Self>) {
         let Some(broker) = self.broker.get() else { return };
-        let (interval, mut before) = (i64::from(SAMPLE_SECONDS) * 1000, self.counts(broker));
+        let interval = i64::from(SAMPLE_SECONDS) * 1000;
+        let mut before = self.counts(broker);
         loop {
             // All brokers sample at the same times.
             let wall = self.node.clock.wall().0;
             let next = (wall + 100).div_euclid(interval) * interval + interval;
             tokio::time::sleep(Duration::from_millis((next - wall).unsigned_abs())).await;
-            let (time, now) = (u32::try_from(next / 1000).unwrap_or(0), self.counts(broker));
+            let time = u32::try_from(next / 1000).unwrap_or(0);
+            let now = self.counts(broker);
             let sample = self.sample(time, &std::mem::replace(&mut before, now), &now);
             let is_due = self.history.lock().lags.len() <= MANY_GROUPS || time % (3 * SAMPLE_SECONDS) == 0;
             let lags = if is_due { Some(self.lags(broker).await) } else { None };
@@ -110,8 +112,8 @@ impl Exporter {
             let micros = of(self.node.metrics.requests.api(name).times()?).quantiles()?[place];
             (now.requests[at] > before.requests[at]).then_some(micros as f32 / 1000.0)
         };
-        let (produce_ms, fetch_ms) =
-            (slowest(0, "Produce", |it| &it.total), slowest(1, "Fetch", |it| &it.local));
+        let produce_ms = slowest(0, "Produce", |it| &it.total);
+        let fetch_ms = slowest(1, "Fetch", |it| &it.local);
         Sample { time, bytes_in, bytes_out, produce_ms, fetch_ms, lag: 0.0 }
     }
 

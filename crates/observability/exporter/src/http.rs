@@ -152,7 +152,8 @@ mod tests {
         for _ in 0..MAX_SCRAPES {
             waiting.push(get("/metrics").await);
         }
-        let (mut health, mut answer) = (get("/health/ready").await, String::new());
+        let mut health = get("/health/ready").await;
+        let mut answer = String::new();
         tokio::select! {
             biased;
             _ = waiting[0].read_u8() => panic!("health had to wait for the clients that read metrics"),

@@ -52,7 +52,8 @@ pub(crate) fn write_dirs(text: &mut Text, replicas: &ReplicaManager) {
 pub(crate) fn write_cleaner(text: &mut Text, status: &CleanerStatus) {
     let percent = |ratio: f64| (100.0 * ratio).floor();
     let seconds = status.last_duration.as_secs();
-    let (cleaner, manager) = ("kafka_log_logcleaner", "kafka_log_logcleanermanager");
+    let cleaner = "kafka_log_logcleaner";
+    let manager = "kafka_log_logcleanermanager";
     let mut gauge = |name: String, help, value: f64| text.gauge(&name, help).value(value);
     gauge(
         format!("{cleaner}_cleaner_recopy_percent"),

@@ -134,8 +134,10 @@ pub(crate) fn write(
     running: &Running,
     detail: Detail,
 ) {
-    let (image, node) = (replicas.image(), replicas.node());
-    let (mut held, mut assigned_here) = (Vec::new(), 0_usize);
+    let image = replicas.image();
+    let node = replicas.node();
+    let mut held = Vec::new();
+    let mut assigned_here = 0_usize;
     for topic in image.topics.iter() {
         let hosted = replicas.topic_by_id(topic.id);
         for (index, assigned) in topic.iter().filter(|(_, assigned)| assigned.is_replica(node)) {

@@ -11,7 +11,8 @@ impl Exporter {
     /// Returns the wanted parts of the report. `name` limits its topics and groups. The decisions are those
     /// of this node.
     pub async fn report(self: Arc<Self>, parts: i32, name: Option<String>) -> Report {
-        let (mut report, wants) = (Report::default(), move |part| parts & part != 0);
+        let mut report = Report::default();
+        let wants = move |part| parts & part != 0;
         if wants(part::DECISIONS) {
             report.decisions = self.node.metrics.decisions.all();
         }
@@ -88,11 +89,12 @@ impl Exporter {
 }
 
 fn add_states(report: &mut Report, replicas: &ReplicaManager, running: &Running) {
-    let (image, config, mut shares) =
-        (replicas.image(), replicas.config(), BTreeMap::<i32, (usize, usize)>::new());
+    let image = replicas.image();
+    let config = replicas.config();
+    let mut shares = BTreeMap::<i32, (usize, usize)>::new();
     for topic in image.topics.iter() {
-        let (mut state, mut minimum) =
-            (TopicState { name: topic.name.to_string(), ..TopicState::default() }, None);
+        let mut state = TopicState { name: topic.name.to_string(), ..TopicState::default() };
+        let mut minimum = None;
         state.replicas =
             topic.partition(0).map_or(0, |first| first.replicas.len() - first.removing_replicas.len());
         for (_, partition) in topic.iter() {
@@ -120,7 +122,8 @@ fn add_states(report: &mut Report, replicas: &ReplicaManager, running: &Running)
 }
 
 fn disks(replicas: &ReplicaManager) -> Vec<Disk> {
-    let (config, known) = (replicas.config(), replicas.dir_status());
+    let config = replicas.config();
+    let known = replicas.dir_status();
     let disk = |path: &String| {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
         let is_offline = replicas.is_dir_offline(&path);

@@ -53,8 +53,10 @@ const MEASURES: [Measure; 8] = [
 
 /// Writes all metrics of tiered storage. Samples without a topic cover the whole broker.
 pub(crate) fn write(text: &mut Text, tiering: &Tiering, detail: Detail) {
-    let (counts, has_topics) = (tiering.counts(), detail >= Detail::Topic);
-    let (total, topics) = (counts.total(), counts.topics());
+    let counts = tiering.counts();
+    let has_topics = detail >= Detail::Topic;
+    let total = counts.total();
+    let topics = counts.topics();
     for (at, (name, help)) in COUNTERS.into_iter().enumerate() {
         let name = format!("kafka_server_brokertopicmetrics_{name}_total");
         let mut family = text.counter(&name, help);

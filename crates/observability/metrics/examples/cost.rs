@@ -11,7 +11,8 @@ use ottla_metrics::{Flow, Metrics, Traffic};
 
 fn main() {
     let requests: u64 = std::env::args().nth(1).and_then(|count| count.parse().ok()).unwrap_or(0);
-    let (metrics, topic) = (Metrics::default(), Traffic::default());
+    let metrics = Metrics::default();
+    let topic = Traffic::default();
     let produce = metrics.requests.api("Produce");
     for number in 0..requests {
         let waiting = produce.wait();

@@ -101,7 +101,8 @@ impl ApiMetrics {
             let place = usize::try_from(i32::from(code) + 1).unwrap_or(0).min(CODES - 1);
             errors[place].add(count);
         };
-        let (mut last, mut equal) = (0, 0);
+        let mut last = 0;
+        let mut equal = 0;
         visit(&mut |code| {
             if code != last {
                 add(last, equal);
@@ -154,7 +155,8 @@ mod tests {
     #[test]
     fn counts_requests_by_api_and_version() {
         let requests = RequestMetrics::default();
-        let (fetch, _) = (requests.api("Fetch"), requests.api("Produce"));
+        let fetch = requests.api("Fetch");
+        let _ = requests.api("Produce");
         fetch.answered(12, Duration::from_micros(3), Duration::from_micros(7));
         fetch.answered(12, Duration::from_micros(3), Duration::from_micros(7));
         fetch.answered(i16::MAX, Duration::ZERO, Duration::MAX);

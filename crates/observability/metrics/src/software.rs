@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn counts_open_connections_by_software() {
-        let (counts, listener) = (Arc::new(SoftwareCounts::default()), "PLAINTEXT".into());
+        let counts = Arc::new(SoftwareCounts::default());
+        let listener = "PLAINTEXT".into();
         let first = counts.count(&listener, "librdkafka", "2.5.0");
         let second = counts.count(&listener, "librdkafka", "2.5.0");
         let other = counts.count(&listener, &"x".repeat(1000), "1");

@@ -169,7 +169,8 @@ impl Wire for OttlaRaftRequest {
         let to = wire::get_i32(buf)?;
         let endpoints = wire::get_array(buf, true, |buf| OttlaRaftEndpoint::read(buf, version))?;
         let messages = wire::get_array(buf, true, |buf| wire::get_bytes(buf, true))?;
-        let (mut sender_raft_id, mut unknown_tagged_fields) = (0, BTreeMap::new());
+        let mut sender_raft_id = 0;
+        let mut unknown_tagged_fields = BTreeMap::new();
         for _ in 0..wire::get_tag_count(buf)? {
             match wire::get_tag(buf)? {
                 (0, _) => sender_raft_id = wire::get_i64(buf)?.cast_unsigned(),

@@ -134,8 +134,8 @@ mod tests {
     #[test]
     fn delays_listeners_above_their_rates() {
         let [clients, brokers] = ["CLIENTS", "BROKERS"].map(Arc::<str>::from);
-        let (limits, arrivals) =
-            (AcceptRates { total: Some(1.0), ..AcceptRates::default() }, Arrivals::default());
+        let limits = AcceptRates { total: Some(1.0), ..AcceptRates::default() };
+        let arrivals = Arrivals::default();
         arrivals.limit(NOW, limits.clone(), Some(brokers.clone()));
         let delay = |listener| arrivals.delay(NOW, listener);
         // The window has ten complete samples.
@@ -150,7 +150,8 @@ mod tests {
 
     #[test]
     fn refuses_connections_above_the_rate_of_their_address() {
-        let (listener, arrivals) = (Arc::from("CLIENTS"), Arrivals::default());
+        let listener = Arc::from("CLIENTS");
+        let arrivals = Arrivals::default();
         let limits = AcceptRates {
             total: Some(0.9),
             per_ip: Some(0.3),
@@ -175,7 +176,8 @@ mod tests {
 
     #[test]
     fn limits_the_number_of_measured_addresses() {
-        let (listener, arrivals) = (Arc::from("CLIENTS"), Arrivals::default());
+        let listener = Arc::from("CLIENTS");
+        let arrivals = Arrivals::default();
         arrivals.limit(NOW, AcceptRates { per_ip: Some(1.0), ..AcceptRates::default() }, None);
         for address in 0..2 * MAX_ADDRESSES as u32 + 5 {
             assert_eq!(arrivals.refusal(NOW, &listener, address.to_be_bytes().into()), None);

@@ -255,7 +255,8 @@ mod tests {
 
     #[test]
     fn admits_waiting_client_when_room_is_freed() {
-        let (admission, a) = (Admission::new(limits(1, 9)), Arc::from("A"));
+        let admission = Admission::new(limits(1, 9));
+        let a = Arc::from("A");
         let first = open(&admission, 1).expect("there is room");
         let mut second = Box::pin(admission.room(&a));
         assert!(second.as_mut().now_or_never().is_none());

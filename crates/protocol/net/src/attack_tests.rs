@@ -84,7 +84,8 @@ async fn closes_a_client_that_does_not_read_when_idle() {
     let limits = Limits { idle: Duration::from_millis(300), ..Limits::default() };
     let world = world(limits, ConnectionLimits::default()).await;
     let mut client = TcpStream::connect(world.addr).await.expect("connected");
-    let (len, body) = ((1u32 << 20).to_be_bytes(), vec![b'x'; 1 << 20]);
+    let len = (1u32 << 20).to_be_bytes();
+    let body = vec![b'x'; 1 << 20];
     let sending =
         async { while client.write_all(&len).await.is_ok() && client.write_all(&body).await.is_ok() {} };
     timeout(HANGS, sending).await.expect("the broker ends the connection");

@@ -213,7 +213,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn lets_other_tasks_run_when_the_slice_is_over() {
         let working = tokio::spawn(async {
-            let (other, mut seen) = (tokio::spawn(async {}), Vec::new());
+            let other = tokio::spawn(async {});
+            let mut seen = Vec::new();
             TimeSlice::begin().for_each(0..60_000, |item| {
                 if !other.is_finished() {
                     std::thread::sleep(Duration::from_millis(1));

@@ -318,8 +318,8 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
         if self.answers.is_empty() {
             self.awaited = Instant::now();
         }
-        let (responses, queued) =
-            (self.shared.responses.clone(), self.queued.get_or_insert_default().clone());
+        let responses = self.shared.responses.clone();
+        let queued = self.queued.get_or_insert_default().clone();
         let answer = answer.map(move |frame| {
             let last = last || frame.is_none();
             Answer::new(frame, last, permit, &responses, Some(queued))
@@ -341,7 +341,8 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
         // A later response may finish at any time, and must then wait for the first one.
         let several = self.answers.len() > 1;
         let since = Instant::now();
-        let (check, expiry) = (since + SLOW_AFTER, self.active + idle);
+        let check = since + SLOW_AFTER;
+        let expiry = self.active + idle;
         let check = match may_read {
             true if self.answers.is_empty() => check.min(expiry),
             true => check,

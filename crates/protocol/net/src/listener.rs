@@ -116,7 +116,8 @@ pub async fn bind(listener: &Listener, limits: &Limits) -> Result<Bound, ListenE
     for addr in addrs {
         match open(addr, limits) {
             Ok((bound, remote)) => {
-                let (protocol, tls) = (listener.protocol, listener.tls.clone());
+                let protocol = listener.protocol;
+                let tls = listener.tls.clone();
                 return Ok(Bound { listener: bound, name, protocol, tls, remote });
             }
             // Stop if the port is in use. Binding only the IPv4 address would hide the conflict.

@@ -39,7 +39,8 @@ impl Memory {
         let all = queued_max_bytes.clamp(1 << 20, u32::MAX as usize);
         let small_total = all / 8;
         let total = all - small_total;
-        let (budget, small) = (Arc::new(Semaphore::new(total)), Arc::new(Semaphore::new(small_total)));
+        let budget = Arc::new(Semaphore::new(total));
+        let small = Arc::new(Semaphore::new(small_total));
         let handshakes = Arc::new(Semaphore::new(small_total));
         Self { pool, budget, total, small, small_total, handshakes }
     }

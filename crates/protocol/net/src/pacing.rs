@@ -76,7 +76,8 @@ fn paces(congestion_control: &str) -> bool {
 
 /// True if both ends have the same address, or both have loopback addresses.
 fn within_machine(peer: SocketAddr, local: SocketAddr) -> bool {
-    let (peer, local) = (peer.ip().to_canonical(), local.ip().to_canonical());
+    let peer = peer.ip().to_canonical();
+    let local = local.ip().to_canonical();
     peer == local || (peer.is_loopback() && local.is_loopback())
 }
 
@@ -105,7 +106,8 @@ mod tests {
     async fn congestion(listener: &TcpListener, remote: &Remote, peer: Option<&str>) -> String {
         let client = TcpStream::connect(listener.local_addr().expect("bound"));
         let (client, accepted) = tokio::join!(client, listener.accept());
-        let (_client, (stream, own)) = (client.expect("connects"), accepted.expect("accepts"));
+        let _client = client.expect("connects");
+        let (stream, own) = accepted.expect("accepts");
         remote.restore(&stream, peer.map_or(own, |peer| peer.parse().expect("an address")));
         sockopt::tcp_congestion(&stream).expect("has one")
     }

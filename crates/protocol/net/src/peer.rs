@@ -155,7 +155,8 @@ impl Peer {
 
     /// Same as [`new`](Self::new), with a buffer pool that several peers share.
     pub fn with_pool(host: &str, port: u16, options: PeerOptions, pool: Arc<BufferPool>) -> Self {
-        let (state, link) = (Mutex::default(), parking_lot::Mutex::default());
+        let state = Mutex::default();
+        let link = parking_lot::Mutex::default();
         Self(Arc::new(Inner { host: host.into(), port, options, pool, state, link }))
     }
 

@@ -117,7 +117,8 @@ impl FrameService for Echo {
                 Outcome::Later { answer: answer.boxed(), holds, next: Next::AtOnce }
             }
             Some(b'h') => {
-                let (go, changes) = (self.go.clone(), self.changes.clone());
+                let go = self.go.clone();
+                let changes = self.changes.clone();
                 let answer = async move {
                     go.acquire().await.expect("never closed").forget();
                     changes.fetch_add(1, Ordering::SeqCst);
@@ -138,7 +139,8 @@ impl FrameService for Echo {
             }
             Some(b'L' | b'G') => Outcome::Now(framed(&vec![0; LARGE])),
             Some(b'W') => {
-                let (go, changes) = (self.go.clone(), self.changes.clone());
+                let go = self.go.clone();
+                let changes = self.changes.clone();
                 let answer = async move {
                     go.acquire().await.expect("never closed").forget();
                     changes.fetch_add(1, Ordering::SeqCst);
@@ -153,7 +155,8 @@ impl FrameService for Echo {
             Some(b's') => Outcome::Silent,
             Some(b'c') => Outcome::Close,
             Some(b'f') => {
-                let (len, head) = (100_000usize, 100_003u32);
+                let len = 100_000usize;
+                let head = 100_003u32;
                 let file = Part::File { file: self.file.clone(), offset: 5, len };
                 let head = Part::Bytes(Bytes::copy_from_slice(&head.to_be_bytes()));
                 Outcome::Now(Frame(

@@ -106,7 +106,8 @@ impl Tls {
     /// The reason why the new revocation lists, or the other new settings, cannot be used. Only that part
     /// keeps its old state.
     pub fn update(&self, config: TlsConfig) -> Result<bool, TlsError> {
-        let (now, error) = (self.current.load_full(), |problem| TlsError::new(&self.listener, problem));
+        let now = self.current.load_full();
+        let error = |problem| TlsError::new(&self.listener, problem);
         let new_stores = self.next_stores(&now.stores, config.clone());
         let stores = new_stores.as_ref().unwrap_or(&now.stores).clone();
         let is_unchanged = now.lists.files == states(&config.revocation_lists);

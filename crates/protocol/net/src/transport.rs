@@ -154,7 +154,8 @@ impl Transport {
     }
 
     async fn write_parts(&self, parts: &mut [Part], limits: WriteLimits<'_>) -> io::Result<()> {
-        let (mut at, mut slice) = (0, TimeSlice::begin());
+        let mut at = 0;
+        let mut slice = TimeSlice::begin();
         while at < parts.len() {
             if let Part::File { file, offset, len } = &parts[at]
                 && *len > INLINE_FILE
@@ -210,7 +211,8 @@ impl Transport {
         limits: WriteLimits<'_>,
         slice: &mut TimeSlice,
     ) -> io::Result<()> {
-        let (mut at, end) = (offset, offset + len as u64);
+        let mut at = offset;
+        let end = offset + len as u64;
         while at < end {
             slice.yield_if_over().await;
             let left = usize::try_from(end - at).unwrap_or(usize::MAX).min(SENDFILE_MAX);
@@ -240,7 +242,8 @@ impl Transport {
 /// If they do not fill `buf`, the kernel has no more. [`TcpStream::readable`] then waits for new ones. This
 /// saves a system call per request, which would only find out that nothing is left.
 fn read_available(stream: &TcpStream, buf: &mut [u8]) -> io::Result<usize> {
-    let (mut count, size) = (0, buf.len());
+    let mut count = 0;
+    let size = buf.len();
     let read = stream.try_io(Interest::READABLE, || {
         count = rustix::io::read(stream, &mut *buf)?;
         let is_drained = (1..size).contains(&count);
@@ -267,7 +270,8 @@ fn is_long_range(part: &Part) -> bool {
 
 /// Reads the short file ranges among the first parts. Returns the number of parts for one write.
 fn read_short_ranges(parts: &mut [Part]) -> io::Result<usize> {
-    let (mut count, mut read) = (0, 0);
+    let mut count = 0;
+    let mut read = 0;
     for part in parts.iter_mut().take(IOVECS).take_while(|part| !is_long_range(part)) {
         if let Part::File { file, offset, len } = part {
             read += *len;

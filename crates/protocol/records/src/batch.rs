@@ -166,7 +166,8 @@ mod tests {
 
     #[test]
     fn iterates_until_last_batch_is_torn() {
-        let (a, b) = (raw(&[record(0)]).build(), raw(&[record(0), record(1)]).codec(Codec::Lz4).build());
+        let a = raw(&[record(0)]).build();
+        let b = raw(&[record(0), record(1)]).codec(Codec::Lz4).build();
         let both = concat(&[&a, &b]);
         let found: Result<Vec<_>, _> = batches(both.clone()).collect();
         let found = found.expect("two batches");

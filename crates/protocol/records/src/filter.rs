@@ -51,7 +51,9 @@ impl BatchFilter {
     ) -> Result<Choice, BatchError> {
         verify(header, payload)?;
         self.kept.clear();
-        let (mut choice, mut group, mut tombstones) = (Choice::default(), Vec::with_capacity(GROUP), 0);
+        let mut choice = Choice::default();
+        let mut group = Vec::with_capacity(GROUP);
+        let mut tombstones = 0;
         let mut decide = |group: &mut Vec<T>, tombstones: u64| {
             let kept = keep(group) & (u64::MAX >> (GROUP - group.len()));
             self.kept.push(kept);
@@ -98,7 +100,8 @@ impl BatchFilter {
             new.set_delete_horizon(horizon);
         }
         let shift = header.base_timestamp.wrapping_sub(new.base_timestamp);
-        let (mut count, mut latest) = (0, crate::NO_TIMESTAMP);
+        let mut count = 0;
+        let mut latest = crate::NO_TIMESTAMP;
         let start = out.len();
         out.resize(start + BatchHeader::LEN, 0);
         let mut encoder = Encoder::new(header.compression()?, None, std::mem::take(out));
@@ -113,7 +116,8 @@ impl BatchFilter {
             latest = latest.max(base.timestamp(delta));
             count += 1;
             // Only the delta may change, so the rest is copied as it is.
-            let (delta, rest) = (delta.wrapping_add(shift), &body[at..]);
+            let delta = delta.wrapping_add(shift);
+            let rest = &body[at..];
             let size = 1 + varint::size(delta) + rest.len();
             self.start.clear();
             varint::write(&mut self.start, size as i64);

@@ -242,7 +242,8 @@ impl Base {
     /// Returns the record with these fields.
     #[inline]
     pub(crate) fn view(self, fields: Fields<'_>) -> RecordView<'_> {
-        let (offset, timestamp) = (self.offset(fields.offset_delta), self.timestamp(fields.timestamp_delta));
+        let offset = self.offset(fields.offset_delta);
+        let timestamp = self.timestamp(fields.timestamp_delta);
         let Fields { attributes, key, value, headers, .. } = fields;
         RecordView { offset, timestamp, attributes, key, value, headers }
     }

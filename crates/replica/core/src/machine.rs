@@ -96,7 +96,8 @@ impl Partition {
         all_acks: bool,
     ) -> Result<Admitted, AppendRefusal> {
         let leader = self.leader().ok_or(AppendRefusal::NotLeader)?;
-        let (in_sync, required) = (leader.isr.len(), self.required(leader));
+        let in_sync = leader.isr.len();
+        let required = self.required(leader);
         if all_acks && in_sync < required {
             return Err(AppendRefusal::NotEnoughReplicas { in_sync, required });
         }

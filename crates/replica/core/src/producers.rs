@@ -166,7 +166,8 @@ impl ProducerTable {
         }
         let Some(known) = self.producers.get(&batch.producer_id) else {
             if origin == Origin::ClientFromZero && batch.first_sequence > 0 {
-                let (producer_id, sequence) = (batch.producer_id, batch.first_sequence);
+                let producer_id = batch.producer_id;
+                let sequence = batch.first_sequence;
                 return Err(ProducerRefusal::Unknown { producer_id, sequence, offset: batch.base_offset });
             }
             // The producer is new or expired, or its records were deleted. Any first sequence is valid

@@ -92,7 +92,9 @@ pub fn judge(expected: &Expected, segments: &[Segment]) -> Judgement {
 
 /// Returns the number of segments before the end of the log, and the first missing offset among them.
 fn usable(expected: &Expected, segments: &[Segment]) -> (usize, Option<Offset>) {
-    let (mut end, mut after_torn, mut hole) = (Offset::MIN, false, None);
+    let mut end = Offset::MIN;
+    let mut after_torn = false;
+    let mut hole = None;
     for (place, segment) in segments.iter().enumerate() {
         // A power cut has restored a file that a truncation had removed.
         let overlaps = segment.base < end && segment.torn && segment.empty;

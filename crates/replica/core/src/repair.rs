@@ -265,7 +265,8 @@ mod tests {
 
     #[test]
     fn leader_stays_when_writes_need_it() {
-        let (mut repair, needed) = (Repair::default(), Facts { isr: &[1, 2], ..LEADS });
+        let mut repair = Repair::default();
+        let needed = Facts { isr: &[1, 2], ..LEADS };
         repair.next(NOW, &needed);
         assert_eq!((repair.next(NOW, &needed), repair.withdraws()), (Step::Copy, false));
     }

@@ -164,7 +164,8 @@ impl Replica {
         if !self.place().dir.space().accepts(is_needed) {
             return Err(disk_full(&self.place().dir));
         }
-        let (now, bytes) = (self.clock.ticks(), validated.batch.bytes.len());
+        let now = self.clock.ticks();
+        let bytes = validated.batch.bytes.len();
         let written = self.with_unless(DiskState::Hangs, |owned| {
             if options.leader_epoch.is_some_and(|epoch| owned.partition.role() != Role::Leader(epoch)) {
                 return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
@@ -251,7 +252,8 @@ impl Replica {
 
     /// Returns a ticket for the acks=all acknowledgement of all records before `end`.
     fn ticket(&self, owned: &mut Owned, end: Offset) -> Ticket {
-        let (replicated, place) = (owned.partition.high_watermark() >= end, self.place());
+        let replicated = owned.partition.high_watermark() >= end;
+        let place = self.place();
         let sync = match place.dir.acks_all_fsync {
             AcksAllFsync::Alone => replicated && owned.partition.is_alone(),
             AcksAllFsync::Always => true,
@@ -301,7 +303,8 @@ impl Replica {
         (base_offset, leader_epoch): (Offset, LeaderEpoch),
         options: &AppendOptions<'_>,
     ) -> Result<(), ProduceRefusal> {
-        let (stamped, place) = ([validated.stamp(base_offset, leader_epoch)], self.place());
+        let stamped = [validated.stamp(base_offset, leader_epoch)];
+        let place = self.place();
         let written = place.dir.activity.run(|| match options.frame {
             Some(frame) if !validated.recompressed => log.append_pinned(&stamped, &frame.pin(&place.dir)),
             _ => log.append(&stamped),

@@ -87,7 +87,8 @@ pub(crate) struct Assignments {
 
 impl Assignments {
     pub(crate) fn new(registry: Arc<Registry>) -> Self {
-        let (pending, left) = (Mutex::default(), watch::Sender::new(0));
+        let pending = Mutex::default();
+        let left = watch::Sender::new(0);
         Self { registry, pending, left, signal: Arc::default(), started: AtomicBool::new(false) }
     }
 
@@ -216,7 +217,8 @@ async fn run(assignments: Weak<Assignments>, signal: Arc<Signal>, controller: Ar
     let mut pause = RETRY.0;
     while !signal.is_stopped() {
         let Some(strong) = assignments.upgrade() else { return };
-        let (node, broker_epoch) = (strong.registry.node, strong.registry.broker_epoch());
+        let node = strong.registry.node;
+        let broker_epoch = strong.registry.broker_epoch();
         let sent = broker_epoch.map(|_| strong.next_request()).unwrap_or_default();
         drop(strong);
         let Some(broker_epoch) = broker_epoch.filter(|_| !sent.is_empty()) else {
@@ -261,7 +263,9 @@ mod tests {
     #[test]
     fn skips_dirs_that_are_already_in_a_request() {
         let id = |partition| TopicPartitionId { topic: TopicId::METADATA, partition };
-        let (mut pending, a, b) = (Pending::default(), Uuid::from_u128(1), Uuid::from_u128(2));
+        let mut pending = Pending::default();
+        let a = Uuid::from_u128(1);
+        let b = Uuid::from_u128(2);
         assert!(pending.add(id(0), a) && pending.add(id(1), a));
         assert!(!pending.add(id(0), a));
         // The cluster knows the dir of partition 0.

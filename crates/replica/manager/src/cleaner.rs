@@ -70,7 +70,8 @@ struct Failure {
 
 impl Failure {
     fn lasts(&self, place: &Place, now: Millis) -> bool {
-        let (dir, free) = (&place.dir, place.dir.space().measured().map_or(0, |(_, free)| free));
+        let dir = &place.dir;
+        let free = place.dir.space().measured().map_or(0, |(_, free)| free);
         // New segments may shrink, even if older ones cannot.
         let has_changed =
             |(before, sealed)| free >= before + MORE_ROOM || place.reader.sealed_end() != sealed;
@@ -125,7 +126,8 @@ impl Cleaner {
             last: LastCleaning::default(),
         };
         let threads = Mutex::new(Some(Vec::new()));
-        let (backlog, pace) = (Mutex::new(backlog), Pace::default());
+        let backlog = Mutex::new(backlog);
+        let pace = Pace::default();
         Self { registry, dirs, due: Mutex::default(), backlog, pace, threads }
     }
 
@@ -149,7 +151,9 @@ impl Cleaner {
     fn add_thread(self: &Arc<Self>, count: usize) -> io::Result<()> {
         let mut threads = self.threads.lock();
         let Some(threads) = threads.as_mut().filter(|threads| threads.len() < count) else { return Ok(()) };
-        let (number, worker, cleaner) = (threads.len(), Worker::default(), Arc::clone(self));
+        let number = threads.len();
+        let worker = Worker::default();
+        let cleaner = Arc::clone(self);
         let alarm = Arc::clone(&worker.alarm);
         worker.start(&format!("log-cleaner-{number}"), move || cleaner.run(number, &alarm))?;
         threads.push(worker);
@@ -195,7 +199,8 @@ impl Cleaner {
             rest: Rest::new(busy_since),
             skipped: Default::default(),
         };
-        let (started, dir) = (self.registry.clock.monotonic(), &log.place.dir);
+        let started = self.registry.clock.monotonic();
+        let dir = &log.place.dir;
         dir.activity.note_use();
         let repairs = dir.counts.repaired.get();
         let space = dir.storage.space().ok().map(|(_, free)| (free, log.place.reader.sealed_end()));
@@ -207,8 +212,8 @@ impl Cleaner {
             Ok(None) => {}
             Err(fault) => {
                 if let Some(wait) = report(&replica, &log.place, &fault) {
-                    let (retry, space) =
-                        (self.registry.clock.ticks().plus(wait), space.filter(|_| is_full(&fault)));
+                    let retry = self.registry.clock.ticks().plus(wait);
+                    let space = space.filter(|_| is_full(&fault));
                     self.backlog.lock().failed.insert(replica.id(), Failure { retry, repairs, space });
                 }
             }
@@ -218,7 +223,8 @@ impl Cleaner {
     }
 
     fn take_dirtiest(&self) -> Option<(Arc<Replica>, Taken)> {
-        let (now, wall) = (self.registry.clock.ticks(), self.registry.clock.wall());
+        let now = self.registry.clock.ticks();
+        let wall = self.registry.clock.wall();
         let is_old = now.since(self.backlog.lock().listed) >= self.registry.config().cleaner.backoff_ms;
         let lists = is_old || self.due.lock().is_empty();
         if lists {
@@ -244,7 +250,8 @@ impl Cleaner {
     /// logs.
     fn list_due(&self, now: Millis, wall: Millis) -> Vec<(f64, TopicPartitionId)> {
         let failed = {
-            let (failed, by_id) = (&mut self.backlog.lock().failed, |id| self.registry.by_id(id));
+            let failed = &mut self.backlog.lock().failed;
+            let by_id = |id| self.registry.by_id(id);
             failed
                 .retain(|id, failure| by_id(*id).is_some_and(|replica| failure.lasts(&replica.place(), now)));
             failed.clone()
@@ -276,7 +283,9 @@ fn is_compacted(topic: &HostedTopic) -> bool {
 
 /// Assesses the log of a replica. `None` if it has nothing to clean, or is not compacted any more.
 fn dirtiness(replica: &Replica, now: Millis) -> Option<Dirtiness> {
-    let (place, view, settings) = (replica.place(), replica.view(), replica.settings.load());
+    let place = replica.place();
+    let view = replica.view();
+    let settings = replica.settings.load();
     let cleaned_to = place.reader.cleaned_to();
     // Most logs are clean. This check avoids listing their segments.
     let is_clean = place.reader.sealed_end() <= cleaned_to.unwrap_or(view.log_start);

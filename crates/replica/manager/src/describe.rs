@@ -108,7 +108,8 @@ pub(crate) fn describe(
         if !wanted(&replica.name) || replica.place().dir.hangs() {
             return;
         }
-        let (view, place) = (replica.view(), replica.place());
+        let view = replica.view();
+        let place = replica.place();
         let mut add = |dir: usize, size, lag: i64, is_future| {
             if let Some(at) = positions[dir] {
                 let name = replica.name.clone();

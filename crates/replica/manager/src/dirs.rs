@@ -134,7 +134,8 @@ impl Dir {
 
     /// Begins a probe of the disk, and returns its number. `None` if no thread can be started.
     pub(crate) fn probe(self: &Arc<Self>) -> Option<u64> {
-        let (dir, worker) = (Arc::clone(self), &self.threads.probe);
+        let dir = Arc::clone(self);
+        let worker = &self.threads.probe;
         let work = move || {
             while dir.threads.probe.alarm.sleep(std::time::Duration::from_secs(3_600)) {
                 dir.activity.probe_if_asked(|| dir.storage.probe());

@@ -99,7 +99,8 @@ pub(crate) struct Full {
 /// Checks the free space of a log dir. Returns `None` if its disk has room.
 pub(crate) fn check(dir: &Dir) -> Option<Full> {
     let space = dir.space();
-    let (accepted_all, reserved) = (space.accepts(false), space.reserved.load(Ordering::Relaxed));
+    let accepted_all = space.accepts(false);
+    let reserved = space.reserved.load(Ordering::Relaxed);
     let measured = dir.storage.space().and_then(|space| Ok((space, dir.storage.reserve_size()?)));
     let ((total, free), reserve) = match measured {
         Ok(measured) => measured,

@@ -15,7 +15,8 @@ const MIN_BYTES: u64 = 1 << 20;
 
 /// Starts the thread of a dir.
 pub(crate) fn start(dir: &Arc<Dir>, registry: Arc<Registry>) -> io::Result<()> {
-    let (own, alarm) = (Arc::clone(dir), Arc::clone(&dir.threads.flusher.alarm));
+    let own = Arc::clone(dir);
+    let alarm = Arc::clone(&dir.threads.flusher.alarm);
     dir.threads.flusher.start(&format!("log-flusher-{}", dir.number), move || {
         while alarm.sleep(INTERVAL) {
             flush(&own, &registry, &|| alarm.is_stopped());

@@ -86,14 +86,16 @@ type Batches = SmallVec<[(Stamped, BatchInfo, Option<TransactionEnd>); 4]>;
 /// not know the leader of that epoch yet.
 fn parse(records: &Bytes, epoch: LeaderEpoch) -> Result<Batches, Refusal> {
     let mut parsed = Batches::new();
-    let (mut expected, mut at) = (0, 0);
+    let mut expected = 0;
+    let mut at = 0;
     for batch in batches_lenient(records.clone()) {
         let batch = batch.map_err(|error| Refusal::Batch { at, error })?;
         batch.verify_crc().map_err(|error| Refusal::Batch { at, error })?;
         batch.compression().map_err(|error| Refusal::Batch { at, error })?;
         at += batch.bytes.len();
         let header = &batch.header;
-        let (base, last) = (header.base_offset, header.last_offset());
+        let base = header.base_offset;
+        let last = header.last_offset();
         if base < expected || header.last_offset_delta < 0 || last == Offset::MAX {
             return Err(Refusal::Offsets { base, last, expected });
         }
@@ -131,7 +133,8 @@ impl Replica {
         if self.is_offline() {
             return Err(FollowError::Offline);
         }
-        let (now, wall) = (self.clock.ticks(), self.clock.wall());
+        let now = self.clock.ticks();
+        let wall = self.clock.wall();
         let (result, wakeup, bytes) = self.with(|owned| {
             if !follows(owned, sent.leader) || owned.partition.position().log_end != sent.offset {
                 return Err(FollowError::OutOfDate);
@@ -153,7 +156,8 @@ impl Replica {
             let written = self.write_batches(owned, &parsed, sent, &mut effects);
             // After an error, the log may still have the first batches.
             let end = owned.log.as_ref().map_or(0, Log::log_end);
-            let (mut bytes, before) = (0, owned.partition.log_end());
+            let mut bytes = 0;
+            let before = owned.partition.log_end();
             for (stamped, facts, transaction_end) in &parsed {
                 if facts.base_offset >= before && facts.last_offset < end {
                     bytes += stamped.size_in_bytes();
@@ -163,7 +167,8 @@ impl Replica {
             }
             owned.count_appended(bytes);
             if written.is_ok() {
-                let (high_watermark, log_start) = (sent.high_watermark, sent.log_start);
+                let high_watermark = sent.high_watermark;
+                let log_start = sent.log_start;
                 owned.partition.on(now, Event::LeaderProgress { high_watermark, log_start }, &mut effects);
                 // The possible effects are another log start, and the end of a loss.
                 self.perform(owned, &mut effects);
@@ -207,8 +212,9 @@ impl Replica {
         effects: &mut Effects,
     ) -> Result<(), FollowError> {
         let Some((first, ..)) = parsed.first() else { return Ok(()) };
-        let (base, last, end) =
-            (first.header.base_offset, first.header.last_offset(), owned.partition.log_end());
+        let base = first.header.base_offset;
+        let last = first.header.last_offset();
+        let end = owned.partition.log_end();
         if base < end {
             if !owned.partition.may_start_over(last, sent.log_start) {
                 return Err(Refusal::Offsets { base, last, expected: end }.into());

@@ -60,7 +60,8 @@ mod tests {
 
     #[test]
     fn removes_a_replica_until_it_is_added_again() {
-        let (followed, replica) = (Followed::default(), Arc::new(AtomicBool::new(true)));
+        let followed = Followed::default();
+        let replica = Arc::new(AtomicBool::new(true));
         followed.add(ID, &replica);
         followed.add(ID, &replica);
         assert_eq!(followed.retain(leads).len(), 1);
@@ -76,12 +77,14 @@ mod tests {
 
     #[test]
     fn keeps_a_replica_that_leads_again_during_its_removal() {
-        let (followed, replica) = (Followed::default(), Arc::new(AtomicBool::new(false)));
+        let followed = Followed::default();
+        let replica = Arc::new(AtomicBool::new(false));
         followed.add(ID, &replica);
         let (checked, check) = mpsc::channel();
         let (done, added) = mpsc::channel();
         std::thread::scope(|scope| {
-            let (followed, replica) = (&followed, &replica);
+            let followed = &followed;
+            let replica = &replica;
             scope.spawn(move || {
                 check.recv().expect("checked");
                 replica.store(true, Ordering::Release);

@@ -128,7 +128,8 @@ impl FutureLog {
 }
 
 fn copy(log: &mut Log, source: &Arc<LogReader>, max_bytes: usize) -> Result<usize, CopyError> {
-    let (start, end) = (source.log_start(), source.log_end());
+    let start = source.log_start();
+    let end = source.log_end();
     let from = log.log_end().max(start);
     let mut bytes = 0;
     let mut batches: Vec<Stamped> = Vec::new();
@@ -168,7 +169,8 @@ fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyE
             break;
         }
     }
-    let (end, log_end) = (source.log_end(), log.log_end());
+    let end = source.log_end();
+    let log_end = log.log_end();
     if log_end != end {
         return Err(CopyError::Read(ReadError::OutOfRange {
             offset: log_end,
@@ -252,8 +254,10 @@ mod tests {
 
     #[test]
     fn truncates_before_the_next_copy_when_truncation_failed() {
-        let (here, there) = (tempfile::tempdir().expect("a dir"), tempfile::tempdir().expect("a dir"));
-        let (here, there) = (dir(here.path()), dir(there.path()));
+        let here = tempfile::tempdir().expect("a dir");
+        let there = tempfile::tempdir().expect("a dir");
+        let here = dir(here.path());
+        let there = dir(there.path());
         let name = TopicPartition::new("t", 0);
         let mut log = here.storage.create_log(&name, TopicId::METADATA, Arc::default()).expect("created");
         let copy = there.storage.create_future(&name, TopicId::METADATA, Arc::default()).expect("created");
@@ -279,7 +283,8 @@ mod tests {
         assert_eq!(first_difference(&[(0, 0), (2, 100)], &log[..2], 0), None);
         assert_eq!(first_difference(&[(0, 0), (3, 120)], &log, 0), Some(100));
         assert_eq!(first_difference(&[(0, 0), (2, 100), (4, 150)], &log, 0), Some(150));
-        let (copy, log) = ([(0, 0), (2, 100), (5, 150)], [(2, 120), (5, 150)]);
+        let copy = [(0, 0), (2, 100), (5, 150)];
+        let log = [(2, 120), (5, 150)];
         assert_eq!(first_difference(&copy, &log, 120), None, "the difference was deleted since");
         assert_eq!(first_difference(&[], &[], 0), None);
     }

@@ -175,7 +175,8 @@ mod tests {
 
     #[test]
     fn hangs_when_one_operation_does_not_end() {
-        let (mut ages, activity) = (Ages::default(), Activity::default());
+        let mut ages = Ages::default();
+        let activity = Activity::default();
         activity.run(|| {
             assert_eq!(states(&mut ages, &activity, 2), [Answers, Stalls]);
             activity.run(|| ());
@@ -186,7 +187,8 @@ mod tests {
 
     #[test]
     fn hangs_without_a_stall_when_only_the_probe_waits() {
-        let (mut ages, activity) = (Ages::default(), Activity::default());
+        let mut ages = Ages::default();
+        let activity = Activity::default();
         activity.ask_for_probe();
         activity.probe_if_asked(|| assert_eq!(states(&mut ages, &activity, 3), [Answers, Answers, Hangs]));
         assert_eq!(states(&mut ages, &activity, 1), [Returns]);
@@ -194,7 +196,8 @@ mod tests {
 
     #[test]
     fn probes_only_a_disk_that_is_in_use() {
-        let (mut ages, activity) = (Ages::default(), Activity::default());
+        let mut ages = Ages::default();
+        let activity = Activity::default();
         assert!(!ages.update(&activity, 60_000));
         activity.run(|| ());
         assert!(ages.update(&activity, 500));

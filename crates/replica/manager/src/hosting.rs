@@ -211,7 +211,8 @@ impl Hosting {
         if self.closed {
             return dir.activity.set_state(DiskState::Answers);
         }
-        let (image, mut replicas) = (registry.image(), Vec::new());
+        let image = registry.image();
+        let mut replicas = Vec::new();
         registry.each_in(dir, |replica| replicas.push(Arc::clone(replica)));
         let topics: HashSet<TopicId> = replicas.iter().map(|replica| replica.topic_id).collect();
         self.apply_topic_configs(&image, &image, true);
@@ -244,7 +245,8 @@ impl Hosting {
     /// Removes the replicas that this broker no longer holds.
     fn remove_replicas(&mut self, delta: &TopicsDelta) {
         let registry = Arc::clone(&self.parts.registry);
-        let (mut remaining, mut removed) = (Vec::new(), Vec::new());
+        let mut remaining = Vec::new();
+        let mut removed = Vec::new();
         let deleted = delta.deleted.iter().map(|topic| (topic, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, false));
         let changed = delta.changed.iter().map(|(_, topic)| (topic, ErrorCode::NOT_LEADER_OR_FOLLOWER, true));
         for (topic, why, exists) in deleted.chain(changed) {
@@ -387,7 +389,8 @@ impl Hosting {
 
     /// Reports the log's dir to the controller if the controller has assigned another one.
     fn check_dir(&self, replica: &Replica, assigned: &Assigned) {
-        let (here, assigned) = (replica.reported_dir(), assigned.directory_of(self.parts.registry.node));
+        let here = replica.reported_dir();
+        let assigned = assigned.directory_of(self.parts.registry.node);
         let (Some(here), Some(assigned)) = (here, assigned) else { return };
         if here == assigned || replica.is_offline() {
             return;
@@ -402,7 +405,8 @@ impl Hosting {
     /// Makes a replica lead or follow, as the image says.
     fn apply_role(&mut self, replica: &Arc<Replica>, assigned: &Assigned, settings: &TopicConfig) {
         let Parts { registry, in_sync, .. } = &self.parts;
-        let (before, leader_epoch) = (replica.view(), assigned.leader_epoch);
+        let before = replica.view();
+        let leader_epoch = assigned.leader_epoch;
         let leads = assigned.leader == registry.node;
         let event = if leads {
             Event::Lead(LeaderTerm {
@@ -476,7 +480,8 @@ impl Hosting {
         let mut has_loss = self.logs.has_loss();
         self.parts.registry.each(|replica| has_loss |= replica.has_lost_records());
         let Logs { found, futures, damaged, .. } = std::mem::take(&mut self.logs);
-        let (image, node) = (self.parts.registry.image(), self.parts.registry.node);
+        let image = self.parts.registry.image();
+        let node = self.parts.registry.node;
         let counts = |name: &TopicPartition| {
             let partition = image.partition(&name.topic, name.partition);
             partition.is_some_and(|partition| partition.is_in_sync(node) || partition.elr.contains(&node))

@@ -110,7 +110,8 @@ impl InSync {
     /// Passes the controller's answers to the leaders. Logs one line for all changes, and one for all
     /// refusals.
     pub(crate) fn answered(&self, answers: Vec<(TopicPartitionId, IsrProposal, IsrAnswer)>) {
-        let (mut changed, mut refused) = (FirstFew::default(), FirstFew::default());
+        let mut changed = FirstFew::default();
+        let mut refused = FirstFew::default();
         for (id, asked, answer) in answers {
             let Some(replica) = self.unlocked(id) else { continue };
             match &answer {
@@ -137,7 +138,8 @@ impl InSync {
     /// Processes a response. True if the next request must wait, because a proposal was refused or must be
     /// repeated.
     fn finish(&self, mut proposals: Proposals, response: Result<AlterPartitionResponse, ErrorCode>) -> bool {
-        let (mut pause, mut answers) = (false, Vec::new());
+        let mut pause = false;
+        let mut answers = Vec::new();
         let response = response.and_then(|response| match ErrorCode(response.error_code) {
             ErrorCode::NONE => Ok(response),
             error => Err(error),
@@ -177,7 +179,8 @@ impl InSync {
 async fn run(in_sync: Weak<InSync>, signal: Arc<Signal>, controller: Arc<dyn ControllerLink>) {
     while !signal.is_stopped() {
         let Some(strong) = in_sync.upgrade() else { return };
-        let (node, broker_epoch) = (strong.registry.node, strong.registry.broker_epoch());
+        let node = strong.registry.node;
+        let broker_epoch = strong.registry.broker_epoch();
         let proposals: Proposals =
             broker_epoch.map(|_| strong.take().into_iter().collect()).unwrap_or_default();
         drop(strong);

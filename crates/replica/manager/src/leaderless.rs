@@ -65,7 +65,8 @@ impl Leaderless {
         if self.waiting.lock().warn_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        let (reports, image) = (self.reports(), self.registry.image());
+        let reports = self.reports();
+        let image = self.registry.image();
         let Some(replica) = reports.first().and_then(|(id, _)| self.registry.by_id(*id)) else { return };
         let Some(partition) = image.partition(&replica.name.topic, replica.name.partition) else { return };
         let is_absent = |node: &&i32| image.broker(**node).is_none_or(|broker| !broker.is_active());

@@ -51,8 +51,12 @@ pub(crate) fn load(
     alarm: &Arc<Alarm>,
     clock: &dyn Clock,
 ) -> Result<(Vec<Arc<Dir>>, Logs), Fault> {
-    let (mut dirs, mut logs, mut places) = (Vec::new(), Logs::default(), HashMap::new());
-    let (count, mut failed, mut missing) = (storages.len(), 0, Vec::new());
+    let mut dirs = Vec::new();
+    let mut logs = Logs::default();
+    let mut places = HashMap::new();
+    let count = storages.len();
+    let mut failed = 0;
+    let mut missing = Vec::new();
     for (number, storage) in storages.into_iter().enumerate() {
         let dir = Arc::new(Dir::open(number, storage, options, alarm)?);
         dirs.push(Arc::clone(&dir));
@@ -72,7 +76,8 @@ pub(crate) fn load(
             dir.fail(&fault);
             continue;
         }
-        let (found, damaged) = (std::mem::take(&mut *finder.found.lock()), finder.damaged.into_inner());
+        let found = std::mem::take(&mut *finder.found.lock());
+        let damaged = finder.damaged.into_inner();
         for name in found.iter().map(|found| found.log.partition()).chain(&damaged) {
             let second = dir.path().join(name.to_string());
             if let Some(first) = places.insert(name.clone(), second.clone()) {

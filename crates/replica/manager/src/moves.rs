@@ -207,7 +207,8 @@ fn replace(replica: &Replica, future: &Arc<FutureLog>) -> bool {
         if let (Some(old), Some(aside)) = (old, aside) {
             from.check(from.storage.remove_aside(old, aside));
         }
-        let (from, to) = (from.path().display(), future.dir.path().display());
+        let from = from.path().display();
+        let to = future.dir.path().display();
         tracing::info!("{}: moved from log dir {from} to {to}", replica.name);
         true
     })

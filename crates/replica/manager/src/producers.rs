@@ -50,7 +50,8 @@ impl Owned {
         let (Some(log), Some(producers)) = (&mut self.log, self.partition.producers_mut()) else {
             return Ok(false);
         };
-        let (all, end) = (producers.all_aborted(), log.reader().aborted_end());
+        let all = producers.all_aborted();
+        let end = log.reader().aborted_end();
         if all.len() < 2 * KEPT_ABORTED || self.lacks_producers {
             return Ok(false);
         }

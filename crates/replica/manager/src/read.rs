@@ -100,7 +100,8 @@ impl Replica {
             Ok(Some(end)) => return Fetched { diverging: Some(end), ..refuse(ErrorCode::NONE) },
             Err(code) => return refuse(code),
         }
-        let (from, bound) = (request.position.from, request.reader.bound(&view));
+        let from = request.position.from;
+        let bound = request.reader.bound(&view);
         if from < view.local_start && from < bound {
             return self.read_remote(view, request);
         }

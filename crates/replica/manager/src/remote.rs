@@ -118,7 +118,8 @@ impl Replica {
         if matches!(reader, ReadAs::Follower(_)) {
             return Fetched::empty(view, ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
         }
-        let (from, wants_aborted) = (position.from, reader == ReadAs::Committed);
+        let from = position.from;
+        let wants_aborted = reader == ReadAs::Committed;
         let offsets = from..view.local_start.min(reader.bound(&view));
         let read = RemoteRead { offsets, max_bytes, at_least_one_batch, wants_aborted };
         let nothing =

@@ -53,7 +53,8 @@ impl Repairs {
 
     /// Does the work that is due. Returns the time in ms until the next work; `None` if there is no damage.
     pub(crate) fn run(&mut self) -> Option<i64> {
-        let (registry, now) = (Arc::clone(&self.parts.registry), self.parts.registry.clock.ticks());
+        let registry = Arc::clone(&self.parts.registry);
+        let now = self.parts.registry.clock.ticks();
         self.inspected.retain(|_, at| now.since(*at) < INSPECTED_MS);
         for (id, segment) in self.dir.take_suspects() {
             registry.by_id(id).inspect(|replica| self.inspect(replica, segment, now));
@@ -82,7 +83,9 @@ impl Repairs {
         if let Entry::Vacant(entry) = self.inspected.entry((replica.id(), segment)) {
             entry.insert(now);
             let end = reader.segments().iter().map(|next| next.base_offset).find(|base| *base > segment);
-            let (mut from, mut buffer, end) = (segment, Vec::new(), end.unwrap_or_else(|| reader.log_end()));
+            let mut from = segment;
+            let mut buffer = Vec::new();
+            let end = end.unwrap_or_else(|| reader.log_end());
             while from < end && !self.is_stopped() {
                 match reader.scrub(from, &mut buffer) {
                     Ok(scrubbed) => from = scrubbed.map_or(end, |scrubbed| scrubbed.next),
@@ -115,7 +118,8 @@ impl Repairs {
             // A withdrawal begins before the image is read. So no return is sent after the image that the
             // rules see.
             self.parts.assignments.set_withdrawn(replica, Withdrawal::Repair, case.repair.withdraws());
-            let (now, image) = (registry.clock.ticks(), registry.image());
+            let now = registry.clock.ticks();
+            let image = registry.image();
             if replica.is_offline() {
                 return (!replica.place().dir.is_offline()).then(|| now.plus(PAUSE_MS));
             }
@@ -198,7 +202,8 @@ impl Repairs {
 
     /// Logs and counts the damage that is new, and that is gone.
     fn log_changes(&self, replica: &Replica, case: &mut Case) {
-        let (reader, name) = (Arc::clone(&replica.place().reader), &replica.name);
+        let reader = Arc::clone(&replica.place().reader);
+        let name = &replica.name;
         let known = reader.damage();
         for Damage { offsets, .. } in case.found.extract_if(.., |found| !overlaps(found, &known)) {
             let outcome = if offsets.end > reader.log_start() { "repaired" } else { "deleted the damaged" };

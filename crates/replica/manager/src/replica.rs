@@ -362,8 +362,11 @@ impl Replica {
     /// leader does not know yet how much was acknowledged. Memory use is limited to the largest batch and the
     /// reader's chunk.
     pub fn batches(self: &Arc<Self>, from: Offset) -> impl Iterator<Item = Result<Batch, ReadError>> + use<> {
-        let (end, replica, mut place) = (self.view().log_end, Arc::clone(self), self.place.load_full());
-        let (mut next, mut batches) = (from, place.reader.batches_from(from));
+        let end = self.view().log_end;
+        let replica = Arc::clone(self);
+        let mut place = self.place.load_full();
+        let mut next = from;
+        let mut batches = place.reader.batches_from(from);
         std::iter::from_fn(move || {
             loop {
                 match batches.next()? {

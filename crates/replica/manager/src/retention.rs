@@ -146,9 +146,12 @@ impl Retention {
 
     /// Deletes the old segments of all logs. Returns the duration of the check without the deletions.
     fn delete_old_segments(&self) -> Duration {
-        let (clock, alarm) = (&self.registry.clock, self.alarm());
-        let (started, wall) = (clock.monotonic(), clock.wall());
-        let (mut due, mut warned) = (Vec::new(), self.warned.lock());
+        let clock = &self.registry.clock;
+        let alarm = self.alarm();
+        let started = clock.monotonic();
+        let wall = clock.wall();
+        let mut due = Vec::new();
+        let mut warned = self.warned.lock();
         let before = std::mem::take(&mut *warned);
         self.registry.each_in(&self.dir, |replica| {
             match replica
@@ -189,7 +192,8 @@ impl Retention {
     /// Removes the files of one segment: on a full disk at once, otherwise when their delay is over. Returns
     /// false if there are none.
     fn remove_next_files(&self) -> bool {
-        let (dir, mut files) = (&self.dir, self.files.lock());
+        let dir = &self.dir;
+        let mut files = self.files.lock();
         let is_due = |at| at <= self.registry.clock.ticks() || !dir.space().accepts(false);
         let next = files.segments.first_entry().filter(|first| is_due(first.key().0));
         let Some(head) = next.map(|first| first.remove()) else { return false };
@@ -209,7 +213,8 @@ impl Replica {
         if owned.log.is_none() || self.is_offline() || self.disk_state() != DiskState::Answers {
             return None;
         }
-        let (settings, place) = (self.settings.load(), self.place());
+        let settings = self.settings.load();
+        let place = self.place();
         let needs_age = limits(&settings).ms >= 0 || settings.tiering.is_some();
         let segments = place.reader.segments();
         let active = segments.last().map_or(0, |segment| segment.base_offset);
@@ -218,7 +223,8 @@ impl Replica {
 
     /// Applies the rules of retention to the log. `None` if there is nothing to do or to report.
     fn check_retention(&self, owned: &Owned, now: Millis) -> Option<Due> {
-        let (segments, partition) = (self.stored_segments(owned, now)?, &owned.partition);
+        let segments = self.stored_segments(owned, now)?;
+        let partition = &owned.partition;
         let log = StoredLog {
             segments: &segments,
             log_start: partition.local_start(),
@@ -297,7 +303,8 @@ impl Replica {
     /// Removes the segments below the log start from the log. Returns the files that are left to remove.
     /// Does not take the partition's lock, because appends would then wait for syncs.
     fn detach_expired(&self, dir: &Dir) -> Option<DetachedHead> {
-        let (place, mut head) = (Arc::clone(&self.place()), DetachedHead::default());
+        let place = Arc::clone(&self.place());
+        let mut head = DetachedHead::default();
         if !self.is_in_service() || place.dir.number != dir.number {
             return None;
         }

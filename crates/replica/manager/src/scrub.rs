@@ -25,12 +25,14 @@ const MIN_STEP: u64 = 4 << 10;
 
 /// Starts the thread of a dir.
 pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
-    let (own, registry) = (Arc::clone(dir), Arc::clone(&parts.registry));
+    let own = Arc::clone(dir);
+    let registry = Arc::clone(&parts.registry);
     let mut repairs = Repairs::new(parts.clone(), Arc::clone(dir));
     dir.threads.scrub.start(&format!("log-scrub-{}", dir.number), move || {
         let delay =
             Duration::from_millis(registry.config().dirs.log_initial_task_delay_ms.max(0).unsigned_abs());
-        let (mut due, mut pass) = (registry.clock.monotonic().saturating_add(delay), None);
+        let mut due = registry.clock.monotonic().saturating_add(delay);
+        let mut pass = None;
         loop {
             if registry.config().dirs.scrub_rate > 0 && due <= registry.clock.monotonic() {
                 let began = registry.clock.monotonic();
@@ -77,7 +79,8 @@ fn step(dir: &Dir, registry: &Registry, current: &mut Option<Pass>) -> Duration 
         Err(wait_ms) => return millis(wait_ms.min(MAX_SLEEP_MS)),
     };
     let bytes = pass.verify_next(dir, registry);
-    let (now, is_over) = (registry.clock.ticks(), pass.logs.is_empty());
+    let now = registry.clock.ticks();
+    let is_over = pass.logs.is_empty();
     if is_over || now.since(pass.saved) >= SAVE_MS {
         pass.save(dir);
         pass.saved = now;
@@ -98,7 +101,8 @@ fn step(dir: &Dir, registry: &Registry, current: &mut Option<Pass>) -> Duration 
 
 /// Continues the stored pass, or begins the next one. The error is the time in ms until that is due.
 fn plan(dir: &Dir, registry: &Registry) -> Result<Pass, i64> {
-    let (wall, interval_ms) = (registry.clock.wall(), registry.config().dirs.scrub_interval_ms);
+    let wall = registry.clock.wall();
+    let interval_ms = registry.config().dirs.scrub_interval_ms;
     let (began, next) = match dir.check(dir.storage.scrub_position()).ok_or(IDLE_MS)? {
         Some(ScrubPosition { began, next: None }) if (0..interval_ms).contains(&wall.since(began)) => {
             dir.counts.progress.store(1f64.to_bits(), Ordering::Relaxed);
@@ -107,7 +111,9 @@ fn plan(dir: &Dir, registry: &Registry) -> Result<Pass, i64> {
         Some(ScrubPosition { began, next: Some(next) }) => (began, Some(next)),
         _ => (wall, None),
     };
-    let (mut logs, mut total, mut done) = (Vec::new(), 0, 0);
+    let mut logs = Vec::new();
+    let mut total = 0;
+    let mut done = 0;
     registry.each_in(dir, |replica| {
         total += replica.size();
         match &next {

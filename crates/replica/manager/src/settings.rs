@@ -50,7 +50,8 @@ mod tests {
             ..TopicConfig::clone(&BrokerConfig::default().topic_defaults)
         };
         let jitter = |topic: &TopicConfig, partition| log_config(topic, partition).segment_jitter_ms;
-        let (none, some) = (with(0), with(1000));
+        let none = with(0);
+        let some = with(1000);
         assert!((0..100).all(|partition| jitter(&none, partition) == 0));
         assert!((0..100).all(|partition| (0..1000).contains(&jitter(&some, partition))));
         assert_ne!(jitter(&some, 0), jitter(&some, 1));

@@ -59,7 +59,8 @@ impl Syncer {
     ) -> std::io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let start = |_| {
-            let (run, failed) = (Arc::clone(&shared), failed.clone());
+            let run = Arc::clone(&shared);
+            let failed = failed.clone();
             worker::spawn(name, move || run.work(&failed))
         };
         let threads = (0..THREADS).map(start).collect::<std::io::Result<_>>()?;

@@ -124,7 +124,9 @@ mod tests {
 
     #[test]
     fn limits_steady_stream_to_rate() {
-        let (mut window, mut sent, rate) = (QuotaWindow::new(11, 1000), 0u64, 10_000);
+        let mut window = QuotaWindow::new(11, 1000);
+        let mut sent = 0u64;
+        let rate = 10_000;
         for now in 0..60_000 {
             if !window.is_above(Millis(now), rate) {
                 window.record(Millis(now), 700);

@@ -133,7 +133,8 @@ mod tests {
 
     #[tokio::test]
     async fn timeout_limits_replication_but_not_the_disk() {
-        let (syncing, replicating) = (Pending::new(1), Pending::new(1));
+        let syncing = Pending::new(1);
+        let replicating = Pending::new(1);
         syncing.set_replicated();
         let tickets = [Ticket(Some(Arc::clone(&syncing))), Ticket(Some(replicating))];
         let sync = async {

@@ -103,7 +103,8 @@ pub fn marker(
 /// # Errors
 /// [`Fault`] if the store fails.
 pub fn abort_markers(log: &Log, offsets: Range<Offset>) -> Result<Vec<Batch>, Fault> {
-    let (reader, epochs) = (log.reader(), LeaderEpochs::new(log.epochs()));
+    let reader = log.reader();
+    let epochs = LeaderEpochs::new(log.epochs());
     let stored_end = reader.aborted_end();
     let mut aborted = reader.aborted(offsets.clone(), stored_end)?;
     aborted.extend(load::replay(log).0.aborted(offsets.start.max(stored_end), offsets.end));

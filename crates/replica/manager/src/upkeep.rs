@@ -66,7 +66,8 @@ impl Upkeep {
 
     /// Starts the thread.
     pub(crate) fn start(self: &Arc<Self>) -> io::Result<()> {
-        let (upkeep, worker) = (Arc::clone(self), &self.dir.threads.upkeep);
+        let upkeep = Arc::clone(self);
+        let worker = &self.dir.threads.upkeep;
         let alarm = Arc::clone(&worker.alarm);
         worker.start(&format!("log-upkeep-{}", self.dir.number), move || {
             while alarm.sleep(upkeep.run(upkeep.parts.registry.clock.ticks())) {}
@@ -75,7 +76,8 @@ impl Upkeep {
 
     /// Runs the jobs that are due at `now` (monotonic). Returns the time until the next run.
     pub(crate) fn run(&self, now: Millis) -> Duration {
-        let (dir, agenda) = (&self.dir, &self.dir.agenda);
+        let dir = &self.dir;
+        let agenda = &self.dir.agenda;
         if dir.activity.state() == DiskState::Returns {
             self.hosting.lock().resume(dir);
         }
@@ -112,7 +114,8 @@ impl Upkeep {
 
     fn expire_producers(&self) {
         let registry = &self.parts.registry;
-        let (now, after_ms) = (registry.clock.wall(), registry.config().producer_id_expiration_ms.into());
+        let now = registry.clock.wall();
+        let after_ms = registry.config().producer_id_expiration_ms.into();
         registry.each_in(&self.dir, |replica| {
             replica.with(|owned| owned.partition.expire_producers(now, after_ms));
         });
@@ -129,7 +132,8 @@ impl Upkeep {
 
     /// Writes the files that a restart needs to skip valid parts of the logs.
     pub(crate) fn checkpoint_logs(&self) {
-        let (dir, registry) = (&self.dir, &self.parts.registry);
+        let dir = &self.dir;
+        let registry = &self.parts.registry;
         if dir.is_offline() {
             return;
         }
@@ -144,7 +148,8 @@ impl Upkeep {
     /// Writes Kafka's checkpoint files. Each file costs a sync, so they are written only if a high watermark
     /// has changed.
     pub(crate) fn checkpoint_high_watermarks(&self) {
-        let (dir, mut any) = (&self.dir, false);
+        let dir = &self.dir;
+        let mut any = false;
         self.parts.registry.each_in(dir, |replica| any |= replica.store_high_watermark());
         if any && !dir.is_offline() {
             dir.check(dir.storage.write_kafka_checkpoints());

@@ -21,7 +21,8 @@ pub(crate) fn start(worker: &Worker, parts: Parts) -> io::Result<()> {
     let alarm = Arc::clone(&worker.alarm);
     worker.start("log-watchdog", move || {
         let mut ages: Vec<Ages> = parts.dirs.opened().iter().map(|_| Ages::default()).collect();
-        let (mut before, mut tick) = (parts.registry.clock.ticks(), TICK_MS.0);
+        let mut before = parts.registry.clock.ticks();
+        let mut tick = TICK_MS.0;
         while alarm.sleep(Duration::from_millis(tick.unsigned_abs())) {
             handle_failed_dirs(&parts);
             let now = parts.registry.clock.ticks();
@@ -43,7 +44,8 @@ fn watch(parts: &Parts, dir: &Arc<Dir>, ages: &mut Ages, passed: i64) {
     if ages.update(&dir.activity, passed) {
         dir.probe();
     }
-    let (before, timeout_ms) = (dir.activity.state(), parts.registry.config().dirs.hang_timeout_ms);
+    let before = dir.activity.state();
+    let timeout_ms = parts.registry.config().dirs.hang_timeout_ms;
     let state = ages.judge(before, timeout_ms);
     if state != before {
         dir.activity.set_state(state);
@@ -66,7 +68,9 @@ fn watch(parts: &Parts, dir: &Arc<Dir>, ages: &mut Ages, passed: i64) {
 
 /// Withdraws the replicas of a dir that other replicas can replace. Returns their number.
 fn withdraw(parts: &Parts, dir: &Dir) -> usize {
-    let (image, node, mut count) = (parts.registry.image(), parts.registry.node, 0);
+    let image = parts.registry.image();
+    let node = parts.registry.node;
+    let mut count = 0;
     let is_replaceable = |replica: &Replica| {
         let partition = image.partition_by_id(replica.topic_id, replica.name.partition);
         partition.is_some_and(|partition| partition.isr.iter().any(|other| *other != node))

@@ -29,7 +29,8 @@ impl AddRaftVoter {
             endpoints: endpoints.collect(),
         };
         self.0.check_endpoints("Add", &voter)?;
-        let (wait, timeout_ms) = (request.ack_when_committed, request.timeout_ms.into());
+        let wait = request.ack_when_committed;
+        let timeout_ms = request.timeout_ms.into();
         Ok(VoterChange::Add { voter, wait, timeout_ms })
     }
 }

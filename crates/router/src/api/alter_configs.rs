@@ -55,7 +55,8 @@ where
 
     fn handle(&self, ctx: &RequestContext, mut request: AlterConfigsRequest) -> Reply<AlterConfigsResponse> {
         let named = request.resources.iter().map(|one| (one.resource_type, one.resource_name.as_str()));
-        let (own, mut refused) = (OwnResources::count(self.own.node_id, named), Vec::new());
+        let own = OwnResources::count(self.own.node_id, named);
+        let mut refused = Vec::new();
         request.resources.retain(|resource| {
             let once = own.check_once(resource.resource_type, &resource.resource_name);
             let allowed = once.and_then(|()| check_broker_change(ctx, resource.resource_type));
@@ -77,7 +78,8 @@ impl ControllerRequest for AlterConfigsRequest {
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<AlterConfigsResponse> {
         let mut refused = Vec::new();
         self.resources.retain(|resource| {
-            let (kind, name) = (resource.resource_type, &resource.resource_name);
+            let kind = resource.resource_type;
+            let name = &resource.resource_name;
             let error = config_denial(ctx, Operation::AlterConfigs, kind, name);
             refused.extend(error.as_ref().map(|error| refuse(resource, error)));
             error.is_none()

@@ -221,7 +221,8 @@ mod tests {
     #[tokio::test]
     async fn refuses_invalid_moves_as_kafka_does() {
         let node = Node::new();
-        let (a, b) = (node.path("a"), node.path("b"));
+        let a = node.path("a");
+        let b = node.path("b");
         let one = |code| vec![("t".to_owned(), 0, code)];
         assert_eq!(node.alter("/nowhere", "t", 0).await, one(57));
         assert_eq!(node.alter("a", "t", 0).await, one(57));

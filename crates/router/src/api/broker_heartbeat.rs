@@ -47,7 +47,9 @@ impl Handler for BrokerHeartbeat {
         ctx: &RequestContext,
         request: BrokerHeartbeatRequest,
     ) -> Reply<BrokerHeartbeatResponse> {
-        let (id, epoch, from) = (request.broker_id.0, request.broker_epoch, ctx.peer.ip());
+        let id = request.broker_id.0;
+        let epoch = request.broker_epoch;
+        let from = ctx.peer.ip();
         self.connections.heartbeat(ctx.connection, id, epoch);
         let warnings = self.warnings.clone();
         let answer = submit(&*self.quorum, ctx, request.clone()).inspect(move |answer| {

@@ -43,7 +43,8 @@ impl BrokerRegistration {
 
     /// Returns the broker epoch of this broker's earlier process, if that process has certainly stopped.
     fn stopped_epoch(&self, request: &BrokerRegistrationRequest) -> Option<i64> {
-        let (image, id) = (self.image.load(), request.broker_id.0);
+        let image = self.image.load();
+        let id = request.broker_id.0;
         let before = image.broker(id).filter(|before| before.incarnation_id != request.incarnation_id)?;
         let same_dir = request.log_dirs.iter().any(|dir| before.log_dirs.contains(dir));
         let same_address = request.listeners.iter().all(|here| {
@@ -76,7 +77,9 @@ impl Handler for BrokerRegistration {
             // The controller executes this command before the registration, so its result is not needed.
             drop(self.quorum.submit(Command::BrokerLost { id: request.broker_id.0, epoch, since: ctx.now }));
         }
-        let (image, from, refused) = (self.image.clone(), ctx.peer.ip(), request.clone());
+        let image = self.image.clone();
+        let from = ctx.peer.ip();
+        let refused = request.clone();
         let answer = submit(&*self.quorum, ctx, request.clone()).inspect(move |answer| {
             if let Ok(response) = answer
                 && response.error_code != ErrorCode::NONE.0

@@ -40,8 +40,9 @@ impl Handler for ConsumerGroupDescribe {
 
     fn handle(&self, ctx: &RequestContext, request: Request) -> Reply<Response> {
         let found = self.0.describe(ctx, &request.group_ids, DescribeConsumerGroup);
-        let (ctx, image, with_operations) =
-            (ctx.clone(), self.0.image.clone(), request.include_authorized_operations);
+        let ctx = ctx.clone();
+        let image = self.0.image.clone();
+        let with_operations = request.include_authorized_operations;
         found.map(move |found| {
             let viewer = Viewer { ctx: &ctx, image: &image.get(), with_operations };
             let groups = LARGE_ANSWERS.run(|| found.into_iter().map(|one| viewer.describe(one)).collect());

@@ -91,7 +91,8 @@ fn owned(request: &Request) -> Option<BTreeSet<TopicPartitionId>> {
 /// Returns the filter for the topics of regular expressions. It holds neither the frame nor the connection.
 fn topic_filter(ctx: &RequestContext) -> Option<TopicFilter> {
     let authorizer = ctx.authorizer.clone()?;
-    let (principal, host) = (ctx.principal.clone(), ctx.peer.ip());
+    let principal = ctx.principal.clone();
+    let host = ctx.peer.ip();
     Some(TopicFilter(Arc::new(move |topic: &str| {
         authorizer.decide(&principal, host, Operation::Describe, Resource::topic(topic)).allowed
     })))

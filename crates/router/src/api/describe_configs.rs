@@ -128,7 +128,8 @@ impl Handler for DescribeConfigs {
     ) -> Authorization<DescribeConfigsResponse> {
         let mut refused = Vec::new();
         request.resources.retain(|resource| {
-            let (kind, name) = (resource.resource_type, &resource.resource_name);
+            let kind = resource.resource_type;
+            let name = &resource.resource_name;
             let error = config_denial(ctx, Operation::DescribeConfigs, kind, name);
             refused.extend(error.as_ref().map(|error| {
                 DescribeConfigsResult::default()
@@ -181,7 +182,8 @@ fn each_once(asked: &[DescribeConfigsResource]) -> Vec<DescribeConfigsResource> 
     let mut places = HashMap::with_capacity(asked.len());
     let mut kept: Vec<DescribeConfigsResource> = Vec::with_capacity(asked.len());
     for resource in asked {
-        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        let kind = resource.resource_type;
+        let name = &resource.resource_name;
         let is_broker = matches!(ResourceType(kind), ResourceType::BROKER | ResourceType::BROKER_LOGGER);
         let number = name.parse::<NodeId>().ok().filter(|_| is_broker);
         let name = number.is_none().then(|| name.clone());

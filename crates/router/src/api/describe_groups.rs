@@ -56,7 +56,8 @@ impl Handler for DescribeGroups {
 
     fn handle(&self, ctx: &RequestContext, request: DescribeGroupsRequest) -> Reply<DescribeGroupsResponse> {
         let version = ctx.api_version;
-        let (ctx, is_asked) = (ctx.clone(), request.include_authorized_operations);
+        let ctx = ctx.clone();
+        let is_asked = request.include_authorized_operations;
         // Describe each group once, so that a small request cannot cause a huge response.
         let mut seen = HashSet::with_capacity(request.groups.len());
         let groups: Vec<GroupId> =

@@ -75,7 +75,9 @@ impl Handler for DescribeShareGroupOffsets {
         let named = request.groups.into_iter();
         let named = named.filter(|group| group.topics.is_some() || seen.insert(group.group_id.clone()));
         let wanted: Vec<Wanted> = named.map(|group| self.wanted(ctx, group.group_id, group.topics)).collect();
-        let (ctx, store, log_ends) = (ctx.clone(), self.store.clone(), self.log_ends.clone());
+        let ctx = ctx.clone();
+        let store = self.store.clone();
+        let log_ends = self.log_ends.clone();
         Reply::later(async move {
             let mut groups = Vec::with_capacity(wanted.len());
             for Wanted { mut group, all } in wanted {
@@ -101,7 +103,8 @@ impl Handler for DescribeShareGroupOffsets {
 
 impl DescribeShareGroupOffsets {
     fn wanted(&self, ctx: &RequestContext, id: GroupId, topics: Option<Vec<NamedTopic>>) -> Wanted {
-        let (mut group, mut all) = (Group::default(), None);
+        let mut group = Group::default();
+        let mut all = None;
         match (self.groups.check(ctx, Operation::Describe, &id), topics) {
             (Err(code), _) => group.error_code = code.0,
             (Ok(()), Some(topics)) => group.topics = named_topics(ctx, &self.groups.image.load(), topics),
@@ -172,7 +175,8 @@ fn keys(groups: &[Group], image: &Image) -> Vec<ShareKey> {
 
 /// Asks the share coordinators. The result lacks the share partitions with errors.
 async fn summaries(store: &Arc<StateStore>, keys: Vec<ShareKey>) -> Summaries {
-    let (mut summaries, deadline) = (Summaries::new(), Instant::now() + SUMMARIES_TIMEOUT);
+    let mut summaries = Summaries::new();
+    let deadline = Instant::now() + SUMMARIES_TIMEOUT;
     for keys in keys.chunks(SUMMARIES_AT_ONCE) {
         let asked: Vec<_> = keys.iter().map(|key| store.summary(key)).collect();
         let answers = join_all(asked).await;

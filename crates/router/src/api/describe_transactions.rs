@@ -61,7 +61,8 @@ impl Handler for DescribeTransactions {
         request: DescribeTransactionsRequest,
     ) -> Reply<DescribeTransactionsResponse> {
         // Describe each transaction once, so that a small request cannot cause a huge response.
-        let (mut ids, mut seen) = (request.transactional_ids, HashSet::new());
+        let mut ids = request.transactional_ids;
+        let mut seen = HashSet::new();
         ids.retain(|id| seen.insert(id.clone()));
         let submit = |id: &TransactionalId| self.coordinators.submit(id, DescribeTransaction(shared(id)));
         all(ids.iter().map(submit).collect()).map(move |outcomes| {

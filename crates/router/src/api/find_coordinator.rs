@@ -110,7 +110,9 @@ impl Handler for FindCoordinator {
         if missing.is_none() && !self.losses.is_in_doubt(|broker| names(&image, &request, broker)) {
             return Reply::Now(answer(&image, ctx, &request));
         }
-        let (cell, controllers, losses) = (self.image.clone(), self.controllers.clone(), self.losses.clone());
+        let cell = self.image.clone();
+        let controllers = self.controllers.clone();
+        let losses = self.losses.clone();
         let ctx = ctx.clone();
         Reply::later(async move {
             if let Some(topic) = missing {

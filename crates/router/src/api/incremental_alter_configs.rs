@@ -109,7 +109,8 @@ where
         ctx: &RequestContext,
         mut request: IncrementalAlterConfigsRequest,
     ) -> Reply<IncrementalAlterConfigsResponse> {
-        let (mut answered, validate_only) = (Vec::new(), request.validate_only);
+        let mut answered = Vec::new();
+        let validate_only = request.validate_only;
         let named = request.resources.iter().map(|one| (one.resource_type, one.resource_name.as_str()));
         let own = OwnResources::count(self.node_id, named);
         request.resources.retain(|resource| {
@@ -142,7 +143,8 @@ impl ControllerRequest for IncrementalAlterConfigsRequest {
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<IncrementalAlterConfigsResponse> {
         let mut refused = Vec::new();
         self.resources.retain(|resource| {
-            let (kind, name) = (resource.resource_type, &resource.resource_name);
+            let kind = resource.resource_type;
+            let name = &resource.resource_name;
             let error = config_denial(ctx, Operation::AlterConfigs, kind, name);
             refused.extend(error.as_ref().map(|error| answer(resource, error)));
             error.is_none()

@@ -162,7 +162,8 @@ impl ListOffsets {
         let topics = request.topics.into_iter().filter(|topic| !topic.partitions.is_empty());
         let mut searches = Vec::new();
         let topics = topics.enumerate().map(|(at, topic)| {
-            let (hosted, key) = (self.replicas.topic(&topic.name), TopicKey::from(topic.name.clone()));
+            let hosted = self.replicas.topic(&topic.name);
+            let key = TopicKey::from(topic.name.clone());
             let mut answered = HashSet::new();
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
@@ -175,8 +176,8 @@ impl ListOffsets {
                 } else if let Some(query) = query(partition.timestamp, version) {
                     match hosted.as_ref().and_then(|hosted| hosted.partition(index)) {
                         Some(replica) => {
-                            let (place, leader_epoch) =
-                                ((at, partitions.len()), partition.current_leader_epoch);
+                            let place = (at, partitions.len());
+                            let leader_epoch = partition.current_leader_epoch;
                             let found = replica.list_offset(query, isolation, leader_epoch);
                             if found == Err(ErrorCode::REQUEST_TIMED_OUT) {
                                 let replica = Arc::clone(replica);
@@ -244,7 +245,8 @@ fn has_leader_epoch(version: i16) -> bool {
 
 /// Returns the partitions that a request names more than once.
 fn named_twice(request: &ListOffsetsRequest) -> HashSet<(TopicKey, i32)> {
-    let (mut seen, mut twice) = (HashSet::new(), HashSet::new());
+    let mut seen = HashSet::new();
+    let mut twice = HashSet::new();
     for topic in &request.topics {
         let key = TopicKey::from(topic.name.clone());
         let partitions = topic.partitions.iter().map(|partition| (key.clone(), partition.partition_index));

@@ -114,7 +114,8 @@ impl Handler for Metadata {
             controllers.create_later(deleted, ctx, CREATION_WAIT);
             return Reply::Now(answer);
         }
-        let (cell, ctx) = (self.image.clone(), ctx.clone());
+        let cell = self.image.clone();
+        let ctx = ctx.clone();
         Reply::later(async move {
             let mut refused = forbidden;
             if !new.is_empty() {
@@ -343,7 +344,9 @@ fn describe_partition(
 ) -> MetadataResponsePartition {
     let ids = |nodes: &[NodeId]| nodes.iter().map(|id| BrokerId(*id)).collect::<Vec<_>>();
     let (leader, code) = leader(image, ctx, partition);
-    let (mut replicas, mut isr, mut code) = (ids(&partition.replicas), ids(&partition.isr), code);
+    let mut replicas = ids(&partition.replicas);
+    let mut isr = ids(&partition.isr);
+    let mut code = code;
     if hides_absent_replicas(ctx.api_version) {
         let is_here = |id: &BrokerId| image.broker(id.0).is_some_and(|broker| is_reachable(broker, ctx));
         replicas.retain(is_here);

@@ -55,7 +55,8 @@ impl Handler for OffsetCommit {
             let topics = refused(&request.topics, ErrorCode::GROUP_AUTHORIZATION_FAILED);
             return Authorization::refuse(OffsetCommitResponse::default().with_topics(topics));
         }
-        let (image, by_id) = (self.image.load(), has_topic_ids(ctx.api_version));
+        let image = self.image.load();
+        let by_id = has_topic_ids(ctx.api_version);
         let denied = take_refused(&mut request.topics, |topic| {
             let named = TopicRef::new(by_id, TopicId(topic.topic_id), &topic.name);
             named.check(ctx, Operation::Read, &image)

@@ -83,7 +83,8 @@ type Topics = Vec<(TopicName, Vec<i32>)>;
 
 /// Returns the partitions that exist, and the others.
 fn split(image: &Image, topics: &[OffsetDeleteRequestTopic]) -> (Topics, Topics) {
-    let (mut known, mut unknown) = (Topics::new(), Topics::new());
+    let mut known = Topics::new();
+    let mut unknown = Topics::new();
     for requested in topics {
         let topic = image.topic(&requested.name);
         let exists = |partition: &i32| topic.is_some_and(|topic| topic.partition(*partition).is_some());

@@ -195,7 +195,8 @@ impl Wanted {
     fn single(request: &OffsetFetchRequest) -> Self {
         let topics = request.topics.as_ref().map(|topics| {
             let by_name = topics.iter().map(|topic| {
-                let (name, partitions) = (shared(&topic.name), topic.partition_indexes.clone());
+                let name = shared(&topic.name);
+                let partitions = topic.partition_indexes.clone();
                 (FetchTopic { name, topic_id: TopicId::ZERO, partitions }, true)
             });
             merged(by_name)
@@ -235,7 +236,8 @@ impl Wanted {
                     Some(shared(&topic.name))
                 };
                 let known = name.is_some();
-                let (name, partitions) = (name.unwrap_or_default(), topic.partition_indexes.clone());
+                let name = name.unwrap_or_default();
+                let partitions = topic.partition_indexes.clone();
                 (FetchTopic { name, topic_id, partitions }, known)
             });
             each.collect()
@@ -256,7 +258,8 @@ impl Wanted {
             topics.iter().filter(|(_, known)| *known).map(|(topic, _)| topic.clone()).collect()
         };
         let topics = self.topics.as_ref().map(known);
-        let (member_id, member_epoch) = (self.member_id.clone(), self.member_epoch);
+        let member_id = self.member_id.clone();
+        let member_epoch = self.member_epoch;
         Fetch { group_id: shared(&self.group_id), member_id, member_epoch, topics, require_stable }
     }
 

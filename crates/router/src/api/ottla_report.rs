@@ -40,7 +40,8 @@ impl Handler for OttlaReport {
         }
         let denied = request.parts & denied_parts(ctx);
         request.parts &= !denied;
-        let (report, ctx) = ((self.reporter)(request), ctx.clone());
+        let report = (self.reporter)(request);
+        let ctx = ctx.clone();
         let reply = Reply::later(async move {
             let mut report = Report { denied, ..report.await };
             let encoded = tokio::task::spawn_blocking(move || {

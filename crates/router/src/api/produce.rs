@@ -138,7 +138,8 @@ impl Handler for Produce {
             let code = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
             return Authorization::refuse(refuse_all(refused, code, None));
         }
-        let (image, by_id) = (self.appender.replicas.image(), uses_ids(ctx.api_version));
+        let image = self.appender.replicas.image();
+        let by_id = uses_ids(ctx.api_version);
         let refused = take_refused(&mut request.topic_data, |topic| {
             let named = TopicRef::new(by_id, TopicId(topic.topic_id), &topic.name);
             named.check(ctx, Operation::Write, &image)
@@ -174,7 +175,8 @@ impl Handler for Produce {
             joined = match (&mut answer).now_or_never() {
                 Some(joined) => joined,
                 None => {
-                    let (appender, ctx) = (self.appender.clone(), ctx.clone());
+                    let appender = self.appender.clone();
+                    let ctx = ctx.clone();
                     return Reply::later(async move {
                         let written = appender.append(&ctx, request, answer.await);
                         written.acknowledged(appender).await
@@ -325,7 +327,8 @@ impl Appending<'_> {
             topic: (id, name.into()),
             partition: partition.index,
         };
-        let (known, records) = (&self.handler.refused, partition.records.as_deref());
+        let known = &self.handler.refused;
+        let records = partition.records.as_deref();
         let code = known.answer(self.ctx.now, stream, records, refusal.code, refusal.epoch_if_no_appends);
         ProduceRefusal { code, ..refusal }
     }

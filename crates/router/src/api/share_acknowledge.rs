@@ -48,7 +48,8 @@ impl ShareAcknowledge {
             parts.deliveries.close_session(&member);
         }
         let mut reply = ShareReply::new(parts.lock_ms(&member));
-        let (image, listener) = (parts.image.clone(), ctx.listener.clone());
+        let image = parts.image.clone();
+        let listener = ctx.listener.clone();
         let answer = async move {
             applied.add_to(&mut reply).await;
             reply.with_leaders(&image.get(), &listener)

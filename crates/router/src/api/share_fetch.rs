@@ -108,7 +108,8 @@ impl ShareFetch {
             deadline: Instant::now() + max_wait(request),
         };
         reply.throttle_time_ms = self.limit(ctx, &mut fetch);
-        let (listener, charge) = (ctx.listener.clone(), ctx.charge.clone());
+        let listener = ctx.listener.clone();
+        let charge = ctx.charge.clone();
         let answer = async move {
             applied.add_to(&mut reply).await;
             let found = if fetch.partitions.is_empty() {
@@ -144,7 +145,8 @@ impl ShareFetch {
                 .iter()
                 .map(|&partition| TopicPartitionId { topic: TopicId(topic.topic_id), partition })
         });
-        let (connection, epoch) = (ctx.connection, request.share_session_epoch);
+        let connection = ctx.connection;
+        let epoch = request.share_session_epoch;
         let deliveries = self.parts.deliveries.clone();
         let selection = deliveries.begin_fetch(
             member,

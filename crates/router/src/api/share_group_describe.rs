@@ -35,7 +35,8 @@ impl Handler for ShareGroupDescribe {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Request) -> Reply<Response> {
-        let (rights, image) = (rights(ctx), self.0.image.clone());
+        let rights = rights(ctx);
+        let image = self.0.image.clone();
         let found = self.0.describe(&rights, &request.group_ids, DescribeShareGroup);
         let operations_of = request.include_authorized_operations.then(|| ctx.clone());
         found.map(move |found| {
@@ -129,7 +130,8 @@ mod tests {
             target: Arc::default(),
         };
         let group = Described { state: GroupState::Stable, epoch: 3, target_epoch: 3, members: vec![member] };
-        let (ctx, image) = (RequestContext { authorizer, ..context(77, 1) }, image_with_topics(&["t"], 2));
+        let ctx = RequestContext { authorizer, ..context(77, 1) };
+        let image = image_with_topics(&["t"], 2);
         let rights = rights(&ctx);
         let viewer = Viewer { rights: &rights, image: &image, operations_of: Some(&ctx) };
         viewer.describe((GroupId(wire("g")), Ok(group)))

@@ -104,7 +104,8 @@ fn encode_description(description: &sent::TopologyDescription) -> Result<Bytes, 
         kept.subtopologies.push(Subtopology::default().with_subtopology_id(id).with_nodes(nodes));
     }
     for store in &description.global_stores {
-        let (source, processor) = (node(&store.source)?, node(&store.processor)?);
+        let source = node(&store.source)?;
+        let processor = node(&store.processor)?;
         if source.node_type != SOURCE || processor.node_type != PROCESSOR {
             let text = "Global store must be composed of a source and a processor node.";
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, text));

@@ -145,8 +145,8 @@ impl Handler for TxnOffsetCommit {
         let producer = producer(&request.transactional_id, request.producer_id, request.producer_epoch);
         let groups = self.groups.clone();
         let submit = move |producer: &Producer| {
-            let (group, producer) =
-                (commit.group_id.clone(), (producer.producer_id, producer.producer_epoch));
+            let group = commit.group_id.clone();
+            let producer = (producer.producer_id, producer.producer_epoch);
             groups.submit(&group, Commit { producer, commit })
         };
         let respond = move |outcome: Outcome<OffsetCommitAnswer>| {

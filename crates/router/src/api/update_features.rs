@@ -45,12 +45,14 @@ impl Handler for UpdateFeatures {
 
     fn handle(&self, ctx: &RequestContext, request: UpdateFeaturesRequest) -> Reply<UpdateFeaturesResponse> {
         let status = self.quorum.status();
-        let (current, is_active) = (status.borrow().kraft_version, status.borrow().is_active);
+        let current = status.borrow().kraft_version;
+        let is_active = status.borrow().is_active;
         let wanted = kraft_version(&request).filter(|wanted| *wanted > current && is_active);
         let asker = asker(ctx);
         let answer = match wanted {
             Some(wanted) => {
-                let (quorum, request) = (self.quorum.clone(), request.clone());
+                let quorum = self.quorum.clone();
+                let request = request.clone();
                 PendingChange::new(async move { upgrade(&*quorum, asker, request, (current, wanted)).await })
             }
             None => {

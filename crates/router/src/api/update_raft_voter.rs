@@ -77,7 +77,8 @@ impl Handler for UpdateRaftVoter {
         ctx: &RequestContext,
         request: UpdateRaftVoterRequest,
     ) -> Reply<UpdateRaftVoterResponse> {
-        let (leader, listener) = (self.leader.clone(), ctx.listener.clone());
+        let leader = self.leader.clone();
+        let listener = ctx.listener.clone();
         self.voters.change(self.change(&request)).reply(move |changed| {
             let (code, _) = error_for_client(changed);
             let (id, epoch) = leader.now();

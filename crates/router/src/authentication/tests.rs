@@ -28,11 +28,13 @@ listener.name.clients.scram-sha-256.sasl.jaas.config=org.apache.kafka.common.sec
 fn authenticator() -> Authenticator {
     let file = FileText { path: "server.properties", text: SETTINGS };
     let loaded = load(&Inputs { file: Some(file), ..Inputs::default() }).expect("valid settings");
-    let (mut image, hash) = (Image::new(), Hash::Sha256);
+    let mut image = Image::new();
+    let hash = Hash::Sha256;
     let salted = hash.salted_password("secret", b"salt", MIN_ITERATIONS);
     let record = Credential::new(hash, &salted, b"salt", MIN_ITERATIONS).record(hash, "ann");
     image.apply(&Fact::at_level(record, i16::MAX));
-    let (configs, image) = (watch::channel(loaded.broker.into()).1, ImageCell::new(Arc::new(image)));
+    let configs = watch::channel(loaded.broker.into()).1;
+    let image = ImageCell::new(Arc::new(image));
     Authenticator::new(configs, Arc::new(image), Arc::default(), Arc::new(Stopped), Box::new(|| 7))
 }
 

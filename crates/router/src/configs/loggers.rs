@@ -158,7 +158,8 @@ mod tests {
         let loggers = Loggers::new(LogLevels::default(), move |_| {
             counter.fetch_add(1, Ordering::Relaxed);
         });
-        let (good, bad) = (change(SET, "ottla_net", Some("DEBUG")), change(SET, "no.such", Some("DEBUG")));
+        let good = change(SET, "ottla_net", Some("DEBUG"));
+        let bad = change(SET, "no.such", Some("DEBUG"));
         let refused = loggers.alter(&[good.clone(), bad], false).expect_err("an unknown logger");
         assert_eq!(refused, ApiError::new(ErrorCode::INVALID_CONFIG, "Logger no.such does not exist!"));
         loggers.alter(std::slice::from_ref(&good), true).expect("valid");

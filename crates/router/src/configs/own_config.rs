@@ -76,7 +76,8 @@ impl OwnConfig {
 
     fn check(&self, wanted: &Overrides, which: BrokerResource) -> Result<(), ApiError> {
         let image = self.image.get();
-        let (cluster, own) = (image.configs.broker_default(), image.configs.broker(self.node_id));
+        let cluster = image.configs.broker_default();
+        let own = image.configs.broker(self.node_id);
         let now = Layers::new(self.started_with.clone(), Overrides::clone(cluster), Overrides::clone(own));
         validate_broker_change(&now, wanted, which).map_err(invalid)?;
         let next = match which {

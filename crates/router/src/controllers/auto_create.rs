@@ -83,7 +83,8 @@ impl Controllers {
         if names.is_empty() {
             return;
         }
-        let (controllers, client) = (self.clone(), client.clone());
+        let controllers = self.clone();
+        let client = client.clone();
         tokio::spawn(async move {
             controllers.auto_create(names.clone(), Some(&client), wait).await;
             let mut being_created = controllers.being_created.lock();

@@ -72,7 +72,8 @@ where
         if request.is_malformed() {
             return Reply::Close;
         }
-        let (here, max_bytes) = (self.here.clone(), self.controllers.envelope_max_bytes());
+        let here = self.here.clone();
+        let max_bytes = self.controllers.envelope_max_bytes();
         let question = FromClient { here, ctx: ctx.clone(), request: request.clone(), max_bytes };
         let answer = self.controllers.active.find_answer(question).map_err(ApiError::from);
         PendingChange::new(answer).reply_to(request, ctx.api_version)
@@ -151,7 +152,8 @@ where
             }
             ErrorCode::NOT_CONTROLLER => Ok(Err(ErrorCode::NOT_CONTROLLER)),
             code => {
-                let (key, version) = (R::KEY, self.ctx.api_version);
+                let key = R::KEY;
+                let version = self.ctx.api_version;
                 warn!("{peer:?} refused a forwarded request, API key {key} version {version}: {code}");
                 Ok(Err(code))
             }

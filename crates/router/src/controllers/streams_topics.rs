@@ -56,7 +56,8 @@ impl StreamsTopics {
             return Some(denial);
         }
         let mut attempts = self.attempts.lock();
-        let (report, is_started) = (attempts.report(group_id), attempts.start(group_id, Instant::now()));
+        let report = attempts.report(group_id);
+        let is_started = attempts.start(group_id, Instant::now());
         drop(attempts);
         if is_started {
             self.attempt(client, group_id.clone(), missing);
@@ -212,7 +213,8 @@ mod tests {
 
     #[test]
     fn delays_only_own_group_when_attempt_has_failed() {
-        let (id, now) = (Arc::<str>::from("g"), Instant::now());
+        let id = Arc::<str>::from("g");
+        let now = Instant::now();
         let mut attempts = after_failure(&id, now);
         assert!(!attempts.start(&id, now));
         assert!(attempts.start(&Arc::from("other"), now));
@@ -223,7 +225,8 @@ mod tests {
 
     #[test]
     fn reports_failure_until_next_attempt_succeeds() {
-        let (id, now) = (Arc::<str>::from("g"), Instant::now());
+        let id = Arc::<str>::from("g");
+        let now = Instant::now();
         let mut attempts = after_failure(&id, now);
         assert!(attempts.start(&id, now + RETRY));
         attempts.forget_if_old("g", now + REMEMBERED);

@@ -59,7 +59,8 @@ impl ModernGroups {
     }
 
     fn new(services: &Services, feature: &'static str, is_configured: bool) -> Self {
-        let (coordinators, image) = (services.coordinators.clone(), services.image.clone());
+        let coordinators = services.coordinators.clone();
+        let image = services.image.clone();
         Self { coordinators, image, feature, is_configured, warnings: LogOnce::default() }
     }
 
@@ -130,7 +131,9 @@ fn sort_out<T>(
     ids: &[GroupId],
     check: impl Fn(&str) -> Result<(), ErrorCode>,
 ) -> (Vec<Found<T>>, Vec<GroupId>) {
-    let (mut refused, mut asked, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
+    let mut refused = Vec::new();
+    let mut asked = Vec::new();
+    let mut seen = HashSet::new();
     let mut has_empty_id = false;
     for id in ids.iter().filter(|id| seen.insert(id.as_str())) {
         match check(id.as_str()) {

@@ -68,7 +68,8 @@ macro_rules! state_messages {
                     let id = move |partition| ottla_types::TopicPartitionId { topic, partition };
                     asked.partitions.into_iter().map(move |entry| (id(entry.partition), entry))
                 });
-                let (group, partitions) = (request.group_id, partitions.collect());
+                let group = request.group_id;
+                let partitions = partitions.collect();
                 $crate::coordinators::share_states::Entries { group, partitions, has_empty_topic }
             }
 

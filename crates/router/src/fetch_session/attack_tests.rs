@@ -45,7 +45,8 @@ fn partitions(name: usize, numbers: Range<i32>) -> Vec<Wanted> {
 
 /// Creates a session of ann. Returns its id, or 0.
 fn create(sessions: &mut FetchSessions, wanted: &[Wanted], follower: bool, now: i64) -> i32 {
-    let (request, ann) = (request(0, 0, follower), client("ann", 1));
+    let request = request(0, 0, follower);
+    let ann = client("ann", 1);
     sessions.create(request, &ann, wanted, std::iter::repeat(NOTHING), Millis(now), &Image::default())
 }
 
@@ -65,7 +66,8 @@ fn creates_a_session_for_100_000_partitions() {
 
 #[test]
 fn ends_a_session_when_it_grows_too_large() {
-    let (mut sessions, ann) = (sessions(), client("ann", 1));
+    let mut sessions = sessions();
+    let ann = client("ann", 1);
     assert_eq!(create(&mut sessions, &partitions(LONG, 0..MOST + 1), false, 0), 0);
     let id = create(&mut sessions, &partitions(LONG, 0..1), false, 0);
     assert_eq!(fetch(&mut sessions, &ann, (id, 1), partitions(LONG, 0..MOST)), Ok(()));
@@ -75,8 +77,10 @@ fn ends_a_session_when_it_grows_too_large() {
 
 #[test]
 fn limits_the_memory_of_all_sessions() {
-    let (mut sessions, ann) = (sessions(), client("ann", 1));
-    let (small, large) = (partitions(LONG, 0..1), partitions(LONG, 0..MOST));
+    let mut sessions = sessions();
+    let ann = client("ann", 1);
+    let small = partitions(LONG, 0..1);
+    let large = partitions(LONG, 0..MOST);
     for _ in 1..MAX_BYTES / MAX_SESSION_BYTES {
         assert_ne!(create(&mut sessions, &large, false, 0), 0);
     }

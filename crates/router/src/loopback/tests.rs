@@ -14,7 +14,8 @@ fn listeners(advertised: &str) -> LoopbackListeners {
 
 fn connection(listener: &str, host: &str) -> ConnectionInfo {
     let peer = (host.parse::<IpAddr>().expect("an address"), 4711).into();
-    let (listener, protocol) = (listener.into(), SecurityProtocol::Plaintext);
+    let listener = listener.into();
+    let protocol = SecurityProtocol::Plaintext;
     ConnectionInfo { id: 1, listener, protocol, peer, certified: None }
 }
 
@@ -22,7 +23,8 @@ fn connection(listener: &str, host: &str) -> ConnectionInfo {
 async fn warns_once_when_client_only_asks_for_metadata() {
     let listeners = listeners("PLAINTEXT://localhost:9092");
     let visit = || listeners.observe(&connection("PLAINTEXT", ELSEWHERE));
-    let (mut first, mut second) = (visit().expect("unknown"), visit().expect("unknown"));
+    let mut first = visit().expect("unknown");
+    let mut second = visit().expect("unknown");
     assert!(first.request(api::API_VERSIONS).is_none());
     let warning = first.request(api::METADATA).expect("the first one");
     assert!(first.request(api::METADATA).is_none());
@@ -55,7 +57,8 @@ async fn is_silent_when_client_comes_or_leaves() {
     let warning = gone.request(api::METADATA).expect("the first one");
     drop(gone);
     assert_eq!(warning.await, None);
-    let (mut asking, mut coming) = (visit(ELSEWHERE).expect("unknown"), visit(ELSEWHERE).expect("unknown"));
+    let mut asking = visit(ELSEWHERE).expect("unknown");
+    let mut coming = visit(ELSEWHERE).expect("unknown");
     let warning = asking.request(api::METADATA).expect("the first one");
     assert!(coming.request(api::PRODUCE).is_none());
     assert_eq!(warning.await, None);

@@ -17,7 +17,8 @@ const CHECKS: u32 = 2_000_000;
 /// Returns ACLs for 100 users. Each may write to 50 topics, and read 50 prefixes.
 fn acls() -> impl Iterator<Item = Acl> {
     (0..ACLS).map(|i| {
-        let (user, at) = (i % 100, i / 100);
+        let user = i % 100;
+        let at = i / 100;
         let (pattern, operation, name) =
             if at < 50 { (3, 4, format!("orders.{at}.{user}")) } else { (4, 3, format!("team{user}.{at}.")) };
         Acl::default()
@@ -35,7 +36,8 @@ fn main() {
     let start = Instant::now();
     let authorizer = Authorizer::new(AuthorizerOptions::default(), acls());
     println!("{ACLS} ACLs are prepared in {:?}", start.elapsed());
-    let (user, host) = (Principal::user("user42"), IpAddr::from([10, 0, 0, 1]));
+    let user = Principal::user("user42");
+    let host = IpAddr::from([10, 0, 0, 1]);
     let cases = [
         ("an exact name", Operation::Write, "orders.17.42", true),
         ("a prefix", Operation::Read, "team42.77.clicks", true),

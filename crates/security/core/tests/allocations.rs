@@ -44,7 +44,8 @@ static ALLOCATOR: Counting = Counting;
 /// Returns 10,000 ACLs for 100 users. Each may write to 49 topics and read 50 prefixes. One prefix is denied.
 fn acls() -> impl Iterator<Item = Acl> {
     (0..10_000).map(|i| {
-        let (user, at) = (i % 100, i / 100);
+        let user = i % 100;
+        let at = i / 100;
         let (name, pattern, operation, permission) = match at {
             0 => (format!("team{user}.77.secret"), 4, Operation::Read, 2),
             1..50 => (format!("orders.{at}.{user}"), 3, Operation::Write, 3),

@@ -127,7 +127,8 @@ mod tests {
             (&long, "more than 1048576 bytes"),
         ] {
             let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-            let (port, answer) = (listener.local_addr().expect("an address").port(), answer.to_owned());
+            let port = listener.local_addr().expect("an address").port();
+            let answer = answer.to_owned();
             tokio::spawn(async move {
                 let (mut stream, _) = listener.accept().await?;
                 stream.read_buf(&mut Vec::with_capacity(1024)).await?;

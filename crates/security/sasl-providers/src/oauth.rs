@@ -108,7 +108,8 @@ impl Tokens {
 
 /// Requests a token for the credentials of this client.
 async fn fetch(provider: &TokenProvider) -> Result<String, String> {
-    let (id, secret) = (provider.client_id.clone(), provider.client_secret.0.clone());
+    let id = provider.client_id.clone();
+    let secret = provider.client_secret.0.clone();
     let (id, secret) = if provider.encodes_client { (encode(&id), encode(&secret)) } else { (id, secret) };
     let authorization = format!("Basic {}", BASE64_STANDARD.encode(format!("{id}:{secret}")));
     let scope = provider.scope.as_ref().map_or(String::new(), |scope| format!("&scope={}", encode(scope)));
@@ -186,10 +187,12 @@ mod tests {
             let claims = [("sub".to_owned(), ottla_config::Claim::Text(name.into()))];
             unsigned_token(&claims.into(), clock.wall(), seconds)
         };
-        let (short, long) = (token("a", 0), token("b", 1000));
+        let short = token("a", 0);
+        let long = token("b", 1000);
         let answers = [&short, &long].map(|token| ok(&format!("{{\"access_token\":\"{token}\"}}")));
         let (address, mut requests) = serve(answers.into()).await;
-        let (tokens, source) = (Tokens::default(), source(address.clone()));
+        let tokens = Tokens::default();
+        let source = source(address.clone());
         for expected in [&short, &long, &long] {
             assert_eq!(tokens.get(&source, &clock, 0).await.as_ref(), Ok(expected));
         }
@@ -205,7 +208,8 @@ mod tests {
     async fn remembers_a_failure_for_a_while() {
         let (address, _requests) =
             serve(vec!["HTTP/1.1 401 No\r\nContent-Length: 5\r\n\r\nwrong".into(), ok("{}")]).await;
-        let (tokens, source) = (Tokens::default(), source(address));
+        let tokens = Tokens::default();
+        let source = source(address);
         for _ in 0..2 {
             let why = tokens.get(&source, &SystemClock::new(), 0).await.expect_err("no token");
             assert!(why.ends_with("has issued no token: it answered with status 401: wrong"), "{why}");
@@ -217,7 +221,8 @@ mod tests {
         let (address, _requests) = serve(vec![ok("{}"); 3]).await;
         let TokenSource::Provider(mut provider) = source(address) else { panic!("no provider") };
         provider.backoff = (Duration::from_millis(2), Duration::from_millis(5));
-        let (tokens, source) = (Tokens::default(), TokenSource::Provider(provider));
+        let tokens = Tokens::default();
+        let source = TokenSource::Provider(provider);
         for expected in [2, 4, 5] {
             tokens.get(&source, &SystemClock::new(), 0).await.expect_err("no token");
             let Last::Failed(_, _, wait) = tokens.last.lock().await.1 else { panic!("no failure") };
@@ -230,7 +235,8 @@ mod tests {
     async fn gives_up_when_a_timeout_of_the_provider_ends() {
         let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = silent.local_addr().expect("an address").port();
-        let (short, long) = (Duration::from_millis(1), Duration::from_secs(3600));
+        let short = Duration::from_millis(1);
+        let long = Duration::from_secs(3600);
         // With TLS, the connection includes a handshake that never ends.
         for (is_encrypted, timeouts, expected) in [
             (false, WebTimeouts { connect: long, read: short }, "it does not answer in time"),
@@ -259,7 +265,8 @@ mod tests {
         let home = tempfile::tempdir().expect("a temporary directory");
         let path = home.path().join("token").to_string_lossy().into_owned();
         std::fs::write(&path, "a.b.c\n").expect("written");
-        let (source, clock) = (TokenSource::File(path.clone()), SystemClock::new());
+        let source = TokenSource::File(path.clone());
+        let clock = SystemClock::new();
         assert_eq!(Tokens::default().get(&source, &clock, 0).await.as_deref(), Ok("a.b.c"));
         std::fs::write(&path, r#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}"#).expect("written");
         let url = format!("file://{path}");

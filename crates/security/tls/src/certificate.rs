@@ -124,7 +124,8 @@ pub(crate) fn text(attribute: &AttributeTypeAndValue) -> Option<String> {
 /// Puts a backslash before characters with a meaning in names, and before spaces at both ends. NUL becomes
 /// `\00`.
 fn escape(text: &str) -> String {
-    let (first, last) = (text.len() - text.trim_start_matches(' ').len(), text.trim_end_matches(' ').len());
+    let first = text.len() - text.trim_start_matches(' ').len();
+    let last = text.trim_end_matches(' ').len();
     let mut out = String::with_capacity(text.len());
     for (at, c) in text.char_indices() {
         if c == '\0' {

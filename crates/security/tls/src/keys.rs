@@ -37,7 +37,8 @@ impl Keys {
         identities: Vec<Identity>,
         provider: &CryptoProvider,
     ) -> Result<Option<Arc<Self>>, SettingsError> {
-        let (mut keys, mut unusable) = (Vec::new(), None);
+        let mut keys = Vec::new();
+        let mut unusable = None;
         for result in identities.into_iter().map(|identity| certified(identity, provider)) {
             match result {
                 Ok(key) => keys.push(key),

@@ -189,7 +189,8 @@ fn decode(signed: &[u8]) -> Option<TbsCertList> {
 fn check_serial(certificate: &TbsCertificate, lists: &[&List]) -> Result<(), Error> {
     let serial = certificate.serial_number();
     if lists.iter().any(|list| list.serials.contains(serial.as_bytes())) {
-        let (owner, ca) = (shown(certificate.subject()), shown(certificate.issuer()));
+        let owner = shown(certificate.subject());
+        let ca = shown(certificate.issuer());
         // OpenSSL's index has serial numbers without colons.
         let serial = serial.to_string().replace(':', "");
         return Err(refusal(&format!(

@@ -41,7 +41,8 @@ enum Contents {
 /// Reads this node's keys and their certificates. Empty if none are configured.
 pub(crate) fn identities(config: &TlsConfig, files: Files<'_>) -> Result<Vec<Identity>> {
     let store = &config.key_store;
-    let (key, chain) = (config.key.as_deref(), store.certificates.as_deref());
+    let key = config.key.as_deref();
+    let chain = store.certificates.as_deref();
     let Some(path) = &store.location else {
         return match (key, chain) {
             (Some(key), Some(chain)) => {
@@ -291,7 +292,8 @@ pub(crate) fn pem_certificates(text: &str, source: &str) -> Result<Vec<Certifica
 /// Returns the decoded sections with a label. `None` stands for a malformed one. As in Kafka, spaces may
 /// replace the line breaks, because settings often have one line.
 pub(crate) fn sections<'a>(text: &'a str, label: &str) -> impl Iterator<Item = Option<Vec<u8>>> + use<'a> {
-    let (begin, end) = (format!("-----BEGIN {label}-----"), format!("-----END {label}-----"));
+    let begin = format!("-----BEGIN {label}-----");
+    let end = format!("-----END {label}-----");
     let mut rest = text;
     std::iter::from_fn(move || {
         let (_, after) = rest.split_once(&begin)?;

@@ -25,7 +25,8 @@ pub(crate) fn certificates(name: &str) -> Vec<CertificateDer<'static>> {
 }
 
 pub(crate) fn store(format: &str, name: &str, password: Option<&str>) -> KeyStoreConfig {
-    let (location, password) = (Some(name.into()), password.map(Into::into));
+    let location = Some(name.into());
+    let password = password.map(Into::into);
     KeyStoreConfig { format: format.into(), location, password, certificates: None }
 }
 
@@ -66,7 +67,8 @@ pub(crate) fn verify_at(
     host: &str,
     year: u64,
 ) -> [Result<(), String>; 2] {
-    let (now, host) = (in_year(year), ServerName::try_from(host).expect("a host"));
+    let now = in_year(year);
+    let host = ServerName::try_from(host).expect("a host");
     let client =
         settings.client_verifier(lists).expect("roots").verify_client_cert(&chain[0], &chain[1..], now);
     let node = settings.node_verifier(lists).verify_server_cert(&chain[0], &chain[1..], &host, &[], now);

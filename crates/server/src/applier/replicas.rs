@@ -5,7 +5,8 @@ use ottla_types::{FirstFew, NodeId};
 
 /// Returns one line about all replicas that `node` got or lost. `None` if there are none.
 pub(super) fn describe(node: NodeId, delta: &TopicsDelta) -> Option<String> {
-    let (mut got, mut lost) = (FirstFew::default(), FirstFew::default());
+    let mut got = FirstFew::default();
+    let mut lost = FirstFew::default();
     for topic in &delta.created {
         only_in(node, topic, None, &mut got);
     }

@@ -223,7 +223,9 @@ fn info(mut parser: Parser) -> Result<Cli, CliError> {
 
 fn check(mut parser: Parser) -> Result<Cli, CliError> {
     let error = |message: String| CliError::new(CHECK_USAGE, "ottla storage check", message);
-    let (mut dir, mut cut, mut yes) = (None, false, false);
+    let mut dir = None;
+    let mut cut = false;
+    let mut yes = false;
     while let Some(arg) = parser.next().map_err(|fault| error(fault.to_string()))? {
         match arg {
             Arg::Value(path) if dir.is_none() => dir = Some(path.into()),
@@ -282,10 +284,13 @@ fn random_uuid(mut parser: Parser) -> Result<Cli, CliError> {
 fn format(mut parser: Parser) -> Result<Cli, CliError> {
     const COMMAND: &str = "ottla storage format";
     let error = |message: String| CliError::new(FORMAT_USAGE, COMMAND, message);
-    let (mut config, mut cluster_id) = (None, None);
+    let mut config = None;
+    let mut cluster_id = None;
     let mut quorum: Option<(&str, Quorum)> = None;
-    let (mut ignore_formatted, mut release_version) = (false, None);
-    let (mut features, mut scram) = (Vec::new(), Vec::new());
+    let mut ignore_formatted = false;
+    let mut release_version = None;
+    let mut features = Vec::new();
+    let mut scram = Vec::new();
     while let Some(arg) = parser.next().map_err(|fault| error(fault.to_string()))? {
         let option = match &arg {
             Arg::Long("config") | Arg::Short('c') => "--config/-c",

@@ -46,7 +46,8 @@ struct Follower<S> {
 impl<S: FrameService> OpenListeners<S> {
     /// Serves clients on the bound listeners, and then on those of the newest configuration.
     pub(crate) fn serve(server: Server<S>, bound: Vec<Bound>, links: Links) -> Self {
-        let (server, open) = (Arc::new(server), endpoints::ports(&bound));
+        let server = Arc::new(server);
+        let open = endpoints::ports(&bound);
         bound.into_iter().for_each(|bound| accept(&server, bound));
         let follower = Follower { server: server.clone(), links, open };
         Self { server, following: tokio::spawn(follower.run()) }
@@ -126,7 +127,8 @@ impl<S: FrameService> Follower<S> {
 /// Returns a check for new dynamic values. Placeholders must have values, and every listener must be able to
 /// use its key stores. The addresses of new listeners must be free.
 pub(crate) fn check(security: &Security, configs: &watch::Receiver<Arc<BrokerConfig>>) -> CheckFiles {
-    let (security, configs) = (security.clone(), configs.clone());
+    let security = security.clone();
+    let configs = configs.clone();
     Arc::new(move |layers| {
         let current = configs.borrow().clone();
         let next = current.start_with(&layers.cluster, &layers.broker);
@@ -182,8 +184,8 @@ mod tests {
     fn names_an_address_that_is_in_use() {
         let taken = TcpListener::bind("127.0.0.1:0").expect("some port is free");
         let port = taken.local_addr().expect("bound").port();
-        let (now, next) =
-            (config("A://127.0.0.1:1"), config(&format!("A://127.0.0.1:1,B://127.0.0.1:{port}")));
+        let now = config("A://127.0.0.1:1");
+        let next = config(&format!("A://127.0.0.1:1,B://127.0.0.1:{port}"));
         let problem = used_address(&now, &next).expect("the port is in use");
         assert!(problem.contains(&format!("B://127.0.0.1:{port}")), "{problem}");
         assert_eq!(used_address(&next, &next), None, "an open listener uses its own port");

@@ -54,7 +54,8 @@ pub(super) fn cut(line: &mut String, kind: &Metadata<'_>) {
 impl Limits {
     /// True if the logger may write a line at `now` (monotonic). Otherwise, counts the line for a report.
     pub(super) fn admits(&self, logger: &'static str, now: Duration) -> bool {
-        let (mut outputs, window) = (self.0.lock(), now.as_millis() / WINDOW.0);
+        let mut outputs = self.0.lock();
+        let window = now.as_millis() / WINDOW.0;
         let output = outputs.entry(logger).or_default();
         if output.window < window {
             (output.window, output.bytes) = (window, 0);

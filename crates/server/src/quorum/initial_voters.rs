@@ -84,7 +84,8 @@ pub(crate) struct FirstRecords {
 /// Reads the first records of a new cluster from the bootstrap snapshot. `dir` is the directory of the
 /// metadata log. Without a snapshot, the cluster gets the features of this release.
 pub(crate) fn first_records(dir: &Path) -> Result<FirstRecords> {
-    let (mut features, mut others) = (bootstrap_features(), Vec::new());
+    let mut features = bootstrap_features();
+    let mut others = Vec::new();
     let batches = match checkpoint::read(dir, SnapshotId::BOOTSTRAP) {
         Ok(batches) => batches,
         Err(Fault::File { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {

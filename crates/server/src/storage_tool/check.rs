@@ -55,7 +55,8 @@ fn check(args: &CheckArgs, clock: Arc<dyn Clock>) -> Result<usize> {
     let dir = open(&args.dir, clock)?;
     let found = Found::default();
     let removed = dir.load(&found)?.truncated_bytes;
-    let (mut problems, mut logs) = (found.problems.into_inner(), found.logs.into_logs());
+    let mut problems = found.problems.into_inner();
+    let mut logs = found.logs.into_logs();
     if removed > 0 {
         problems.push(format!("Removed {removed} bytes of damaged log ends after a crash, as a start does"));
     }
@@ -65,14 +66,16 @@ fn check(args: &CheckArgs, clock: Arc<dyn Clock>) -> Result<usize> {
     logs.iter().for_each(|log| verify(log, &bar, &mut problems));
     bar.finish_and_clear();
 
-    let (mut left, count) = (problems.len(), logs.len());
+    let mut left = problems.len();
+    let count = logs.len();
     problems.iter().try_for_each(|problem| writeln!(io::stdout(), "{problem}"))?;
     for log in &mut logs {
         for ranges in log.reader().damage().chunk_by(|a, b| a.segment == b.segment) {
             left += if settle(log, ranges, args)? { 0 } else { ranges.len() };
         }
     }
-    let (was_clean, epoch) = (dir.was_clean(), dir.previous_broker_epoch());
+    let was_clean = dir.was_clean();
+    let epoch = dir.previous_broker_epoch();
     let has_loss = !problems.is_empty();
     logs.into_iter().try_for_each(Log::close)?;
     if was_clean {
@@ -89,7 +92,8 @@ fn check(args: &CheckArgs, clock: Arc<dyn Clock>) -> Result<usize> {
 }
 
 fn open(path: &Path, clock: Arc<dyn Clock>) -> Result<LogDir> {
-    let (shown, user) = (path.display(), rustix::process::geteuid());
+    let shown = path.display();
+    let user = rustix::process::geteuid();
     let owner = fs::metadata(path.join(".lock")).map_or(0, |lock| lock.uid());
     ensure!(
         !user.is_root() || owner == 0,
@@ -106,7 +110,9 @@ fn open(path: &Path, clock: Arc<dyn Clock>) -> Result<LogDir> {
 
 /// Verifies a log. Adds the problems that cannot be cut out.
 fn verify(log: &Log, bar: &ProgressBar, problems: &mut Vec<String>) {
-    let (reader, name, mut buffer) = (log.reader(), log.partition(), Vec::new());
+    let reader = log.reader();
+    let name = log.partition();
+    let mut buffer = Vec::new();
     if log.loss().is_some() {
         problems
             .push(format!("{name} has lost records. Its broker fetches them from another replica if it can"));
@@ -128,9 +134,12 @@ fn verify(log: &Log, bar: &ProgressBar, problems: &mut Vec<String>) {
 /// Prints the damaged ranges of one segment, and cuts them out if the operator agrees. Returns true if they
 /// are gone.
 fn settle(log: &mut Log, ranges: &[Damage], args: &CheckArgs) -> Result<bool> {
-    let (name, path) = (log.partition().clone(), log.reader().segment_path(ranges[0].segment));
+    let name = log.partition().clone();
+    let path = log.reader().segment_path(ranges[0].segment);
     for Damage { bytes, offsets, .. } in ranges {
-        let (first, last, file) = (offsets.start, offsets.end - 1, path.display());
+        let first = offsets.start;
+        let last = offsets.end - 1;
+        let file = path.display();
         let place = format!("bytes {} to {}", bytes.start, bytes.end - 1);
         writeln!(
             io::stdout(),

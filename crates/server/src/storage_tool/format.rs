@@ -73,7 +73,8 @@ pub(super) fn write_first_records(dir: &str, quorum: &Membership, facts: &[Fact]
 /// Checks all directories, then formats those that need it.
 fn format(args: &FormatArgs, config: &BrokerConfig, plan: &Plan, rng: &mut dyn RngCore) -> Outcome {
     let mut outcome = Outcome::default();
-    let (mut dirs, mut found) = (Vec::new(), Vec::new());
+    let mut dirs = Vec::new();
+    let mut found = Vec::new();
     for dir in directories(config) {
         let path = Path::new(&dir);
         match read_one(&dir) {
@@ -152,7 +153,8 @@ fn release(args: &FormatArgs) -> Result<Release, String> {
         }
         (Some(name), None) => parse_release(name),
         (None, Some(level)) => Release::of_level(level).ok_or_else(|| {
-            let (first, last) = (RELEASES[0].level, LATEST.level);
+            let first = RELEASES[0].level;
+            let last = LATEST.level;
             format!("No MetadataVersion with feature level {level}. Valid feature levels are from {first} to {last}.")
         }),
         (None, None) => Ok(LATEST),

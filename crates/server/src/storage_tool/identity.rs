@@ -223,7 +223,8 @@ fn in_use<'a>(dirs: &'a [String], found: &[Option<MetaProperties>]) -> Result<Op
 
 /// Reads the identities. Leaves unreadable directories out, as Kafka does, except for the metadata directory.
 fn read_all(dirs: &mut Vec<String>) -> Result<Vec<Option<MetaProperties>>, String> {
-    let (mut kept, mut found) = (Vec::new(), Vec::new());
+    let mut kept = Vec::new();
+    let mut found = Vec::new();
     for (at, dir) in dirs.drain(..).enumerate() {
         match read_one(&dir) {
             Ok(meta) => {

@@ -14,7 +14,8 @@ use super::{
 pub(super) fn run(config: &BrokerConfig) -> Outcome {
     let mut dirs = directories(config);
     dirs.sort();
-    let (mut found, mut problems): (Vec<&str>, Vec<String>) = (Vec::new(), Vec::new());
+    let mut found: Vec<&str> = Vec::new();
+    let mut problems: Vec<String> = Vec::new();
     let mut metas = Vec::new();
     for dir in &dirs {
         let path = Path::new(dir);

@@ -62,7 +62,8 @@ fn refuses_missing_sasl_settings_before_formatting() {
 fn tries_the_bucket_only_when_asked() {
     let home = Home::new();
     let scratch = tempfile::tempdir().expect("a temporary directory");
-    let (bucket, file) = (scratch.path().join("bucket"), scratch.path().join("file"));
+    let bucket = scratch.path().join("bucket");
+    let file = scratch.path().join("file");
     std::fs::create_dir(&bucket).expect("created");
     File::create(&file).expect("created");
     for (store, option, code, line) in [

@@ -37,7 +37,8 @@ impl Sender {
     }
 
     fn grow(&mut self) {
-        let (first, count) = (self.next, 1 + self.next % 17);
+        let first = self.next;
+        let count = 1 + self.next % 17;
         let values: Vec<Vec<u8>> = (first..first + count).map(value).collect();
         let producer = Producer { base_sequence: first, ..self.producer };
         self.pending.push_back((first, batch(values.iter().map(Vec::as_slice), producer)));
@@ -75,7 +76,8 @@ impl Sender {
     /// unacknowledged ones may follow.
     fn verify(&self, client: &mut Client) {
         let read = read_all(client, TOPIC, self.partition);
-        let (have, partition) = (i32::try_from(read.len()).expect("few"), self.partition);
+        let have = i32::try_from(read.len()).expect("few");
+        let partition = self.partition;
         assert!(
             (self.acknowledged..=self.next).contains(&have),
             "partition {partition}: {have} records, {} acknowledged, {} sent",

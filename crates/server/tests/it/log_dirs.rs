@@ -100,7 +100,8 @@ fn serves_other_partitions_when_a_log_dir_fails() {
     create_topic(&mut client, TOPIC, 2, &[]);
     let before = described(&mut client);
     assert_eq!(before.iter().map(|(code, logs)| (*code, logs.len())).collect::<Vec<_>>(), [(0, 1), (0, 1)]);
-    let (works, fails) = (before[0].1[0], before[1].1[0]);
+    let works = before[0].1[0];
+    let fails = before[1].1[0];
     assert_eq!(produce(&mut client, TOPIC, works, plain("one")).error_code, 0);
     pull(&dirs.path("b").join(format!("{TOPIC}-{fails}")), &dirs.path("gone"));
     assert_eq!(produce(&mut client, TOPIC, fails, plain("lost")).error_code, STORAGE_ERROR);
@@ -127,7 +128,8 @@ fn starts_without_an_unreadable_log_dir() {
     let node = dirs.start();
     let mut client = node.connect();
     create_topic(&mut client, TOPIC, 2, &[]);
-    let (works, fails) = (described(&mut client)[0].1[0], described(&mut client)[1].1[0]);
+    let works = described(&mut client)[0].1[0];
+    let fails = described(&mut client)[1].1[0];
     for partition in [works, fails] {
         assert_eq!(produce(&mut client, TOPIC, partition, plain("one")).error_code, 0);
     }

@@ -76,7 +76,8 @@ pub struct DeadLetterSettings {
 impl DeliverySettings {
     /// Returns the settings of a group. A stored value beyond a limit of the broker becomes that limit.
     pub fn of(config: &BrokerConfig, image: &Image, group: &Arc<str>) -> Self {
-        let (limits, own) = (&config.share, OwnValues { image, group });
+        let limits = &config.share;
+        let own = OwnValues { image, group };
         let delivery_limit = limits.delivery_limit.or_own(own.number("share.delivery.count.limit"));
         Self {
             offset_reset: own.offset_reset(),

@@ -68,7 +68,8 @@ impl ShareStates {
     /// Returns the coordinator of an empty partition.
     #[must_use]
     pub fn new(config: StateConfig, image: Arc<Image>) -> Self {
-        let (states, timers) = (BTreeMap::new(), Timers::default());
+        let states = BTreeMap::new();
+        let timers = Timers::default();
         Self { config, image, states, next_offset: 0, loaded: 0, timers, work: Vec::new() }
     }
 

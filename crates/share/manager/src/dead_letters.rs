@@ -74,7 +74,8 @@ impl DeadLetters {
         letters: &[DeadLetter],
     ) -> Result<Offset, String> {
         let DeadLetterSettings { topic, copies_record } = settings;
-        let (group, name) = (&*key.group, source.name());
+        let group = &*key.group;
+        let name = source.name();
         let failed = |reason: String| {
             format!(
                 "Dead letters of group {group:?} for {name} cannot be written to topic {topic:?}: {reason}"

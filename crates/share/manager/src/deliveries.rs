@@ -179,7 +179,8 @@ impl Deliveries {
 
     /// Calls `decide` with the time and random numbers.
     pub(crate) fn with_ctx<T>(&self, decide: impl FnOnce(&mut Ctx<'_>) -> T) -> T {
-        let (clock, mut rng) = (&self.parts.clock, || (self.parts.rng.lock())());
+        let clock = &self.parts.clock;
+        let mut rng = || (self.parts.rng.lock())();
         decide(&mut Ctx { now: clock.ticks(), wall: clock.wall(), rng: &mut rng })
     }
 

@@ -84,7 +84,8 @@ impl Deliveries {
         // The first attempt does not watch. So a fetch with a backlog pays nothing for waiting.
         let mut first_errors = None;
         loop {
-            let (poll, changed) = (LongPoll::new(1), Arc::new(Notify::new()));
+            let poll = LongPoll::new(1);
+            let changed = Arc::new(Notify::new());
             let mut loaded = pin!(self.loaded.notified());
             let is_last = Instant::now() >= fetch.deadline;
             let (is_loading, attempt) = block_in_place_if(is_long, || {
@@ -200,8 +201,8 @@ fn offer_batches(
     while let Some(wanted) = next.filter(|_| attempt.batches > 0)
         && let Some(batch) = batches.next_from(wanted.from)?
     {
-        let (offsets, bytes) =
-            (batch.header.base_offset..batch.header.next_offset(), batch.header.size_in_bytes());
+        let offsets = batch.header.base_offset..batch.header.next_offset();
+        let bytes = batch.header.size_in_bytes();
         if attempt.has_records && bytes > attempt.bytes {
             attempt.batches = 0;
             break;

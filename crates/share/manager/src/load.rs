@@ -41,7 +41,8 @@ impl Deliveries {
         let Ok(permit) = self.loads.clone().try_acquire_owned() else { return Slot::Loading };
         let mut slots = self.slots.write();
         let slot = slots.entry(group.clone()).or_default().entry(partition).or_insert_with(|| {
-            let (deliveries, key) = (self.clone(), ShareKey { group: group.clone(), partition });
+            let deliveries = self.clone();
+            let key = ShareKey { group: group.clone(), partition };
             self.parts.runtime.spawn(async move {
                 deliveries.fill_slot(key, replica).await;
                 drop(permit);
@@ -67,7 +68,8 @@ impl Deliveries {
     }
 
     async fn fill_slot(self: &Arc<Self>, key: ShareKey, replica: Arc<Replica>) {
-        let (began, View { is_leader, leader_epoch: epoch, .. }) = (Instant::now(), replica.view());
+        let began = Instant::now();
+        let View { is_leader, leader_epoch: epoch, .. } = replica.view();
         match if is_leader {
             self.load(&key, &replica, epoch).await
         } else {
@@ -96,10 +98,12 @@ impl Deliveries {
     /// Logs a failed load. Each client can name a group without state, so there is one warning per minute.
     fn report(&self, key: &ShareKey, replica: &Replica, code: ErrorCode) {
         tracing::debug!("Cannot load the share partition {key}: {code}");
-        let (now, mut warned) = (self.parts.clock.ticks(), self.warned.lock());
+        let now = self.parts.clock.ticks();
+        let mut warned = self.warned.lock();
         if code == ErrorCode::INVALID_REQUEST && warned.is_none_or(|at| now.since(at) >= 60_000) {
             *warned = Some(now);
-            let (group, partition) = (&key.group, replica.name());
+            let group = &key.group;
+            let partition = replica.name();
             tracing::warn!(
                 "Share group {group:?} fetches from {partition}, but has no state for it. If that lasts, stop the \
                  group and set its offset with kafka-share-groups --reset-offsets"
@@ -118,9 +122,11 @@ impl Deliveries {
         let reset =
             if stored.start > UNKNOWN_START { stored.start } else { self.first_offset(replica, &settings)? };
         let core = SharePartition::load(&stored, reset, epoch, Arc::new(settings));
-        let (end, log_end) = (core.numbers().end, replica.view().log_end);
+        let end = core.numbers().end;
+        let log_end = replica.view().log_end;
         if end > log_end {
-            let (group, partition) = (&key.group, replica.name());
+            let group = &key.group;
+            let partition = replica.name();
             tracing::warn!(
                 "Share group {group:?} has state up to offset {end} of {partition}, but the log ends at {log_end}. The \
                  group may skip new records. If the log has lost records, reset the offset with kafka-share-groups"

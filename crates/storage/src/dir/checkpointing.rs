@@ -43,9 +43,13 @@ impl LogDir {
         let _one_at_a_time = self.shared.checkpointing.lock();
         let dirty: Vec<Arc<LogReader>> =
             std::mem::take(&mut *self.shared.dirty.lock()).iter().filter_map(Weak::upgrade).collect();
-        let (mut report, mut left, mut done) = (CheckpointReport::default(), &dirty[..], Ok(()));
+        let mut report = CheckpointReport::default();
+        let mut left = &dirty[..];
+        let mut done = Ok(());
         while !left.is_empty() {
-            let (mut changes, mut described, before) = (self.shared.store.changes(), Vec::new(), left);
+            let mut changes = self.shared.store.changes();
+            let mut described = Vec::new();
+            let before = left;
             while let Some(reader) = left.split_off_first() {
                 reader.clear_dirty();
                 let state = reader.state.read();

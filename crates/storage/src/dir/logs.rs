@@ -131,7 +131,8 @@ impl LogDir {
             return Ok(());
         }
         self.shared.sync_store()?;
-        let (from, to) = (reader.path(), self.shared.path.join(reader.partition().to_string()));
+        let from = reader.path();
+        let to = self.shared.path.join(reader.partition().to_string());
         if to.exists() {
             return Err(Fault::Exists { path: to });
         }
@@ -172,7 +173,8 @@ impl LogDir {
         let _checkpoint = self.shared.checkpointing.lock();
         let _sync = reader.syncing.lock();
         let name = names::aside(reader.partition(), self.shared.unique(reader.topic_id()), Aside::Delete);
-        let (from, to) = (reader.path(), self.shared.path.join(name));
+        let from = reader.path();
+        let to = self.shared.path.join(name);
         reader.set_removed(true);
         let renamed = fs::rename(&from, &to).map_err(Fault::io("rename", &from));
         if let Err(fault) = renamed.and_then(|()| text::sync_path(&self.shared.path)) {
@@ -267,7 +269,8 @@ mod tests {
     #[test]
     fn syncs_store_deletions_before_a_name_is_reused() {
         let (temporary, dir) = open();
-        let (id, name) = (TopicId::METADATA, |n| TopicPartition::new("t", n));
+        let id = TopicId::METADATA;
+        let name = |n| TopicPartition::new("t", n);
         let syncs_of = |work: &mut dyn FnMut() -> Result<Log, Fault>| {
             let before = dir.store().syncs();
             let log = work().expect("creates");

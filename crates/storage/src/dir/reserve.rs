@@ -58,7 +58,8 @@ impl LogDir {
     }
 
     pub(super) fn allocate_reserve(&self) -> Result<(), Fault> {
-        let (path, size) = (path(self.path()), self.reserve_size()?);
+        let path = path(self.path());
+        let size = self.reserve_size()?;
         let reserved = self.shared.files.with_room(|| {
             let file = fs::File::create(&path).map_err(Fault::io("create", &path))?;
             match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, size) {

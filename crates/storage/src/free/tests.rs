@@ -79,7 +79,8 @@ fn are_shortened(files: &[File]) -> Vec<bool> {
 #[test]
 fn shortens_files_that_no_reader_uses() {
     let (files, mut log) = Files::create();
-    let (segments, held) = (files.segments(), [read(&log, 1), read(&log, 2)]);
+    let segments = files.segments();
+    let held = [read(&log, 1), read(&log, 2)];
     detach(&mut log, 2).remove_files(&|| true).expect("removes");
     assert_eq!(are_shortened(&segments), [true, false, false, false]);
     files.remove(log);
@@ -127,7 +128,8 @@ fn keeps_files_behind_a_symbolic_link() {
 #[test]
 fn syncs_new_names_before_a_file_is_shortened() {
     let (_files, mut log) = Files::create();
-    let (head, reader) = (detach(&mut log, 2), log.reader());
+    let head = detach(&mut log, 2);
+    let reader = log.reader();
     assert!(reader.state.read().names_unsynced);
     let synced = std::cell::Cell::new(None);
     let gently = || {
@@ -144,7 +146,8 @@ fn keeps_newer_file_with_the_same_name_whole() {
     let older = detach(&mut log, 2);
     log.truncate_fully_and_start_at(0).expect("truncates");
     append(&mut log, 4);
-    let (segments, held) = (files.segments(), read(&log, 0));
+    let segments = files.segments();
+    let held = read(&log, 0);
     let newer = detach(&mut log, 2);
     older.remove_files(&|| true).expect("removes");
     assert_eq!(are_shortened(&segments), [false; 4]);

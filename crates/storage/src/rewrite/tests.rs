@@ -43,7 +43,8 @@ fn written_at() -> SystemTime {
 /// Creates a synced log of seven batches, two per segment.
 fn create(path: &Path) -> (LogDir, Log) {
     MetaProperties { cluster_id: "c".into(), node_id: 1, directory_id: None }.format(path).expect("formats");
-    let (dir, config) = (open(path), LogConfig { segment_bytes: 7000, ..LogConfig::default() });
+    let dir = open(path);
+    let config = LogConfig { segment_bytes: 7000, ..LogConfig::default() };
     let name = TopicPartition::new("t", 0);
     let mut log = dir.create_log(&name, TopicId::METADATA, Arc::new(config)).expect("creates");
     log.append(&(0..7).map(nth).collect::<Vec<_>>()).expect("appends");
@@ -73,7 +74,8 @@ fn replace(old: &[SealedSegment], offsets: &[Offset]) {
 /// Starts after each possible power cut during `work`. Returns the different results, as offsets of batches.
 fn after_cuts(log: &Log, work: impl FnOnce()) -> BTreeSet<Vec<Offset>> {
     let start = |cut: tempfile::TempDir| {
-        let (dir, collect) = (open(cut.path()), Collect::new(LogConfig::default()));
+        let dir = open(cut.path());
+        let collect = Collect::new(LogConfig::default());
         dir.load(&collect).expect("loads");
         let log = collect.into_logs().pop().expect("the log is usable");
         let modified = fs::metadata(log.reader().segment_path(0)).and_then(|file| file.modified());

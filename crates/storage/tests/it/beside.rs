@@ -18,11 +18,14 @@ fn reads_whole_batches_while_writer_rolls_and_truncates() {
     let dir = files.open(options);
     let config = LogConfig { segment_bytes: 20_000, index_interval_bytes: 1024, ..LogConfig::default() };
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config)).expect("creates");
-    let (done, safe) = (AtomicBool::new(false), AtomicI64::new(0));
+    let done = AtomicBool::new(false);
+    let safe = AtomicI64::new(0);
     let reader = log.reader();
     std::thread::scope(|scope| {
         for step in [1, 3_000, 100_000] {
-            let (reader, done, safe) = (&reader, &done, &safe);
+            let reader = &reader;
+            let done = &done;
+            let safe = &safe;
             scope.spawn(move || {
                 while !done.load(Ordering::Relaxed) {
                     // The writer never truncates below this offset, so these reads must be exact.
@@ -45,7 +48,8 @@ fn reads_whole_batches_while_writer_rolls_and_truncates() {
                 }
             });
         }
-        let (reader, done) = (&reader, &done);
+        let reader = &reader;
+        let done = &done;
         scope.spawn(move || {
             while !done.load(Ordering::Relaxed) {
                 reader.sync_up_to(reader.log_end()).expect("syncs");

@@ -57,7 +57,8 @@ proptest! {
     fn serves_no_wrong_byte_when_bits_are_flipped(step in 1..3i64, places in prop::collection::vec((0..40usize, 0..600usize), 1..4)) {
         let files = TestDir::new();
         let (log, healthy) = written(&files.open(options()), step);
-        let (reader, size) = (log.reader(), healthy.len() / BATCHES as usize);
+        let reader = log.reader();
+        let size = healthy.len() / BATCHES as usize;
         flip(&reader, &healthy, &places.iter().map(|(batch, bit)| batch * size * 8 + bit).collect::<Vec<_>>());
         for number in 0..BATCHES {
             match reader.read(number * step, 700, Offset::MAX, true) {
@@ -72,7 +73,8 @@ proptest! {
 fn repairs_around_a_batch_that_no_copy_has() {
     let files = TestDir::new();
     let (log, healthy) = written(&files.open(options()), 1);
-    let (reader, bits) = (log.reader(), healthy.len() / BATCHES as usize * 8);
+    let reader = log.reader();
+    let bits = healthy.len() / BATCHES as usize * 8;
     // The base offset of batch 1, and the length of batch 3.
     flip(&reader, &healthy, &[bits + 60, 3 * bits + 90]);
     scrub(&reader);

@@ -194,7 +194,8 @@ fn deletes_all_segments_despite_a_crash_at_any_step() {
         }
         drop((log, dir));
         for (base, bytes) in (0..).zip(&copies) {
-            let (path, deleted) = (segment(base), segment(base).with_extension("log.deleted"));
+            let path = segment(base);
+            let deleted = segment(base).with_extension("log.deleted");
             let _ = (fs::remove_file(&path), fs::remove_file(&deleted));
             if base >= renamed {
                 fs::write(path, bytes).expect("writes");
@@ -249,7 +250,8 @@ fn accepts_syncs_after_a_log_was_put_aside() {
 fn detaches_nothing_when_the_log_was_removed() {
     let files = TestDir::new();
     let (dir, log) = long_log(&files);
-    let (reader, mut head) = (log.reader(), DetachedHead::default());
+    let reader = log.reader();
+    let mut head = DetachedHead::default();
     dir.remove_log(log).expect("removes");
     reader.detach_below_start(&mut head).expect("does nothing");
     assert_eq!(head.deletion.segments, 0);

@@ -157,7 +157,8 @@ fn reports_a_removed_directory_until_it_is_forgotten() {
     // The first start finds the directory empty, and removes it.
     fs::create_dir(files.path().join("topic-0")).expect("creates");
     let load = || {
-        let (dir, missing) = (files.open(DirOptions::default()), Missing::default());
+        let dir = files.open(DirOptions::default());
+        let missing = Missing::default();
         dir.load(&missing).expect("loads");
         (dir, missing.0.into_inner())
     };

@@ -228,7 +228,8 @@ impl Run {
                 self.log().truncate_fully_and_start_at(*offset).expect("empties");
             }
             Step::AdvanceStart(at) => {
-                let (start, end) = (self.model.log_start, self.model.log_end);
+                let start = self.model.log_start;
+                let end = self.model.log_end;
                 let to = start
                     + i64::try_from(at.index(usize::try_from(end - start).expect("ordered") + 1))
                         .expect("small");
@@ -405,7 +406,8 @@ impl Run {
     }
 
     fn check(&mut self) {
-        let (start, end) = (self.model.log_start, self.model.log_end);
+        let start = self.model.log_start;
+        let end = self.model.log_end;
         let epochs = self.model.epochs();
         let size: usize = self.model.batches.iter().map(Stamped::size_in_bytes).sum();
         let log = self.log();

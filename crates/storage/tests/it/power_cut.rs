@@ -199,7 +199,8 @@ fn segments(files: &TestDir, synced: usize, known: usize) -> Vec<Stamped> {
 /// One file is shorter after the power cut. Later files are shorter, too, or only their names are left.
 #[test]
 fn removes_segments_behind_a_shortened_one() {
-    let (synced, known) = ([0, 2, 3], [5, 10]);
+    let synced = [0, 2, 3];
+    let known = [5, 10];
     for (synced, known) in synced.into_iter().flat_map(|synced| known.map(|known| (synced, known))) {
         for (left, empty) in [(3, false), (4, false), (4, true)] {
             let what = format!("{synced} synced, {known} known, {left} left, {empty}");

@@ -48,7 +48,8 @@ fn head(log: &Log) -> (Option<Offset>, Offset, Vec<Offset>, Option<Offset>) {
 
 #[test]
 fn keeps_remote_records_after_a_kill_and_a_lost_store() {
-    let (files, expected) = (TestDir::new(), (Some(0), 3, vec![0, 1, 2, 3, 4], Some(1)));
+    let files = TestDir::new();
+    let expected = (Some(0), 3, vec![0, 1, 2, 3, 4], Some(1));
     drop(offloaded(&files));
     assert_eq!(head(&reopen(&files).1), expected);
     fs::remove_dir_all(files.path().join("__cluster_metadata-2147483647")).expect("removes");
@@ -85,7 +86,8 @@ fn keeps_remote_records_when_all_local_ones_are_truncated() {
 
 #[test]
 fn continues_after_a_remote_head_also_in_a_copy() {
-    let (files, other) = (TestDir::new(), TestDir::new());
+    let files = TestDir::new();
+    let other = TestDir::new();
     let (dir, mut log) = offloaded(&files);
     let epochs = LeaderEpochs::new([(0, 0), (6, 20)]);
     log.start_from(&RemoteHead { log_start: 1, local_start: 50, epochs, producers: producers(50) })

@@ -518,7 +518,8 @@ fn reads_little_when_a_batch_length_is_damaged() {
     let (_dir, log) = create(&files);
     let file = fs::File::options().write(true).open(files.path().join(FILE)).expect("opens");
     file.write_all_at(&100_000_000_u32.to_be_bytes(), 8).expect("writes");
-    let (segment, mut buffer) = (&log.reader().sealed_segments(1)[0], Vec::new());
+    let segment = &log.reader().sealed_segments(1)[0];
+    let mut buffer = Vec::new();
     let read = segment.read(&Steps::default(), &mut buffer, |_| Ok::<_, Fault>(ControlFlow::Continue(())));
     assert!(matches!(read, Err(Fault::Segment { position: 0, .. })));
     assert_eq!(buffer.len(), 1500);

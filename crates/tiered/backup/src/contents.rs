@@ -128,7 +128,8 @@ pub(crate) fn decode_offsets(entries: &[Bytes]) -> Result<Vec<Record>, String> {
 pub(crate) fn encode_starts(starts: &Starts) -> Vec<Bytes> {
     let encode = |(id, remote): (&TopicPartitionId, &Range<Offset>)| {
         let topic = &id.topic.0.as_bytes()[..];
-        let (start, end) = (remote.start.to_be_bytes(), remote.end.to_be_bytes());
+        let start = remote.start.to_be_bytes();
+        let end = remote.end.to_be_bytes();
         Bytes::from([topic, &id.partition.to_be_bytes()[..], &start[..], &end[..]].concat())
     };
     starts.iter().map(encode).collect()
@@ -138,7 +139,8 @@ pub(crate) fn encode_starts(starts: &Starts) -> Vec<Bytes> {
 pub(crate) fn decode_starts(entries: &[Bytes]) -> Result<Starts, String> {
     let decode = |mut entry: &[u8]| {
         let topic = TopicId(Uuid::from_u128(entry.try_get_u128().ok()?));
-        let (partition, start) = (entry.try_get_i32().ok()?, entry.try_get_i64().ok()?);
+        let partition = entry.try_get_i32().ok()?;
+        let start = entry.try_get_i64().ok()?;
         let remote = start..entry.try_get_i64().ok()?;
         (entry.is_empty() && start >= 0).then_some((TopicPartitionId { topic, partition }, remote))
     };
@@ -170,7 +172,9 @@ pub(crate) mod tests {
 
     /// Returns a topic with one partition, three replicas and leader epoch 4.
     pub(crate) fn topic(name: &'static str, id: u128, isr: &[i32]) -> [MetadataRecord; 2] {
-        let (topic_id, replicas, isr) = (Uuid::from_u128(id), vec![1, 2, 3], isr.to_vec());
+        let topic_id = Uuid::from_u128(id);
+        let replicas = vec![1, 2, 3];
+        let isr = isr.to_vec();
         [
             TopicRecord { name: name.into(), topic_id, ..Default::default() }.into(),
             PartitionRecord {
@@ -186,7 +190,9 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn config(kind: ResourceType, resource: &'static str, name: &'static str) -> MetadataRecord {
-        let (resource_name, name, value) = (resource.into(), name.into(), Some("true".into()));
+        let resource_name = resource.into();
+        let name = name.into();
+        let value = Some("true".into());
         ConfigRecord { resource_type: kind.0, resource_name, name, value, ..Default::default() }.into()
     }
 

@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn counts_failure_when_rounds_stay_incomplete() {
-        let (mut health, incomplete) = (Health::default(), || Outcome::Incomplete(String::new()));
+        let mut health = Health::default();
+        let incomplete = || Outcome::Incomplete(String::new());
         let failed = [0, PATIENCE_MS - 1, PATIENCE_MS].map(|at| health.note(incomplete(), Millis(at)));
         assert_eq!(failed, [false, false, true]);
         let later = Millis(2 * PATIENCE_MS);

@@ -108,7 +108,8 @@ impl Plan {
     fn report_absent(&mut self, expires: impl Fn(&Image, &str) -> bool) {
         for (id, chain) in self.chains.iter().filter(|(_, chain)| !chain.absent.is_empty()) {
             let Some(topic) = self.backup.image.topic_by_id(id.topic) else { continue };
-            let (first, last) = (chain.absent.start, chain.absent.end - 1);
+            let first = chain.absent.start;
+            let last = chain.absent.end - 1;
             let offsets = format!("offsets {first} to {last}");
             let name = format!("{}-{}", topic.name, id.partition);
             if expires(&self.backup.image, &topic.name) {

@@ -71,10 +71,13 @@ impl Drop for Backups {
 
 async fn run(parts: BackupParts) {
     let Ok(interval_ms) = u64::try_from(parts.replicas.config().remote.backup_interval_ms) else { return };
-    let (interval, counts) = (Duration::from_millis(interval_ms), &parts.metrics.backups);
-    let (mut memory, mut health) = (Memory::default(), Health::default());
+    let interval = Duration::from_millis(interval_ms);
+    let counts = &parts.metrics.backups;
+    let mut memory = Memory::default();
+    let mut health = Health::default();
     loop {
-        let (mut pause, at) = (interval.min(RETRY), parts.clock.wall());
+        let mut pause = interval.min(RETRY);
+        let at = parts.clock.wall();
         let life = parts.replicas.image().topic(REMOTE_METADATA_TOPIC).map(|topic| topic.id);
         if let Some(life) = life {
             if memory.life != life {
@@ -149,7 +152,8 @@ struct Round<'a> {
 impl Round<'_> {
     /// Writes the metadata after the other parts, because it makes a new backup visible to a restore.
     async fn write_all(&self, memory: &mut Memory) -> Result<Outcome, String> {
-        let (image, node) = (self.parts.replicas.image(), self.parts.replicas.node());
+        let image = self.parts.replicas.image();
+        let node = self.parts.replicas.node();
         let starts = self.starts(&image, &mut memory.starts).await?;
         memory.written.insert(Part::Starts(node), self.store(Part::Starts(node), 0, starts).await?);
 
@@ -280,7 +284,8 @@ async fn committed(groups: &Coordinators, shard: i32) -> Option<Vec<Record>> {
     let mut offsets = Vec::new();
     let listed = groups.submit_to(shard, ListGroups::default()).outcome().await.ok()?;
     for group in listed {
-        let (group_id, group) = (group.group_id.clone(), group.group_id);
+        let group_id = group.group_id.clone();
+        let group = group.group_id;
         let fetch =
             OffsetFetch { group_id, member_id: None, member_epoch: -1, topics: None, require_stable: false };
         let answer = groups.submit_to(shard, fetch).outcome().await.ok()?;
@@ -294,7 +299,8 @@ async fn committed(groups: &Coordinators, shard: i32) -> Option<Vec<Record>> {
                     expire_timestamp_ms: None,
                     topic_id: TopicId::ZERO,
                 };
-                let (group, topic) = (group.clone(), topic.name.clone());
+                let group = group.clone();
+                let topic = topic.name.clone();
                 offsets.push(Record::Offset { group, topic, partition: one.partition, value });
             }
         }

@@ -94,7 +94,8 @@ mod tests {
         let buffers = Buffers::new(1 << 20);
         let mut buffer = buffers.take(100_000);
         buffer.extend_from_slice(b"records");
-        let (address, slice) = (buffer.as_ptr(), buffers.lend(buffer).slice(1..3));
+        let address = buffer.as_ptr();
+        let slice = buffers.lend(buffer).slice(1..3);
         assert!(buffers.free.lock().is_empty());
         drop(slice);
         assert_ne!(buffers.take(70_000).as_ptr(), address, "the buffer is too large");

@@ -36,7 +36,8 @@ async fn receive(answer: GetResult, expected: u64, mut out: BytesMut) -> Result<
         };
         return tokio::task::spawn_blocking(read).await.map_err(io::Error::other)?;
     }
-    let (mut body, mut found) = (answer.into_stream(), 0);
+    let mut body = answer.into_stream();
+    let mut found = 0;
     while let Some(bytes) = body.try_next().await? {
         found += bytes.len() as u64;
         if found > expected {

@@ -103,7 +103,8 @@ fn lacks_bucket(text: &str) -> bool {
 
 /// Returns an error with its causes in one line.
 pub(crate) fn describe(error: &(dyn Error + 'static), secrets: &[String]) -> String {
-    let (mut text, mut source) = (error.to_string(), error.source());
+    let mut text = error.to_string();
+    let mut source = error.source();
     while let Some(cause) = source {
         let line = cause.to_string();
         if !text.contains(&line) {

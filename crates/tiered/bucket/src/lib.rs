@@ -143,7 +143,8 @@ impl Bucket {
             StorePlace::Google { bucket } => format!("gs://{bucket}/"),
             StorePlace::Azure { container } => format!("az://{container}/"),
         };
-        let (prefix, secrets) = (config.prefix.clone(), settings::secrets(&config.options));
+        let prefix = config.prefix.clone();
+        let secrets = settings::secrets(&config.options);
         let timeout = Duration::from_millis(config.request_timeout_ms.max(1).unsigned_abs());
         let is_valid = is_valid_name(&format!("{prefix}name"));
         let client = if is_valid { settings::open(config, timeout).map(Client) } else { Err(Cause::Name) };
@@ -241,7 +242,8 @@ impl Bucket {
     pub async fn probe(&self, unique: &str) -> Result<(), BucketError> {
         const TEXT: &[u8] = b"Ottla has tried this store. The object can be deleted.\n";
         let directory = format!("{}{unique}/", self.prefix);
-        let (name, size) = (format!("{directory}probe"), TEXT.len() as u64);
+        let name = format!("{directory}probe");
+        let size = TEXT.len() as u64;
         self.put(&name, Bytes::from_static(TEXT)).await?;
         let checked = async {
             let wrong =

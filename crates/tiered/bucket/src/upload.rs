@@ -43,7 +43,9 @@ pub struct Upload {
 
 impl Upload {
     pub(crate) fn new(store: Arc<Store>, name: &str, buffers: Arc<Buffers>) -> Self {
-        let (part, target, in_flight) = (BytesMut::new(), Mutex::new(None), JoinSet::new());
+        let part = BytesMut::new();
+        let target = Mutex::new(None);
+        let in_flight = JoinSet::new();
         Self { store, name: name.into(), buffers, part, sent: 0, target, in_flight, failure: None }
     }
 
@@ -73,7 +75,8 @@ impl Upload {
     /// If a request has failed, or the size is wrong. The object may exist all the same.
     pub async fn finish(mut self) -> Result<(), BucketError> {
         self.failure.take().map_or(Ok(()), Err)?;
-        let (store, name) = (Arc::clone(&self.store), Arc::clone(&self.name));
+        let store = Arc::clone(&self.store);
+        let name = Arc::clone(&self.name);
         let size = self.sent + self.part.len() as u64;
         if self.sent == 0 {
             let bytes = self.take_part();
@@ -97,7 +100,8 @@ impl Upload {
 
     async fn send_part(&mut self) -> Result<(), BucketError> {
         self.wait_for_parts(MAX_IN_FLIGHT - 1).await?;
-        let (store, name) = (Arc::clone(&self.store), Arc::clone(&self.name));
+        let store = Arc::clone(&self.store);
+        let name = Arc::clone(&self.name);
         let known = self.target.get_mut().take();
         let target = match known {
             Some(target) => target,
@@ -125,8 +129,10 @@ impl Upload {
 impl Drop for Upload {
     fn drop(&mut self) {
         let Ok(runtime) = Handle::try_current() else { return };
-        let (store, buffers) = (Arc::clone(&self.store), Arc::clone(&self.buffers));
-        let (target, mut in_flight) = (self.target.get_mut().take(), std::mem::take(&mut self.in_flight));
+        let store = Arc::clone(&self.store);
+        let buffers = Arc::clone(&self.buffers);
+        let target = self.target.get_mut().take();
+        let mut in_flight = std::mem::take(&mut self.in_flight);
         runtime.spawn(async move {
             // A part that arrives after the abort would stay in the store.
             in_flight.shutdown().await;

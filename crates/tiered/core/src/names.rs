@@ -88,7 +88,9 @@ pub(crate) fn parse_segment_id(text: &str) -> Option<SegmentId> {
 /// Returns the part of a segment's names between the prefix and the suffix.
 fn usual_key(segment: &RemoteSegment) -> String {
     let topic = topic_prefix("", &segment.topic, segment.partition.topic);
-    let (partition, base, id) = (segment.partition.partition, segment.offsets.start, show_id(segment.id.0));
+    let partition = segment.partition.partition;
+    let base = segment.offsets.start;
+    let id = show_id(segment.id.0);
     format!("{topic}{partition}/{base:0OFFSET_DIGITS$}-{id}")
 }
 
@@ -105,7 +107,8 @@ impl<'a> CustomNames<'a> {
         let mut names = Self::default();
         let count = if bytes.is_empty() { 0 } else { varint(&mut bytes)? };
         for _ in 0..count {
-            let (tag, size) = (varint(&mut bytes)?, varint(&mut bytes)?);
+            let tag = varint(&mut bytes)?;
+            let size = varint(&mut bytes)?;
             let field = bytes.split_off(..size)?;
             match tag {
                 PREFIX_TAG => names.prefix = Some(compact_string(field)?),

@@ -78,8 +78,10 @@ impl Segments {
     /// Returns the log start after retention, at the wall clock `now`. Only copied records expire. The limit
     /// in bytes counts remote segments, and local ones that are not copied yet.
     pub fn retained_start(&self, log: &LocalLog<'_>, limits: RetentionLimits, now: Millis) -> Offset {
-        let (log_start, log_end) = (self.start_after_deleted(log.lineage), log.lineage.log_end);
-        let (mut segments, mut end) = (Vec::new(), log_start);
+        let log_start = self.start_after_deleted(log.lineage);
+        let log_end = log.lineage.log_end;
+        let mut segments = Vec::new();
+        let mut end = log_start;
         let copied_end = self.copied_end(log.lineage);
         for found in self.chain(log.lineage, log_start).take_while(|found| found.offsets.start < copied_end) {
             let RemoteSegment { size, max_timestamp, ref offsets, .. } = *found.segment;
@@ -99,7 +101,8 @@ impl Segments {
     /// have heard of that leader's log start. Its own records stay.
     fn start_after_deleted(&self, log: &Lineage) -> Offset {
         let limit = self.deleted_end.min(log.local_start);
-        let (mut start, mut end) = (log.log_start, log.log_start);
+        let mut start = log.log_start;
+        let mut end = log.log_start;
         for found in self.chain(log, start).take_while(|found| found.offsets.start < limit) {
             if found.offsets.start > end {
                 start = found.offsets.start;

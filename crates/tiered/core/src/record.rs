@@ -54,7 +54,8 @@ impl Record {
     /// Returns the record with which `broker` changes the state of `segment`.
     pub fn change(segment: &RemoteSegment, state: SegmentState, broker: NodeId, at: Millis) -> Self {
         let RemoteSegment { id, partition, .. } = *segment;
-        let (topic, custom) = (Arc::clone(&segment.topic), segment.custom.clone());
+        let topic = Arc::clone(&segment.topic);
+        let custom = segment.custom.clone();
         Self::Changed(Change { id, topic, partition, state, custom, broker, at })
     }
 

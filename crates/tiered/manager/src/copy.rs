@@ -47,7 +47,8 @@ pub(crate) fn roll(term: &Term, base: Offset) -> Result<(), String> {
 pub(crate) async fn copy(term: &Term, base: Offset) -> Result<(), String> {
     term.shared.probe.pass(term).await?;
     let Some((source, segment)) = block_in_place(|| prepare(term, base))? else { return Ok(()) };
-    let (shared, began) = (&*term.shared, term.shared.clock.ticks());
+    let shared = &*term.shared;
+    let began = term.shared.clock.ticks();
     let counts = shared.counts.of(&segment.topic);
     counts.copy_requests.add(1);
     let resets = shared.metadata.resets();
@@ -70,7 +71,9 @@ pub(crate) async fn copy(term: &Term, base: Offset) -> Result<(), String> {
         return Err("the segment was deleted during its copy. It is copied again".to_owned());
     }
     counts.copy_bytes.add(segment.size.into());
-    let (name, last, ms) = (term.replica.name(), segment.offsets.end - 1, shared.clock.ticks().since(began));
+    let name = term.replica.name();
+    let last = segment.offsets.end - 1;
+    let ms = shared.clock.ticks().since(began);
     info!("Copied offsets {base} to {last} of {name} to the bucket: {} bytes in {ms} ms", segment.size);
     Ok(())
 }
@@ -79,7 +82,8 @@ pub(crate) async fn copy(term: &Term, base: Offset) -> Result<(), String> {
 /// the disk.
 fn prepare(term: &Term, base: Offset) -> Result<Option<(SegmentCopy, RemoteSegment)>, String> {
     let Term { shared, replica, epoch, .. } = term;
-    let (log, now) = (term.log()?, shared.clock.wall());
+    let log = term.log()?;
+    let now = shared.clock.wall();
     // The driver has checked the lag.
     let next = shared.metadata.with(replica.id(), |all| all.next_copy(&local(&log), CopyLag::default(), now));
     let is_next = next.ok_or(NOT_READY)? == Some(base);
@@ -118,7 +122,9 @@ fn epochs_in(epochs: &[(LeaderEpoch, Offset)], offsets: &Range<Offset>) -> Vec<(
 async fn upload(term: &Term, source: SegmentCopy, segment: &RemoteSegment) -> Result<(), String> {
     let bucket = &term.shared.bucket;
     let names = ObjectNames::of(bucket.prefix(), segment).map_err(|error| error.to_string())?;
-    let (reading, log, runtime) = (term.clone(), bucket.upload(&names.log), Handle::current());
+    let reading = term.clone();
+    let log = bucket.upload(&names.log);
+    let runtime = Handle::current();
     let read = spawn_blocking(move || read_into(&reading, &source, log, &runtime)).await;
     let (log, indexes) = read.map_err(|error| error.to_string())??;
     let objects = async {
@@ -136,7 +142,8 @@ fn read_into(
     mut log: Upload,
     runtime: &Handle,
 ) -> Result<(Upload, EncodedIndexes), String> {
-    let (mut indexes, mut written) = (IndexBuilder::new(source.offsets.start), Ok(()));
+    let mut indexes = IndexBuilder::new(source.offsets.start);
+    let mut written = Ok(());
     let read = source.read(|bytes, headers| {
         headers.iter().for_each(|header| indexes.add(header));
         written = runtime.block_on(term.run(async {
@@ -156,7 +163,8 @@ fn read_into(
 /// Waits until copies are within their quota (KIP-956), and counts `bytes`.
 async fn take_quota(shared: &Shared, bytes: usize) {
     loop {
-        let (config, now) = (shared.replicas.config(), shared.clock.ticks());
+        let config = shared.replicas.config();
+        let now = shared.clock.ticks();
         match shared.copy_quota.delay_ms(&config.remote.copy_quota, now) {
             0 => return shared.copy_quota.record(&config.remote.copy_quota, now, bytes),
             delay => sleep(duration(delay.min(MAX_QUOTA_SLEEP_MS))).await,

@@ -98,7 +98,8 @@ impl Counts {
     /// Returns the sums of all topics since the start.
     #[must_use]
     pub fn total(&self) -> TopicCounts {
-        let (topics, total) = (self.topics.lock(), TopicCounts::default());
+        let topics = self.topics.lock();
+        let total = TopicCounts::default();
         total.add(&topics.deleted);
         topics.by_name.values().for_each(|counts| total.add(counts));
         total

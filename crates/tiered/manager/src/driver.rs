@@ -108,7 +108,8 @@ impl Driver {
     fn pass(&mut self, now: Millis) -> Millis {
         self.follow_image();
         let Self { shared, tracked, lanes, .. } = self;
-        let (mut next, mut unready) = (now.plus(TICK_MS), 0);
+        let mut next = now.plus(TICK_MS);
+        let mut unready = 0;
         TimeSlice::begin().for_each(tracked.iter_mut(), |(id, one)| {
             let is_tiered = one.is_hosted && one.replica.tiering().is_some();
             let is_ready = is_tiered && shared.metadata.with(*id, |_| ()).is_some();
@@ -165,7 +166,8 @@ impl Driver {
             let Stage::Queued(epoch, work) = job.stage else { continue };
             job.stage = Stage::Running;
             lane.running += 1;
-            let (shared, replica) = (Arc::clone(&self.shared), Arc::clone(&one.replica));
+            let shared = Arc::clone(&self.shared);
+            let replica = Arc::clone(&one.replica);
             let term = Term { shared, replica, epoch, needs_copies: kind == Kind::Copy };
             self.jobs.spawn(async move {
                 // A panic must not keep the job's place for ever.
@@ -176,7 +178,8 @@ impl Driver {
     }
 
     fn finish(&mut self, (id, kind, result): Done) {
-        let (lane, now) = (&mut self.lanes[kind as usize], self.shared.clock.ticks());
+        let lane = &mut self.lanes[kind as usize];
+        let now = self.shared.clock.ticks();
         lane.running -= 1;
         let Some(one) = self.tracked.get_mut(&id) else { return };
         one.next_look = now;

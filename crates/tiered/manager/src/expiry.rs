@@ -42,7 +42,8 @@ impl Expiry {
 pub(crate) async fn expire(term: &Term) -> Result<(), String> {
     let Term { shared, replica, epoch, .. } = term;
     let mut obsolete = block_in_place(|| -> Result<_, String> {
-        let (log, now) = (term.log()?, shared.clock.wall());
+        let log = term.log()?;
+        let now = shared.clock.wall();
         let plan = shared.metadata.with(replica.id(), |segments| Expiry::plan(shared, segments, &log, now));
         let Expiry { log_start, obsolete } = plan.ok_or(NOT_READY)?;
         // An unchanged log start may not be on disk yet either.
@@ -54,7 +55,8 @@ pub(crate) async fn expire(term: &Term) -> Result<(), String> {
 
 /// Returns the records that move segments to `state`, unless the topic has them already.
 pub(crate) fn changes(shared: &Shared, segments: &[Arc<RemoteSegment>], state: SegmentState) -> Vec<Record> {
-    let (broker, now) = (shared.replicas.node(), shared.clock.wall());
+    let broker = shared.replicas.node();
+    let now = shared.clock.wall();
     let records = segments.iter().map(|segment| Record::change(segment, state, broker, now));
     records.filter(|record| !shared.metadata.has(record)).collect()
 }
@@ -71,7 +73,8 @@ pub(crate) async fn delete(
     is_wanted: &(dyn Fn() -> bool + Sync),
 ) -> Result<(), String> {
     shared.metadata.write(&changes(shared, segments, SegmentState::DeleteStarted), is_wanted).await?;
-    let (mut deleted, mut result) = (0, Ok(()));
+    let mut deleted = 0;
+    let mut result = Ok(());
     for segment in segments {
         result = Box::pin(delete_objects(shared, segment, why)).await;
         if result.is_err() {

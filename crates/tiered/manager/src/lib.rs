@@ -74,7 +74,8 @@ impl Tiering {
     /// If the settings of the store are invalid.
     pub fn start(store: &StoreConfig, parts: TieringParts) -> Result<Arc<Self>, BucketError> {
         let TieringParts { replicas, image, controller, listener, peers, clock, random } = parts;
-        let (bucket, counts) = (Arc::new(Bucket::open(store)?), Arc::new(Counts::default()));
+        let bucket = Arc::new(Bucket::open(store)?);
+        let counts = Arc::new(Counts::default());
         info!("Tiered storage uses {bucket}");
         let metadata = Arc::new(MetadataLog::new(replicas.clone(), listener, peers, clock.clone()));
         let reader =
@@ -117,7 +118,8 @@ impl Tiering {
     /// Returns the state of the tiered partitions that this broker leads, by topic.
     #[must_use]
     pub fn progress(&self) -> BTreeMap<Arc<str>, Progress> {
-        let (now, mut topics) = (self.shared.clock.ticks(), BTreeMap::<Arc<str>, Progress>::new());
+        let now = self.shared.clock.ticks();
+        let mut topics = BTreeMap::<Arc<str>, Progress>::new();
         for measured in self.shared.progress.lock().values() {
             let sum = topics.entry(measured.topic.clone()).or_default();
             *sum = sum.and(measured.at(now));

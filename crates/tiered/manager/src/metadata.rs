@@ -169,7 +169,8 @@ impl MetadataLog {
 
     /// Returns the known partitions that have had remote segments.
     pub(crate) fn partitions(&self) -> Vec<TopicPartitionId> {
-        let (followed, mut all) = (self.followed(), Vec::new());
+        let followed = self.followed();
+        let mut all = Vec::new();
         for part in followed.parts.iter().map(RwLock::read).filter(|part| part.is_ready) {
             all.extend(part.catalog.partitions().map(|(id, _)| id));
         }
@@ -257,7 +258,8 @@ impl MetadataLog {
         let (home, leader) =
             self.home_of(partition).ok_or("a partition has no leader. Start the brokers of its replicas")?;
         let batch = {
-            let (mut batch, now) = (BatchBuilder::new(0), self.clock.wall());
+            let mut batch = BatchBuilder::new(0);
+            let now = self.clock.wall();
             for record in records {
                 batch.append(now.0, None, Some(&record.encode()[..]), &[]);
             }

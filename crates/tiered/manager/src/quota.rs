@@ -38,8 +38,8 @@ mod tests {
 
     #[test]
     fn delays_when_window_has_too_many_bytes() {
-        let (used, quota) =
-            (Quota::default(), RemoteQuota { bytes_per_second: 100, windows: 11, window_seconds: 1 });
+        let used = Quota::default();
+        let quota = RemoteQuota { bytes_per_second: 100, windows: 11, window_seconds: 1 };
         used.record(&quota, Millis(0), 1000);
         assert_eq!(used.delay_ms(&quota, Millis(0)), 0);
         used.record(&quota, Millis(0), 50);

@@ -123,10 +123,12 @@ impl Reader {
 
     /// Calls `f` under the lock. Then starts the downloads, and wakes the readers, that the caches ask for.
     fn with_caches<T>(&self, f: impl FnOnce(&mut Caches, Millis) -> T) -> T {
-        let (limits, mut caches) = (limits(&self.replicas.config().remote), self.caches.lock());
+        let limits = limits(&self.replicas.config().remote);
+        let mut caches = self.caches.lock();
         (caches.layouts.limits, caches.chunks.limits) = limits;
         let result = f(&mut caches, self.clock.ticks());
-        let (of_layouts, of_chunks) = (caches.layouts.downloads(), caches.chunks.downloads());
+        let of_layouts = caches.layouts.downloads();
+        let of_chunks = caches.chunks.downloads();
         self.counts.pending_reads.set((of_layouts.0 + of_chunks.0) as i64);
         self.counts.running_reads.set((of_layouts.1 + of_chunks.1) as i64);
         self.counts.cache_bytes.set(caches.chunks.bytes().cast_signed());
@@ -199,7 +201,8 @@ impl RemoteLogs for Reader {
         log: &Lineage,
         read: &RemoteRead,
     ) -> Poll<Result<RemoteRecords, ErrorCode>> {
-        let (id, config) = (replica.id(), self.replicas.config());
+        let id = replica.id();
+        let config = self.replicas.config();
         if self.is_throttled(id, &config.remote) {
             return Poll::Pending;
         }

@@ -73,7 +73,8 @@ pub(crate) struct Term {
 impl Term {
     /// True if the broker runs and still leads, and the partition is still tiered.
     pub(crate) fn lasts(&self) -> bool {
-        let (view, hosted) = (self.replica.view(), self.shared.replicas.by_id(self.replica.id()));
+        let view = self.replica.view();
+        let hosted = self.shared.replicas.by_id(self.replica.id());
         let stops = *self.shared.stop.borrow();
         !stops
             && view.is_leader

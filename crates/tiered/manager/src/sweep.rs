@@ -54,8 +54,10 @@ struct Memory {
 
 /// Sweeps after changes of the image or of the catalog. Never returns.
 pub(crate) async fn run(shared: &Shared) {
-    let (mut images, mut changes) = (shared.image.watch(), shared.metadata.changes());
-    let (mut failures, mut trouble) = (0_u32, Trouble::default());
+    let mut images = shared.image.watch();
+    let mut changes = shared.metadata.changes();
+    let mut failures = 0_u32;
+    let mut trouble = Trouble::default();
     let mut memory = Memory { image: shared.image.get(), not_newer: HashSet::new(), awaits_copy: false };
     loop {
         if let Err(reason) = sweep(shared, &mut memory).await {
@@ -123,7 +125,8 @@ async fn delete_all(shared: &Shared, doomed: Vec<Doomed>) -> Result<(), String> 
 /// Returns the segments that this broker must delete, if its image is current. Forgets the finished
 /// partitions.
 fn find(shared: &Shared, memory: &mut Memory) -> Vec<Doomed> {
-    let (image, mut doomed) = (shared.image.get(), Vec::new());
+    let image = shared.image.get();
+    let mut doomed = Vec::new();
     let before = std::mem::replace(memory, Memory { image, not_newer: HashSet::new(), awaits_copy: false });
     let abandoned_before = shared.abandoned_before(shared.clock.wall());
     TimeSlice::begin().for_each(shared.metadata.partitions(), |id| {
@@ -150,12 +153,14 @@ fn find(shared: &Shared, memory: &mut Memory) -> Vec<Doomed> {
 }
 
 fn cause(shared: &Shared, id: TopicPartitionId) -> Option<Cause> {
-    let (image, node) = (shared.image.load(), shared.replicas.node());
+    let image = shared.image.load();
+    let node = shared.replicas.node();
     let Some(topic) = image.topic_by_id(id.topic) else {
         let (_, leader) = shared.metadata.home_of(id)?;
         return (leader == node).then_some(Cause::Deleted);
     };
-    let (replica, partition) = (shared.replicas.by_id(id)?, image.partition_by_id(id.topic, id.partition)?);
+    let replica = shared.replicas.by_id(id)?;
+    let partition = image.partition_by_id(id.topic, id.partition)?;
     let view = replica.view();
     // A replica on a hung disk keeps its old role and settings. So the image must agree with both.
     let leads = view.is_leader && partition.leader == node && partition.leader_epoch == view.leader_epoch;

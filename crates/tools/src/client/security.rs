@@ -115,8 +115,8 @@ mod tests {
     #[test]
     fn names_the_setting_that_is_wrong() {
         let module = "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required";
-        let (login, half) =
-            (format!("{module} username=\"a\" password=\"b\";"), format!("{module} username=\"a\";"));
+        let login = format!("{module} username=\"a\" password=\"b\";");
+        let half = format!("{module} username=\"a\";");
         assert_eq!(error(&[]), None);
         assert_eq!(
             error(&["security.protocol=sasl_plaintext", "sasl.mechanism=SCRAM-SHA-512", &login]),

@@ -36,7 +36,8 @@ pub(super) fn table<const N: usize>(
 pub(super) fn print(plan: &Plan, options: &Options, output: &mut Output) {
     if !plan.moves.is_empty() {
         let moves = plan.moves.iter().take(SHOWN_MOVES).map(|one| {
-            let (from, to) = (join(&one.from, ","), join(&one.to, ","));
+            let from = join(&one.from, ",");
+            let to = join(&one.to, ",");
             let dirs: Vec<_> = one.dirs.iter().map(|(broker, path)| format!(" ({broker}: {path})")).collect();
             [one.name().to_string(), from, to + &dirs.concat(), size(one.bytes), one.reason.to_string()]
         });

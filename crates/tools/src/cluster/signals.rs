@@ -17,8 +17,8 @@ pub(super) struct Signals(watch::Receiver<bool>);
 impl Signals {
     /// Takes over both signals, for the rest of the process.
     pub(super) fn catch() -> Result<Self> {
-        let (mut interrupt, mut terminate) =
-            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut terminate = signal(SignalKind::terminate())?;
         let (sender, receiver) = watch::channel(false);
         tokio::spawn(async move {
             loop {

@@ -26,7 +26,8 @@ struct Status {
 
 pub(super) async fn run(client: &Client, output: &mut Output) -> Result<u8> {
     let (survey, quorum) = look(client).await?;
-    let (loads, unhealthy) = (survey.cluster.loads(), survey.cluster.unhealthy(None));
+    let loads = survey.cluster.loads();
+    let unhealthy = survey.cluster.unhealthy(None);
     let status = Status { survey, quorum, loads, unhealthy };
     let problems = status.problems();
     output.object(|| status.object(&problems));
@@ -92,7 +93,8 @@ impl Status {
         problems.iter().for_each(|problem| output.line(format_args!("  - {problem}")));
         output.line("");
         let rows = self.brokers().map(|(broker, load)| {
-            let (rack, disks) = (broker.rack.clone(), broker.dirs.iter().map(disk).collect::<Vec<_>>());
+            let rack = broker.rack.clone();
+            let disks = broker.dirs.iter().map(disk).collect::<Vec<_>>();
             [
                 broker.id.to_string(),
                 self.address(broker.id).unwrap_or_else(|| "not registered".into()),
@@ -134,7 +136,8 @@ impl Status {
             moves => output.line(format_args!("Moves:      {moves}, with {} left", size(left))),
         }
         for (name, partition) in self.moves().take(SHOWN_MOVES) {
-            let ([from, to], left) = (ends(partition), size(partition.bytes_left()));
+            let [from, to] = ends(partition);
+            let left = size(partition.bytes_left());
             let way = match partition.is_reassigned() {
                 true => format!("{} -> {}", join(&from, ","), join(&to, ",")),
                 false => "to another log directory".to_owned(),
@@ -160,7 +163,8 @@ impl Status {
             json!({ "leader": leader, "voters": Value::from_iter(voters) })
         });
         let moves = self.moves().map(|(name, partition)| {
-            let ([from, to], left) = (ends(partition), partition.bytes_left());
+            let [from, to] = ends(partition);
+            let left = partition.bytes_left();
             json!({ "partition": name.to_string(), "from": from, "to": to, "bytes_left": left })
         });
         let names = |names: &[TopicPartition]| Value::from_iter(names.iter().map(ToString::to_string));

@@ -24,7 +24,8 @@ impl From<Error> for Exit {
 
 impl From<Error> for Exception {
     fn from(error: Error) -> Self {
-        let (code, retriable) = (error.code(), error.is_retriable());
+        let code = error.code();
+        let retriable = error.is_retriable();
         let exception = match error {
             Error::Code { message, .. } => Self::from_code(code, message.as_deref()),
             Error::Failed { action, .. } => failed(action, code),

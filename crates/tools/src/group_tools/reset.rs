@@ -249,8 +249,8 @@ impl Reset<'_> {
         let first = offsets(self.client, &partitions, Spec::EARLIEST).await?;
         let last = offsets(self.client, &partitions, Spec::LATEST).await?;
         let clamp = |(at, offset): (TopicPartition, i64)| {
-            let (first, last) =
-                (first.get(&at).copied().unwrap_or(0), last.get(&at).copied().unwrap_or(i64::MAX));
+            let first = first.get(&at).copied().unwrap_or(0);
+            let last = last.get(&at).copied().unwrap_or(i64::MAX);
             let (limit, than) = match offset {
                 _ if offset > last => (last, "higher than latest"),
                 _ if offset < first => (first, "lower than earliest"),

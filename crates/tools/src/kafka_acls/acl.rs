@@ -73,7 +73,8 @@ pub(super) fn show_entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> 
 
 impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, matching) = (kind_name(self.kind), pattern_type_name(self.matching));
+        let kind = kind_name(self.kind);
+        let matching = pattern_type_name(self.matching);
         write!(f, "ResourcePattern(resourceType={kind}, name={}, patternType={matching})", self.name)
     }
 }

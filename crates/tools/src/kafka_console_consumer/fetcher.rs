@@ -123,7 +123,8 @@ impl<'a> Fetcher<'a> {
     pub(super) async fn fetched(&mut self) -> Result<Fetched, Exception> {
         let idle: Vec<NodeId> = self.leaders.keys().filter(|id| !self.busy.contains(id)).copied().collect();
         for id in idle {
-            let (client, request) = (self.client, self.request(&self.leaders[&id]));
+            let client = self.client;
+            let request = self.request(&self.leaders[&id]);
             self.busy.push(id);
             self.in_flight.push(Box::pin(async move {
                 let wait = Duration::from_secs(30);

@@ -69,7 +69,8 @@ impl LineReader {
             line: 0,
         };
         let null = reader.null_marker.as_ref();
-        let (delimiter, separator) = (&reader.headers_delimiter, &reader.headers_separator);
+        let delimiter = &reader.headers_delimiter;
+        let separator = &reader.headers_separator;
         let key = &reader.headers_key_separator;
         for (is_same, names) in [
             (delimiter == separator, "headers.delimiter and headers.separator"),

@@ -139,7 +139,9 @@ impl<'a> Sender<'a> {
             let size = |text: &Option<String>| {
                 text.as_ref().map_or_else(|| "null".into(), |text| format!("{} bytes", text.len()))
             };
-            let (topic, key, value) = (self.topic, size(&record.key), size(&record.value));
+            let topic = self.topic;
+            let key = size(&record.key);
+            let value = size(&record.value);
             console::error(&format!(
                 "ERROR Error when sending message to topic {topic} with key: {key}, value: {value} with error:\n{}",
                 error.trace()
@@ -248,7 +250,8 @@ impl<'a> Sender<'a> {
                     value: value.as_deref().map(str::as_bytes),
                 })
                 .collect();
-            let (key, value) = (key.as_deref().map(str::as_bytes), value.as_deref().map(str::as_bytes));
+            let key = key.as_deref().map(str::as_bytes);
+            let value = value.as_deref().map(str::as_bytes);
             batch.append(now, key, value, &headers);
         }
         batch.build()

@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn reports_gaps_when_acquired_offsets_lack_records() {
-        let (mut outcomes, mut seen) = (Outcomes::default(), Vec::new());
+        let mut outcomes = Outcomes::default();
+        let mut seen = Vec::new();
         let decided = outcomes.decide(&response(), |consumed| {
             seen.push((consumed.record.offset, consumed.delivery_count));
             Ok(if consumed.record.offset == 8 { Outcome::Release } else { Outcome::Accept })

@@ -63,7 +63,8 @@ pub(super) struct Session<'a> {
 
 impl<'a> Session<'a> {
     pub(super) fn new(member: &'a Member<'a>, leader: NodeId) -> Self {
-        let (partitions, outcomes) = (Partitions::default(), Outcomes::default());
+        let partitions = Partitions::default();
+        let outcomes = Outcomes::default();
         Self { member, leader, epoch: OPEN, partitions, outcomes, has_failed: false }
     }
 

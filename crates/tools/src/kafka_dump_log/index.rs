@@ -178,7 +178,8 @@ fn corrupt<T>(text: String) -> Result<T> {
 /// Fails if a broker would not accept the time index.
 fn check_times(names: &Names<'_>, entries: &Entries<12>) -> Result<()> {
     let Names { absolute, base, .. } = *names;
-    let (mut all, length) = (entries.iter().map(|entry| time_entry(base, entry)), entries.0.len());
+    let mut all = entries.iter().map(|entry| time_entry(base, entry));
+    let length = entries.0.len();
     let found = "Corrupt time index found, time index file";
     if let Some((first_offset, first)) = all.next() {
         let (offset, timestamp) = all.next_back().unwrap_or((first_offset, first));

@@ -36,7 +36,8 @@ impl Message {
         let magic = rest.try_get_u8()?;
         let attributes = rest.try_get_u8()?;
         let timestamp = if magic == 0 { -1 } else { rest.try_get_i64()? };
-        let (key, value) = (field(&mut rest)?, field(&mut rest)?);
+        let key = field(&mut rest)?;
+        let value = field(&mut rest)?;
         Ok(Self { offset, magic, attributes, timestamp, crc, key, value, bytes })
     }
 

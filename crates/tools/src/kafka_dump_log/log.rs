@@ -117,7 +117,8 @@ struct Physical {
 impl std::fmt::Display for Physical {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { position, timestamp, size, magic, crc, valid, .. } = self;
-        let (kind, codec) = (timestamp_name(self.timestamp_type), self.codec.name());
+        let kind = timestamp_name(self.timestamp_type);
+        let codec = self.codec.name();
         write!(
             f,
             "position: {position} {kind}: {timestamp} size: {size} magic: {magic} compresscodec: {codec} \
@@ -164,10 +165,13 @@ impl Records<'_> {
         let kind = timestamp_name(message.timestamp_type());
         for record in message.records()? {
             let Message { offset, timestamp, crc, .. } = record;
-            let (key, value) = (record.key.as_deref(), record.value.as_deref());
+            let key = record.key.as_deref();
+            let value = record.value.as_deref();
             self.follow(offset);
             if !self.settings.skip_metadata {
-                let (keys, values, valid) = (size(key), size(value), record.is_valid());
+                let keys = size(key);
+                let values = size(value);
+                let valid = record.is_valid();
                 write!(
                     self.out,
                     "{INDENT} offset: {offset} {kind}: {timestamp} keySize: {keys} valueSize: {values} \
@@ -190,7 +194,9 @@ impl Records<'_> {
 
     fn metadata(&mut self, header: &BatchHeader, record: &RecordView<'_>) -> Result<()> {
         let RecordView { offset, timestamp, key, value, headers, .. } = *record;
-        let (kind, keys, values) = (timestamp_name(Some(header.timestamp_type())), size(key), size(value));
+        let kind = timestamp_name(Some(header.timestamp_type()));
+        let keys = size(key);
+        let values = size(value);
         let sequence = sequence(header, offset);
         write!(
             self.out,
@@ -207,7 +213,8 @@ impl Records<'_> {
 
     /// Prints a record of a control batch. Unknown types are only named.
     fn control(&mut self, record: &RecordView<'_>) -> Result<()> {
-        let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
+        let key = record.key.unwrap_or_default();
+        let value = record.value.unwrap_or_default();
         let Some(kind) = ControlType::from_key(key)? else {
             let number = i16::from_be_bytes([key[2], key[3]]);
             write!(self.out, " controlType: UNKNOWN({number})")?;

@@ -38,7 +38,8 @@ fn dump(name: &str, contents: &[u8], settings: &Settings) -> (String, String, Op
     let file = |name: &str| directory.path().join(name).to_string_lossy().into_owned();
     fs::write(file("00000000000000000000.log"), log(Codec::None)).expect("a log");
     fs::write(file(name), contents).expect("a file");
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let result = files::dump(&[&file(name)], settings, &mut out, &mut err);
     let text = |bytes| String::from_utf8(bytes).expect("text");
     (text(out), text(err), result.err().map(|fault| format!("{fault:#}")))

@@ -43,7 +43,8 @@ pub(super) async fn status(client: &Client, console: &mut Console) -> Result<(),
     let PartitionData { leader_id, leader_epoch, high_watermark, current_voters, observers, .. } =
         &quorum.state;
     let (lag, lag_time) = largest_lag(current_voters, &quorum.leader);
-    let (voters, observers) = (show(&quorum, current_voters), show(&quorum, observers));
+    let voters = show(&quorum, current_voters);
+    let observers = show(&quorum, observers);
     for (name, value) in [
         ("ClusterId:", cluster.id),
         ("LeaderId:", leader_id.0.to_string()),

@@ -66,7 +66,8 @@ fn usable(nodes: &[Node], ids: &[NodeId], by_rack: bool) -> Result<Vec<UsableBro
 /// Places each topic anew. All its partitions get as many replicas as the first one has.
 fn propose(now: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment, Exception> {
     let refused = |text: &str| Exception::from_code(ErrorCode::INVALID_REPLICATION_FACTOR, Some(text));
-    let (mut proposed, mut rng) = (Assignment::new(), random());
+    let mut proposed = Assignment::new();
+    let mut rng = random();
     for (topic, indexes) in by_topic(now.keys()) {
         if brokers.is_empty() {
             return Err(refused(

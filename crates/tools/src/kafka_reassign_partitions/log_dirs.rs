@@ -137,7 +137,8 @@ pub(super) async fn start(
             return Ok(());
         }
         if begin.elapsed() >= timeout {
-            let (s, left) = (plural(pending.len()), commas(pending.keys()));
+            let s = plural(pending.len());
+            let left = commas(pending.keys());
             let text = format!("Timed out before log directory move{s} could be started for: {left}");
             return Err(Exception::terse(text));
         }

@@ -25,10 +25,13 @@ fn timeout(given: &Given) -> Result<Duration, Exception> {
 /// The plan does not fit the cluster, other reassignments run, or the cluster's error.
 pub(super) async fn execute(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
     let limit = |name| given.number::<i64>(name).map(|rate| rate.filter(|rate| *rate >= 0));
-    let (rate, dir_rate) = (limit("throttle")?, limit("replica-alter-log-dirs-throttle")?);
-    let (timeout, plan) = (timeout(given)?, Plan::read(given)?);
+    let rate = limit("throttle")?;
+    let dir_rate = limit("replica-alter-log-dirs-throttle")?;
+    let timeout = timeout(given)?;
+    let plan = Plan::read(given)?;
     plan.check()?;
-    let (wanted, running) = (plan.assignment(), requests::running(client).await?);
+    let wanted = plan.assignment();
+    let running = requests::running(client).await?;
     if !running.is_empty() && !given.has("additional") {
         return Err(Exception::terse(
             "Cannot execute because there is an existing partition assignment.  Use --additional to override \
@@ -60,7 +63,8 @@ pub(super) async fn execute(client: &Client, given: &Given, console: &mut Consol
     if !errors.is_empty() {
         return Err(Exception::terse(format!("Error reassigning partition(s):\n{}", errors.join("\n"))));
     }
-    let (s, all) = (plural(wanted.len()), commas(wanted.keys()));
+    let s = plural(wanted.len());
+    let all = commas(wanted.keys());
     console.line(format_args!("Successfully started partition reassignment{s} for {all}"));
     log_dirs::start(client, plan.dirs, timeout, console).await
 }
@@ -87,7 +91,8 @@ async fn replaced(client: &Client, wanted: &Assignment) -> Result<Assignment, Ex
 /// The plan is malformed, or the cluster's error.
 pub(super) async fn verify(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
     let plan = Plan::read(given)?;
-    let (wanted, running) = (plan.assignment(), requests::running(client).await?);
+    let wanted = plan.assignment();
+    let running = requests::running(client).await?;
     let resting: BTreeSet<_> =
         wanted.keys().filter(|at| !running.contains_key(at)).map(|at| &*at.topic).collect();
     let (now, _) = requests::replicas(client, resting).await?;
@@ -99,7 +104,8 @@ pub(super) async fn verify(client: &Client, given: &Given, console: &mut Console
         } else if replicas == target {
             console.line(format_args!("Reassignment of partition {at} is completed."));
         } else {
-            let (replicas, target) = (commas(replicas), commas(target));
+            let replicas = commas(replicas);
+            let target = commas(target);
             console.line(format_args!(
                 "There is no active reassignment of partition {at}, but replica set is {replicas} rather \
                  than {target}."
@@ -122,8 +128,10 @@ pub(super) async fn verify(client: &Client, given: &Given, console: &mut Console
 /// # Errors
 /// The plan is malformed, or the cluster's error.
 pub(super) async fn cancel(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
-    let (timeout, plan) = (timeout(given)?, Plan::read(given)?);
-    let (wanted, mut running) = (plan.assignment(), requests::running(client).await?);
+    let timeout = timeout(given)?;
+    let plan = Plan::read(given)?;
+    let wanted = plan.assignment();
+    let mut running = requests::running(client).await?;
     running.retain(|at, one| wanted.contains_key(at) && !(one.adding.is_empty() && one.removing.is_empty()));
     if running.is_empty() {
         console.line("None of the specified partition reassignments are active.");
@@ -131,12 +139,14 @@ pub(super) async fn cancel(client: &Client, given: &Given, console: &mut Console
         let cancelled: Assignment = running.into_keys().map(|at| (at, Vec::new())).collect();
         let errors = requests::reassign(client, &cancelled, false).await;
         if !errors.is_empty() {
-            let (s, errors) = (plural(errors.len()), errors.join("\n"));
+            let s = plural(errors.len());
+            let errors = errors.join("\n");
             return Err(Exception::terse(format!(
                 "Error cancelling partition reassignment{s} for:\n{errors}"
             )));
         }
-        let (s, all) = (plural(cancelled.len()), commas(cancelled.keys()));
+        let s = plural(cancelled.len());
+        let all = commas(cancelled.keys());
         console.line(format_args!("Successfully cancelled partition reassignment{s} for: {all}"));
     }
     console.flush();

@@ -37,7 +37,8 @@ pub(super) async fn replicas<'a>(
         (name, client.describe_topics(&[name.to_owned()], PARTITIONS_PER_RESPONSE).await)
     };
     let mut answers = stream::iter(topics).map(describe).buffered(AT_ONCE);
-    let (mut found, mut missing) = (Assignment::new(), None);
+    let mut found = Assignment::new();
+    let mut missing = None;
     while let Some((name, answer)) = answers.next().await {
         match answer {
             Ok(topics) => {

@@ -18,7 +18,8 @@ use crate::{
 pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
     let ids: BTreeSet<String> = STREAMS.ids(client, given).await?.into_iter().collect();
     let listed = STREAMS.all(client).await?;
-    let (mut deleted, mut failed) = (Vec::new(), Vec::new());
+    let mut deleted = Vec::new();
+    let mut failed = Vec::new();
     // Groups that had internal topics, each with the outcome for them.
     let mut outcomes = Vec::new();
     for id in java::map_order(ids.into_iter().collect::<Vec<_>>(), |id| id) {

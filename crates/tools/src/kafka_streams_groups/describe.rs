@@ -118,7 +118,8 @@ fn tasks(assignment: &Assignment, prefix: &str) -> String {
 
 /// Returns the partitions that the active tasks read, in the order of Kafka's tool.
 fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
-    let (mut partitions, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut partitions = Vec::new();
+    let mut seen = BTreeSet::new();
     for task in group.members.iter().flat_map(|member| &member.assignment.active_tasks) {
         for part in group.subtopologies.iter().filter(|part| part.subtopology_id == task.subtopology_id) {
             let internal = part.repartition_source_topics.iter().map(|topic| &topic.name);
@@ -151,7 +152,8 @@ async fn offsets(client: &Client, group: &StreamsGroup, verbose: bool) -> Result
     let mut table = Table::new(columns);
     for at in &partitions {
         let committed = committed.get(at).copied().flatten();
-        let (offset, end) = (committed.map(|committed| committed.offset), ends.get(at).copied());
+        let offset = committed.map(|committed| committed.offset);
+        let end = ends.get(at).copied();
         let mut texts = vec![group.id.clone(), at.topic.to_string(), at.partition.to_string()];
         if verbose {
             let epoch = committed.and_then(|committed| committed.leader_epoch);

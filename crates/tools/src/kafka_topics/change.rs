@@ -79,7 +79,8 @@ fn configs(values: &[&str]) -> Result<Vec<(String, String)>, Exception> {
                  \"key=val\".",
             ));
         };
-        let (key, value) = (key.trim(), value.trim());
+        let key = key.trim();
+        let value = value.trim();
         validate_topic_override(key, value).map_err(|text| match text.starts_with("Unknown") {
             true => {
                 crate::hints::key(key, ottla_config::table::nearest(ottla_config::Scope::Topic, key));

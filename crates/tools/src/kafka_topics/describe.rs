@@ -117,7 +117,8 @@ impl View<'_> {
         let Partition { index, replicas, isr, elr, last_known_elr, .. } = partition;
         let leader = self.leader(partition).map_or_else(|| "none".into(), |id| id.to_string());
         let moved = self.moved(partition).map_or_else(String::new, |moved| {
-            let (adding, removing) = (joined(&moved.adding), joined(&moved.removing));
+            let adding = joined(&moved.adding);
+            let removing = joined(&moved.removing);
             format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")
         });
         format!(

@@ -25,7 +25,8 @@ const BATCH: usize = 500;
 type Open = (TopicPartition, ProducerState);
 
 pub(super) async fn find(client: &Client, call: &Call, console: &mut Console) -> Result<(), Exit> {
-    let (broker, topic) = (number(call, "broker-id")?, call.value("topic"));
+    let broker = number(call, "broker-id")?;
+    let topic = call.value("topic");
     if topic.is_none() && broker.is_none() {
         return Err(Exit::refused(
             "The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search\n",

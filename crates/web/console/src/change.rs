@@ -122,7 +122,8 @@ impl Change {
             p { (self.done) }
             @if self.command.len() <= MAX_COMMAND { (html::command("The same on the command line", &self.command)) }
         };
-        let (id, mut notices) = (format!("{:x}", (visit.shared.parts.random)()), visit.shared.notices.lock());
+        let id = format!("{:x}", (visit.shared.parts.random)());
+        let mut notices = visit.shared.notices.lock();
         notices.0.truncate(MAX_NOTICES - 1);
         notices.0.push_front((id.clone(), visit.user.clone(), html::alert(Tone::Good, &notice)));
         let next = self.next.unwrap_or(self.back);
@@ -132,8 +133,8 @@ impl Change {
 
 /// Logs a change. Controllers log only their own decisions, so a purge or a reset would have no line.
 fn audit(visit: &Visit, event: &str, outcome: &str, done: &str) {
-    let (principal, address) =
-        (visit.user.as_ref().map_or("", Principal::as_str), visit.address.ip().to_string());
+    let principal = visit.user.as_ref().map_or("", Principal::as_str);
+    let address = visit.address.ip().to_string();
     let done: String = done.chars().take(MAX_LOGGED).collect();
     // Quotes keep a name from forging the rest of the line.
     info!(

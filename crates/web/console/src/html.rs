@@ -168,8 +168,8 @@ pub(crate) fn table(name: &str, columns: &[&str], rows: &Markup) -> Markup {
 pub(crate) fn pages(visit: &Visit, total: usize) -> (Range<usize>, Markup) {
     let last = total.div_ceil(ROWS).max(1);
     let page = visit.number("page").ok().flatten().unwrap_or(1).clamp(1, last);
-    let (rows, link) =
-        ((page - 1) * ROWS..total.min(page * ROWS), |to: usize| visit.with(&[("page", &to.to_string())]));
+    let rows = (page - 1) * ROWS..total.min(page * ROWS);
+    let link = |to: usize| visit.with(&[("page", &to.to_string())]);
     let links = html! {
         @if last > 1 {
             nav.pages aria-label="Pages" {

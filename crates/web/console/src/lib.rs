@@ -106,7 +106,8 @@ impl Console {
                 warn!("There is no console: cannot listen on ottla.console.address={address}: {why}")
             })
             .ok()?;
-        let (tls, (sender, runs)) = (parts.tls.clone(), watch::channel(()));
+        let tls = parts.tls.clone();
+        let (sender, runs) = watch::channel(());
         let shown = if local.ip().is_unspecified() {
             format!("localhost:{}", local.port())
         } else {

@@ -101,15 +101,19 @@ impl<'a> Reader<'a> {
             true => start.max(end.saturating_sub(self.window))..end,
             false => start..end.min(start.saturating_add(self.window)),
         };
-        let (mut rows, mut bytes, mut has_dropped) = (VecDeque::new(), 0, false);
-        let (partition, is_backward) = (self.source.partition, self.is_backward);
+        let mut rows = VecDeque::new();
+        let mut bytes = 0;
+        let mut has_dropped = false;
+        let partition = self.source.partition;
+        let is_backward = self.is_backward;
         let mut each = |record: &RecordView<'_>, fate| {
             let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
             let headers: usize = record.headers.map(|it| it.key.len() + length(it.value) + 2).sum();
             bytes += length(record.key) + length(record.value) + headers + 16;
             if wanted.matches(record) {
                 has_dropped |= rows.len() == ROWS && rows.pop_front().is_some();
-                let (key, value) = (show::Preview::of(record.key), show::Preview::of(record.value));
+                let key = show::Preview::of(record.key);
+                let value = show::Preview::of(record.value);
                 rows.push_back(Row {
                     partition,
                     offset: record.offset,
@@ -143,7 +147,8 @@ impl<'a> Reader<'a> {
 /// Takes one page of records from all partitions, in the order of their timestamps.
 pub(crate) async fn browse(visit: &Visit, readers: &mut [Reader<'_>]) -> Vec<Row> {
     let clock = &visit.shared.parts.clock;
-    let (end, share) = (clock.ticks().plus(PAGE_MS), (ROWS / readers.len().max(1) + 2) as i64);
+    let end = clock.ticks().plus(PAGE_MS);
+    let share = (ROWS / readers.len().max(1) + 2) as i64;
     readers.iter_mut().for_each(|reader| reader.window = share);
     let mut rows = Vec::new();
     while rows.len() < ROWS {
@@ -178,7 +183,8 @@ pub(crate) async fn search(
         tokio::time::timeout(std::time::Duration::from_secs(3), visit.shared.searches.acquire()).await;
     let _place = place.map_err(|_| Fault::busy("Too many searches are running. Try again in a moment."))?;
     let clock = &visit.shared.parts.clock;
-    let (end, mut rows) = (clock.ticks().plus(STEP_MS), Vec::new());
+    let end = clock.ticks().plus(STEP_MS);
+    let mut rows = Vec::new();
     readers.iter_mut().for_each(|reader| reader.window = FIRST_SEARCH_WINDOW);
     while rows.len() < ROWS && clock.ticks() < end {
         let Some(turn) = readers.iter().position(Reader::needs_read) else { break };

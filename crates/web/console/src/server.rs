@@ -134,7 +134,8 @@ async fn admit(
     shared: &Arc<Shared>,
     request: Request,
 ) -> Result<(Visit, Option<OwnedSemaphorePermit>), (StatusCode, &'static str)> {
-    let ((head, body), config) = (request.into_parts(), shared.config());
+    let (head, body) = request.into_parts();
+    let config = shared.config();
     let is_post = head.method == Method::POST;
     let names =
         || config.console.host_names.iter().chain(config.listeners.advertised.iter().map(|at| &at.host));
@@ -148,7 +149,8 @@ async fn admit(
     };
     let user = user.or_else(|| remote.certified.clone().filter(|_| shared.trusts_certificates()));
     let token = format!("{:016x}", shared.tokens.hash_one(user.as_ref().map(|user| (user, session))));
-    let (path, query) = (head.uri.path(), head.uri.query().unwrap_or_default());
+    let path = head.uri.path();
+    let query = head.uri.query().unwrap_or_default();
     let is_large = is_post && user.is_some() && path == "/topics/write";
     let upload = if is_large { shared.uploads.clone().acquire_owned().await.ok() } else { None };
     let form =

@@ -83,7 +83,8 @@ pub(crate) fn is_same(one: &str, other: &str) -> bool {
 impl Shared {
     /// True if the cluster has ACLs, or a listener with logins.
     pub(crate) fn needs_login(&self) -> bool {
-        let (config, image) = (self.config(), self.parts.image.get());
+        let config = self.config();
+        let image = self.parts.image.get();
         let has_logins = |name: &str, protocol: SecurityProtocol| match protocol {
             // A controller does not know whether the brokers ask for certificates.
             SecurityProtocol::Ssl => !config.is_broker || tls(&config, name).client_auth != ClientAuth::None,

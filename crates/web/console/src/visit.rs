@@ -123,7 +123,9 @@ impl Visit {
         is_post: bool,
     ) -> Self {
         let parse = |bytes| form_urlencoded::parse(bytes).into_owned().take(MAX_PARAMETERS).collect();
-        let (query, form, client) = (parse(query.as_bytes()), parse(form), OnceLock::new());
+        let query = parse(query.as_bytes());
+        let form = parse(form);
+        let client = OnceLock::new();
         Self {
             shared,
             user,
@@ -210,7 +212,8 @@ impl Visit {
     }
 
     fn connect(&self, timeout: Duration, user: Option<OttlaActAsRequest>) -> Client {
-        let (parts, own_id) = (&self.shared.parts, self.shared.config().node_id);
+        let parts = &self.shared.parts;
+        let own_id = self.shared.config().node_id;
         let image = parts.image.get();
         let mut brokers: Vec<_> = image.brokers.values().collect();
         brokers.sort_by_key(|broker| (broker.id != own_id, broker.fenced));

@@ -76,7 +76,9 @@ pub async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router)
             }
         };
         make_room(&mut open);
-        let (connection, tls, routes) = (Arc::<Connection>::default(), tls.clone(), routes.clone());
+        let connection = Arc::<Connection>::default();
+        let tls = tls.clone();
+        let routes = routes.clone();
         open.push_back(Arc::downgrade(&connection));
         tokio::spawn(async move {
             let served = pin!(converse(stream, address, tls, routes, &connection));
@@ -120,7 +122,8 @@ async fn converse(
         }
         None => (Box::new(stream), None),
     };
-    let (remote, routes) = (Remote { address, certified }, TowerToHyperService::new(routes));
+    let remote = Remote { address, certified };
+    let routes = TowerToHyperService::new(routes);
     let service = service_fn(|mut request: Request<Incoming>| {
         connection.asked.send_replace(true);
         request.extensions_mut().insert(remote.clone());
@@ -181,7 +184,8 @@ mod tests {
 
     #[tokio::test]
     async fn answers_when_many_connections_are_idle() {
-        let (address, mut idle) = (server().await, Vec::new());
+        let address = server().await;
+        let mut idle = Vec::new();
         for _ in 0..MAX_CONNECTIONS {
             idle.push(connect(address).await);
         }

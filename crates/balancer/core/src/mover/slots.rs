@@ -26,7 +26,8 @@ pub(super) struct Slots<'a> {
 impl<'a> Slots<'a> {
     pub(super) fn new(cluster: &'a Cluster, goals: &'a Goals, moves_per_broker: usize) -> Self {
         let capacity = moves_per_broker.max(1).saturating_mul(EMPTY_PER_MOVE);
-        let (weights, incoming) = (BTreeMap::new(), BTreeMap::new());
+        let weights = BTreeMap::new();
+        let incoming = BTreeMap::new();
         Self { cluster, goals, capacity, weights, incoming, leader_changes: 0 }
     }
 

@@ -28,7 +28,8 @@ impl Mover {
                 *sum = sum.saturating_add(partition.traffic.saturating_mul(planned.to.len() as u64));
             }
         }
-        let (mut settings, none) = (Vec::new(), Default::default());
+        let mut settings = Vec::new();
+        let none = Default::default();
         for topic in &cluster.topics {
             let own = lists.get(&*topic.name).unwrap_or(&none);
             for ((key, list), own) in Throttled::KEYS.into_iter().zip(&topic.throttled.0).zip(own) {

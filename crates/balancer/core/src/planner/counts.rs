@@ -62,7 +62,8 @@ pub(super) fn even_dirs(model: &mut Model<'_>) {
     for node in model.open.clone() {
         let dirs = model.open_dirs(node);
         let counts = || dirs.iter().map(|&dir| model.bins[dir].count);
-        let (low, high) = (counts().min().unwrap_or(0), counts().max().unwrap_or(0));
+        let low = counts().min().unwrap_or(0);
+        let high = counts().max().unwrap_or(0);
         if high > low + 2 + low / 10 {
             level(&mut Replicas { model, blocked: BTreeSet::new() }, &dirs);
         }
@@ -71,8 +72,10 @@ pub(super) fn even_dirs(model: &mut Model<'_>) {
 
 /// Chooses the slot whose move does most for the other goals, so that they need no moves of their own.
 fn choose(model: &Model<'_>, from: usize, to: usize, slots: impl Iterator<Item = usize>) -> Option<usize> {
-    let (giver, taker) = (&model.bins[from], &model.bins[to]);
-    let (giving, taking) = (&model.nodes[giver.node], &model.nodes[taker.node]);
+    let giver = &model.bins[from];
+    let taker = &model.bins[to];
+    let giving = &model.nodes[giver.node];
+    let taking = &model.nodes[taker.node];
     let fullest = giving.dirs.clone().map(|dir| model.bins[dir].count).max().unwrap_or(0);
     // Replicas of this size make the bytes even just when the counts are.
     let ideal = (giver.weight[0] - taker.weight[0]) / giver.count.saturating_sub(taker.count).max(1) as f64;

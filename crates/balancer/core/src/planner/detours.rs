@@ -26,13 +26,15 @@ struct Graph {
 }
 
 pub(super) fn remove(model: &mut Model<'_>) {
-    let (open, mut work) = (model.open.clone(), 0);
+    let open = model.open.clone();
+    let mut work = 0;
     for _ in 0..MAX_GRAPHS {
         work += open.len() * open.len() * TRIED / 8;
         if !model.eager || work > MAX_WORK {
             return;
         }
-        let (mut graph, steps) = (Graph::new(model), model.steps);
+        let mut graph = Graph::new(model);
+        let steps = model.steps;
         let mut row =
             |from| open.iter().map(|&to| graph.edge(model, from, to).map(|(cost, _)| cost)).collect();
         let mut costs: Vec<Vec<_>> = open.iter().map(|&from| row(from)).collect();
@@ -58,7 +60,8 @@ pub(super) fn remove(model: &mut Model<'_>) {
 impl Graph {
     fn new(model: &Model<'_>) -> Self {
         let mut graph = Self { returns: BTreeMap::new(), copies: vec![Vec::new(); model.nodes.len()] };
-        let (mut copies, mut others) = (Vec::new(), Vec::new());
+        let mut copies = Vec::new();
+        let mut others = Vec::new();
         for slot in (0..model.slots.len()).filter(|&slot| model.slots[slot].movable) {
             if model.is_copy(slot) { copies.push(slot) } else { others.push(slot) }
         }
@@ -115,7 +118,8 @@ impl Graph {
 /// Returns the edges of a cycle with a negative sum, by Bellman and Ford.
 fn negative_cycle(costs: &[Vec<Option<i8>>], work: &mut usize) -> Option<Vec<(usize, usize)>> {
     let size = costs.len();
-    let (mut distance, mut previous) = (vec![0_i64; size], vec![None; size]);
+    let mut distance = vec![0_i64; size];
+    let mut previous = vec![None; size];
     while *work < MAX_WORK {
         *work += size * size;
         let mut last = None;

@@ -33,7 +33,8 @@ pub(super) fn even(model: &mut Model<'_>) {
     if counts().max() <= counts().min().map(|low| low + 1) {
         return;
     }
-    let (heirs, scale) = (vec![BTreeMap::new(); model.nodes.len()], Scale::of(model, &open));
+    let heirs = vec![BTreeMap::new(); model.nodes.len()];
+    let scale = Scale::of(model, &open);
     let mut leaders = Leaders { model, heirs, budget: None, blocked: BTreeSet::new(), scale };
     (0..leaders.model.parts.len()).for_each(|part| leaders.list_heirs(part));
     for budget in [None, Some(0), Some(1), Some(2)] {
@@ -81,7 +82,8 @@ impl Leaders<'_, '_> {
             let slots = slots.filter(|&slot| !leads || model.home(slot, to).is_none_or(|home| home.in_sync));
             slots.map(|slot| self.scale.offer(model, slot, to)).collect::<Vec<_>>()
         };
-        let (mut outs, mut backs) = (offers(from, to, true), offers(to, from, false));
+        let mut outs = offers(from, to, true);
+        let mut backs = offers(to, from, false);
         backs.extend((model.bins[from].count > model.bins[to].count).then_some(Offer::NOTHING));
         for offers in [&mut outs, &mut backs] {
             offers.sort_by_key(|offer| (offer.cost, offer.slot.map(|slot| model.part(slot).bytes)));

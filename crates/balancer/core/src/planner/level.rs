@@ -23,7 +23,8 @@ pub(super) fn level(units: &mut impl Units, bins: &[usize]) {
         if active.iter().all(|&bin| units.count(bin) + 1 >= high) {
             return;
         }
-        let (mut lowest, mut best) = (None, usize::MAX);
+        let mut lowest = None;
+        let mut best = usize::MAX;
         for &to in &active {
             // A near bin wins even with one unit more.
             let rank = 2 * units.count(to) + if units.is_near(from, to) { 0 } else { 3 };

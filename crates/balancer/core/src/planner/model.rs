@@ -168,8 +168,10 @@ impl<'a> Model<'a> {
         positions: &BTreeMap<NodeId, usize>,
         goals: &Goals,
     ) {
-        let (part, start) = (self.parts.len(), self.slots.len());
-        let (mut lead, mut fixed) = (None, partition.is_moving());
+        let part = self.parts.len();
+        let start = self.slots.len();
+        let mut lead = None;
+        let mut fixed = partition.is_moving();
         let leaves = partition.brokers().any(|id| goals.leaving.contains(&id));
         for replica in partition.replicas.iter().filter(|one| !partition.removing.contains(&one.broker)) {
             let node = positions[&replica.broker];

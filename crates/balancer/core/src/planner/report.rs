@@ -11,7 +11,8 @@ use crate::{Cluster, Load, Move, Plan, Problem, Reason};
 pub(super) fn report(model: &Model<'_>, cluster: &Cluster) -> Plan {
     let mut moves: Vec<_> = model.parts.iter().filter_map(|part| change(model, part)).collect();
     moves.sort_by_key(|one| one.reason);
-    let (before, after) = (cluster.loads(), loads(model));
+    let before = cluster.loads();
+    let after = loads(model);
     Plan { moves, problems: problems(model), nearly_full: nearly_full(model, &after), before, after }
 }
 
@@ -68,7 +69,9 @@ fn loads(model: &Model<'_>) -> Vec<Load> {
 }
 
 fn problems(model: &Model<'_>) -> Vec<Problem> {
-    let (mut too_few, mut no_room, mut offline) = (Vec::new(), Vec::new(), Vec::new());
+    let mut too_few = Vec::new();
+    let mut no_room = Vec::new();
+    let mut offline = Vec::new();
     for part in model.parts.iter().filter(|part| part.slots.clone().any(|slot| must_leave(model, slot))) {
         let slots = &model.slots[part.slots.clone()];
         let others = model.open.iter().filter(|&&node| slots.iter().all(|slot| slot.node != node));

@@ -106,7 +106,8 @@ fn best_broker(model: &Model<'_>, slot: usize, fill: Fill, most: usize) -> Optio
         let others = model.others_in_rack(slot, model.nodes[to].rack);
         (others <= most && model.accepts(slot, to, fill)).then(|| {
             let is_tight = model.dirs_with_room(slot, to, Fill::ToMargin).next().is_none();
-            let (bin, [of_topic, _]) = (&model.bins[to], model.of_topic(topic, to));
+            let bin = &model.bins[to];
+            let [of_topic, _] = model.of_topic(topic, to);
             (others, is_tight, of_topic > mean + 2, bin.count, of_topic, bin.weight[0] as u64, to)
         })
     });

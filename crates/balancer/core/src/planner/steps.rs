@@ -97,14 +97,16 @@ impl<'a> Model<'a> {
 
     /// True if racks forbid every move between two bins. It takes constant time.
     pub(super) fn is_barred(&self, from: usize, to: usize) -> bool {
-        let (from, to) = (&self.nodes[self.bins[from].node], &self.nodes[self.bins[to].node]);
+        let from = &self.nodes[self.bins[from].node];
+        let to = &self.nodes[self.bins[to].node];
         from.barred[to.rack] == from.movable.len()
     }
 
     /// Returns the slots that may move between two open bins. Each step makes the list begin elsewhere.
     pub(super) fn candidates(&self, from: usize, to: usize) -> impl Iterator<Item = usize> {
         let node = self.bins[from].node;
-        let (movable, start) = (&self.nodes[node].movable, (scatter(self.steps).rotate_left(7), 0));
+        let movable = &self.nodes[node].movable;
+        let start = (scatter(self.steps).rotate_left(7), 0);
         let all = (!self.is_barred(from, to)).then(|| movable.range(start..).chain(movable.range(..start)));
         let slots = all.into_iter().flatten().map(|&(_, slot)| slot);
         slots.filter(move |&slot| {
@@ -136,7 +138,8 @@ impl<'a> Model<'a> {
     /// Moves a slot to a bin. On a broker, it takes its former log dir, or the one with the fewest replicas.
     /// Returns false, and changes nothing, if there is no room.
     pub(super) fn relocate(&mut self, slot: usize, to: usize, fill: Fill, reason: Reason) -> bool {
-        let (part, node) = (self.slots[slot].part, self.bins[to].node);
+        let part = self.slots[slot].part;
+        let node = self.bins[to].node;
         let former = self.home(slot, node).map(|home| home.dir);
         let best = |fill| {
             let key = |&dir: &usize| {
@@ -212,7 +215,8 @@ impl<'a> Model<'a> {
         if let Some(disk) = self.disk(dir) {
             self.disks[disk].room -= sign as i128 * i128::from(self.stored(slot));
         }
-        let (movable, key) = (&mut self.nodes[node].movable, (scatter(part), slot));
+        let movable = &mut self.nodes[node].movable;
+        let key = (scatter(part), slot);
         if sign > 0 {
             movable.insert(key);
         } else {
@@ -240,7 +244,8 @@ impl<'a> Model<'a> {
     }
 
     fn count_leader(&mut self, slot: usize, sign: isize) {
-        let (node, topic) = (self.slots[slot].node, self.part(slot).topic);
+        let node = self.slots[slot].node;
+        let topic = self.part(slot).topic;
         self.nodes[node].leaders = self.nodes[node].leaders.wrapping_add_signed(sign);
         if let Some([_, leaders]) = self.topics[topic].counts.get_mut(node) {
             *leaders = leaders.wrapping_add_signed(sign as i32);

@@ -60,7 +60,8 @@ impl Scale {
 
     pub(super) fn offer(&self, model: &Model<'_>, slot: usize, to: usize) -> Offer {
         let part = model.part(slot);
-        let (from, onto) = (model.slots[slot].node, model.bins[to].node);
+        let from = model.slots[slot].node;
+        let onto = model.bins[to].node;
         let [here, there] = [from, onto].map(|node| model.of_topic(part.topic, node)[0]);
         let mean = (model.topics[part.topic].slots.len() / model.open.len()) as i64;
         Offer {

@@ -101,9 +101,11 @@ pub(crate) fn optimum(cluster: &Cluster) -> (u64, u64) {
     const UNEVEN: i64 = 1 << 16;
     const SAME_RACK: i64 = 1 << 40;
     let mut network = Network(Vec::new());
-    let (mut vertices, mut cost) = (1 + cluster.brokers.len(), 0);
+    let mut vertices = 1 + cluster.brokers.len();
+    let mut cost = 0;
     for (number, (_, partition)) in (0..).zip(cluster.partitions()) {
-        let (start, mut racks) = (vertices, BTreeMap::new());
+        let start = vertices;
+        let mut racks = BTreeMap::new();
         for broker in &cluster.brokers {
             let next = start + 1 + racks.len();
             let (rack, members) = racks.entry(&broker.rack).or_insert((next, 0));

@@ -158,16 +158,19 @@ fn respects_and_restores_limits_when_disks_are_tight() {
 
 #[test]
 fn evens_counts_with_few_copies_when_a_broker_joins() {
-    let (mut all_bytes, mut all_bounds) = (0, 0);
+    let mut all_bytes = 0;
+    let mut all_bounds = 0;
     for_seeds(|dice| {
-        let (racks, bytes) = (dice.pick(&[0, 0, 2, 3, 4]), dice.pick(&[0, 1000, 1000 * MIB]));
+        let racks = dice.pick(&[0, 0, 2, 3, 4]);
+        let bytes = dice.pick(&[0, 1000, 1000 * MIB]);
         let mut cluster = balanced(&healthy(dice, racks, |_| (bytes, bytes / 1000)));
         let was_crowded = oracle::topic_spreads(&cluster).any(|spread| spread > 4);
         let rack = (racks > 0).then(|| dice.below(racks) as i32);
         cluster.brokers.push(broker(cluster.brokers.len() as i32, rack, cluster.brokers[0].dirs.len()));
         let planned = plan(&cluster, &Goals::default());
         let after = apply(&cluster, &planned);
-        let (counts, (squares, copies)) = (replicas(&after), oracle::optimum(&cluster));
+        let counts = replicas(&after);
+        let (squares, copies) = oracle::optimum(&cluster);
         assert_eq!(counts.iter().map(|count| count * count).sum::<u64>(), squares);
         assert!(racks > 0 || spread(&counts) <= 1);
         let mixed =
@@ -194,12 +197,14 @@ fn evens_bytes_and_traffic_when_partitions_are_many() {
         let brokers = 3 + dice.below(4) as i32;
         let mut cluster = Cluster::default();
         cluster.brokers.extend((0..brokers).map(|id| broker(id, None, 1)));
-        let (heavy, busy) = (dice.below(3) as i32, dice.below(3) as i32);
+        let heavy = dice.below(3) as i32;
+        let busy = dice.below(3) as i32;
         for _ in 0..3 {
             let placed = (0..10 * brokers).map(|index| {
                 let ids = vec![index % brokers, (index + 1) % brokers];
                 let mut value = |more| (50 + dice.below(100) as u64) * if ids[0] == more { 4 } else { 1 };
-                let (bytes, traffic) = (value(heavy) * MIB, value(busy) * 10_000);
+                let bytes = value(heavy) * MIB;
+                let traffic = value(busy) * 10_000;
                 (ids, bytes, traffic)
             });
             add_placed(&mut cluster, placed);

@@ -10,13 +10,16 @@ pub(crate) fn healthy(
     racks: usize,
     mut load: impl FnMut(&mut Dice) -> (u64, u64),
 ) -> Cluster {
-    let (count, dirs) = (2 + dice.below(6), dice.pick(&[1, 1, 2, 3]));
+    let count = 2 + dice.below(6);
+    let dirs = dice.pick(&[1, 1, 2, 3]);
     let mut cluster = Cluster::default();
     for id in 0..count {
         let rack = (racks > 0).then(|| if id < racks { id } else { dice.below(racks) } as i32);
         cluster.brokers.push(broker(id as i32, rack, dirs));
     }
-    let (usual, mixed, most) = (1 + dice.below(count.min(4)), dice.one_in(2), dice.pick(&[1, 6, 30]));
+    let usual = 1 + dice.below(count.min(4));
+    let mixed = dice.one_in(2);
+    let most = dice.pick(&[1, 6, 30]);
     for _ in 0..1 + dice.below(if most == 1 { 40 } else { 8 }) {
         let factor = if mixed { 1 + dice.below(count.min(4)) } else { usual };
         // Some topics are older than the last brokers.

@@ -49,7 +49,8 @@ struct Script {
 impl Default for Script {
     fn default() -> Self {
         let limits = Limits { throttle: Some(1_000_000), moves_per_broker: 4 };
-        let (interval_ms, broker_timeout_ms) = (10_000, 900_000);
+        let interval_ms = 10_000;
+        let broker_timeout_ms = 900_000;
         Self {
             controller: Controller::default(),
             mover: Mover::default(),
@@ -100,7 +101,8 @@ impl Script {
             }
             // topic <name> <brokers of a partition>... [mib=10] [traffic=0] [min=1]
             ("topic", [name, placed @ ..]) => {
-                let (bytes, traffic) = (number("mib", 10)? * MIB, number("traffic", 0)?);
+                let bytes = number("mib", 10)? * MIB;
+                let traffic = number("traffic", 0)?;
                 let brokers = cluster.brokers.clone();
                 add_placed(cluster, placed.iter().map(|ids| (parse_ids(ids), bytes, traffic)));
                 // Only surveys subtract the bytes of replicas.

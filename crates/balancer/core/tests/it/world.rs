@@ -50,7 +50,8 @@ pub(crate) fn add_placed(cluster: &mut Cluster, placed: impl IntoIterator<Item =
             dirs[dir].free_bytes -= bytes;
             Replica { broker, in_sync: true, dir: Some(dir), bytes, future: None }
         });
-        let (leader, replicas) = (brokers[0], replicas.collect());
+        let leader = brokers[0];
+        let replicas = replicas.collect();
         partitions.push(Partition { index, leader, replicas, bytes, traffic, ..Partition::default() });
     }
     let mut id = TopicId::ZERO;
@@ -109,7 +110,8 @@ pub(crate) fn apply(before: &Cluster, plan: &Plan) -> Cluster {
             assert!(!dir.cordoned && !dir.offline && kept.is_none_or(|kept| kept.dir != Some(at)), "{one:?}");
             dir.free_bytes = dir.free_bytes.wrapping_sub(partition.bytes);
             copied += partition.bytes;
-            let (in_sync, bytes) = (kept.is_none_or(|kept| kept.in_sync), partition.bytes);
+            let in_sync = kept.is_none_or(|kept| kept.in_sync);
+            let bytes = partition.bytes;
             partition.replicas.push(Replica { broker: id, in_sync, dir: Some(at), bytes, future: None });
         }
         for gone in old.iter().filter(|replica| !partition.replicas.contains(replica)) {

@@ -20,8 +20,8 @@ pub(super) fn check(layers: &Layers, rules: &mut Vec<Rule>) {
         for name in ["heartbeat.interval.ms", "session.timeout.ms", "assignment.interval.ms"] {
             rules.extend(limits(layers, kind, name));
         }
-        let (heartbeat, session) =
-            (key(kind, "heartbeat.interval.ms").name, key(kind, "session.timeout.ms").name);
+        let heartbeat = key(kind, "heartbeat.interval.ms").name;
+        let session = key(kind, "session.timeout.ms").name;
         if layers.number(heartbeat) >= layers.number(session) {
             let problem = format!("{heartbeat} must be less than {session}");
             rules.push(Rule::new(heartbeat, problem, "use at most a third of the session timeout"));
@@ -44,7 +44,8 @@ pub(super) fn check(layers: &Layers, rules: &mut Vec<Rule>) {
 /// Checks the keys for the deliveries of share groups. Kafka's messages name the larger key first.
 fn deliveries(layers: &Layers, rules: &mut Vec<Rule>) {
     let mut at_least = |high: &str, low: &str| {
-        let (high, low) = (key("share", high).name, key("share", low).name);
+        let high = key("share", high).name;
+        let low = key("share", low).name;
         if layers.number(high) < layers.number(low) {
             rules.push(out_of_order(layers, high, "greater", low));
         }
@@ -69,7 +70,8 @@ fn key(kind: &str, name: &str) -> &'static Key {
 /// Checks that the limits of a setting are in order, and that the broker's value is between them.
 fn limits(layers: &Layers, kind: &str, name: &str) -> Option<Rule> {
     let value = key(kind, name).name;
-    let (min, max) = (limit_key(kind, "min", name), limit_key(kind, "max", name));
+    let min = limit_key(kind, "min", name);
+    let max = limit_key(kind, "max", name);
     let broken = |key: &'static str, than: &str, limit: &str| out_of_order(layers, key, than, limit);
     let is_less = |low: &str, high: &str| layers.number(low) < layers.number(high);
     match (min, max) {

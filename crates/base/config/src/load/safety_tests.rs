@@ -107,7 +107,8 @@ fn reads_timeouts_and_backoff_of_the_token_endpoint() {
         let sasl = start(&format!("{}{text}", signed()), &[]).unwrap().broker.sasl;
         let Some(SaslLogin::Bearer(login)) = sasl.to_brokers.as_deref() else { panic!("no token") };
         let TokenSource::Provider(provider) = &login.source else { panic!("no provider") };
-        let (timeouts, backoff) = (provider.timeouts, provider.backoff);
+        let timeouts = provider.timeouts;
+        let backoff = provider.backoff;
         [timeouts.connect, timeouts.read, backoff.0, backoff.1].map(|time| time.as_millis())
     };
     assert_eq!(millis("sasl.login.read.timeout.ms=0"), [10_000, 10_000, 100, 10_000]);
@@ -165,7 +166,8 @@ fn refuses_foreign_classes_also_behind_prefixes() {
 fn refuses_tiered_topic_when_the_switch_is_off() {
     let layers = start("", &[]).unwrap().broker.layers;
     let topic = |value: &str| Overrides::from([("remote.storage.enable".into(), value.into())]);
-    let (local, tiered) = (topic("false"), topic("true"));
+    let local = topic("false");
+    let tiered = topic("true");
     assert!(validate_topic_overrides(&tiered, &layers).is_err());
     assert_eq!(check_inherited(&layers, [("a", &local)].into_iter()), Ok(()));
     let refused = check_inherited(&layers, [("a", &local), ("b", &tiered)].into_iter()).unwrap_err();

@@ -33,7 +33,8 @@ pub(super) fn config(sources: &mut [Flat]) {
     }
     // Blank values are refused later. Defaults derived from them would only add confusing errors.
     let filled = |key: &str| text(key).filter(|text| !text.trim().is_empty());
-    let (listeners, advertised) = (filled("listeners"), filled("advertised.listeners"));
+    let listeners = filled("listeners");
+    let advertised = filled("advertised.listeners");
     if combined {
         listen(defaults, set, &listeners, &advertised);
     } else if let (None, Some(advertised), Some("broker")) = (listeners, advertised, roles.as_deref()) {

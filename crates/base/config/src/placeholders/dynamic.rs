@@ -31,7 +31,8 @@ impl Secrets {
     /// Asks the providers that the process was started with.
     pub(crate) fn read(layers: &Layers) -> Self {
         let providers = &layers.fixed.providers;
-        let (mut secrets, mut total) = (Self::default(), 0);
+        let mut secrets = Self::default();
+        let mut total = 0;
         for (name, value) in layers.broker.iter().chain(&layers.cluster) {
             for text in secret_parts(name, value) {
                 let found = count(&text, |provider| providers.names().any(|name| name == provider));

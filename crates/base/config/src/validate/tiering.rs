@@ -86,7 +86,9 @@ fn check_local(retention: &Retention, start: &str) -> Result<(), String> {
 
 /// Checks that a segment is copied before local retention wants to delete it.
 fn check_lag(retention: &Retention, start: &str) -> Result<(), String> {
-    let (unit, lag, local) = (retention.unit, retention.copy_lag, retention.effective_local());
+    let unit = retention.unit;
+    let lag = retention.copy_lag;
+    let local = retention.effective_local();
     if (0..lag).contains(&local) {
         return Err(format!(
             "Invalid value {lag} for configuration {start}remote.copy.lag.{unit}: \

@@ -35,7 +35,8 @@ fn as_kafka_answers([path]: [&Path; 1]) {
             assert_eq!(actual.get(name), Some(line), "[{title}] {name}");
         }
         if !title.starts_with("some") {
-            let (actual, expected): (Vec<_>, Vec<_>) = (actual.keys().collect(), expected.keys().collect());
+            let actual: Vec<_> = actual.keys().collect();
+            let expected: Vec<_> = expected.keys().collect();
             assert_eq!(actual, expected, "[{title}] names");
         }
     }

@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn lists_the_acls_of_each_filter_when_filters_overlap() {
-        let (acls, mut wire) = (acls(20), Vec::new());
+        let acls = acls(20);
+        let mut wire = Vec::new();
         for pattern in 1..=4 {
             for name in [None, Some("t1"), Some("t13")] {
                 for principal in [None, Some("User:1")] {
@@ -144,7 +145,8 @@ mod tests {
 
     #[test]
     fn refuses_filters_when_many_apply_to_many_acls() {
-        let (acls, refused) = (acls(1000), Err(ErrorCode::POLICY_VIOLATION));
+        let acls = acls(1000);
+        let refused = Err(ErrorCode::POLICY_VIOLATION);
         assert_eq!(count(&acls, &vec![filter(1, [None; 3]); 10]), Ok(1000));
         assert_eq!(count(&acls, &vec![filter(1, [None; 3]); 100]), refused);
         assert_eq!(count(&acls, &vec![filter(2, [Some("other"), None, None]); 3000]), refused);
@@ -152,7 +154,8 @@ mod tests {
 
     #[test]
     fn refuses_a_filter_when_it_accepts_too_many_acls() {
-        let (all, most) = ([filter(1, [None; 3])], MAX_RECORDS as u128);
+        let all = [filter(1, [None; 3])];
+        let most = MAX_RECORDS as u128;
         assert_eq!(count(&acls(most), &all), Ok(MAX_RECORDS));
         assert_eq!(count(&acls(most + 1), &all), Err(ErrorCode::POLICY_VIOLATION));
     }

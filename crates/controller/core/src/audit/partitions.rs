@@ -24,15 +24,16 @@ pub(super) fn describe_new(image: &Image, facts: &[Fact], changes: &mut Changes)
     }
     for record in facts.iter().filter_map(Fact::record) {
         if let MetadataRecord::Topic(topic) = record {
-            let (name, (count, factor)) =
-                (Safe(&topic.name), added.remove(&topic.topic_id).unwrap_or((0, 0)));
+            let name = Safe(&topic.name);
+            let (count, factor) = added.remove(&topic.topic_id).unwrap_or((0, 0));
             let text = format_args!("{name} (partitions {count}, replication factor {factor})");
             changes.add(Event::TopicCreated, text);
         }
     }
     for (id, (count, _)) in added {
         let Some(topic) = image.topic_by_id(TopicId(id)) else { continue };
-        let (name, before) = (Safe(&topic.name), topic.partitions.len());
+        let name = Safe(&topic.name);
+        let before = topic.partitions.len();
         changes.add(Event::TopicGrown, format_args!("{name} ({before} -> {})", before + count));
     }
 }
@@ -64,10 +65,12 @@ pub(super) fn describe_changed(image: &Image, cause: &Cause, facts: &[Fact], cha
             changes.add(event, format_args!("{topic}-{index} ({:?} -> {:?})", old.isr, new.isr));
         }
         for (node, from, to) in dir_moves(old, new) {
-            let (from, to) = (show_id(from), show_id(to));
+            let from = show_id(from);
+            let to = show_id(to);
             changes.add(Event::DirChanged, format_args!("{topic}-{index} (broker {node}, {from} -> {to})"));
         }
-        let (from, to) = (old.leader, new.leader);
+        let from = old.leader;
+        let to = new.leader;
         match election(cause, old, new) {
             None => {}
             Some(event) if !new.has_leader() => {

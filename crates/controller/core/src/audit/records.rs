@@ -37,12 +37,14 @@ pub(super) fn describe(image: &Image, record: &MetadataRecord, changes: &mut Cha
             changes.add(Event::ControllerUnregistered, it.controller_id);
         }
         MetadataRecord::FeatureLevel(it) => {
-            let (name, before) = (Safe(&it.name), image.feature_level(&it.name));
+            let name = Safe(&it.name);
+            let before = image.feature_level(&it.name);
             changes.add(Event::Feature, format_args!("{name} ({before} -> {})", it.feature_level));
         }
         MetadataRecord::RemoveTopic(it) => {
             if let Some(topic) = image.topic_by_id(TopicId(it.topic_id)) {
-                let (name, count) = (Safe(&topic.name), topic.partitions.len());
+                let name = Safe(&topic.name);
+                let count = topic.partitions.len();
                 changes.add(Event::TopicDeleted, format_args!("{name} (partitions {count})"));
             }
         }
@@ -120,7 +122,8 @@ fn without_padding(value: &str) -> String {
 }
 
 fn config(record: &ConfigRecord, changes: &mut Changes) {
-    let (name, resource) = (record.name.as_str(), record.resource_name.as_str());
+    let name = record.name.as_str();
+    let resource = record.resource_name.as_str();
     let (kind, key) = match ResourceType(record.resource_type) {
         ResourceType::TOPIC => ("topic ", table::find(Scope::Topic, name)),
         ResourceType::BROKER if resource.is_empty() => ("all brokers", table::find_broker(name)),
@@ -140,7 +143,9 @@ fn config(record: &ConfigRecord, changes: &mut Changes) {
         Some(value) => ("=", value),
     };
     let event = if THROTTLED_REPLICAS.contains(&name) { Event::Throttle } else { Event::Config };
-    let (name, value, resource) = (Safe(name), Safe(value), Safe(resource));
+    let name = Safe(name);
+    let value = Safe(value);
+    let resource = Safe(resource);
     changes.add(event, format_args!("{name}{sign}{value} of {kind}{resource}"));
 }
 
@@ -151,7 +156,9 @@ fn acl(event: Event, acl: &AccessControlEntryRecord, changes: &mut Changes) {
     let kind = ResourceKind::ALL.into_iter().find(|kind| *kind as i8 == acl.resource_type);
     let kind = kind.map_or("Unknown", ResourceKind::name);
     let pattern = if acl.pattern_type == PREFIXED { "PREFIXED" } else { "LITERAL" };
-    let (principal, host, name) = (Safe(&acl.principal), Safe(&acl.host), Safe(&acl.resource_name));
+    let principal = Safe(&acl.principal);
+    let host = Safe(&acl.host);
+    let name = Safe(&acl.resource_name);
     let text = format_args!("({permission} {principal} from {host} to {operation} {kind}:{pattern}:{name})");
     changes.add(event, text);
 }
@@ -163,7 +170,9 @@ fn credential(event: Event, user: &str, mechanism: i8, changes: &mut Changes) {
 
 /// Describes a token by its id, which is public. The secret is the HMAC, and no record has it.
 fn token(event: Event, token: &DelegationTokenRecord, changes: &mut Changes) {
-    let (id, owner, expiry) = (Safe(&token.token_id), Safe(&token.owner), token.expiration_timestamp);
+    let id = Safe(&token.token_id);
+    let owner = Safe(&token.owner);
+    let expiry = token.expiration_timestamp;
     changes.add(event, format_args!("{id} (owner {owner}, expiry timestamp {expiry})"));
 }
 
@@ -172,7 +181,8 @@ fn quota(record: &ClientQuotaRecord, changes: &mut Changes) {
         Some("<default>") => format!("{} \"<default>\"", Safe(&part.entity_type)),
         name => format!("{} {}", Safe(&part.entity_type), Safe(name.unwrap_or("<default>"))),
     });
-    let (key, entity) = (Safe(&record.key), parts.collect::<Vec<_>>().join(" and "));
+    let key = Safe(&record.key);
+    let entity = parts.collect::<Vec<_>>().join(" and ");
     match record.remove {
         true => changes.add(Event::Quota, format_args!("{key} (deleted) of {entity}")),
         false => changes.add(Event::Quota, format_args!("{key}={} of {entity}", record.value)),

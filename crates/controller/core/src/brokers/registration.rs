@@ -25,7 +25,8 @@ pub fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Res
         Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, why))
     };
     for feature in request.features.iter().filter(|feature| counts(&feature.name)) {
-        let (level, min) = (image.feature_level(&feature.name), feature.min_supported_version);
+        let level = image.feature_level(&feature.name);
+        let min = feature.min_supported_version;
         let max = feature.max_supported_version;
         if !(min..=max).contains(&level) {
             return refuse(level, &feature.name, format!("it supports {min} to {max}"));
@@ -120,7 +121,9 @@ impl DecisionBuilder<'_, '_> {
     /// an unclean shutdown, the broker may have lost records. So it also leaves the eligible leader replicas
     /// (KIP-966). So do its replicas in log dirs that it no longer has, because they come back empty.
     fn remove_old_process(&mut self, request: &BrokerRegistrationRequest, clean: bool) {
-        let (id, dirs, elr_enabled) = (request.broker_id.0, &request.log_dirs, self.state.elr_enabled());
+        let id = request.broker_id.0;
+        let dirs = &request.log_dirs;
+        let elr_enabled = self.state.elr_enabled();
         if !clean {
             self.soft.recovery.note_crash(id);
         }

@@ -162,7 +162,8 @@ mod tests {
     };
 
     fn log(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
-        let (epochs, history) = (epochs.to_vec(), Vec::new());
+        let epochs = epochs.to_vec();
+        let history = Vec::new();
         LogReport { leader_epoch: 9, start: 0, end, epochs, history, loss: None, unclean: true }
     }
 
@@ -193,7 +194,9 @@ mod tests {
 
     #[test]
     fn elects_the_newest_log_when_all_have_reported() {
-        let (empty, short, long) = (log(&[], 0), log(&[(1, 0)], 5), log(&[(1, 0)], 100));
+        let empty = log(&[], 0);
+        let short = log(&[(1, 0)], 5);
+        let long = log(&[(1, 0)], 100);
         assert_eq!(winner([&short, &long, &empty]), Some(2));
         assert_eq!(winner([&log(&[(1, 0), (2, 5)], 6), &long, &empty]), Some(1), "the epoch counts first");
         assert_eq!(winner([&long, &long, &long]), Some(3), "the last leader wins a tie");
@@ -206,7 +209,8 @@ mod tests {
     fn keeps_records_of_last_leader_when_their_epoch_is_old() {
         // Broker 1 wrote in epoch 2. Broker 3 then led, and committed offsets 10 and 11 of epoch 1.
         let last = |end| LogReport { history: vec![(1, 0), (3, 12)], ..log(&[(1, 0)], end) };
-        let (replaced, further) = (log(&[(1, 0), (2, 10)], 30), log(&[(1, 0)], 14));
+        let replaced = log(&[(1, 0), (2, 10)], 30);
+        let further = log(&[(1, 0)], 14);
         assert_eq!(winner([&replaced, &further, &last(12)]), Some(2));
         assert_eq!(winner([&replaced, &further, &last(0)]), Some(2), "a power cut has taken its records");
         assert_eq!(winner([&replaced, &further, &log(&[(1, 0)], 12)]), Some(2), "it has lost its history");
@@ -218,7 +222,8 @@ mod tests {
 
     #[test]
     fn waits_for_an_absent_replica_until_the_timeout() {
-        let (short, long) = (log(&[(1, 0)], 5), log(&[(1, 0)], 100));
+        let short = log(&[(1, 0)], 5);
+        let long = log(&[(1, 0)], 100);
         assert_eq!(leaders(&[3], [Reported(&short), Reported(&long), Absent]), [None, Some(2), Some(2)]);
         assert_eq!(leaders(&[], [Absent, Absent, Reported(&short)]), [None, Some(3), Some(3)]);
         assert_eq!(leaders(&[], [Absent, Silent, Absent]), [None; 3]);
@@ -226,7 +231,8 @@ mod tests {
 
     #[test]
     fn waits_for_an_operator_when_an_absent_log_is_better() {
-        let (crashed, lagging) = (log(&[(1, 0)], 5), LogReport { unclean: false, ..log(&[(1, 0)], 9) });
+        let crashed = log(&[(1, 0)], 5);
+        let lagging = LogReport { unclean: false, ..log(&[(1, 0)], 9) };
         assert_eq!(leaders(&[3], [Reported(&crashed), Reported(&lagging), Absent]), [None, None, Some(2)]);
         let damaged = LogReport { loss: Some(Loss { synced: 50, hole: None }), ..crashed };
         assert_eq!(leaders(&[], [Reported(&damaged), Reported(&lagging), Absent]), [None, None, Some(2)]);
@@ -235,7 +241,8 @@ mod tests {
     #[test]
     fn waits_for_an_operator_when_a_hole_hides_most_records() {
         let holed = LogReport { loss: Some(Loss { synced: 1000, hole: Some(10) }), ..log(&[(1, 0)], 10) };
-        let (stale, current) = (log(&[(1, 0)], 15), log(&[(1, 0)], 990));
+        let stale = log(&[(1, 0)], 15);
+        let current = log(&[(1, 0)], 990);
         assert_eq!(leaders(&[], [&stale, &stale, &holed].map(Reported)), [None, None, Some(1)]);
         assert_eq!(winner([&stale, &current, &holed]), Some(2));
     }

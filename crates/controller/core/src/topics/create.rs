@@ -46,7 +46,8 @@ impl DecisionBuilder<'_, '_> {
                 request.topics.iter().map(|topic| refused(&topic.name, error.clone())).collect();
             return response;
         }
-        let (colliding_topics, defaults) = (self.colliding_topics(&topics), defaults(&layers));
+        let colliding_topics = self.colliding_topics(&topics);
+        let defaults = defaults(&layers);
         response.topics.extend(duplicates.into_iter().map(|name| refused(name, duplicate_name())));
         for topic in topics {
             match self.plan(topic, &layers, &defaults, &colliding_topics) {

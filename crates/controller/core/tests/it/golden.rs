@@ -178,7 +178,8 @@ impl Runner {
         let mut reports = Vec::new();
         for topic in self.state.image.topics.iter() {
             for (partition, state) in topic.iter().filter(|(_, state)| !state.has_leader()) {
-                let (leader_epoch, epochs) = (state.leader_epoch, vec![(0, 0)]);
+                let leader_epoch = state.leader_epoch;
+                let epochs = vec![(0, 0)];
                 let log = LogReport {
                     leader_epoch,
                     start: 0,

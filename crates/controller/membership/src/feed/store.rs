@@ -87,7 +87,8 @@ impl Store {
 
     /// Truncates the log at the first damaged batch. The node fetches the rest again.
     fn truncate_damage(&mut self) -> Result<()> {
-        let (mut next, start) = (self.applied.next, self.log.start());
+        let mut next = self.applied.next;
+        let start = self.log.start();
         let read = self.log.read(next, &mut |batch| {
             let damaged = |why: String| Fault::Damaged { offset: next, why };
             batch.verify_crc().map_err(|error| damaged(error.to_string()))?;

@@ -148,7 +148,8 @@ impl Transport for QueuedTransport {
     fn send(&mut self, messages: Vec<Message>) {
         let mut queues = self.0.queues.lock();
         for message in messages {
-            let (to, is_snapshot) = (message.to, is_snapshot(&message));
+            let to = message.to;
+            let is_snapshot = is_snapshot(&message);
             let queue = queues.entry(to).or_insert_with(|| {
                 let (queue, waiting) = mpsc::channel(QUEUE);
                 self.0.runtime.spawn(send_queued(Arc::downgrade(&self.0), to, waiting));

@@ -54,7 +54,8 @@ impl<M: Machine> Core<M> {
 
     /// Lets the machine accept commands. All records of earlier leaders are applied at this point.
     pub(super) fn activate(&mut self, now: ottla_types::Millis) {
-        let (id, term) = (self.options.node_id, self.raw.raft.term);
+        let id = self.options.node_id;
+        let term = self.raw.raft.term;
         tracing::info!("[RaftManager id={id}] Became leader of the metadata quorum in epoch {term}");
         self.machine.lead(now);
     }

@@ -30,7 +30,8 @@ impl<M: Machine> Core<M> {
         }
         let committed = ready.take_committed_entries();
         self.apply(committed, now, out)?;
-        let (entries, sync) = (ready.take_entries(), ready.must_sync());
+        let entries = ready.take_entries();
+        let sync = ready.must_sync();
         let hard_state = ready.hs().cloned();
         self.raw.mut_store().persist(entries, hard_state.as_ref(), sync)?;
         self.transmit(ready.take_persisted_messages(), out);

@@ -30,7 +30,8 @@ impl<M: Machine> Core<M> {
                 return true;
             }
             let Some((new, successor)) = self.successor_of(voter, old, ctx) else { continue };
-            let (id, directory) = (voter.id, show_id(successor.directory_id));
+            let id = voter.id;
+            let directory = show_id(successor.directory_id);
             let mut voters = self.quorum.voters.clone();
             voters[at] = successor;
             // A former static voter keeps its raft id. Only its directory changes.

@@ -66,7 +66,8 @@ fn commits_when_leader_is_deaf_or_a_minority_is_cut_off() {
     world.create("b");
     world.cut.clear();
     world.agree();
-    let (one, two) = (others[0], others[1]);
+    let one = others[0];
+    let two = others[1];
     world.isolate(one);
     world.isolate(two);
     world.create("c");

@@ -325,8 +325,8 @@ fn append_as_kafka(dir: &Path, batch: Option<Batch>, epoch: i32) -> Batch {
 #[test]
 fn only_single_voter_continues_after_kafka_led() {
     const EPOCH: i32 = 99;
-    let (single, several) =
-        (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    let single = tempfile::tempdir().expect("a directory");
+    let several = tempfile::tempdir().expect("a directory");
     format(single.path());
     let (logs, node) = start(single.path());
     let broker_epoch = node.join(-1);

@@ -105,7 +105,8 @@ impl World {
                 .collect()
         };
         for pair in logs.windows(2) {
-            let (one, other) = (by_offset(&pair[0]), by_offset(&pair[1]));
+            let one = by_offset(&pair[0]);
+            let other = by_offset(&pair[1]);
             for (offset, batch) in &one {
                 assert!(
                     other.get(offset).is_none_or(|there| there == batch),

@@ -361,7 +361,8 @@ fn keeps_voter_when_a_second_process_has_its_node_id() {
 #[test]
 fn keeps_acknowledged_topics_under_random_losses() {
     for seed in 0..12 {
-        let (mut world, mut rng) = (world(seed, Quorum::Static, 3), seed);
+        let mut world = world(seed, Quorum::Static, 3);
+        let mut rng = seed;
         let mut pick = move |count: u64| usize::try_from(next(&mut rng) % count).expect("small");
         let mut asked = Vec::new();
         for round in 0..60 {

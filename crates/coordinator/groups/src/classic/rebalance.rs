@@ -109,7 +109,9 @@ impl ClassicGroup {
             return;
         }
         self.enter(State::CompletingRebalance, turn.wall_ms());
-        let (id, generation, members) = (&self.id, self.generation, self.members.len());
+        let id = &self.id;
+        let generation = self.generation;
+        let members = self.members.len();
         turn.notes.push(format!("Stabilized group {id} generation {generation} with {members} members"));
         self.answer_joins(turn);
         turn.timers.set(self.timer(ClassicTimer::Sync), turn.after(self.rebalance_timeout_ms()));

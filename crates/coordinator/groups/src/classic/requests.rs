@@ -32,7 +32,8 @@ impl Groups {
     }
 
     fn join(&mut self, ctx: &mut Ctx<'_>, from: Token, join: JoinGroup) -> Decided {
-        let (id, member_id) = (join.group_id.clone(), join.member_id.clone());
+        let id = join.group_id.clone();
+        let member_id = join.member_id.clone();
         let refuse = |error| Decision::answer(from, Answer::Join(JoinAnswer::refusal(&member_id, error)));
         let members = self.groups.get(&id).map(|group| &group.members);
         match members {

@@ -64,7 +64,8 @@ impl Group {
         let Members::Consumer(group) = &self.members else {
             return all.into_iter().map(LeftMember::unknown).collect();
         };
-        let (mut ids, mut left) = (Vec::new(), Vec::with_capacity(all.len()));
+        let mut ids = Vec::new();
+        let mut left = Vec::with_capacity(all.len());
         for LeavingMember { member_id, group_instance_id } in all {
             let by_instance =
                 group.static_member(group_instance_id.as_ref()).filter(|_| member_id.is_empty());
@@ -109,7 +110,8 @@ impl ConsumerGroup {
         join: JoinGroup,
         subscription: &ClassicSubscription,
     ) -> Result<JoinAnswer, ApiError> {
-        let (is_new, is_static) = (join.member_id.is_empty(), join.group_instance_id.is_some());
+        let is_new = join.member_id.is_empty();
+        let is_static = join.group_instance_id.is_some();
         let prefix = join.group_instance_id.as_ref().unwrap_or(&join.client_id);
         let member = MemberHeartbeat {
             member_id: if is_new { turn.new_member_id(prefix) } else { join.member_id },
@@ -142,7 +144,8 @@ impl ConsumerGroup {
         // The time to join becomes the time to sync.
         self.cancel_rebalance_timer(turn, id);
         self.start_rebalance_timer(turn, id);
-        let (generation_id, protocol_type) = (self.current(id).epoch, Some(CONSUMER.into()));
+        let generation_id = self.current(id).epoch;
+        let protocol_type = Some(CONSUMER.into());
         Ok(JoinAnswer {
             generation_id,
             protocol_type,

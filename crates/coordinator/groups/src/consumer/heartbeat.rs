@@ -28,7 +28,8 @@ impl Groups {
                 if let Err(error) = heartbeat.check(&self.shared.config) {
                     return Decision::answer(from, Answer::ConsumerHeartbeat(Err(error)));
                 }
-                let (id, is_new) = (heartbeat.member.group_id.clone(), self.is_unknown(&heartbeat.member));
+                let id = heartbeat.member.group_id.clone();
+                let is_new = self.is_unknown(&heartbeat.member);
                 let (mut decision, answer) =
                     self.change(ctx, &id, |group, turn| group.consumer_heartbeat(turn, heartbeat, is_new));
                 decision.answers.push((from, Answer::ConsumerHeartbeat(answer)));
@@ -82,7 +83,8 @@ pub(crate) fn is_too_large(topics: &BTreeSet<Arc<str>>) -> bool {
 impl ConsumerHeartbeat {
     /// Checks the request by itself.
     fn check(&self, config: &GroupsConfig) -> Result<(), ApiError> {
-        let (joins, epoch) = (self.member.joins(), self.member.member_epoch);
+        let joins = self.member.joins();
+        let epoch = self.member.member_epoch;
         self.member.check(!self.may_lack_member_id || epoch > 0 || epoch == LEAVE_EPOCH)?;
         let invalid = |message| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         if joins && !self.owned.as_ref().is_some_and(BTreeSet::is_empty) {
@@ -189,8 +191,10 @@ impl ConsumerGroup {
             self.follow_topics(turn, false);
             return false;
         };
-        let (old, new) = (&former.details, Arc::clone(&self.profiles[&member.member_id]));
-        let (other_topics, other_regex) = (old.topics != new.details.topics, old.regex != new.details.regex);
+        let old = &former.details;
+        let new = Arc::clone(&self.profiles[&member.member_id]);
+        let other_topics = old.topics != new.details.topics;
+        let other_regex = old.regex != new.details.regex;
         if other_regex {
             self.drop_unused_regexes(turn);
         }

@@ -86,7 +86,8 @@ impl Group {
         let Members::Consumer(group) = &mut self.members else { return None };
         // An undo restores this flag with the group. So a refused downgrade is not repeated for ever.
         group.own.skips_downgrade = true;
-        let (members, session_ms) = (group.members(), group.session_timeout_ms(turn));
+        let members = group.members();
+        let session_ms = group.session_timeout_ms(turn);
         let snapshot = GroupSnapshot {
             protocol_type: CONSUMER.into(),
             generation: group.group_epoch(),
@@ -141,7 +142,8 @@ fn downgraded(
     session_ms: i32,
     image: &Image,
 ) -> MemberSnapshot {
-    let (profile, classic) = (&member.profile, member.profile.details.classic.as_ref());
+    let profile = &member.profile;
+    let classic = member.profile.details.classic.as_ref();
     let offer = classic.and_then(|classic| classic.protocols.iter().find(|offer| &*offer.name == protocol));
     let subscription = offer.map_or(NO_TOPICS, |offer| offer.metadata.clone());
     // A later upgrade must know the partitions that the member has not given up yet.
@@ -171,7 +173,8 @@ fn upgraded(classic: &ClassicGroup, turn: &mut Turn<'_, '_>) -> Result<ConsumerG
         classic.members.values().map(|member| upgraded_member(classic, member, &turn.catalog.image));
     let mut members = members.collect::<Result<Vec<_>, _>>()?;
     // Kafka cannot load a group in which two members have one partition.
-    let (mut taken, is_stable) = (HashSet::new(), classic.state == crate::State::Stable);
+    let mut taken = HashSet::new();
+    let is_stable = classic.state == crate::State::Stable;
     for member in &mut members {
         member.partitions.retain(|partition| taken.insert(*partition));
     }
@@ -179,7 +182,8 @@ fn upgraded(classic: &ClassicGroup, turn: &mut Turn<'_, '_>) -> Result<ConsumerG
     for member in members.iter_mut().filter(|_| !is_stable) {
         member.partitions.extend(member.claimed.iter().filter(|partition| taken.insert(**partition)));
     }
-    let (mut group, epoch) = (ConsumerGroup::new(classic.id.clone()), classic.generation);
+    let mut group = ConsumerGroup::new(classic.id.clone());
+    let epoch = classic.generation;
     for (id, Upgraded { profile, partitions, .. }) in classic.members.keys().zip(members) {
         let assigned = partitions.iter().map(|partition| (*partition, epoch)).collect();
         let current = Current { epoch, previous_epoch: epoch, assigned, ..Current::default() };

@@ -47,7 +47,9 @@ impl ConsumerGroup {
         if state.regexes.is_empty() || state.refresh.job.is_some() {
             return;
         }
-        let (image, version, now) = (turn.catalog.image.clone(), turn.catalog.names_version, turn.ctx.now);
+        let image = turn.catalog.image.clone();
+        let version = turn.catalog.names_version;
+        let now = turn.ctx.now;
         let pause_ms = i64::try_from(image.topics.len()).unwrap_or(i64::MAX).clamp(PAUSE_MS.0, PAUSE_MS.1);
         let is_due = state.refresh.last.is_none_or(|(at, seen)| {
             now.since(at)
@@ -58,7 +60,9 @@ impl ConsumerGroup {
         if wanted.is_empty() {
             return;
         }
-        let (group_id, job, resolved_at_ms) = (self.id.clone(), (turn.ctx.rng)(), turn.wall_ms());
+        let group_id = self.id.clone();
+        let job = (turn.ctx.rng)();
+        let resolved_at_ms = turn.wall_ms();
         state.refresh =
             Refresh { job: Some(job), last: if is_due { Some((now, version)) } else { state.refresh.last } };
         let may_describe = may_describe.cloned();
@@ -86,7 +90,8 @@ impl ConsumerGroup {
         let members = self.members();
         let with_target: BTreeSet<&Arc<str>> =
             members.iter().filter(|it| !it.target.is_empty()).map(|it| &it.profile.details.regex).collect();
-        let (mut needs_epoch, mut bytes) = (false, 0);
+        let mut needs_epoch = false;
+        let mut bytes = 0;
         for (regex, new) in resolved.regexes {
             let old = self.own.resolved.get(&regex);
             if !self.own.regexes.contains_key(&regex) || old.is_some_and(|old| old.topics == new.topics) {

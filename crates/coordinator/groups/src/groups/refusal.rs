@@ -48,7 +48,8 @@ impl Journal {
                 )
             )
         });
-        let (mut ids, mut is_restored) = (Vec::new(), false);
+        let mut ids = Vec::new();
+        let mut is_restored = false;
         for (_, undo) in undone.into_iter().rev() {
             match undo {
                 Undo::Apply(record) => {

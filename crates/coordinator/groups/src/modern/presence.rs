@@ -68,7 +68,8 @@ impl MemberHeartbeat {
 
     /// Returns the answer to a heartbeat that leaves.
     pub(crate) fn farewell<K: Rules>(&self) -> MemberAnswer<K> {
-        let (member_id, member_epoch) = (self.member_id.clone(), self.member_epoch);
+        let member_id = self.member_id.clone();
+        let member_epoch = self.member_epoch;
         MemberAnswer { member_id, member_epoch, heartbeat_interval_ms: 0, assignment: None }
     }
 }
@@ -94,7 +95,8 @@ impl<K: Rules> ModernGroup<K> {
 
     /// Runs [`check_member`](Self::check_member) for a heartbeat, whose response has a message.
     fn find(&self, member: &MemberHeartbeat) -> Result<(), ApiError> {
-        let (id, instance_id) = (&member.member_id, member.instance_id.as_ref());
+        let id = &member.member_id;
+        let instance_id = member.instance_id.as_ref();
         let Err(code) = self.check_member(id, instance_id) else { return Ok(()) };
         let message = match (instance_id, self.static_member(instance_id)) {
             (Some(instance), Some(owner)) => {
@@ -118,7 +120,8 @@ impl<K: Rules> ModernGroup<K> {
             return self.make_room(turn, member, Admission::Heartbeat);
         }
         self.find(member)?;
-        let (current, sent) = (self.current(&member.member_id), member.member_epoch);
+        let current = self.current(&member.member_id);
+        let sent = member.member_epoch;
         // The response with the new epoch may have been lost.
         let has_missed_response = sent == current.previous_epoch
             && sent < current.epoch
@@ -242,8 +245,8 @@ impl<K: Rules> ModernGroup<K> {
     /// Returns the time until a member's next heartbeat. Members learn of changes only by heartbeats, so a
     /// short interval makes rebalances quick (ADR 0030).
     fn heartbeat_interval_ms(&self, turn: &Turn<'_, '_>, current: &Current<K>) -> i32 {
-        let (config, own) =
-            (K::config(turn.config), turn.catalog.group_value(&self.id, K::KEYS.heartbeat_interval));
+        let config = K::config(turn.config);
+        let own = turn.catalog.group_value(&self.id, K::KEYS.heartbeat_interval);
         let configured = config.heartbeat_interval_ms.or_own(own);
         if own.is_some() || !config.shortens_heartbeats || K::needs_full_interval(&self.own) {
             return configured;

@@ -68,7 +68,8 @@ impl<K: Rules> ModernGroup<K> {
 
     /// True if the member waits for a unit that another member still has.
     pub(crate) fn is_blocked(&self, id: &str) -> bool {
-        let (current, target) = (self.current(id), self.targets.get(id));
+        let current = self.current(id);
+        let target = self.targets.get(id);
         let mut units = target.into_iter().flat_map(|target| target.iter());
         units.any(|unit| !current.assigned.contains_key(unit) && K::must_wait(self, id, unit))
     }

@@ -59,8 +59,10 @@ impl<K: Rules> ModernGroup<K> {
         let own = turn.catalog.group_value::<String>(&self.id, K::KEYS.offload);
         let may_offload =
             own.map_or(K::config(turn.config).offloads_assignor, |own| own.eq_ignore_ascii_case("true"));
-        let (group_id, epoch, members, job) =
-            (self.id.clone(), self.group_epoch(), self.members(), (turn.ctx.rng)());
+        let group_id = self.id.clone();
+        let epoch = self.group_epoch();
+        let members = self.members();
+        let job = (turn.ctx.rng)();
         let run = move || {
             let targets = members.iter().zip(assign(&members));
             let targets = targets.map(|(member, units)| match units == *member.target {
@@ -83,7 +85,8 @@ impl<K: Rules> ModernGroup<K> {
         if self.job.take_if(|job| *job == assigned.job).is_none() || self.is_job_void {
             return;
         }
-        let (epoch, members) = (assigned.epoch, assigned.targets.len());
+        let epoch = assigned.epoch;
+        let members = assigned.targets.len();
         for (id, target) in assigned.targets {
             if self.profiles.contains_key(&id) && self.targets.get(&id) != Some(&target) {
                 self.put(turn, Fact::Target(id, Some(target)));

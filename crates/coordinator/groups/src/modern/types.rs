@@ -118,7 +118,8 @@ pub struct Current<K: Kind> {
 
 impl<K: Kind> Default for Current<K> {
     fn default() -> Self {
-        let (assigned, revoking) = (BTreeMap::new(), BTreeMap::new());
+        let assigned = BTreeMap::new();
+        let revoking = BTreeMap::new();
         Self { epoch: JOIN_EPOCH, previous_epoch: -1, state: MemberState::Stable, assigned, revoking }
     }
 }

@@ -73,7 +73,8 @@ impl Groups {
     }
 
     pub(crate) fn fetch(&self, fetch: &OffsetFetch) -> OffsetFetchAnswer {
-        let (group, nothing) = (self.groups.get(&fetch.group_id), OffsetTable::default());
+        let group = self.groups.get(&fetch.group_id);
+        let nothing = OffsetTable::default();
         if let Some(Err(error)) = group.map(|group| group.members.validate_fetch(fetch)) {
             return OffsetFetchAnswer { error, topics: Vec::new() };
         }

@@ -82,7 +82,8 @@ fn spread(units: &[TopicPartitionId], previous: &[&Units]) -> Vec<Vec<usize>> {
     };
     let sharing = previous.len().div_ceil(units.len());
     let seats = sharing * units.len();
-    let (quota, mut extras) = (seats / previous.len(), seats % previous.len());
+    let quota = seats / previous.len();
+    let mut extras = seats % previous.len();
     let mut room = vec![sharing; units.len()];
 
     let known = |unit: &TopicPartitionId| units.binary_search(unit).ok();

@@ -68,7 +68,8 @@ impl ShareGroup {
         from: Token,
         beat: &ShareHeartbeat,
     ) -> Result<(), ApiError> {
-        let (member, id) = (&beat.member, &beat.member.member_id);
+        let member = &beat.member;
+        let id = &beat.member.member_id;
         if member.leaves() {
             self.leave(turn, member)?;
             self.remove(turn, std::slice::from_ref(id), "it has left");
@@ -113,7 +114,8 @@ impl ShareGroup {
     /// True if the newest target assignment lacks partitions that have state. Kafka logs such partitions, and
     /// starts their epoch only with a later heartbeat.
     fn has_unassigned_partitions(&self, image: &Image) -> bool {
-        let (members, state) = (self.members(), self.own.state_partitions());
+        let members = self.members();
+        let state = self.own.state_partitions();
         let assigned: BTreeSet<&TopicPartitionId> = members.iter().flat_map(|it| it.target.iter()).collect();
         let topics = self.own.existing_topics(image);
         self.group_epoch() == self.target_epoch()

@@ -139,7 +139,8 @@ impl ShareGroup {
     }
 
     fn start_request(&mut self, turn: &mut Turn<'_, '_>, asked: Asked) {
-        let (mut job, mut state) = (Job::default(), StatePartitions::clone(&self.own.state_partitions()));
+        let mut job = Job::default();
+        let mut state = StatePartitions::clone(&self.own.state_partitions());
         match &asked.request {
             Request::AlterOffsets(topics) => {
                 for (id, topic) in topics {
@@ -200,7 +201,8 @@ impl ShareGroup {
         let topics = job.deletes.iter().filter_map(|id| turn.catalog.image.topic_by_id(*id));
         let deletes = topics.flat_map(|topic| units_of(topic)).map(|unit| (unit, StateChange::Delete));
         let changes: BTreeMap<_, _> = starts.chain(deletes).collect();
-        let (group_id, id) = (self.id.clone(), (turn.ctx.rng)());
+        let group_id = self.id.clone();
+        let id = (turn.ctx.rng)();
         self.own.job = Some(Job { id, ..job });
         if changes.is_empty() {
             // The topics are gone, and so is their state.
@@ -211,14 +213,16 @@ impl ShareGroup {
     }
 
     fn raise_epoch(&mut self, turn: &mut Turn<'_, '_>, step: i32) {
-        let (epoch, topics_hash) = (self.group_epoch().saturating_add(step), self.topics_hash());
+        let epoch = self.group_epoch().saturating_add(step);
+        let topics_hash = self.topics_hash();
         self.put(turn, Fact::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata: () })));
     }
 
     /// Logs the result of a job.
     pub(super) fn finish_job(&mut self, turn: &mut Turn<'_, '_>, result: StateChanged) {
         let Some(job) = self.own.job.take_if(|job| job.id == result.job) else { return };
-        let (errors, before) = (result.errors, self.own.state_partitions());
+        let errors = result.errors;
+        let before = self.own.state_partitions();
         let failed: BTreeSet<TopicId> = errors.keys().map(|unit| unit.topic).collect();
         let mut state = StatePartitions::clone(&before);
         state.deleting.retain(|topic, _| failed.contains(topic) || !job.deletes.contains(topic));

@@ -66,7 +66,8 @@ impl StatePartitions {
 
     /// Notes that the topic's state is being deleted.
     pub(super) fn begin_deleting(&mut self, topic: TopicId) {
-        let (initializing, initialized) = (self.initializing.remove(&topic), self.initialized.remove(&topic));
+        let initializing = self.initializing.remove(&topic);
+        let initialized = self.initialized.remove(&topic);
         self.deleting.extend(initialized.or(initializing).map(|it| (topic, it.name)));
     }
 

@@ -40,7 +40,8 @@ impl Groups {
                 if let Err(error) = heartbeat.check() {
                     return Decision::answer(from, Answer::StreamsHeartbeat(Err(error)));
                 }
-                let (id, is_new) = (&heartbeat.member.group_id, self.is_unknown(&heartbeat.member));
+                let id = &heartbeat.member.group_id;
+                let is_new = self.is_unknown(&heartbeat.member);
                 let (mut decision, answer) =
                     self.change(ctx, id, |group, turn| group.streams_heartbeat(turn, &heartbeat, is_new));
                 decision.answers.push((from, Answer::StreamsHeartbeat(answer)));
@@ -67,7 +68,8 @@ impl StreamsHeartbeat {
     /// Checks the request by itself.
     fn check(&self) -> Result<(), ApiError> {
         self.member.check(true)?;
-        let (joins, epoch) = (self.member.joins(), self.member.member_epoch);
+        let joins = self.member.joins();
+        let epoch = self.member.member_epoch;
         match (self.owned.as_ref().map(BTreeSet::first), &self.topology) {
             (None, _) if joins => Err(invalid("ActiveTasks must be empty when (re-)joining.")),
             (Some(Some(task)), _) if joins => {
@@ -148,7 +150,8 @@ impl StreamsGroup {
         turn: &mut Turn<'_, '_>,
         beat: &StreamsHeartbeat,
     ) -> Result<StreamsAnswer, ApiError> {
-        let (id, was_empty) = (&beat.member.member_id, self.is_empty());
+        let id = &beat.member.member_id;
+        let was_empty = self.is_empty();
         self.admit(turn, &beat.member, beat.owned.as_ref())?;
         let before = self.profiles.get(id).cloned();
         self.update(turn, &beat.member, |process| beat.update(process));
@@ -221,7 +224,8 @@ impl StreamsGroup {
     /// Returns all problems. The client waits as long as it gets one (KAFKA-19978).
     fn status(&self, beat: &StreamsHeartbeat, process: &Process, delay: Option<&str>) -> Vec<Status> {
         let mut all = Vec::new();
-        let (own, epoch) = (process.topology_epoch, self.own.topology.as_ref().map_or(-1, |it| it.epoch));
+        let own = process.topology_epoch;
+        let epoch = self.own.topology.as_ref().map_or(-1, |it| it.epoch);
         if own < epoch {
             let detail =
                 format!("The member's topology epoch {own} is behind the group's topology epoch {epoch}.");

@@ -50,7 +50,8 @@ impl StreamsGroup {
         needs_epoch: bool,
     ) -> Result<Arc<ConfiguredTopology>, ApiError> {
         let topology = self.accept_topology(turn, beat.topology.as_ref())?;
-        let (version, mut hash) = (Some(turn.catalog.topics_version), self.topics_hash());
+        let version = Some(turn.catalog.topics_version);
+        let mut hash = self.topics_hash();
         if self.topics_version != version || self.own.configured.is_none() {
             hash = turn.catalog.hash(topology.required_topics());
         }

@@ -25,7 +25,8 @@ impl<C: Kind> Driver<C> {
         epoch: LeaderEpoch,
         records: &[C::Record],
     ) -> (Result<(), Refusal>, Option<Option<Durable>>) {
-        let (mut accepted, mut last) = (0, None);
+        let mut accepted = 0;
+        let mut last = None;
         while accepted < records.len() {
             let encoded = encode::<C>(&records[accepted..], self.world.log.codec(), self.world.clock.wall());
             let appended = encoded.and_then(|(origin, batch, count)| {
@@ -62,7 +63,8 @@ fn encode<C: Kind>(
     codec: Codec,
     wall: Millis,
 ) -> Result<(Origin, Bytes, usize), ErrorCode> {
-    let (mut builder, mut origin) = (BatchBuilder::new(0).compression(codec, None), Origin::Coordinator);
+    let mut builder = BatchBuilder::new(0).compression(codec, None);
+    let mut origin = Origin::Coordinator;
     let transaction = C::transaction(&records[0]);
     if let Some(Transactional { producer_id: id, producer_epoch: epoch, marker }) = transaction {
         let producer = Producer { id, epoch, base_sequence: NO_SEQUENCE };

@@ -60,7 +60,8 @@ impl Coordinators<Groups> {
     /// Asks the coordinator of a share group, on whichever broker, whether the group has a member. Returns
     /// `None` if the coordinator does not answer, or loads.
     pub fn has_share_member(&self, group: &Arc<str>, member: &str) -> BoxFuture<'static, Option<bool>> {
-        let (image, member_id) = (self.world.image.get(), Arc::<str>::from(member));
+        let image = self.world.image.get();
+        let member_id = Arc::<str>::from(member);
         match self.leader(&image, group) {
             None => std::future::ready(None).boxed(),
             Some(broker) if broker == self.node_id => {

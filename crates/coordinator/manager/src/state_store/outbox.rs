@@ -116,7 +116,8 @@ impl<Q: Remote> Outbox<Q> {
         listener: &str,
         options: &PeerOptions,
     ) -> Arc<Self> {
-        let (world, listener) = (shards.world.clone(), listener.to_owned());
+        let world = shards.world.clone();
+        let listener = listener.to_owned();
         let connections = Connections::<Lane>::new(options.clone(), 0);
         Self::new(Box::new(move |lane: Lane, request: Q::Request| {
             let image = world.image.get();

@@ -45,8 +45,8 @@ macro_rules! remote {
                 let mut topics: BTreeMap<TopicId, Vec<$module::PartitionData>> = BTreeMap::new();
                 for question in questions {
                     let TopicPartitionId { topic, partition } = question.key.partition;
-                    let ($it, $entry) =
-                        (question, $module::PartitionData::default().with_partition(partition));
+                    let $it = question;
+                    let $entry = $module::PartitionData::default().with_partition(partition);
                     topics.entry(topic).or_default().push($complete);
                 }
                 let topics = topics.into_iter().map(|(topic, partitions)| {
@@ -66,7 +66,8 @@ macro_rules! remote {
                             Some(error) => Err(error),
                             None => Ok($value),
                         };
-                        let (topic, partition) = (TopicId(topic.topic_id), result.partition);
+                        let topic = TopicId(topic.topic_id);
+                        let partition = result.partition;
                         answers.insert(TopicPartitionId { topic, partition }, answer);
                     }
                 }

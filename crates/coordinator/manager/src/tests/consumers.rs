@@ -73,8 +73,10 @@ async fn answers_others_while_a_large_group_awaits_a_thread() {
 #[tokio::test(start_paused = true)]
 async fn answers_others_while_work_runs() {
     let coordinators = with_topic(&MemoryLog::new(), 3);
-    let (running, (gate, opened)) = (Arc::new(Notify::new()), mpsc::channel::<()>());
-    let (started, opened) = (running.clone(), Mutex::new(opened));
+    let running = Arc::new(Notify::new());
+    let (gate, opened) = mpsc::channel::<()>();
+    let started = running.clone();
+    let opened = Mutex::new(opened);
     let waits = move |_: &str| {
         started.notify_one();
         opened.lock().recv_timeout(Duration::from_secs(60)) == Err(mpsc::RecvTimeoutError::Disconnected)
@@ -126,7 +128,8 @@ async fn writes_one_batch_when_a_large_group_changes_type() {
     let before = log.partitions.lock()[&index].batches.len();
     beat(&coordinators, &mut heartbeat("g")).await;
     let batch = log.partitions.lock()[&index].batches[before].clone();
-    let (mut records, mut key_types) = (batch.records().expect("our own batch"), BTreeSet::new());
+    let mut records = batch.records().expect("our own batch");
+    let mut key_types = BTreeSet::new();
     while let Some(record) = records.try_next().expect("our own record") {
         key_types.insert(record.key.expect("a key")[1]);
     }

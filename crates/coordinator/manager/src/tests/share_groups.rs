@@ -58,7 +58,8 @@ async fn keeps_state_from_first_join_until_group_is_deleted() {
         topic("t", read),
         partition(read, 0, 1, 0),
     ];
-    let (image, store) = (with(&offsets_topic(), records), store());
+    let image = with(&offsets_topic(), records);
+    let store = store();
     let groups = start::<Groups>(parts_with(store.clone()));
     let key = ShareKey { group: "g".into(), partition: TopicPartitionId { topic: read, partition: 0 } };
     assert_eq!(groups.has_share_member(&key.group, "a").await, None);

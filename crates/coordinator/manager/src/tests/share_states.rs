@@ -53,8 +53,8 @@ fn image(leader: Option<i32>) -> Arc<Image> {
 fn start(log: &Arc<MemoryLog>, leader: Option<i32>) -> (Arc<StateStore>, mpsc::Receiver<Sent>) {
     let config =
         StateConfig { cold_snapshot_interval_ms: 1_000, prune_interval_ms: 1_000, updates_per_snapshot: 9 };
-    let (clock, runtime) =
-        (Arc::new(TestClock(tokio::time::Instant::now())), tokio::runtime::Handle::current());
+    let clock = Arc::new(TestClock(tokio::time::Instant::now()));
+    let runtime = tokio::runtime::Handle::current();
     let parts = StateParts::new(config);
     let shards = Coordinators::<ShareStates>::start(1, 1, parts, log.clone(), clock, Box::new(|| 0), runtime);
     let (sender, sent) = mpsc::channel::<Sent>(1_000);
@@ -140,7 +140,8 @@ async fn gives_a_large_snapshot_its_own_batch() {
 async fn creates_the_topic_once_when_it_is_missing() {
     let (store, _sent) = start(&MemoryLog::new(), None);
     let calls = Arc::new(AtomicU64::new(0));
-    let (counted, weak) = (calls.clone(), Arc::downgrade(&store));
+    let counted = calls.clone();
+    let weak = Arc::downgrade(&store);
     store.create_topic_with(move || {
         counted.fetch_add(1, Ordering::AcqRel);
         let store = weak.upgrade().expect("the store is in use");

@@ -52,7 +52,8 @@ async fn fails_waiting_requests_when_the_log_fails() {
     let log = MemoryLog::new();
     let shard = open(&log);
     log.hold();
-    let (first, read) = (later(shard.submit(commit(5))), later(shard.submit(fetch())));
+    let first = later(shard.submit(commit(5)));
+    let read = later(shard.submit(fetch()));
     log.durable.send_modify(|state| state.1 = Some(ErrorCode::KAFKA_STORAGE_ERROR));
     assert_eq!(commit_error(first.await), ErrorCode::COORDINATOR_NOT_AVAILABLE);
     assert_eq!(fetch_error(read.await), ErrorCode::COORDINATOR_NOT_AVAILABLE);
@@ -90,7 +91,8 @@ async fn answers_stable_reads_when_a_barrier_is_durable() {
 async fn stays_small_when_clients_retry_during_a_stall() {
     let (log, shard) = stalled().await;
     for at in 1..10 {
-        let (read, written) = (later(shard.submit(fetch())), later(shard.submit(commit(at))));
+        let read = later(shard.submit(fetch()));
+        let written = later(shard.submit(commit(at)));
         assert!(read.await.is_ok() && written.await.is_ok());
         assert!(shard.appends() <= 1, "{} appends are waited for", shard.appends());
     }

@@ -172,7 +172,8 @@ proptest! {
             let Record::Transaction { value: read, .. } = read else { panic!("the record has a value") };
             let lost = (read.previous_producer_id, read.next_producer_id, read.client_version);
             prop_assert_eq!(lost, (-1, -1, 0));
-            let (previous_producer_id, next_producer_id) = (value.previous_producer_id, value.next_producer_id);
+            let previous_producer_id = value.previous_producer_id;
+            let next_producer_id = value.next_producer_id;
             let client_version = value.client_version;
             prop_assert_eq!(Transaction { previous_producer_id, next_producer_id, client_version, ..read }, value);
         }

@@ -241,7 +241,8 @@ impl Broker {
         index: i32,
     ) -> Option<(DecisionOf<C>, Vec<C::Command>)> {
         let (tp, epoch) = C::shards(self).get(&index).map(|led| (led.tp, led.shard.epoch()))?;
-        let (replica, log) = (self.replicas.get(&tp)?, disk.logs.get(&tp)?);
+        let replica = self.replicas.get(&tp)?;
+        let log = disk.logs.get(&tp)?;
         let high_watermark = replica.partition.high_watermark();
         if replica.leads() != Some(epoch) {
             return None;
@@ -286,8 +287,12 @@ impl Broker {
     ) {
         C::falsify(env, &mut decision);
         let Some(led) = C::shards(self).get(&partition) else { return };
-        let (tp, epoch, shard, before) = (led.tp, led.shard.epoch(), led.id(), led.shard.accepted());
-        let (mut accepted, mut result) = (0, Ok(()));
+        let tp = led.tp;
+        let epoch = led.shard.epoch();
+        let shard = led.id();
+        let before = led.shard.accepted();
+        let mut accepted = 0;
+        let mut result = Ok(());
         for records in split::<C>(env, &decision.records) {
             let (origin, batch) = batch::<C>(env, tp, records);
             let position = before + (accepted + records.len()) as u64;

@@ -76,7 +76,8 @@ impl Feed {
         if self.asked.is_some() || self.retry > env.now {
             return;
         }
-        let (id, to) = (env.id(), Addr::from(self.observer.target().1));
+        let id = env.id();
+        let to = Addr::from(self.observer.target().1);
         let message = match self.observer.next_request() {
             NextRequest::Log => {
                 Message::FetchLog { id, request: Box::new(self.observer.fetch(self.end, 18)) }

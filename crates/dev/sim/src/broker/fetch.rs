@@ -87,7 +87,8 @@ impl Fetcher {
             if self.wake.is_some() {
                 return;
             }
-            let (id, deadline) = (env.id(), env.now.plus(REQUEST_TIMEOUT_MS));
+            let id = env.id();
+            let deadline = env.now.plus(REQUEST_TIMEOUT_MS);
             self.activity = match self.core.next(env.now) {
                 Step::Wait(until) => return self.wake = until,
                 Step::Locate(partitions) => {
@@ -202,7 +203,8 @@ impl Broker {
             replica.append_as_follower(env, log, (batches, log_start), done);
             replica.on(env, log, Event::LeaderProgress { high_watermark, log_start }, done)
         });
-        let (epoch, position) = (sent.leader_epoch, self.replicas[&tp].partition.position());
+        let epoch = sent.leader_epoch;
+        let position = self.replicas[&tp].partition.position();
         if diverging.is_some() && position.log_end == sent.offset {
             core.stuck(&tp, epoch, position, env.now);
         } else {

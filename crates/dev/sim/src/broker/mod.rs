@@ -270,7 +270,8 @@ impl Broker {
     /// Stores the high watermarks, and scrubs. Less often, syncs rolled segments and stores the recovery
     /// points.
     fn checkpoint(&self, env: &mut Env<'_>, disk: &mut Disk) {
-        let (flushes, stores) = (env.rng.permille(200), env.rng.permille(300));
+        let flushes = env.rng.permille(200);
+        let stores = env.rng.permille(300);
         for (tp, replica) in &self.replicas {
             let Some(log) = disk.logs.get_mut(tp) else { continue };
             log.checkpoint_high_watermark(replica.partition.high_watermark());

@@ -144,7 +144,8 @@ impl Broker {
 
 impl Queue {
     fn new(id: u64, tp: TopicPartitionId, epoch: LeaderEpoch) -> Self {
-        let (unwritten, writing) = (Vec::new(), Vec::new());
+        let unwritten = Vec::new();
+        let writing = Vec::new();
         Self { id, tp, loaded_in: epoch, epoch, core: None, unwritten, writing, letters: None }
     }
 

@@ -27,7 +27,8 @@ impl Broker {
         (reader, mut from): (Reader, Offset),
         response: &mut FetchedPartition,
     ) -> Result<(), ErrorCode> {
-        let (tp, partition) = (response.tp, &self.replicas[&response.tp].partition);
+        let tp = response.tp;
+        let partition = &self.replicas[&response.tp].partition;
         let is_due = from < partition.local_start() && env.rng.permille(600);
         let Some(segments) = self.tiers.segments(tp).filter(|_| is_due) else { return Ok(()) };
         let lineage = partition.lineage();
@@ -97,7 +98,8 @@ fn aborted(
     partition: &Partition,
     offsets: Range<Offset>,
 ) -> Result<Vec<AbortedTransaction>, ErrorCode> {
-    let (lineage, mut all) = (partition.lineage(), Vec::new());
+    let lineage = partition.lineage();
+    let mut all = Vec::new();
     let chain = segments.chain(&lineage, offsets.start);
     for found in chain.take_while(|found| found.offsets.start < lineage.local_start) {
         if !found.segment.has_no_aborts {

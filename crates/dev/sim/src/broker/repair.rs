@@ -86,7 +86,8 @@ impl Case {
             Job::Read { source, next, end } if next < end => (*source, *next),
             Job::Read { source, .. } => return self.repair.source_read(env.now, *source, true),
         };
-        let (id, mut asked) = (env.id(), FetchPartition::of_consumer(tp, from.max(log.start())));
+        let id = env.id();
+        let mut asked = FetchPartition::of_consumer(tp, from.max(log.start()));
         asked.position.leader_only = false;
         env.send(to, Message::Fetch { id, reader: Reader::Consumer, partitions: vec![asked] });
         self.job = Some((job, Asked { id, deadline: env.now.plus(REQUEST_TIMEOUT_MS) }));
@@ -117,8 +118,10 @@ impl Broker {
         tp: TopicPartitionId,
         case: &mut Case,
     ) -> Option<()> {
-        let (topic, log) = (self.image.topic_by_id(tp.topic)?, disk.logs.get_mut(&tp)?);
-        let (partition, replica) = (topic.partition(tp.partition)?, self.replicas.get(&tp)?);
+        let topic = self.image.topic_by_id(tp.topic)?;
+        let log = disk.logs.get_mut(&tp)?;
+        let partition = topic.partition(tp.partition)?;
+        let replica = self.replicas.get(&tp)?;
         case.resume(env, tp, log);
         if case.job.is_some() {
             return Some(());

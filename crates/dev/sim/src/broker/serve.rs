@@ -71,7 +71,8 @@ impl Broker {
     /// reads, because the read reports the follower's position.
     fn try_parked(&mut self, env: &mut Env<'_>, disk: &mut Disk, at: usize, first: bool) {
         let parked = &self.parked[at];
-        let (reader, late) = (parked.reader, parked.deadline <= env.now);
+        let reader = parked.reader;
+        let late = parked.deadline <= env.now;
         if !first && !late && !self.has_news(disk, parked) {
             return;
         }

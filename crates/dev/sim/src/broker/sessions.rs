@@ -66,7 +66,8 @@ impl Broker {
             };
             FetchPartition { tp: *tp, position, log_start: fetch.log_start }
         });
-        let (reader, session) = (Reader::Follower { broker, broker_epoch }, Some(session.id));
+        let reader = Reader::Follower { broker, broker_epoch };
+        let session = Some(session.id);
         let partitions = partitions.collect();
         self.serve_fetch(env, disk, (broker, id), (reader, session), partitions);
     }

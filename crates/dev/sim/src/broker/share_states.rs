@@ -115,7 +115,8 @@ impl Broker {
                 let command = Box::new(request.command.clone());
                 env.send(to, Message::ShareState { id, partition: tp.partition, command });
             }
-            let (attempts, deadline) = (request.attempts + 1, now.plus(PATIENCE_MS));
+            let attempts = request.attempts + 1;
+            let deadline = now.plus(PATIENCE_MS);
             self.state_store.requests.insert(id, Request { attempts, deadline, ..request });
         }
         let done: Vec<_> = self.state_store.jobs.extract_if(.., |_, job| job.missing == 0).collect();

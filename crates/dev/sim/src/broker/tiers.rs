@@ -115,7 +115,8 @@ impl Broker {
             if replica.leads().is_none() {
                 continue;
             }
-            let (lineage, files) = (replica.partition.lineage(), log.stored_files());
+            let lineage = replica.partition.lineage();
+            let files = log.stored_files();
             let last_stable_offset = replica.partition.last_stable_offset();
             let local = LocalLog { lineage: &lineage, segments: &files, last_stable_offset };
             if let Some(base) = segments.next_copy(&local, CopyLag::default(), env.wall) {
@@ -205,8 +206,8 @@ fn copy_job(
         // The wall clocks differ by more than the grace time of a run.
         started: env.remote.now,
     };
-    let (added, finished) =
-        (Record::Added(segment.clone()), change(env, &segment, SegmentState::CopyFinished));
+    let added = Record::Added(segment.clone());
+    let finished = change(env, &segment, SegmentState::CopyFinished);
     let object = Object { segment, batches: log.read(base, end, usize::MAX), epochs, producers, aborted };
     Job::of(vec![Request::Write(added), Request::Put(Arc::new(object)), Request::Write(finished)])
 }

@@ -212,7 +212,8 @@ impl Broker {
         let parts = &mut self.transaction_parts;
         let sent = parts.sent.iter().filter(|(_, it)| it.deadline <= env.now).map(|(id, _)| *id);
         let joining = parts.joining.iter().filter(|(_, it)| it.deadline <= env.now).map(|(id, _)| *id);
-        let (sent, joining): (Vec<u64>, Vec<u64>) = (sent.collect(), joining.collect());
+        let sent: Vec<u64> = sent.collect();
+        let joining: Vec<u64> = joining.collect();
         let due = parts.queue.due(env.now);
         for id in sent {
             self.markers_written(env, disk, id, Vec::new());

@@ -38,7 +38,8 @@ impl Broker {
     /// Notices that the disk hangs, or that it answers again.
     pub(super) fn watch_disk(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
         if env.hangs {
-            let (timeout, applied) = (Some(env.now.plus(HANG_MS)), Arc::clone(&self.image));
+            let timeout = Some(env.now.plus(HANG_MS));
+            let applied = Arc::clone(&self.image);
             let hang = self.hang.get_or_insert(Hang { timeout, applied, withdrawn: BTreeSet::new() });
             if hang.timeout.take_if(|at| *at <= env.now).is_some() {
                 hang.withdrawn.extend(self.replicas.keys().filter(|tp| {
@@ -62,7 +63,8 @@ impl Broker {
         if self.assignments.sent.is_some() {
             return;
         }
-        let (mut tps, mut dirs) = (Vec::new(), Vec::new());
+        let mut tps = Vec::new();
+        let mut dirs = Vec::new();
         for tp in std::mem::take(&mut self.assignments.queued) {
             let withdraws = self.hang.as_ref().is_some_and(|hang| hang.withdrawn.contains(&tp))
                 || self.repairs.get(&tp).is_some_and(|case| case.withdraws(env));
@@ -82,7 +84,8 @@ impl Broker {
             .with_broker_id(BrokerId(self.id))
             .with_broker_epoch(self.epoch)
             .with_directories(dirs);
-        let (id, command) = (env.id(), Box::new(Command::AssignReplicasToDirs(request)));
+        let id = env.id();
+        let command = Box::new(Command::AssignReplicasToDirs(request));
         env.send(self.hint, Message::Command { id, command });
         self.assignments.sent = Some((Asked { id, deadline: env.now.plus(REQUEST_TIMEOUT_MS) }, tps));
     }

@@ -75,7 +75,8 @@ impl Broker {
             return self.write_verified(env, disk, client, &producer, write);
         };
         let coordinator = coordinator_of(&self.image, TRANSACTIONS_TOPIC, &producer.transactional_id);
-        let (id, deadline) = (env.id(), env.now.plus(REQUEST_TIMEOUT_MS));
+        let id = env.id();
+        let deadline = env.now.plus(REQUEST_TIMEOUT_MS);
         let (at, coordinator) = coordinator.map_or((0, self.id), |(at, leader)| (at.partition, leader));
         let joining = Joining { client, producer, write, tp, verification, coordinator, deadline };
         if env.has(Fault::SkipVerification) {
@@ -109,7 +110,8 @@ impl Broker {
             Ok(_) => ErrorCode::UNKNOWN_SERVER_ERROR,
             Err(error) => error,
         };
-        let (producer_id, epoch) = (producer.producer_id, producer.producer_epoch);
+        let producer_id = producer.producer_id;
+        let epoch = producer.producer_epoch;
         let Some(replica) = self.replicas.get_mut(&tp) else { return };
         match replica.partition.verifications().result(producer_id, epoch, verification, answer) {
             ErrorCode::NONE => self.write_verified(env, disk, client, &producer, write),

@@ -48,12 +48,14 @@ impl Auditor {
         }
         let Some(last) = found.batches.last() else { return };
         let position = self.positions.entry(found.tp).or_default();
-        let (from, to) = (*position, last.facts.last_offset + 1);
+        let from = *position;
+        let to = last.facts.last_offset + 1;
         *position = to;
         let mut starts = found.aborted;
         starts.sort_by_key(|aborted| aborted.first_offset);
         let mut starts = starts.into_iter().peekable();
-        let (mut aborted, mut records) = (BTreeSet::new(), Vec::new());
+        let mut aborted = BTreeSet::new();
+        let mut records = Vec::new();
         for batch in &found.batches {
             let facts = &batch.facts;
             while let Some(one) = starts.next_if(|one| one.first_offset <= facts.last_offset) {
@@ -90,7 +92,8 @@ impl Auditor {
             // Old records are in the bucket.
             self.positions.entry(tp).and_modify(|position| *position = env.rng.between(0, *position));
         }
-        let (id, from) = (env.id(), self.positions.get(&tp).copied().unwrap_or(0));
+        let id = env.id();
+        let from = self.positions.get(&tp).copied().unwrap_or(0);
         let partitions = vec![FetchPartition::of_consumer(tp, from)];
         env.send(leader, Message::Fetch { id, reader: Reader::Committed, partitions });
         self.asked = Some((id, env.now.plus(CLIENT_TIMEOUT_MS)));

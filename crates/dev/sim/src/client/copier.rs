@@ -157,7 +157,8 @@ impl Copier {
                 check(fetched.error)?;
                 let one = &fetched.topics[0].partitions[0];
                 check(one.error)?;
-                let (group, topic) = (GROUP.into(), INPUT.into());
+                let group = GROUP.into();
+                let topic = INPUT.into();
                 env.note(Note::OffsetFetched {
                     id,
                     from,
@@ -186,7 +187,8 @@ impl Copier {
                 self.write();
             }
             (Call::Produce(tp, batch), Message::Produced { result, .. }) => {
-                let (base_offset, count) = (result?, batch.facts.last_offset + 1);
+                let base_offset = result?;
+                let count = batch.facts.last_offset + 1;
                 env.note(Note::Acked { tp: *tp, base_offset, content: batch.content, count, from });
                 self.written(env);
             }

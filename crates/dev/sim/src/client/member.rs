@@ -179,8 +179,10 @@ impl Member {
                 if fetched.error == ErrorCode::NONE =>
             {
                 for one in fetched.topics.into_iter().flat_map(|topic| topic.partitions) {
-                    let (group, topic) = (self.group.clone(), self.topic.clone());
-                    let (partition, offset) = (one.partition, one.offset);
+                    let group = self.group.clone();
+                    let topic = self.topic.clone();
+                    let partition = one.partition;
+                    let offset = one.offset;
                     env.note(Note::OffsetFetched { id, from, group, topic, partition, offset });
                     if what == Asked::Offsets {
                         self.positions.insert(partition, offset.max(0));

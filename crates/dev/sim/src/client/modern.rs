@@ -200,7 +200,8 @@ impl ModernMember {
 
     fn start(&mut self, env: &mut Env<'_>) {
         self.is_running = true;
-        let (is_classic, life) = (self.settings.protocol == Protocol::Classic, env.id());
+        let is_classic = self.settings.protocol == Protocol::Classic;
+        let life = env.id();
         self.member_id = if is_classic { "".into() } else { format!("{}-{life}", env.node).into() };
         self.next_upset = env.now.plus(env.rng.between(200, 3_000));
         self.subscribe(env);

@@ -71,10 +71,13 @@ struct Known {
 
 impl Operator {
     pub(crate) fn new(hint: NodeId, factor: i16, plan: Vec<Wanted>, variant: Variant) -> Self {
-        let (plan, topics) = (plan.into(), Vec::new());
-        let (voters, changing) = (BTreeSet::new(), None);
+        let plan = plan.into();
+        let topics = Vec::new();
+        let voters = BTreeSet::new();
+        let changing = None;
         let transaction_version = variant.transactions.filter(|version| *version < 2);
-        let (asked, next) = (None, Millis(0));
+        let asked = None;
+        let next = Millis(0);
         Self { hint, asked, next, plan, factor, topics, variant, voters, changing, transaction_version }
     }
 
@@ -107,7 +110,8 @@ impl Operator {
                         && let Some(wanted) = self.plan.pop_front()
                     {
                         let id = topic.map(|topic| topic.topic_id).filter(|_| code == 0);
-                        let (name, partitions) = (wanted.name.clone(), wanted.partitions);
+                        let name = wanted.name.clone();
+                        let partitions = wanted.partitions;
                         self.topics.push(Known { name, partitions, wanted, id });
                     }
                 }

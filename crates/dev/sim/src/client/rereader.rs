@@ -73,7 +73,8 @@ impl Rereader {
         }
         let Some(tp) = env.rng.pick(&tps) else { return self.cluster.refresh() };
         let Some(leader) = self.cluster.leader(tp) else { return self.cluster.refresh() };
-        let (id, from) = (env.id(), self.positions.get(&tp).copied().unwrap_or(0));
+        let id = env.id();
+        let from = self.positions.get(&tp).copied().unwrap_or(0);
         let partitions = vec![FetchPartition::of_consumer(tp, from)];
         env.send(leader, Message::Fetch { id, reader: Reader::Consumer, partitions });
         self.asked = Some((id, env.now.plus(CLIENT_TIMEOUT_MS)));

@@ -36,8 +36,10 @@ impl Watcher {
             Message::GroupAnswer { id, answer } => match answer.map(|answer| *answer) {
                 Ok(Answer::OffsetFetch(fetched)) if fetched.error == ErrorCode::NONE => {
                     for one in fetched.topics.into_iter().flat_map(|topic| topic.partitions) {
-                        let (group, topic) = (self.group.clone(), self.topic.clone());
-                        let (partition, offset) = (one.partition, one.offset);
+                        let group = self.group.clone();
+                        let topic = self.topic.clone();
+                        let partition = one.partition;
+                        let offset = one.offset;
                         env.note(Note::OffsetFetched { id, from, group, topic, partition, offset });
                     }
                 }
@@ -64,10 +66,12 @@ impl Watcher {
         let topic =
             FetchTopic { name: self.topic.clone(), topic_id: TopicId::ZERO, partitions: vec![0, 1, 2] };
         // A stable read would write a barrier, which hides answers from records that are not durable.
-        let (group_id, topics) = (self.group.clone(), Some(vec![topic]));
+        let group_id = self.group.clone();
+        let topics = Some(vec![topic]);
         let fetch =
             OffsetFetch { group_id, member_id: None, member_epoch: -1, topics, require_stable: false };
-        let (id, command) = (env.id(), Box::new(fetch.command()));
+        let id = env.id();
+        let command = Box::new(fetch.command());
         env.send(coordinator, Message::Group { id, partition: tp.partition, command });
         env.note(Note::OffsetsAsked { id, stable: false });
     }

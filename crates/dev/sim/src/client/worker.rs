@@ -99,7 +99,8 @@ impl Worker {
         } else if !known.draining && env.rng.permille(10) {
             self.stop(env);
         } else if let Some(Decided { tp, outcomes }) = &self.decided {
-            let (tp, action) = (*tp, Action::Acknowledge(outcomes.clone()));
+            let tp = *tp;
+            let action = Action::Acknowledge(outcomes.clone());
             self.ask(env, tp, action);
         } else if let Some(tp) = env.rng.pick(&self.assigned) {
             let max_records = env.rng.pick(&[1, 4, 20, 20]).expect("some");
@@ -151,7 +152,8 @@ impl Worker {
 
     fn ask(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, action: Action) {
         let Some(leader) = self.cluster.leader(tp) else { return self.failed(env) };
-        let (id, request) = (env.id(), ShareRequest { member: self.member_id.clone(), tp, action });
+        let id = env.id();
+        let request = ShareRequest { member: self.member_id.clone(), tp, action };
         env.send(leader, Message::Share { id, request });
         (self.asked, self.next) = (Some((id, tp)), env.now.plus(PATIENCE_MS));
     }
@@ -179,7 +181,8 @@ impl Worker {
             ..MemberHeartbeat::default()
         };
         let topics = (self.epoch == JOIN_EPOCH).then(|| Arc::new(BTreeSet::from([Arc::from(JOBS)])));
-        let (id, command) = (env.id(), Box::new(ShareHeartbeat { member, topics }.command()));
+        let id = env.id();
+        let command = Box::new(ShareHeartbeat { member, topics }.command());
         env.send(to, Message::Group { id, partition: tp.partition, command });
         self.heartbeat = Some(id);
     }

@@ -13,7 +13,8 @@ impl Log {
     pub(crate) fn power_cut(&mut self, rng: &mut Rng) -> bool {
         let before = self.batches.len();
         for at in (0..self.files.len()).rev() {
-            let (base, end) = (self.files[at].base, self.files[at].end);
+            let base = self.files[at].base;
+            let end = self.files[at].end;
             let dirty: Vec<Offset> = self.dirty.range(base..end).copied().collect();
             let unwritten = match rng.below(3) {
                 0 => dirty.first().copied(),
@@ -58,8 +59,10 @@ impl Log {
         if self.files.is_empty() {
             return false;
         }
-        let (before, at) = (self.batches.len(), rng.index(self.files.len()));
-        let (base, end) = (self.files[at].base, self.files[at].end);
+        let before = self.batches.len();
+        let at = rng.index(self.files.len());
+        let base = self.files[at].base;
+        let end = self.files[at].end;
         match rng.below(5) {
             0 | 1 => {
                 let cut = self.batch_at(rng.between(base, end)).map_or(end, |batch| batch.facts.base_offset);

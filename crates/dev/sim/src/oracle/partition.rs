@@ -236,7 +236,8 @@ impl Oracle {
         let known = Offset::try_from(history.len()).expect("few");
         for offset in from..to.min(known) {
             if !history.is_in(log, offset) {
-                let (has, committed) = (log.entry(offset), history.committed[at(offset)].0);
+                let has = log.entry(offset);
+                let committed = history.committed[at(offset)].0;
                 let what = format!(
                     "{tp:?}: node {node} has {has:?} at {offset} in epoch {epoch}, committed: {committed:?}"
                 );
@@ -315,8 +316,8 @@ impl Oracle {
         }
         match history.lacks(disks.log(member, tp), from, to) {
             Some(offset) => {
-                let (has, deleted) =
-                    (disks.log(member, tp).map(|log| log.start()..log.end()), history.deleted);
+                let has = disks.log(member, tp).map(|log| log.start()..log.end());
+                let deleted = history.deleted;
                 let what = format!(
                     "{tp:?}: node {member} is in sync with {has:?} and lacks the committed record at {offset}; \
                      {deleted} are deleted"

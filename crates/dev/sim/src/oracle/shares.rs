@@ -195,7 +195,8 @@ impl Queue {
 
     /// Notes an acknowledgement that the leader did not refuse. `renewed` is the lock after a renewal.
     fn take(&mut self, at: (LeaderEpoch, Offset), renewed: Lock, outcome: Outcome) -> Result<(), Violation> {
-        let (offset, lock) = (at.1, self.open.get(&at).and_then(Option::as_ref));
+        let offset = at.1;
+        let lock = self.open.get(&at).and_then(Option::as_ref);
         if lock.is_none_or(|lock| lock.member != renewed.member) {
             // A repeated acknowledgement below the start offset succeeds, and changes nothing.
             if self.is_finished(offset) {

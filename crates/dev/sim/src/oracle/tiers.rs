@@ -49,7 +49,8 @@ impl Tier {
     /// Describes the first remote record of `log` from `from` on that has no copy, or the wrong epoch.
     fn unreadable(&self, log: &Log, from: Offset) -> Option<String> {
         (log.remote_start()?.max(from)..log.local_start()).find_map(|offset| {
-            let (entry, epoch) = (log.entry(offset)?, log.epochs().epoch_of(offset));
+            let entry = log.entry(offset)?;
+            let epoch = log.epochs().epoch_of(offset);
             if !self.has(offset, entry) {
                 return Some(format!("no finished copy has {entry:?} at {offset}"));
             }
@@ -104,7 +105,8 @@ impl Tiers {
             Note::Deletes { to, .. } => tier.deleted = tier.deleted.max(*to),
             Note::Tiers { event, .. } => return self.happened(node, *tp, event, log),
             _ if log.start() > tier.deleted => {
-                let (start, deleted) = (log.start(), tier.deleted);
+                let start = log.start();
+                let deleted = tier.deleted;
                 let what = format!("{tp:?}: node {node} starts at {start}, and leaders at most at {deleted}");
                 return wrong("follower-keeps-log-start", what);
             }
@@ -199,7 +201,8 @@ impl Tiers {
 /// Checks that a batch from the bucket is the one that the replica's log had at its offsets.
 fn check_served(node: NodeId, tp: TopicPartitionId, batch: &Batch, log: &Log) -> Result<(), Violation> {
     let offset = batch.facts.last_offset;
-    let (served, own) = (batch.entry(offset), log.entry(offset));
+    let served = batch.entry(offset);
+    let own = log.entry(offset);
     if own.is_some() && served != own {
         let what = format!("{tp:?}: node {node} serves {served:?} at {offset}; its log had {own:?}");
         return wrong("remote-reads-keep-lineage", what);

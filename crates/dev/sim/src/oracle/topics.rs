@@ -57,7 +57,8 @@ impl Topics {
 pub(super) fn check_origin(node: Addr, tp: TopicPartitionId, log: &Log) -> Result<(), Violation> {
     match log.foreign(tp) {
         Some(batch) => {
-            let (content, at) = (batch.content, batch.facts.base_offset);
+            let content = batch.content;
+            let at = batch.facts.base_offset;
             let what =
                 format!("node {node} has in {tp:?} at {at} batch {content}, written for {:?}", batch.tp);
             wrong("records-stay-in-their-topic", what)

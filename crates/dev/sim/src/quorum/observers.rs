@@ -57,7 +57,8 @@ impl Controller {
     }
 
     fn read(&self, disk: &QuorumDisk, request: &FetchRequest) -> PartitionData {
-        let (log, from) = (self.core.log(), request.topics[0].partitions[0].fetch_offset);
+        let log = self.core.log();
+        let from = request.topics[0].partitions[0].fetch_offset;
         let found = PartitionData::default().with_high_watermark(log.end());
         if from > log.end() {
             let end = EpochEndOffset::default().with_epoch(self.known_leader().1).with_end_offset(log.end());
@@ -69,7 +70,8 @@ impl Controller {
             let id = fetch_response::SnapshotId::default();
             return found.with_snapshot_id(id.with_end_offset(newest.end_offset).with_epoch(newest.epoch));
         }
-        let (mut records, most) = (Vec::new(), usize::try_from(request.max_bytes).expect("positive"));
+        let mut records = Vec::new();
+        let most = usize::try_from(request.max_bytes).expect("positive");
         let read = log.read(from, &mut |batch| {
             if records.len() < most {
                 records.extend_from_slice(&batch.bytes);
@@ -86,7 +88,8 @@ impl Controller {
         request: &FetchSnapshotRequest,
     ) -> FetchSnapshotResponse {
         let asked = &request.topics[0].partitions[0];
-        let (end_offset, epoch) = (asked.snapshot_id.end_offset, asked.snapshot_id.epoch);
+        let end_offset = asked.snapshot_id.end_offset;
+        let epoch = asked.snapshot_id.epoch;
         let piece = PartitionSnapshot::default();
         let file = Files::read(&disk.disk, SnapshotId { end_offset, epoch });
         let piece = match (self.check_leader(asked.current_leader_epoch), file) {

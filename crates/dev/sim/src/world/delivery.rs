@@ -64,7 +64,8 @@ impl World {
     }
 
     pub(crate) fn post(&mut self, from: Addr, to: Addr, message: Message) {
-        let (life, sent) = (self.life(to), self.now);
+        let life = self.life(to);
+        let sent = self.now;
         self.membership_requests.extend(message.membership_request().map(|id| (from, id)));
         if self.hides_decision(&message) {
             return self.delay_metadata(to, HIDDEN_US);
@@ -109,7 +110,8 @@ impl World {
     }
 
     pub(super) fn disconnect(&mut self, who: Addr, from: Addr, at: u64) {
-        let (life, sent) = (self.life(who), self.now);
+        let life = self.life(who);
+        let sent = self.now;
         let message = Box::new(Message::Disconnected);
         self.after(at - self.now, Event::Deliver { from, to: who, life, sent, message });
     }
@@ -122,8 +124,10 @@ impl World {
         let controllers = self.nodes.iter().filter(|(_, node)| node.controller.is_some());
         let reported: Vec<NodeId> = controllers.map(|(id, _)| *id).filter(|id| *id != broker).collect();
         for to in reported {
-            let (life, us) = (self.life(to), self.rng.between(100, 20_000).unsigned_abs());
-            let (sent, message) = (self.now, Box::new(Message::BrokerGone));
+            let life = self.life(to);
+            let us = self.rng.between(100, 20_000).unsigned_abs();
+            let sent = self.now;
+            let message = Box::new(Message::BrokerGone);
             self.after(us, Event::Deliver { from: broker, to, life, sent, message });
         }
     }

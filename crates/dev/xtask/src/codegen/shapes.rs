@@ -101,7 +101,8 @@ fn shape(body: &mut String, prefix: &str, name: &str, fields: &[Field], labels: 
         match labels {
             Labels::None => write!(body, "Field::new({kind}, {from}, {to})")?,
             Labels::Json => {
-                let (name, meaning) = (lower_first(&field.name), meaning(&field.ty));
+                let name = lower_first(&field.name);
+                let meaning = meaning(&field.ty);
                 write!(body, "named(\"{name}\", {meaning}, {kind}, {from}, {to})")?;
             }
         }

@@ -49,7 +49,8 @@ impl Wire for OttlaActAsRequest {
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
         wire::supported::<Self>(version)?;
-        let (principal, address) = (wire::get_bytes(buf, true)?, wire::get_string(buf, true)?);
+        let principal = wire::get_bytes(buf, true)?;
+        let address = wire::get_string(buf, true)?;
         wire::get_unknown_tags(buf)?;
         Ok(Self { principal, address })
     }
@@ -82,8 +83,9 @@ impl Wire for OttlaReportRequest {
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
         wire::supported::<Self>(version)?;
-        let (parts, has_name, name) =
-            (wire::get_i32(buf)?, wire::get_bool(buf)?, wire::get_string(buf, true)?);
+        let parts = wire::get_i32(buf)?;
+        let has_name = wire::get_bool(buf)?;
+        let name = wire::get_string(buf, true)?;
         wire::get_unknown_tags(buf)?;
         Ok(Self { parts, name: has_name.then_some(name) })
     }
@@ -115,7 +117,8 @@ impl Wire for OttlaConsoleResponse {
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
         wire::supported::<Self>(version)?;
-        let (error_code, report) = (wire::get_i16(buf)?, wire::get_bytes(buf, true)?);
+        let error_code = wire::get_i16(buf)?;
+        let report = wire::get_bytes(buf, true)?;
         wire::get_unknown_tags(buf)?;
         Ok(Self { error_code, report })
     }

@@ -115,14 +115,17 @@ impl Login {
                 Ok(Client::with_token(&token, &login.extensions))
             }
             SaslLogin::Kerberos(login) => {
-                let (credentials, login, host) = (self.credentials.clone(), login.clone(), host.to_owned());
+                let credentials = self.credentials.clone();
+                let login = login.clone();
+                let host = host.to_owned();
                 blocking(move || Client::with_ticket(credentials.ticket(&login, &host)?)).await.flatten()
             }
         }
     }
 
     fn random(&self) -> Random {
-        let (mut bytes, mut random) = (Random::default(), self.random.lock());
+        let mut bytes = Random::default();
+        let mut random = self.random.lock();
         bytes.chunks_exact_mut(8).for_each(|chunk| chunk.copy_from_slice(&random().to_le_bytes()));
         bytes
     }

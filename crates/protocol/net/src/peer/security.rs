@@ -147,11 +147,13 @@ mod tests {
     #[tokio::test]
     async fn reads_many_tls_records_at_once() {
         let (near, far) = tokio::io::duplex(2 << 20);
-        let (reads, tls) = (Arc::new(AtomicUsize::new(0)), tls(config("server.pem")));
+        let reads = Arc::new(AtomicUsize::new(0));
+        let tls = tls(config("server.pem"));
         let acceptor = TlsAcceptor::from(tls.server().expect("it accepts"));
         let (client, server) =
             tokio::join!(connect(&tls, Counted(near, reads.clone()), "localhost"), acceptor.accept(far));
-        let (mut client, mut server) = (client.expect("trusted"), server.expect("accepted"));
+        let mut client = client.expect("trusted");
+        let mut server = server.expect("accepted");
         let data = vec![7; 1 << 20];
         server.write_all(&data).await.expect("sent");
         server.flush().await.expect("sent");

@@ -249,10 +249,13 @@ fn authenticated(key: i16, version: i16, id: i32, code: i16) -> Option<Vec<u8>> 
 #[tokio::test]
 async fn keeps_the_old_connection_until_the_new_one_answers() {
     // Each connection holds a clone. The peer notes how many exist when a heartbeat comes.
-    let (open, seen) = (Arc::new(()), Arc::new(parking_lot::Mutex::new(Vec::new())));
-    let (held, noted) = (open.clone(), seen.clone());
+    let open = Arc::new(());
+    let seen = Arc::new(parking_lot::Mutex::new(Vec::new()));
+    let held = open.clone();
+    let noted = seen.clone();
     let (peer, _) = peer(login(), move || {
-        let (held, noted) = (held.clone(), noted.clone());
+        let held = held.clone();
+        let noted = noted.clone();
         Box::new(move |key, version, id| {
             authenticated(key, version, id, 0).or_else(|| {
                 noted.lock().push(Arc::strong_count(&held) - 2);
@@ -399,6 +402,8 @@ async fn logs_in_before_the_second_probe() {
     contact.probe().await.expect("the second probe is answered");
     contact.expired().await;
     drop(contact);
-    let (versions, handshake, token) = (api::API_VERSIONS, api::SASL_HANDSHAKE, api::SASL_AUTHENTICATE);
+    let versions = api::API_VERSIONS;
+    let handshake = api::SASL_HANDSHAKE;
+    let token = api::SASL_AUTHENTICATE;
     assert_eq!(served.await.expect("it ends"), [versions, handshake, token, versions]);
 }

@@ -41,9 +41,10 @@ impl Attacker {
         let (stream, connection) = client.into_inner();
         let suite = connection.negotiated_cipher_suite().expect("a suite");
         let secrets = connection.dangerous_extract_secrets().expect("permitted");
-        let ((sent, own), (received, other)) = (secrets.tx, secrets.rx);
-        let ((own_key, own_iv), (key, iv)) =
-            (key_and_nonce(own).expect("known"), key_and_nonce(other).expect("known"));
+        let (sent, own) = secrets.tx;
+        let (received, other) = secrets.rx;
+        let (own_key, own_iv) = key_and_nonce(own).expect("known");
+        let (key, iv) = key_and_nonce(other).expect("known");
         let (encrypter, decrypter) = match suite {
             SupportedCipherSuite::Tls13(suite) => {
                 (suite.aead_alg.encrypter(own_key, own_iv), suite.aead_alg.decrypter(key, iv))

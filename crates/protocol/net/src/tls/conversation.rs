@@ -22,7 +22,8 @@ impl Server {
 
     /// Receives bytes, which arrive in pieces of `piece` bytes. Appends the client's data to `data`.
     pub(super) fn receive(&mut self, bytes: &[u8], piece: usize, data: &mut Vec<u8>) -> io::Result<()> {
-        let (session, mut out) = (&mut self.0, [0; 100]);
+        let session = &mut self.0;
+        let mut out = [0; 100];
         for part in bytes.chunks(piece.max(1)) {
             let kept = session.incomplete();
             assert!(kept <= HANDSHAKE_MAX, "{kept} bytes of an incomplete message are kept");
@@ -46,7 +47,8 @@ impl Server {
 /// # Errors
 /// The bytes are no TLS handshake.
 pub fn begin(server: &Tls, bytes: &[u8], piece: usize) -> io::Result<Vec<u8>> {
-    let (mut server, mut data) = (Server::new(server)?, Vec::new());
+    let mut server = Server::new(server)?;
+    let mut data = Vec::new();
     let received = server.receive(bytes, piece, &mut data);
     // Messages about errors can be sent after the error, and the end of the connection, too.
     drop((server.0.take_outgoing(), server.0.close()));
@@ -69,7 +71,8 @@ pub fn converse(
     let mut server = Server::new(server)?;
     let name = ServerName::try_from("localhost").expect("a host");
     let mut client = ClientConnection::new(client.client(), name).map_err(io::Error::other)?;
-    let (mut received, mut sent) = (Vec::new(), 0);
+    let mut received = Vec::new();
+    let mut sent = 0;
     client.writer().write_all(data)?;
     for _ in 0..TURNS {
         let mut bytes = Vec::new();

@@ -14,7 +14,8 @@ use super::{
 
 /// Returns settings with the certificate `good` or `revoked`, and these files with lists.
 fn settings(name: &str, revocation_lists: Vec<String>) -> TlsConfig {
-    let (trust_store, own) = (store("PEM", "cases/trusted.pem", None), config(&format!("cases/{name}.pem")));
+    let trust_store = store("PEM", "cases/trusted.pem", None);
+    let own = config(&format!("cases/{name}.pem"));
     TlsConfig { trust_store, revocation_lists, client_auth: ClientAuth::Required, ..own }
 }
 
@@ -42,7 +43,8 @@ async fn shake_hands(client: &Tls, server: &Tls) -> io::Result<Option<HandshakeK
 async fn resumes_no_session_when_there_are_lists() {
     let lists = |name: &str| vec![path(&format!("cases/{name}.crl"))];
     for is_server in [true, false] {
-        let (checking, other) = (tls(settings("good", Vec::new())), tls(settings("revoked", Vec::new())));
+        let checking = tls(settings("good", Vec::new()));
+        let other = tls(settings("revoked", Vec::new()));
         let (client, server) = if is_server { (&other, &checking) } else { (&checking, &other) };
         shake_hands(client, server).await.expect("no lists");
         assert_eq!(shake_hands(client, server).await.expect("no lists"), Some(HandshakeKind::Resumed));
@@ -61,7 +63,8 @@ async fn updates_lists_and_stores_apart_from_each_other() {
     let usual = settings("good", vec![file.path().to_string_lossy().into_owned()]);
     let install = |name: &str| fs::copy(path(&format!("cases/{name}")), file.path()).expect("copied");
     install("empty.crl");
-    let (server, revoked) = (tls(usual.clone()), tls(settings("revoked", Vec::new())));
+    let server = tls(usual.clone());
+    let revoked = tls(settings("revoked", Vec::new()));
     assert!(!server.update(usual.clone()).expect("nothing has changed"));
 
     // A broken key store does not hold back a new list.

@@ -56,8 +56,10 @@ pub(crate) struct TlsSession {
 impl TlsSession {
     pub(crate) fn new(config: Arc<ServerConfig>) -> io::Result<Self> {
         let connection = UnbufferedServerConnection::new(config).map_err(io::Error::other)?;
-        let (keys, decrypted) = (Keys::Rustls(Box::new(connection)), Decrypted::default());
-        let (received, outgoing) = (Vec::new(), Vec::new());
+        let keys = Keys::Rustls(Box::new(connection));
+        let decrypted = Decrypted::default();
+        let received = Vec::new();
+        let outgoing = Vec::new();
         Ok(Self { keys, received, complete: 0, decrypted, outgoing, has_answered: false })
     }
 
@@ -174,7 +176,8 @@ impl TlsSession {
     /// encrypts.
     pub(crate) fn close(&mut self) -> Option<Vec<u8>> {
         let Keys::Rustls(connection) = &mut self.keys else { return None };
-        let (mut out, mut message) = (std::mem::take(&mut self.outgoing), [0; 2 * OVERHEAD]);
+        let mut out = std::mem::take(&mut self.outgoing);
+        let mut message = [0; 2 * OVERHEAD];
         match connection.process_tls_records(&mut self.received).state {
             Ok(ConnectionState::WriteTraffic(mut writer)) => {
                 let length = writer.queue_close_notify(&mut message).ok()?;
@@ -227,7 +230,8 @@ fn process(
     out: &mut &mut [u8],
     outgoing: &mut Vec<u8>,
 ) -> io::Result<usize> {
-    let (mut used, mut failure) = (0, None);
+    let mut used = 0;
+    let mut failure = None;
     loop {
         let UnbufferedStatus { discard, state } = connection.process_tls_records(&mut input[used..]);
         // One call after an error returns the message for the client. A further one would find the same error

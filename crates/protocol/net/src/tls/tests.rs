@@ -163,8 +163,11 @@ async fn accepts_certificates_of_x509_version_1() {
 #[tokio::test]
 async fn server_shows_the_certificate_that_fits_the_client() {
     let both = store("PKCS12", "both.p12", Some("secret"));
-    let (rsa, ec) = ("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256");
-    let (all, old, new) = (&["TLSv1.2", "TLSv1.3"][..], &["TLSv1.2"][..], &["TLSv1.3"][..]);
+    let rsa = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
+    let ec = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
+    let all = &["TLSv1.2", "TLSv1.3"][..];
+    let old = &["TLSv1.2"][..];
+    let new = &["TLSv1.3"][..];
     for (enabled, offered, suites, expected) in [
         (all, old, &[rsa][..], "CN=rsa"),
         (all, old, &[ec], "CN=ec"),
@@ -173,7 +176,8 @@ async fn server_shows_the_certificate_that_fits_the_client() {
     ] {
         let with = |protocols: &[&str], suites: &[&str]| {
             let own = |names: &[&str]| names.iter().copied().map(Into::into).collect();
-            let (key_store, trust_store) = (both.clone(), both.clone());
+            let key_store = both.clone();
+            let trust_store = both.clone();
             TlsConfig {
                 protocols: own(protocols),
                 cipher_suites: own(suites),

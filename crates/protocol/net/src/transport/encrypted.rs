@@ -98,7 +98,8 @@ impl Transport {
         limits: WriteLimits<'_>,
     ) -> io::Result<()> {
         let size = parts.iter().map(Part::len).sum::<usize>().min(BLOCK);
-        let (mut block, mut filled) = (encrypted.pool.take(size), 0);
+        let mut block = encrypted.pool.take(size);
+        let mut filled = 0;
         let mut out = encrypted.pool.take(TlsSession::encrypted_max(size));
         let mut slice = crate::blocking::TimeSlice::begin();
         for part in parts {

@@ -50,7 +50,8 @@ impl Transport {
         stream.peek(&mut [0]).await?;
         let kernel = if config.enable_secret_extraction { OnceLock::new() } else { Support::Missing.into() };
         let mut session = TlsSession::new(config)?;
-        let (mut held, threshold) = (None, Threshold::default());
+        let mut held = None;
+        let threshold = Threshold::default();
         while session.is_handshaking() {
             hold(&mut held, session.incomplete(), memory)?;
             match held {
@@ -80,7 +81,8 @@ impl Transport {
             threshold.set_exactly(&stream, session.missing())?;
         }
         let certificate = session.certificate().map(<[u8]>::to_vec);
-        let (session, pool) = (Mutex::new(session), memory.pool.clone());
+        let session = Mutex::new(session);
+        let pool = memory.pool.clone();
         let encrypted = Encrypted { session, pool, threshold, kernel };
         Ok((Self { stream, encrypted: Some(Box::new(encrypted)) }, certificate))
     }

@@ -38,7 +38,8 @@ pub(super) fn set_key(socket: &impl AsFd, (sequence, secrets): &SendKey) -> io::
 fn install(socket: &impl AsFd, cipher: u16, key: &[u8], nonce: &[u8], sequence: u64) -> io::Result<()> {
     // With AES, the kernel calls the first four bytes of the nonce its salt.
     let (salt, rest) = nonce.split_at(if cipher == libc::TLS_CIPHER_CHACHA20_POLY1305 { 0 } else { 4 });
-    let (version, cipher) = (libc::TLS_1_3_VERSION.to_ne_bytes(), cipher.to_ne_bytes());
+    let version = libc::TLS_1_3_VERSION.to_ne_bytes();
+    let cipher = cipher.to_ne_bytes();
     let value = [&version, &cipher, rest, key, salt, &sequence.to_be_bytes()].concat();
     set_option(socket, libc::SOL_TLS, libc::TLS_TX, &value)
 }
@@ -50,7 +51,8 @@ fn install(socket: &impl AsFd, cipher: u16, key: &[u8], nonce: &[u8], sequence: 
 pub(super) fn send_message(socket: &impl AsFd, kind: ContentType, message: &[u8]) -> io::Result<()> {
     // A `cmsghdr` of the kernel, with one byte of data.
     let length = size_of::<usize>() + 2 * size_of::<c_int>() + 1;
-    let (level, name) = (libc::SOL_TLS.to_ne_bytes(), libc::TLS_SET_RECORD_TYPE.to_ne_bytes());
+    let level = libc::SOL_TLS.to_ne_bytes();
+    let name = libc::TLS_SET_RECORD_TYPE.to_ne_bytes();
     let control = [&length.to_ne_bytes()[..], &level, &name, &[kind.into()]].concat();
     let slices = [IoSlice::new(message)];
     let header = MsgHdr::new().with_buffers(&slices).with_control(&control);

@@ -76,8 +76,10 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let client = TcpStream::connect(listener.local_addr().expect("an address"));
         let (client, accepted) = tokio::join!(client, listener.accept());
-        let (mut client, (socket, _)) = (client.expect("connected"), accepted.expect("accepted"));
-        let (threshold, short) = (Threshold::default(), Duration::from_millis(20));
+        let mut client = client.expect("connected");
+        let (socket, _) = accepted.expect("accepted");
+        let threshold = Threshold::default();
+        let short = Duration::from_millis(20);
 
         // tokio takes a new socket for readable until a read finds nothing.
         read_available(&socket, &mut [0]).expect_err("nothing was sent");

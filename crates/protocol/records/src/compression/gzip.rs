@@ -78,7 +78,8 @@ impl<'a> Decoder<'a> {
     fn inflate(&mut self, out: &mut Buffer) -> Result<usize, DecompressError> {
         let inflate = self.inflate.as_mut().expect("present until drop");
         let room = out.room(CHUNK);
-        let (read, written) = (inflate.total_in(), inflate.total_out());
+        let read = inflate.total_in();
+        let written = inflate.total_out();
         let status = inflate
             .decompress(self.input, room, FlushDecompress::None)
             .map_err(|_| DecompressError::Corrupt("the gzip bytes are malformed"))?;

@@ -186,7 +186,8 @@ impl Encoder {
 /// If `input` is malformed, or decompresses to more than `limit` bytes.
 pub fn decompress(codec: Codec, input: &[u8], limit: usize) -> Result<Vec<u8>, DecompressError> {
     let mut decoder = Decoder::with_limit(codec, input, limit);
-    let (mut chunk, mut all) = (Buffer::take(), Vec::new());
+    let mut chunk = Buffer::take();
+    let mut all = Vec::new();
     while decoder.fill(&mut chunk)? {
         if all.len() + chunk.bytes().len() > limit {
             return Err(DecompressError::TooLarge(limit));

@@ -75,7 +75,8 @@ impl<'a> Decoder<'a> {
             let mut source = InBuffer::around(self.input);
             let mut target = OutBuffer::around(out.room(CHUNK));
             let hint = context.decompress_stream(&mut target, &mut source).map_err(|_| CORRUPT)?;
-            let (read, produced) = (source.pos(), target.pos());
+            let read = source.pos();
+            let produced = target.pos();
             out.produced(produced);
             self.input = &self.input[read..];
             self.at_boundary = hint == 0;

@@ -26,7 +26,8 @@ pub(super) fn check(header: &BatchHeader) -> Result<(), Refusal> {
         return Err(Refusal::invalid("clients may not write control batches"));
     }
     if header.has_producer_id() && header.base_sequence < 0 {
-        let (sequence, id) = (header.base_sequence, header.producer_id);
+        let sequence = header.base_sequence;
+        let id = header.producer_id;
         return Err(Refusal::invalid(format!("a batch of producer id {id} cannot have sequence {sequence}")));
     }
     Ok(())

@@ -75,7 +75,8 @@ impl<'r> Checker<'r> {
 
     #[cold]
     fn out_of_range(&mut self, index: i32, timestamp: i64) {
-        let (from, to) = (self.earliest, self.latest_allowed);
+        let from = self.earliest;
+        let to = self.latest_allowed;
         self.errors.timestamp(index, || {
             format!(
                 "Timestamp {timestamp} of message with offset {index} is out of range. The timestamp should be within \
@@ -98,7 +99,8 @@ impl<'r> Checker<'r> {
 /// Checks the records of a batch that keeps its payload.
 pub(super) fn check(batch: &Batch, source: Codec, rules: &ProduceRules<'_>) -> Result<Latest, Refusal> {
     let mut checker = Checker::new(batch, rules);
-    let (mut misplaced, mut is_too_large) = (None, false);
+    let mut misplaced = None;
+    let mut is_too_large = false;
     let limit = rules.record_limit(source);
     let walked = Entries::new(batch, rules.max_uncompressed_bytes).and_then(|entries| {
         entries.for_each(|index, entry| {

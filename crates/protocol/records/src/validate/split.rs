@@ -113,7 +113,8 @@ fn check_base_and_size(bytes: &Bytes, rules: &ProduceRules<'_>) -> Result<(), Re
             "the base offset of a batch for {partition} must be 0, not {base_offset}"
         )));
     }
-    let (size, limit) = (bytes.len(), rules.max_message_bytes);
+    let size = bytes.len();
+    let limit = rules.max_message_bytes;
     if size > limit {
         let message = format!("a batch of {size} bytes is larger than the topic allows ({limit} bytes)");
         return Err(Refusal::new(ErrorCode::MESSAGE_TOO_LARGE, message));

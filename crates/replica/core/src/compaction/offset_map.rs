@@ -90,7 +90,8 @@ impl OffsetMap {
             self.base = offset;
         }
         let Ok(relative) = u32::try_from(offset - self.base + 1) else { return false };
-        let (hash, mut at) = (key.stored(), key.first_slot(self.slots.len()));
+        let hash = key.stored();
+        let mut at = key.first_slot(self.slots.len());
         loop {
             let slot = self.slots[at];
             if slot == 0 {
@@ -112,7 +113,8 @@ impl OffsetMap {
 
     /// Returns the last offset of `key`, if it has a record in the map's range.
     pub fn get(&self, key: KeyHash) -> Option<Offset> {
-        let (hash, mut at) = (key.stored(), key.first_slot(self.slots.len()));
+        let hash = key.stored();
+        let mut at = key.first_slot(self.slots.len());
         loop {
             let slot = self.slots[at];
             if slot == 0 {

@@ -76,7 +76,8 @@ pub fn assess(log: &LogFacts<'_>, limits: &CleaningLimits, now: Millis) -> Optio
         return None;
     }
     let size = |segments: &[SegmentFacts]| segments.iter().map(|segment| segment.size).sum::<u64>();
-    let (clean, dirty) = (size(&sealed[..dirty]), &sealed[dirty..dirty + cleanable]);
+    let clean = size(&sealed[..dirty]);
+    let dirty = &sealed[dirty..dirty + cleanable];
     let dirty_bytes = size(dirty);
     if dirty_bytes == 0 {
         return None;
@@ -98,7 +99,9 @@ pub fn groups(segments: &[SegmentFacts], to: Offset, end: Offset, max_bytes: u64
     let mut groups = Vec::new();
     let mut from = 0;
     while from < count {
-        let (base, mut size, mut to) = (segments[from].base, segments[from].size, from + 1);
+        let base = segments[from].base;
+        let mut size = segments[from].size;
+        let mut to = from + 1;
         while to < count {
             let next = &segments[to];
             let last_offset = segments.get(to + 1).map_or(end, |after| after.base) - 1;

@@ -114,7 +114,8 @@ impl Cleaning {
     pub fn new(map: OffsetMap, first_dirty: Offset, facts: CleaningFacts) -> Self {
         let indexed = Transactions::new(facts.aborted.clone());
         let cleaned = Transactions::new(facts.aborted.clone());
-        let (filter, stats) = (BatchFilter::default(), CleaningStats::default());
+        let filter = BatchFilter::default();
+        let stats = CleaningStats::default();
         Self {
             map,
             first_dirty,
@@ -141,7 +142,9 @@ impl Cleaning {
             || header.is_transactional() && self.indexed.is_aborted(header.producer_id, header.last_offset());
         let mut room = true;
         if !skip {
-            let (hasher, map, first) = (self.map.hasher(), &mut self.map, self.first_dirty);
+            let hasher = self.map.hasher();
+            let map = &mut self.map;
+            let first = self.first_dirty;
             let note = |record: &RecordView<'_>| {
                 let key = record.key.filter(|_| record.offset >= first)?;
                 Some((hasher.hash(key), record.offset))

@@ -106,7 +106,8 @@ fn stuck(core: &mut Core, now: &mut i64, position: Position, pause: i64) -> bool
 
 #[test]
 fn stops_interrupting_polls_for_a_stuck_partition() {
-    let (mut core, mut now) = (core(2), 0);
+    let mut core = core(2);
+    let mut now = 0;
     fetch(&mut core, now);
     for pause in [10, 20, 40, 80, 160] {
         assert!(stuck(&mut core, &mut now, at(10), pause));

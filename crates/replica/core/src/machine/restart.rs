@@ -47,7 +47,8 @@ impl Partition {
     pub fn report(&self, history: &Epochs) -> Option<LogReport> {
         let Role::Follower { leader: NO_LEADER, leader_epoch } = self.role() else { return None };
         let Position { log_start: start, log_end: end, .. } = self.position();
-        let (epochs, history) = (self.epochs_before(end, LogReport::MAX_EPOCHS), history.clone());
+        let epochs = self.epochs_before(end, LogReport::MAX_EPOCHS);
+        let history = history.clone();
         Some(LogReport {
             leader_epoch,
             start,

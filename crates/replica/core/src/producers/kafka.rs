@@ -84,7 +84,9 @@ fn read_producer(entry: &[u8; ENTRY]) -> Option<(ProducerId, ProducerState)> {
     let mut from = &entry[..];
     let id = from.get_i64();
     let mut producer = ProducerState::new(from.get_i16());
-    let (last_sequence, last_offset, offset_delta) = (from.get_i32(), from.get_i64(), from.get_i32());
+    let last_sequence = from.get_i32();
+    let last_offset = from.get_i64();
+    let offset_delta = from.get_i32();
     let timestamp = Millis(from.get_i64());
     producer.last_append = timestamp;
     producer.coordinator_epoch = from.get_i32();

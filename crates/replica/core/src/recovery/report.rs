@@ -72,7 +72,9 @@ impl LogReport {
     fn read(bytes: &mut &[u8]) -> Option<Self> {
         let leader_epoch = bytes.try_get_i32().ok()?;
         let mut offset = || bytes.try_get_i64().ok();
-        let (start, end, synced) = (offset()?, offset()?, offset()?);
+        let start = offset()?;
+        let end = offset()?;
+        let synced = offset()?;
         let flags = bytes.try_get_u8().ok()?;
         Some(Self {
             leader_epoch,
@@ -129,7 +131,8 @@ mod tests {
     use super::*;
 
     fn report(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
-        let (epochs, history) = (epochs.to_vec(), vec![(1, 0), (5, 3)]);
+        let epochs = epochs.to_vec();
+        let history = vec![(1, 0), (5, 3)];
         LogReport { leader_epoch: 9, start: 0, end, epochs, history, loss: None, unclean: true }
     }
 

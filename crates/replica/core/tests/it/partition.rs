@@ -322,7 +322,8 @@ impl Runner for Node {
                         write!(out, "follower of {leader} epoch={leader_epoch}")?
                     }
                 }
-                let (start, end) = (p.log_start(), p.log_end());
+                let start = p.log_start();
+                let end = p.log_end();
                 write!(out, " log={start}..{end} hw={} lso={}", p.high_watermark(), p.last_stable_offset())?;
                 write!(out, " epochs={:?} deadline={:?}", p.epochs().entries(), p.deadline().map(|at| at.0))?;
             }

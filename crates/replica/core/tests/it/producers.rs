@@ -31,7 +31,9 @@ impl Runner for Log {
                 let mut number = || -> Result<i64, Box<dyn Error>> {
                     Ok(args.next_pos().ok_or("pid, epoch and first sequence")?.parse()?)
                 };
-                let (pid, epoch, first) = (number()?, i16::try_from(number()?)?, i32::try_from(number()?)?);
+                let pid = number()?;
+                let epoch = i16::try_from(number()?)?;
+                let first = i32::try_from(number()?)?;
                 let count = args.take_key("count").map_or(Ok(1), str::parse)?;
                 let at = Millis(args.take_key("at").map_or(Ok(0), str::parse)?);
                 let facts = BatchInfo {

@@ -49,7 +49,8 @@ proptest! {
     #[test]
     fn appends_each_sequence_once_and_in_order(steps in steps(), first in prop_oneof![Just(0), Just(i32::MAX - 30), Just(i32::MAX)]) {
         let mut table = ProducerTable::default();
-        let (mut end, mut next) = (0i64, first);
+        let mut end = 0i64;
+        let mut next = first;
         // First sequence, count and base offset of each batch.
         let mut log: Vec<(i32, i32, i64)> = Vec::new();
         for step in steps {

@@ -25,7 +25,9 @@ struct Log {
 impl Log {
     fn stored(&self) -> StoredLog<'_> {
         let Self { segments, log_start, log_end, high_watermark } = self;
-        let (log_start, log_end, high_watermark) = (*log_start, *log_end, *high_watermark);
+        let log_start = *log_start;
+        let log_end = *log_end;
+        let high_watermark = *high_watermark;
         StoredLog { segments, log_start, log_end, high_watermark }
     }
 

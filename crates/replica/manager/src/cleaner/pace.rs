@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn rests_only_while_producers_wait_for_the_disk() {
-        let (rest, ms) = (Rest::new(Duration::ZERO), Duration::from_millis);
+        let rest = Rest::new(Duration::ZERO);
+        let ms = Duration::from_millis;
         assert_eq!(rest.after_transfer(ms(100), 5), ms(0), "earlier syncs do not count");
         rest.ended(ms(100));
         assert_eq!(rest.after_transfer(ms(102), 5), ms(0), "no sync since");
@@ -123,7 +124,8 @@ mod tests {
 
     #[test]
     fn stops_resting_when_cleaning_falls_behind() {
-        let (rest, second) = (Rest::new(Duration::from_secs(50)), Duration::from_secs);
+        let rest = Rest::new(Duration::from_secs(50));
+        let second = Duration::from_secs;
         rest.after_transfer(second(648), 5);
         rest.ended(second(648));
         assert_eq!(rest.after_transfer(second(649), 6), MAX_REST);

@@ -87,7 +87,8 @@ impl Run<'_> {
         let to = cleaning.end();
         let facts: Vec<SegmentFacts> = segments.iter().map(facts_of).collect();
         let settings = self.replica.settings.load_full();
-        let (mut before, mut after) = (0, 0);
+        let mut before = 0;
+        let mut after = 0;
         for group in groups(&facts, to, *end, settings.segment_bytes.into()) {
             before += facts[group.clone()].iter().map(|segment| segment.size).sum::<u64>();
             let interval = settings.index_interval_bytes;
@@ -127,7 +128,8 @@ impl Run<'_> {
 
     /// True if all replicas have the committed tombstones and markers. Others would never get removed ones.
     fn are_all_in_sync(&self) -> bool {
-        let (image, id) = (self.registry.image(), self.replica.id());
+        let image = self.registry.image();
+        let id = self.replica.id();
         let partition = image.partition_by_id(id.topic, id.partition);
         partition.is_some_and(|partition| partition.replicas.iter().all(|node| partition.is_in_sync(*node)))
     }
@@ -333,7 +335,8 @@ impl Transfers for Run<'_> {
         self.log.place.dir.activity.note_use();
         let rate = || self.registry.config().cleaner.io_max_bytes_per_second;
         let planned = rate();
-        let (now, syncs) = (self.registry.clock.monotonic(), self.log.place.dir.syncer.count());
+        let now = self.registry.clock.monotonic();
+        let syncs = self.log.place.dir.syncer.count();
         let mut wait = self.pace.wait_after(bytes, planned, now).max(self.rest.after_transfer(now, syncs));
         while !wait.is_zero() && rate() == planned && self.goes_on() {
             let pause = wait.min(MAX_PAUSE);
@@ -346,6 +349,7 @@ impl Transfers for Run<'_> {
 }
 
 fn facts_of(segment: &SealedSegment) -> SegmentFacts {
-    let (base, size) = (segment.base_offset(), segment.size());
+    let base = segment.base_offset();
+    let size = segment.size();
     SegmentFacts { base, size, first_timestamp: -1, max_timestamp: -1 }
 }

@@ -109,7 +109,9 @@ impl Replication {
         let listener = config.listeners.to_brokers.as_str();
         let endpoints = image.brokers.values().filter_map(|broker| {
             let endpoint = broker.listener(listener)?;
-            let (host, port, epoch) = (Arc::clone(&endpoint.host), endpoint.port, broker.epoch);
+            let host = Arc::clone(&endpoint.host);
+            let port = endpoint.port;
+            let epoch = broker.epoch;
             Some((broker.id, Endpoint { host, port, epoch }))
         });
         let endpoints: HashMap<_, _> = endpoints.collect();
@@ -172,8 +174,9 @@ impl Replication {
 
     /// Tells a replica's fetcher that the log was changed from outside.
     pub(crate) fn moved(&self, replica: &Replica) {
-        let (position, epoch, now) =
-            (replica.position(), replica.view().leader_epoch, self.registry.clock.ticks());
+        let position = replica.position();
+        let epoch = replica.view().leader_epoch;
+        let now = self.registry.clock.ticks();
         let fetchers = self.fetchers.lock();
         if let Some(task) = fetchers.assigned.get(&replica.id()).and_then(|id| fetchers.tasks.get(id)) {
             task.core.lock().stuck(&replica.id(), epoch, position, now);
@@ -196,7 +199,8 @@ impl Replication {
 
     /// Returns a new connection to a broker, and the runtime for its requests.
     pub(crate) fn link_to(&self, node: NodeId) -> Option<(Arc<dyn LeaderLink>, Handle)> {
-        let (parts, endpoint) = (self.parts.get()?, self.fetchers.lock().endpoints.get(&node)?.clone());
+        let parts = self.parts.get()?;
+        let endpoint = self.fetchers.lock().endpoints.get(&node)?.clone();
         Some((parts.links.link(node, &endpoint.host, endpoint.port), parts.runtime.clone()))
     }
 

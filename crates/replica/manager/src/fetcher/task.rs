@@ -94,7 +94,8 @@ impl Task {
 
     /// Begins a new run of the task.
     pub(super) fn start(self: &Arc<Self>, runtime: &Handle) {
-        let (task, turn) = (Arc::clone(self), Arc::new(Turn::new()));
+        let task = Arc::clone(self);
+        let turn = Arc::new(Turn::new());
         *self.turn.lock() = Arc::clone(&turn);
         runtime.spawn(async move { task.run(&turn).await });
     }
@@ -112,7 +113,8 @@ impl Task {
     async fn run(&self, turn: &Turn) -> Result<(), Replaced> {
         while !self.stopped.load(Ordering::Acquire) {
             let Some(registry) = self.registry.upgrade() else { break };
-            let (link, broker_epoch) = (self.link.lock().clone(), registry.broker_epoch());
+            let link = self.link.lock().clone();
+            let broker_epoch = registry.broker_epoch();
             let (Some(link), Some(broker_epoch)) = (link, broker_epoch) else {
                 drop(registry);
                 self.changed.notified().await;
@@ -261,7 +263,8 @@ impl Task {
             tracing::debug!("Fetch of {key:?} from leader {}: {}", self.leader, fetched.error);
         }
         let Verdict::Apply(sent) = verdict else { return Ok(None) };
-        let (offset, epoch) = (sent.offset, sent.leader_epoch);
+        let offset = sent.offset;
+        let epoch = sent.leader_epoch;
         let Some(replica) = registry.by_id(key) else { return Ok(None) };
         if replica.disk_state() == DiskState::Stalls {
             self.core.lock().pause(&key, false, now);

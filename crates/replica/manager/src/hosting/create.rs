@@ -64,7 +64,8 @@ impl Hosting {
         )
         .with_remote_start(log.remote_start())
         .after_restart(self.first && !dir.storage.was_clean(), loss);
-        let (settings, clock) = (Arc::clone(settings), Arc::clone(&registry.clock));
+        let settings = Arc::clone(settings);
+        let clock = Arc::clone(&registry.clock);
         let replica = Replica::new(topic.id, Arc::clone(traffic), dir, log, partition, settings, clock);
         replica.store_aborted();
         replica.drop_remote_unless_tiered();
@@ -195,7 +196,8 @@ impl Hosting {
         for (_, (dir, found)) in std::mem::take(&mut self.logs.found) {
             put_aside(&dir, found.log, "the cluster does not place this partition on this broker");
         }
-        let (image, node) = (self.parts.registry.image(), self.parts.registry.node);
+        let image = self.parts.registry.image();
+        let node = self.parts.registry.node;
         self.logs.missing.retain(|name, (dir, _)| {
             let is_assigned =
                 image.partition(&name.topic, name.partition).is_some_and(|one| one.is_replica(node));
@@ -217,7 +219,8 @@ impl Hosting {
 /// Uses a found log for a topic. `Some(None)` if the log belongs to another topic and was put aside. `None`
 /// if the disk failed.
 fn claim(dir: &Dir, mut found: Found, topic: &Topic) -> Option<Option<Found>> {
-    let (name, id) = (found.log.partition().clone(), found.log.topic_id());
+    let name = found.log.partition().clone();
+    let id = found.log.topic_id();
     if id == TopicId::ZERO {
         tracing::warn!("{name} has lost its partition.metadata: it is assigned to topic id {}", topic.id);
         dir.check(found.log.adopt(topic.id))?;

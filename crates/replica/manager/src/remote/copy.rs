@@ -59,7 +59,8 @@ impl Replica {
     /// Returns the state of the log. `None` if this broker does not lead, or its disk does not answer.
     #[must_use]
     pub fn leader_log(&self) -> Option<LeaderLog> {
-        let (now, retention) = (self.clock.wall(), retention::limits(&self.settings.load()));
+        let now = self.clock.wall();
+        let retention = retention::limits(&self.settings.load());
         self.with_unless(DiskState::Stalls, |owned| {
             let Role::Leader(leader_epoch) = owned.partition.role() else { return None };
             Some(LeaderLog {
@@ -91,7 +92,8 @@ impl Replica {
             aborted.retain(|one| one.last_offset < offsets.end);
             let mut epochs = owned.partition.epochs().entries().to_vec();
             epochs.retain(|(_, start)| *start < offsets.end);
-            let (size, replica) = (sealed.size(), Arc::clone(self));
+            let size = sealed.size();
+            let replica = Arc::clone(self);
             Some(SegmentCopy { offsets, size, epochs, producers, aborted, replica, sealed })
         })
     }
@@ -146,7 +148,8 @@ impl SegmentCopy {
         &self,
         mut each: impl FnMut(&[u8], &[BatchHeader]) -> ControlFlow<()>,
     ) -> Result<bool, ErrorCode> {
-        let (mut buffer, mut headers) = (Vec::new(), Vec::new());
+        let mut buffer = Vec::new();
+        let mut headers = Vec::new();
         let read = self.sealed.read(&Steps, &mut buffer, |piece: Piece<'_>| {
             piece.verify()?;
             headers.clear();

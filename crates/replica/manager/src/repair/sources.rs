@@ -42,7 +42,8 @@ impl<'a> Sources<'a> {
 
     /// Returns about `bytes` of batches from `offset` on, of the first replica whose first batch is sound.
     pub(super) fn copy(&mut self, offset: Offset, bytes: usize) -> Option<Bytes> {
-        let (image, id) = (self.parts.registry.image(), self.replica.id());
+        let image = self.parts.registry.image();
+        let id = self.replica.id();
         let is_other = |node: &&NodeId| {
             **node != self.parts.registry.node && image.broker(**node).is_some_and(|broker| !broker.fenced)
         };
@@ -57,7 +58,8 @@ impl<'a> Sources<'a> {
 
     /// True if a broker serves all its committed records without damage.
     pub(super) fn is_healthy(&mut self, node: NodeId, is_stopped: &dyn Fn() -> bool) -> bool {
-        let (mut next, mut end) = (0, Offset::MAX);
+        let mut next = 0;
+        let mut end = Offset::MAX;
         while next < end && !is_stopped() {
             let from = next.max(self.replica.view().local_start);
             let Some((records, high_watermark)) = self.fetch(node, from, MAX_BYTES) else { return false };
@@ -77,7 +79,8 @@ impl<'a> Sources<'a> {
 
     /// Returns records and the high watermark. `None` after an error.
     fn fetch(&mut self, node: NodeId, offset: Offset, bytes: usize) -> Option<(Bytes, Offset)> {
-        let (id, max_bytes) = (self.replica.id(), i32::try_from(bytes.min(MAX_BYTES)).ok()?);
+        let id = self.replica.id();
+        let max_bytes = i32::try_from(bytes.min(MAX_BYTES)).ok()?;
         let partition = FetchPartition::default()
             .with_partition(id.partition)
             .with_fetch_offset(offset)

@@ -67,7 +67,8 @@ impl Replica {
     /// Takes the replica out of service for a clean shutdown. Returns its log and future log, unless they are
     /// offline.
     pub(crate) fn end(&self) -> impl Iterator<Item = Log> + use<> {
-        let (offline, high_watermark) = (self.is_offline(), self.view().high_watermark);
+        let offline = self.is_offline();
+        let high_watermark = self.view().high_watermark;
         let future = self.with(|owned| {
             owned.snapshot_producers();
             owned.future.take()
@@ -85,7 +86,8 @@ impl Replica {
         let Some(log) = &mut owned.log else { return };
         let future = owned.future.as_deref();
         if let Some(end) = effects.truncate_to {
-            let (before, high_watermark) = (owned.partition.log_end(), owned.partition.high_watermark());
+            let before = owned.partition.log_end();
+            let high_watermark = owned.partition.high_watermark();
             let has_hole = owned.partition.loss().is_some_and(|loss| loss.hole.is_some());
             let why = if has_hole { "later records follow a hole" } else { "the leader's history differs" };
             // The histories may differ only in an epoch without records.

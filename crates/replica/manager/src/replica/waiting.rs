@@ -49,8 +49,8 @@ impl Replica {
             return;
         }
         // Records from before the start were never counted, so the number of bytes may be 0.
-        let (for_followers, for_consumers) =
-            (wakeup.for_followers.map(|bytes| bytes.max(1)), wakeup.for_consumers.map(|bytes| bytes.max(1)));
+        let for_followers = wakeup.for_followers.map(|bytes| bytes.max(1));
+        let for_consumers = wakeup.for_consumers.map(|bytes| bytes.max(1));
         if wakeup.view_changed {
             sessions.changed(self.id(), for_followers);
         }

@@ -82,7 +82,8 @@ fn read_all(replica: &Replica) -> Vec<Record> {
             while let Some(record) = records.try_next().expect("reads") {
                 assert!(out.last().is_none_or(|last| last.0 < record.offset), "offsets grow");
                 if record.offset >= from {
-                    let (key, value) = (record.key.expect("a key")[0], record.value.map(<[u8]>::to_vec));
+                    let key = record.key.expect("a key")[0];
+                    let value = record.value.map(<[u8]>::to_vec);
                     out.push((record.offset, key, value));
                 }
             }
@@ -164,7 +165,8 @@ proptest! {
                     replica = node.create(&manager, "a", 1);
                 }
             }
-            let (start, end) = (replica.view().log_start, replica.view().log_end);
+            let start = replica.view().log_start;
+            let end = replica.view().log_end;
             prop_assert_eq!(end, written.last().map_or(0, |last| last.0 + 1), "after {:?}", step);
             let readable = written.iter().filter(|record| record.0 >= start).cloned();
             prop_assert_eq!(latest(read_all(&replica)), latest(readable), "after {:?}", step);

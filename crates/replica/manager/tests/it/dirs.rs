@@ -335,7 +335,8 @@ fn serves_other_dirs_when_one_fails() {
     pull(&node, "a", "t-0");
     let mut failed = manager.watch_failed_dirs();
     failed.mark_unchanged();
-    let (replica, poll) = (manager.by_name(&name(0)).expect("hosted"), LongPoll::new(1));
+    let replica = manager.by_name(&name(0)).expect("hosted");
+    let poll = LongPoll::new(1);
     assert!(poll.watch(&replica, &replica.view(), false));
     assert_eq!(append(&manager, 0), Err(ErrorCode::KAFKA_STORAGE_ERROR));
     until("the failure is published", || failed.has_changed().expect("the manager is there"));
@@ -525,7 +526,8 @@ fn stores_no_epoch_while_cluster_needs_a_damaged_log() {
 async fn reports_dirs_and_lost_replicas_to_the_controller() {
     let node = Node::new(3);
     damage(&node, "a", "t-2");
-    let (manager, controller) = (node.start(), TestController::default());
+    let manager = node.start();
+    let controller = TestController::default();
     controller.start(&manager);
     manager.dirs_assigned().await;
     assert!(manager.by_name(&name(2)).is_none(), "damaged");
@@ -554,7 +556,8 @@ async fn reports_dirs_and_lost_replicas_to_the_controller() {
 async fn completes_a_move_after_the_controllers_assignment() {
     let node = Node::new(1);
     node.assigned(0, A);
-    let (manager, controller) = (node.start(), TestController::default());
+    let manager = node.start();
+    let controller = TestController::default();
     controller.start(&manager);
     append(&manager, 0).expect("appended");
     controller.refuses.store(true, Ordering::Relaxed);
@@ -587,7 +590,8 @@ async fn completes_a_move_after_the_controllers_assignment() {
 /// Copies a partition from `a` to `b`. The copy then waits for the controller before it replaces the log.
 fn copied_to_b(node: &Node) -> (Arc<ReplicaManager>, TestController) {
     node.assigned(0, A);
-    let (manager, controller) = (node.start(), TestController::default());
+    let manager = node.start();
+    let controller = TestController::default();
     controller.start(&manager);
     for at in 0..20 {
         assert_eq!(append(&manager, 0), Ok(at * 10));

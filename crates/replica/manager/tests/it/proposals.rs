@@ -43,8 +43,10 @@ impl ControllerLink for Recorder {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proposes_for_new_replicas_that_recover() {
     const PARTITIONS: i32 = 40;
-    let (node, proposed) = (Node::new(), watch::Sender::new(BTreeSet::new()));
-    let (manager, mut received) = (node.start(), proposed.subscribe());
+    let node = Node::new();
+    let proposed = watch::Sender::new(BTreeSet::new());
+    let manager = node.start();
+    let mut received = proposed.subscribe();
     manager.start_replication(ReplicationParts {
         links: Arc::new(|host: &str, port| Peer::new(host, port, PeerOptions::default())),
         controller: Arc::new(Recorder(proposed)),

@@ -116,7 +116,8 @@ async fn copies_a_compacted_log_to_a_new_follower() {
     cluster.cut(2, 1, true);
     cluster.set_on_topic("cleanup.policy", "compact");
     cluster.set_on_topic("internal.segment.bytes", "600");
-    let (leader, replica) = (cluster.broker(1).expect("it runs"), cluster.replica(1, 0));
+    let leader = cluster.broker(1).expect("it runs");
+    let replica = cluster.replica(1, 0);
     let mut tickets = Vec::new();
     for number in 0..100u8 {
         let mut builder = BatchBuilder::new(0);
@@ -315,7 +316,8 @@ async fn chaos(seed: u32, deletes: bool) {
                 cluster.lead(0, next);
             }
             2 => {
-                let (from, to) = (1 + cluster.chance(3) as i32, 1 + cluster.chance(3) as i32);
+                let from = 1 + cluster.chance(3) as i32;
+                let to = 1 + cluster.chance(3) as i32;
                 cluster.cut(from, to, true);
                 tokio::time::sleep(Duration::from_millis(300)).await;
                 cluster.cut(from, to, false);
@@ -432,7 +434,8 @@ async fn deletion_waits_for_followers_on_active_brokers() {
     assert_eq!((wait(delete_to(3), HANGS).await, log_starts()), (ErrorCode::NONE, [3; 3]));
 
     cluster.cut(3, 1, true);
-    let (early, late) = (delete_to(4), delete_to(-1));
+    let early = delete_to(4);
+    let late = delete_to(-1);
     assert_eq!(wait(early, Duration::from_millis(100)).await, ErrorCode::REQUEST_TIMED_OUT);
     assert_eq!(cluster.replica(1, 0).low_watermark(), 3);
     cluster.cut(3, 1, false);

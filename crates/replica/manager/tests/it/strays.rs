@@ -145,7 +145,8 @@ fn serves_other_partitions_when_one_is_damaged() {
 
 #[test]
 fn refuses_to_start_when_two_dirs_have_a_partition() {
-    let (one, two) = (killed(1, 2), killed(1, 3));
+    let one = killed(1, 2);
+    let two = killed(1, 3);
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let open =
         |node: &Node| LogDir::open(node.path(), DirOptions::default(), Arc::clone(&clock)).expect("opens");

@@ -166,7 +166,8 @@ impl Served {
         if let Err(code) = led {
             return (self.refused(wanted, code), true);
         }
-        let (start, end) = (self.log.start(), self.log.end());
+        let start = self.log.start();
+        let end = self.log.end();
         let place = place(&*self.log, wanted.from, wanted.last_epoch);
         let mut partition = PartitionReply {
             high_watermark: end,
@@ -254,7 +255,8 @@ fn metadata_partition(request: &FetchRequest) -> Option<&FetchPartition> {
 
 /// Returns the next step of an observer whose log ends at `offset` with a record of `epoch`.
 fn place(log: &dyn MetadataLogView, offset: Offset, epoch: LeaderEpoch) -> Place {
-    let (start, end) = (log.start(), log.end());
+    let start = log.start();
+    let end = log.end();
     let snapshot = log.latest_snapshot();
     if offset == 0
         && let Some(id) = snapshot

@@ -59,7 +59,8 @@ impl Shared {
                 id
             }
             Mode::Full => {
-                let (image, results) = (self.replicas.image(), found.iter().map(news));
+                let image = self.replicas.image();
+                let results = found.iter().map(news);
                 self.sessions().create(terms.session, &terms.client, &wanted, results, terms.now, &image)
             }
         };
@@ -122,7 +123,8 @@ fn response_bytes(found: &[Found], terms: &Terms) -> usize {
 fn news(found: &Found) -> News {
     match &found.fetched {
         Err(_) => {
-            let (high_watermark, log_start) = (-1, -1);
+            let high_watermark = -1;
+            let log_start = -1;
             News { bytes: 0, high_watermark, log_start, exceptional: true, error: true, settled: false }
         }
         Ok(fetched) => News {

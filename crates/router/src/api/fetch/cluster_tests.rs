@@ -76,7 +76,8 @@ impl Node {
             brokers,
         };
         let log = ReplicasLog::new(self.replicas.clone(), TRANSACTIONS_TOPIC, Duration::from_secs(5));
-        let (log, clock) = (Arc::new(log), Arc::new(Stopped));
+        let log = Arc::new(log);
+        let clock = Arc::new(Stopped);
         let transactions = Coordinators::start(1, 50, parts, log, clock, Box::new(|| 0), runtime);
         Produce::new(self.replicas.clone(), transactions)
     }
@@ -218,7 +219,8 @@ async fn names_the_leader_to_producers() {
 /// follower copies the markers.
 async fn write_markers(leader: &Node, topics: &[&[i32]]) -> WriteTxnMarkersResponse {
     let log = Arc::new(ReplicasLog::new(leader.replicas.clone(), OFFSETS_TOPIC, Duration::from_secs(5)));
-    let (runtime, peers) = (tokio::runtime::Handle::current(), PeerOptions::default());
+    let runtime = tokio::runtime::Handle::current();
+    let peers = PeerOptions::default();
     let parts = StateParts::new(Default::default());
     let states =
         Coordinators::start(2, 50, parts, log.clone(), Arc::new(Stopped), Box::new(|| 0), runtime.clone());
@@ -309,7 +311,8 @@ async fn returns_the_end_offsets_of_epochs() {
             .with_partitions(vec![partition]);
         OffsetForLeaderEpochRequest::default().with_topics(vec![topic])
     };
-    let (leader, follower) = (node(2), node(1));
+    let leader = node(2);
+    let follower = node(1);
     let unknown = "ff".repeat(12);
     for (node, version, request, recorded) in [
         (
@@ -438,7 +441,8 @@ async fn isolation_level_does_not_tell_which_topics_exist() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn produce_does_not_look_up_unknown_ids_again() {
-    let (leader, unknown) = (node(2), Uuid::from_u128(9));
+    let leader = node(2);
+    let unknown = Uuid::from_u128(9);
     let ctx = RequestContext { authorizer: only("User:ANONYMOUS"), ..context(api::PRODUCE, 13) };
     let topic = |id| {
         let partitions = vec![PartitionProduceData::default()];

@@ -217,7 +217,8 @@ impl Throttled for FetchReply {
 impl IntoFrame for FetchReply {
     fn into_frame(self, _: i16, version: i16, correlation_id: i32) -> Result<Frame, EncodeError> {
         let partitions: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
-        let (shape, capacity) = (Shape::of(version), 64 + 64 * self.topics.len() + 80 * partitions);
+        let shape = Shape::of(version);
+        let capacity = 64 + 64 * self.topics.len() + 80 * partitions;
         let mut encoder = Encoder { shape, gather: Gather::new(correlation_id, shape.flexible, capacity) };
         encoder.response(self);
         encoder.gather.into_frame()

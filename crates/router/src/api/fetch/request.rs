@@ -86,7 +86,8 @@ pub(super) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKe
         }
     }
     let forgotten = request.forgotten_topics_data.into_iter().flat_map(|topic| {
-        let (id, name) = (TopicId(topic.topic_id), TopicKey::from(TopicName(wire(&topic.topic))));
+        let id = TopicId(topic.topic_id);
+        let name = TopicKey::from(TopicName(wire(&topic.topic)));
         topic.partitions.into_iter().map(move |partition| PartitionKey {
             topic_id: id,
             topic: name.clone(),

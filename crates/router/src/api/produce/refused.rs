@@ -90,7 +90,8 @@ impl Refused {
             return code;
         }
         let next = next_sequence(header.base_sequence, header.records_count);
-        let (epoch, key) = (header.producer_epoch, (stream(), header.producer_id));
+        let epoch = header.producer_epoch;
+        let key = (stream(), header.producer_id);
         // No such topic exists, so there is nothing to remember.
         if key.0.topic.1.len() > MAX_TOPIC_NAME {
             return code;

@@ -42,7 +42,8 @@ impl Joining {
         request: &ProduceRequest,
     ) -> Result<Option<Self>, (ErrorCode, Option<String>)> {
         let Some(id) = &request.transactional_id else { return Ok(None) };
-        let (mut producer, mut new) = (None, Vec::new());
+        let mut producer = None;
+        let mut new = Vec::new();
         for topic in &request.topic_data {
             let hosted =
                 TopicRef::new(uses_ids(version), TopicId(topic.topic_id), &topic.name).hosted(replicas);

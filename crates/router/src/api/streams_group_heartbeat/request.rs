@@ -89,7 +89,8 @@ fn owned(request: &Request) -> Result<Option<BTreeSet<Task>>, ApiError> {
     if lists.iter().all(|(.., list)| list.is_none()) {
         return Ok(None);
     }
-    let (mut tasks, joins) = (BTreeSet::new(), request.member_epoch == JOIN_EPOCH);
+    let mut tasks = BTreeSet::new();
+    let joins = request.member_epoch == JOIN_EPOCH;
     for (role, field, list) in lists {
         let Some(list) = list.as_ref().filter(|list| !joins || list.is_empty()) else {
             let text = match joins {

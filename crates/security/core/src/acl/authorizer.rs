@@ -118,7 +118,8 @@ impl Authorizer {
             return Verdict { allowed: false, rule: Rule::NotReady };
         }
         let host = host.to_canonical();
-        let (mut has_rules, mut allowing) = (false, None);
+        let mut has_rules = false;
+        let mut allowing = None;
         for rules in self.by_kind[resource.kind as usize].of(resource.name) {
             has_rules = true;
             for entry in rules.of(principal.as_str()).filter(|entry| entry.applies(host, operation)) {
@@ -152,7 +153,8 @@ impl Authorizer {
         if self.decide(principal, host, operation, Resource { kind, name: "hardcode" }).allowed {
             return true;
         }
-        let (host, index) = (host.to_canonical(), &self.by_kind[kind as usize]);
+        let host = host.to_canonical();
+        let index = &self.by_kind[kind as usize];
         let applies = |entry: &&Entry| entry.covers(operation) && entry.applies(host, operation);
         index.allowing(principal.as_str()).filter(applies).any(|entry| {
             let around = index.around(&self.acls[entry.acl as usize]);

@@ -83,7 +83,8 @@ impl Prefixes {
 
     /// Returns the ACLs of every pattern that the name begins with.
     fn of(&self, name: &str) -> impl Iterator<Item = &Rules> {
-        let (all, start) = (&self.patterns, start_of(name));
+        let all = &self.patterns;
+        let start = start_of(name);
         let smaller = self.starts.partition_point(|other| *other < start);
         let same = match self.starts.get(smaller) {
             Some(other) if *other == start => self.starts[smaller..].partition_point(|other| *other == start),
@@ -133,7 +134,8 @@ impl Index {
 
     /// Returns the ACLs of every pattern that matches all names of this ACL's pattern.
     pub(super) fn around(&self, acl: &AccessControlEntryRecord) -> impl Iterator<Item = &Rules> {
-        let (name, is_literal) = (acl.resource_name.as_str(), acl.pattern_type == LITERAL);
+        let name = acl.resource_name.as_str();
+        let is_literal = acl.pattern_type == LITERAL;
         let exact = self.exact.get(name).filter(|_| is_literal);
         let prefixes = (!is_literal || name != WILDCARD).then(|| self.prefixes.of(name));
         exact.into_iter().chain(prefixes.into_iter().flatten()).chain(&self.every)

@@ -85,7 +85,8 @@ pub struct Operations(u16);
 impl Operations {
     /// Creates a set.
     pub const fn of(operations: &[Operation]) -> Self {
-        let (mut bits, mut i) = (0, 0);
+        let mut bits = 0;
+        let mut i = 0;
         while i < operations.len() {
             bits |= 1 << operations[i] as u16;
             i += 1;

@@ -37,7 +37,8 @@ impl ClientQuotas {
     /// then waits longer. Otherwise the client could never read on.
     #[must_use]
     pub fn charge_fetch(&self, now: Millis, bytes: usize, for_time: i32) -> FetchCharge {
-        let (usage, bytes) = (self.of(Kind::Fetch), bytes as f64);
+        let usage = self.of(Kind::Fetch);
+        let bytes = bytes as f64;
         let is_exception = usage.is_some_and(|usage| bytes > usage.largest() && usage.throttle_ms(now) == 0);
         let for_bytes = usage.map_or(0, |usage| usage.charge(now, bytes));
         let (kind, throttle_ms) =

@@ -64,7 +64,8 @@ impl Limits {
                 let part = record.entity.iter().find(|part| part.entity_type.as_str() == kind);
                 part.map(|part| part.entity_name.as_deref())
             };
-            let (user, client_id) = (part("user"), part("client-id"));
+            let user = part("user");
+            let client_id = part("client-id");
             let of_user = match user {
                 Some(Some(name)) => Some(limits.users.entry(name.into()).or_default()),
                 Some(None) => Some(&mut limits.any_user),

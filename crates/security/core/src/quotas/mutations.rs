@@ -109,7 +109,9 @@ mod tests {
 
     #[test]
     fn refuses_changes_until_budget_has_recovered() {
-        let (mut budgets, records, ann) = (Mutations::default(), records(5.0), client("ann", true));
+        let mut budgets = Mutations::default();
+        let records = records(5.0);
+        let ann = client("ann", true);
         let mut charge = |at, count| budgets.charge(&records, &ann, WINDOW, Millis(at), count);
         assert_eq!(charge(0, 110), Ok(0), "the last change may take more than is left");
         assert_eq!(charge(0, 1), Err(12_000), "60 partitions at 5 per second");
@@ -123,14 +125,18 @@ mod tests {
 
     #[test]
     fn only_delays_old_clients() {
-        let (mut budgets, records, ann) = (Mutations::default(), records(5.0), client("ann", false));
+        let mut budgets = Mutations::default();
+        let records = records(5.0);
+        let ann = client("ann", false);
         let mut charge = |count| budgets.charge(&records, &ann, WINDOW, Millis(0), count);
         assert_eq!((charge(50), charge(10), charge(10)), (Ok(0), Ok(2000), Ok(4000)));
     }
 
     #[test]
     fn applies_new_quotas_at_once() {
-        let (mut budgets, slow, fast) = (Mutations::default(), records(1.0), records(100.0));
+        let mut budgets = Mutations::default();
+        let slow = records(1.0);
+        let fast = records(100.0);
         let ann = client("ann", true);
         assert_eq!(budgets.charge(&slow, &ann, WINDOW, Millis(0), 20), Ok(0));
         assert_eq!(budgets.charge(&slow, &ann, WINDOW, Millis(0), 1), Err(10_000));

@@ -209,7 +209,8 @@ impl Authentication {
         // A client may change from a password to a token of the same user.
         if let Some(before) = self.principal().filter(|before| before.as_str() != principal.as_str()) {
             let name = |principal: &Principal| format!("{}.{}", principal.kind(), principal.name());
-            let (before, after) = (name(before), name(&principal));
+            let before = name(before);
+            let after = name(&principal);
             let message = format!("Cannot change principals during re-authentication from {before}: {after}");
             return Err(Failure::new(message));
         }

@@ -121,7 +121,8 @@ mod tests {
     /// Some clients close the connection and confirm nothing.
     #[test]
     fn reports_a_missing_key_before_the_client_confirms() {
-        let (url, location) = ("file:///keys".into(), Location::File("/keys".into()));
+        let url = "file:///keys".into();
+        let location = Location::File("/keys".into());
         let source = KeySource { url, location, tls: Default::default(), refresh_ms: 1, backoff_ms: (1, 1) };
         let rules = BearerRules { keys: Some(source), ..BearerRules::default() };
         let image = Image::new();

@@ -221,7 +221,8 @@ mod tests {
             // A client that needs no answer of the server is established at once.
             let context = FakeContext { is_client: true, missing, client: principal.into() };
             let (mut client, _) = Client::new(Box::new(context)).expect("a token");
-            let (mut server, mut token) = (Server::default(), principal.as_bytes().to_vec());
+            let mut server = Server::default();
+            let mut token = principal.as_bytes().to_vec();
             let identity = loop {
                 match step(&mut server, &token).expect("accepted") {
                     Step::Challenge(answer) => {

@@ -58,7 +58,8 @@ pub(super) fn check(
     };
     let signed = &token[..header.len() + 1 + claims.len()];
     let is_signed = rules.keys.is_some();
-    let (header, claims) = (object(header, is_signed)?, object(claims, is_signed)?);
+    let header = object(header, is_signed)?;
+    let claims = object(claims, is_signed)?;
     match &rules.keys {
         Some(source) => {
             check_signature(&header, signed, signature, keys.get(&source.url).map(|set| &**set))?;
@@ -90,7 +91,8 @@ fn check_signature(
     if ["jwt", "application/jwt"].iter().any(|nested| content.eq_ignore_ascii_case(nested)) {
         return Err("the header cty announces a nested token, which is not supported".into());
     }
-    let (algorithm, id) = (text(header, "alg").unwrap_or_default(), text(header, "kid"));
+    let algorithm = text(header, "alg").unwrap_or_default();
+    let id = text(header, "kid");
     let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).map_err(|_| "the signature is malformed")?;
     keys.unwrap_or(&KeySet::default()).verify(algorithm, id, signed.as_bytes(), &signature)
 }
@@ -122,7 +124,8 @@ fn check_time(claims: &Map<String, Value>, rules: &BearerRules, wall: Millis) ->
         claims.get(name).and_then(Value::as_f64).map(|seconds| Millis((seconds * 1000.0) as i64))
     };
     let is_signed = rules.keys.is_some();
-    let (issued, expires) = (time("iat"), time("exp").ok_or("the token has no claim exp")?);
+    let issued = time("iat");
+    let expires = time("exp").ok_or("the token has no claim exp")?;
     if wall.plus(-rules.clock_skew_ms) >= expires {
         return Err("the token has expired".into());
     }
@@ -258,8 +261,10 @@ mod tests {
         /// Returns the keys. `more` has further fields of the key, such as its id.
         fn keys(&self, more: &str) -> KeySets {
             let point = self.pair.public_key().as_ref();
-            let (x, y) = (&point[1..33], &point[33..]);
-            let (x, y) = (BASE64_URL_SAFE_NO_PAD.encode(x), BASE64_URL_SAFE_NO_PAD.encode(y));
+            let x = &point[1..33];
+            let y = &point[33..];
+            let x = BASE64_URL_SAFE_NO_PAD.encode(x);
+            let y = BASE64_URL_SAFE_NO_PAD.encode(y);
             let text = format!(
                 r#"{{"keys":[{{"kty":"oct"}},{{"kty":"EC","crv":"P-256",{more}"use":"sig","x":"{x}","y":"{y}"}}]}}"#
             );
@@ -366,8 +371,10 @@ mod tests {
 
     #[test]
     fn accepts_only_signatures_of_the_provider() {
-        let (provider, other) = (Provider::new(), Provider::new());
-        let (keys, unsigned) = (provider.keys(ID), format!("{}.{}.", part(r#"{"alg":"none"}"#), part(GOOD)));
+        let provider = Provider::new();
+        let other = Provider::new();
+        let keys = provider.keys(ID);
+        let unsigned = format!("{}.{}.", part(r#"{"alg":"none"}"#), part(GOOD));
         let fault =
             |token: &str| check(token, &rules(), &keys, Millis(0)).err().map(|fault| fault.wants_keys);
         let token = provider.sign(HEADER, GOOD);
@@ -416,7 +423,8 @@ mod tests {
             [("sub", Claim::Text("ann".into())), ("scope", Claim::List(vec!["a".into(), "b".into()]))];
         let claims = claims.map(|(name, claim)| (name.to_owned(), claim)).into();
         let token = unsigned_token(&claims, Millis(5000), 10);
-        let (scope_claim, user_claim) = ("scope".to_owned(), "sub".to_owned());
+        let scope_claim = "scope".to_owned();
+        let user_claim = "sub".to_owned();
         let wants = |scope: &str| BearerRules {
             required_scopes: vec![scope.into()],
             scope_claim: scope_claim.clone(),

@@ -94,7 +94,8 @@ proptest! {
         let not_ready = Authorizer::not_ready(options.clone());
         for (kind, name, operation, who, host) in questions {
             let principal = Principal::user(["ann", "bob", "cat", "root"][who]);
-            let (kind, operation) = (ResourceKind::ALL[kind], Operation::ALL[operation]);
+            let kind = ResourceKind::ALL[kind];
+            let operation = Operation::ALL[operation];
             let resource = Resource { kind, name: &name };
             let address = IpAddr::from([10, 0, 0, host]);
             let expected = decide_slowly(
@@ -128,7 +129,8 @@ fn rule(name: &str, pattern: i8, operation: Operation, permission: i8) -> Acl {
 
 #[test]
 fn finds_any_permission_unless_it_is_denied_as_a_whole() {
-    let (ann, host) = (Principal::user("ann"), IpAddr::from([10, 0, 0, 1]));
+    let ann = Principal::user("ann");
+    let host = IpAddr::from([10, 0, 0, 1]);
     let may_write = |acls: Vec<Acl>| {
         let authorizer = Authorizer::new(AuthorizerOptions::default(), acls.into_iter());
         authorizer.allows_any(&ann, host, Operation::Write, ResourceKind::Topic)
@@ -148,7 +150,8 @@ fn finds_any_permission_unless_it_is_denied_as_a_whole() {
 
 #[test]
 fn explains_verdicts_in_kafkas_words() {
-    let (ann, host) = (Principal::user("ann"), IpAddr::from([10, 0, 0, 1]));
+    let ann = Principal::user("ann");
+    let host = IpAddr::from([10, 0, 0, 1]);
     let acls = [rule("ab", PREFIXED, Operation::Read, ALLOW)];
     let authorizer = Authorizer::new(AuthorizerOptions::default(), acls.into_iter());
     let why = |operation, name| authorizer.decide(&ann, host, operation, Resource::topic(name)).to_string();

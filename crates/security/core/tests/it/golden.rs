@@ -159,7 +159,9 @@ impl goldenscript::Runner for Connection {
                 return Ok(String::new());
             }
             "delegate" => {
-                let (id, owner, ms) = (next()?, next()?, next()?.parse::<i64>()?);
+                let id = next()?;
+                let owner = next()?;
+                let ms = next()?.parse::<i64>()?;
                 let token = DelegationTokenRecord::default()
                     .with_token_id(id.into())
                     .with_owner(format!("User:{owner}").into())

@@ -192,9 +192,12 @@ impl Library {
 
     /// Returns the texts for a status. `kind` is 1 for a status of GSS-API, and 2 for a code of Kerberos.
     fn describe(&self, status: Status, kind: c_int) -> Vec<String> {
-        let (mut texts, mut more) = (Vec::new(), 0);
+        let mut texts = Vec::new();
+        let mut more = 0;
         while status != 0 && texts.len() < MAX_TEXTS {
-            let (mut minor, mut text, mechanism) = (0, Buffer::EMPTY, ObjectId::new(KERBEROS));
+            let mut minor = 0;
+            let mut text = Buffer::EMPTY;
+            let mechanism = ObjectId::new(KERBEROS);
             // SAFETY: All arguments are valid during the call.
             let found =
                 unsafe { (self.display_status)(&mut minor, status, kind, &mechanism, &mut more, &mut text) };
@@ -305,7 +308,8 @@ impl Credential {
         let mut credential = library.owned(library.functions.release_cred);
         // SAFETY: All arguments are valid during the call. The library copies what it keeps.
         library.call(|functions, minor| unsafe {
-            let (handle, none) = (&mut credential.handle, null_mut());
+            let handle = &mut credential.handle;
+            let none = null_mut();
             (functions.acquire_cred_from)(
                 minor,
                 name,
@@ -353,9 +357,13 @@ impl Context {
 
 impl SecurityContext for Context {
     fn step(&mut self, token: &[u8]) -> Result<Vec<u8>, String> {
-        let (token, mut answer, kerberos) = (Buffer::lend(token), Buffer::EMPTY, ObjectId::new(KERBEROS));
-        let (library, credential) = (self.library(), self.credential.0.handle);
-        let (context, service) = (&mut self.handle, self.service.as_ref());
+        let token = Buffer::lend(token);
+        let mut answer = Buffer::EMPTY;
+        let kerberos = ObjectId::new(KERBEROS);
+        let library = self.library();
+        let credential = self.credential.0.handle;
+        let context = &mut self.handle;
+        let service = self.service.as_ref();
         // SAFETY: The handles are valid or null, as the library wants. The other arguments are valid during
         // the call.
         let status = library.call(|functions, minor| unsafe {

@@ -91,7 +91,8 @@ fn names_the_file_when_it_is_unusable() {
 
 #[test]
 fn refuses_file_when_its_end_is_missing() {
-    let (settings, config) = (trusting("cases/trusted.pem"), with_files(&["any"]));
+    let settings = trusting("cases/trusted.pem");
+    let config = with_files(&["any"]);
     for name in ["cases/der.crl", "cases/empty.crl"] {
         let whole = read_file(name).expect("a file");
         // The last byte of PEM is a line break.

@@ -24,7 +24,8 @@ pub(super) fn chains(archive: &Pkcs12Archive) -> Vec<(&[u8], Vec<CertificateDer<
 }
 
 fn chain_of<'a>(own: &'a Certificate, archive: &'a Pkcs12Archive) -> Vec<&'a Certificate> {
-    let (mut chain, mut last) = (vec![own], own);
+    let mut chain = vec![own];
+    let mut last = own;
     while last.issuer() != last.subject() {
         let unused = archive.certs.iter().filter(|bag| !bag.trusted && !chain.contains(&&bag.cert));
         let named = unused.map(|bag| &bag.cert).filter(|one| one.subject() == last.issuer());

@@ -34,7 +34,9 @@ impl JavaStore {
     /// Reads a whole file. `None` if it is damaged.
     pub(super) fn read(mut bytes: &[u8]) -> Option<Self> {
         let from = &mut bytes;
-        let (magic, version, count) = (take(from, 4)?, number(from)?, number(from)?);
+        let magic = take(from, 4)?;
+        let version = number(from)?;
+        let count = number(from)?;
         let is_jceks = magic == JCEKS_MAGIC;
         if !(is_jceks || magic == MAGIC) || !matches!(version, 1 | 2) {
             return None;

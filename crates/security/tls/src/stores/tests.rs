@@ -11,8 +11,8 @@ fn settings(format: &str, name: &str, password: Option<&str>, key_password: Opti
 
 #[track_caller]
 fn assert_has_the_key(settings: &TlsConfig) {
-    let (found, expected) =
-        (identities(settings, &read_file).expect("a key"), identities(&config("server.pem"), &read_file));
+    let found = identities(settings, &read_file).expect("a key");
+    let expected = identities(&config("server.pem"), &read_file);
     assert_eq!(found[0].chain[0], expected.expect("a key")[0].chain[0]);
     // This checks that the key belongs to the certificate.
     usable(settings.clone());

@@ -52,7 +52,8 @@ impl<'a> Adapted<'a> {
     fn new(original: &'a [u8], is_own: bool) -> Self {
         let position = |part: &[u8]| part.as_ptr().addr() - original.as_ptr().addr();
         let signed = signed_part(original).unwrap_or(&original[..0]);
-        let (mut copy, mut hides_ca) = (original.to_vec(), false);
+        let mut copy = original.to_vec();
+        let mut hides_ca = false;
         for extension in extensions(signed).unwrap_or_default() {
             if let Some(flag) = critical_policies(&extension) {
                 copy[position(flag)] = 0;
@@ -85,7 +86,8 @@ impl<'a> Adapted<'a> {
 /// then stand for the other one.
 pub(super) fn has_twins(all: &[Adapted<'_>]) -> bool {
     all.iter().any(|one| {
-        let (copy, original) = (&one.copy[one.signed.clone()], &one.original[one.signed.clone()]);
+        let copy = &one.copy[one.signed.clone()];
+        let original = &one.original[one.signed.clone()];
         all.iter().filter_map(|other| other.signed_original(copy)).any(|other| other != original)
     })
 }

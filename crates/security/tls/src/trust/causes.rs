@@ -74,8 +74,8 @@ pub(super) fn explain(error: webpki::Error, chain: &Chain<'_>, trust: &Trust) ->
 
 /// Returns the cause if the unknown issuer of a chain has nearly or exactly the name of a known certificate.
 fn similar_issuer(chain: &Chain<'_>, trust: &Trust) -> Option<&'static str> {
-    let (trusted, sent) =
-        (trust.subjects.get_or_init(|| subjects(&trust.certificates)), subjects(chain.others));
+    let trusted = trust.subjects.get_or_init(|| subjects(&trust.certificates));
+    let sent = subjects(chain.others);
     let all = [chain.own].into_iter().chain(chain.others);
     all.filter(|one| !is_self_issued(one)).find_map(|one| {
         let certificate = parse(one).ok()?;

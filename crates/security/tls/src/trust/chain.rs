@@ -117,7 +117,9 @@ impl Search<'_> {
         others: &[CertificateDer<'_>],
         copies: Option<&[Adapted<'_>]>,
     ) -> Result<Constraints, Error> {
-        let (chain, trust, budget) = (self.chain, self.trust, &self.budget);
+        let chain = self.chain;
+        let trust = self.trust;
+        let budget = &self.budget;
         let limited: Vec<_> =
             trust.algorithms.all.iter().map(|one| Limited { algorithm: *one, budget, copies }).collect();
         let algorithms: Vec<_> =

@@ -9,15 +9,17 @@ use crate::tests::*;
 
 /// Returns the results for a chain in the year 2050, as that of a client and as that of a node.
 fn verify(name: &str, trusted: &str) -> [Result<(), String>; 2] {
-    let (settings, chain) =
-        (trusting(&format!("unusual/{trusted}.pem")), certificates(&format!("unusual/{name}.pem")));
+    let settings = trusting(&format!("unusual/{trusted}.pem"));
+    let chain = certificates(&format!("unusual/{name}.pem"));
     verify_at(&settings, &Arc::default(), &chain, "localhost", 2050)
 }
 
 /// compat-tests shows the same chains to Kafka.
 #[test]
 fn decides_each_prepared_chain_and_names_the_cause() {
-    let (settings, all, mut wrong) = (trusting("cases/trusted.pem"), prepared(), Vec::new());
+    let settings = trusting("cases/trusted.pem");
+    let all = prepared();
+    let mut wrong = Vec::new();
     assert!(all.len() > 150);
     for Prepared { name, results, chain } in all {
         let found = verify_at(&settings, &Arc::default(), &chain, "localhost", 2050);
@@ -37,7 +39,8 @@ fn checks_identity_providers_with_the_rules_of_rustls() {
         let trust_store = store("PEM", "cases/trusted.pem", None);
         let verifier =
             usable(TlsConfig { trust_store, checks_host_names, ..config("server.pem") }).provider_verifier();
-        let (chain, host) = (prepared_chain(name), ServerName::try_from("localhost").expect("a host"));
+        let chain = prepared_chain(name);
+        let host = ServerName::try_from("localhost").expect("a host");
         verifier.verify_server_cert(&chain[0], &chain[1..], &host, &[], in_year(2050)).is_ok()
     };
     for name in ["usual", "issuer", "trusted"] {

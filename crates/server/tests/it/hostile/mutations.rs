@@ -161,7 +161,8 @@ fn stride() -> usize {
 /// Returns copies of the frame with one changed byte, for one in [`stride`] of all changes. `at` counts over
 /// all frames.
 fn changes<'a>(frame: &'a [u8], at: &'a mut usize) -> impl Iterator<Item = Vec<u8>> + 'a {
-    let (end, stride) = ((frame.len() - HEAD) * 255, stride());
+    let end = (frame.len() - HEAD) * 255;
+    let stride = stride();
     std::iter::from_fn(move || {
         if *at >= end {
             *at -= end;

@@ -59,7 +59,8 @@ impl Acknowledgement {
         const OUTCOMES: [Outcome; 5] =
             [Outcome::Gap, Outcome::Accept, Outcome::Release, Outcome::Reject, Outcome::Renew];
         let outcomes = &OUTCOMES[..4 + usize::from(may_renew)];
-        let (mut parsed, mut previous) = (Vec::new(), -1);
+        let mut parsed = Vec::new();
+        let mut previous = -1;
         for WireBatch { first, last, types } in batches {
             let has_one_each = last.checked_sub(first) == Some(types.len() as i64 - 1);
             if first > last || first < previous || !(types.len() == 1 || has_one_each) {
@@ -105,7 +106,8 @@ impl SharePartition {
                 return Err(ApiError::new(ErrorCode::INVALID_RECORD_STATE, NOT_HELD));
             }
         }
-        let (settings, random) = (self.settings.clone(), (ctx.rng)());
+        let settings = self.settings.clone();
+        let random = (ctx.rng)();
         let until = ctx.now.plus(settings.lock_ms.into());
         let mut is_changed = false;
         for Acknowledgement { offsets, outcome } in acknowledgements {

@@ -173,7 +173,8 @@ impl SharePartition {
         if self.stored_start == UNKNOWN_START {
             return None;
         }
-        let (end, known_end) = (self.records.end(), self.keys.as_ref().map(|keys| keys.known_end));
+        let end = self.records.end();
+        let known_end = self.keys.as_ref().map(|keys| keys.known_end);
         let known_end = known_end.unwrap_or(end).max(cursor);
         let deliverable = self.records.within(cursor..known_end).find(|(_, entry)| entry.is_deliverable());
         let found = deliverable.map(|(offsets, _)| offsets.start).or_else(|| self.first_open(known_end));
@@ -194,7 +195,8 @@ impl SharePartition {
 
     /// Opens the new records of a batch. As in Kafka, one free place admits the whole batch.
     fn admit(&mut self, fetch: &mut Acquisition, batch: &Range<Offset>) {
-        let (numbers, room) = (self.records.numbers(), self.room());
+        let numbers = self.records.numbers();
+        let room = self.room();
         if room <= 0 || !batch.contains(&numbers.end) {
             return;
         }

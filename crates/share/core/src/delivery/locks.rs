@@ -30,7 +30,9 @@ impl SharePartition {
 
     /// Ends the locks and waits whose time has come.
     pub fn expire(&mut self, ctx: &mut Ctx<'_>) -> Expired {
-        let (settings, now, random) = (self.settings.clone(), ctx.now, (ctx.rng)());
+        let settings = self.settings.clone();
+        let now = ctx.now;
+        let random = (ctx.rng)();
         let mut extended = BTreeSet::new();
         self.records.update_all(|entry| match &entry.state {
             State::Waiting(until) if *until <= now => Some(entry.with(State::Available)),
@@ -63,7 +65,8 @@ impl SharePartition {
 
     /// Replaces entries, and notes the writes and deadlines that they need. Returns the number of records.
     pub(super) fn change(&mut self, offsets: Range<Offset>, change: impl Fn(&Entry) -> Option<Entry>) -> i64 {
-        let (has_changes, deadline) = (&mut self.has_changes, &mut self.deadline);
+        let has_changes = &mut self.has_changes;
+        let deadline = &mut self.deadline;
         let changed = self.records.update(offsets, |entry| {
             let new = change(entry)?;
             *has_changes |= new.storage == Storage::Changed;

@@ -152,7 +152,8 @@ impl Records {
         mut change: impl FnMut(&Entry) -> Option<Entry>,
     ) -> Vec<Range<Offset>> {
         let is_archiving = |entry: &Entry| i64::from(matches!(entry.state, State::Archiving(_)));
-        let (mut open, mut archiving) = (self.open, self.archiving);
+        let mut open = self.open;
+        let mut archiving = self.archiving;
         let mut changes = Vec::new();
         for (range, old) in self.within(offsets) {
             let Some(new) = change(old) else { continue };

@@ -49,7 +49,8 @@ impl SharePartition {
         let is_finished = |entry: &Entry| matches!(entry.state, State::Finished(_));
         let unfinished = self.records.iter().find(|(_, entry)| !is_finished(entry));
         let start = unfinished.map_or(self.records.end(), |(offsets, _)| offsets.start);
-        let (mut batches, mut finished) = (Vec::new(), 0);
+        let mut batches = Vec::new();
+        let mut finished = 0;
         for (offsets, entry) in self.records.within(start..self.records.end()) {
             finished += if is_finished(entry) { length(&offsets) } else { 0 };
             if entry.storage == Storage::Changed {

@@ -114,7 +114,8 @@ macro_rules! conversions {
             fn try_from(batch: &$module::StateBatch) -> Result<Self, ApiError> {
                 let end = batch.last_offset.checked_add(1).ok_or_else(invalid_batch)?;
                 let state = RecordState::from_id(batch.delivery_state).ok_or_else(invalid_batch)?;
-                let (offsets, delivery_count) = (batch.first_offset..end, batch.delivery_count);
+                let offsets = batch.first_offset..end;
+                let delivery_count = batch.delivery_count;
                 Some(Self { offsets, state, delivery_count }).filter(is_valid).ok_or_else(invalid_batch)
             }
         }

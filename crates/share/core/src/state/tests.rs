@@ -153,7 +153,8 @@ fn refuses_batches_that_no_leader_writes() {
     use ottla_codec::messages::write_share_group_state_request::StateBatch as Sent;
     let sent = |first, last| Sent::default().with_first_offset(first).with_last_offset(last);
     assert_eq!(StateBatch::try_from(&sent(3, 4).with_delivery_count(1)), Ok(available(3..5)));
-    let (state, count) = (sent(0, 0).with_delivery_state(5), sent(0, 0).with_delivery_count(-1));
+    let state = sent(0, 0).with_delivery_state(5);
+    let count = sent(0, 0).with_delivery_count(-1);
     for batch in [sent(-1, 4), sent(5, 4), sent(0, i64::MAX), state, count] {
         assert_eq!(StateBatch::try_from(&batch).map_err(|error| error.code), Err(ErrorCode::INVALID_REQUEST));
     }

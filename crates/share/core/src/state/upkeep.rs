@@ -66,7 +66,8 @@ impl ShareStates {
                 records.push(Record::Tombstone(key.clone()));
             } else if stored.needed_from < before {
                 let snapshot = stored.snapshot(stored.unchanged(), ctx.wall);
-                let (created, is_used) = (stored.created, stored.is_used);
+                let created = stored.created;
+                let is_used = stored.is_used;
                 records.push(Record::Snapshot(key.clone(), Snapshot { created, is_used, ..snapshot }));
             }
         }

@@ -91,7 +91,8 @@ impl Leader {
     }
 
     fn with_core<T>(&mut self, work: impl FnOnce(&mut SharePartition, &mut Ctx<'_>) -> T) -> Result<T> {
-        let (now, random) = (Millis(self.now), self.random);
+        let now = Millis(self.now);
+        let random = self.random;
         Ok(work(self.core()?, &mut Ctx { now, wall: now, rng: &mut || random }))
     }
 
@@ -100,7 +101,8 @@ impl Leader {
         match name {
             "config" => self.configure(args)?,
             "append" => {
-                let (count, is_aborted): (usize, bool) = (positional(args)?, named(args, "aborted", false)?);
+                let count: usize = positional(args)?;
+                let is_aborted: bool = named(args, "aborted", false)?;
                 (0..named(args, "times", 1_usize)?)
                     .for_each(|_| self.log.append(vec![None; count], is_aborted));
             }
@@ -124,7 +126,8 @@ impl Leader {
                 self.store.merge(start, &batches);
             }
             "load" => {
-                let (reset, settings) = (named(args, "reset", 0)?, Arc::new(self.settings.clone()));
+                let reset = named(args, "reset", 0)?;
+                let settings = Arc::new(self.settings.clone());
                 self.core = Some(SharePartition::load(&self.store.read(), reset, 1, settings));
                 self.writing = None;
             }
@@ -176,7 +179,8 @@ impl Leader {
     }
 
     fn acknowledge(&mut self, args: &mut Args<'_>) -> Result<String> {
-        let (member, mut all): (String, _) = (positional(args)?, Vec::new());
+        let member: String = positional(args)?;
+        let mut all: _ = Vec::new();
         while let Some((name, offsets)) = args.next_key() {
             let outcome = match name {
                 "gap" => Outcome::Gap,
@@ -198,7 +202,8 @@ impl Leader {
 
     /// Lets time pass. Each deadline is served at its own time.
     fn tick(&mut self, ms: i64) -> Result<String> {
-        let (end, mut out) = (self.now + ms, String::new());
+        let end = self.now + ms;
+        let mut out = String::new();
         while let Some(at) = self.core()?.deadline().filter(|at| at.0 <= end) {
             self.now = at.0;
             let expired = self.with_core(|core, ctx| core.expire(ctx))?;
@@ -256,7 +261,8 @@ impl Leader {
 }
 
 fn parse(args: &mut Args<'_>) -> Result<String> {
-    let (may_renew, mut batches) = (named(args, "renew", false)?, Vec::new());
+    let may_renew = named(args, "renew", false)?;
+    let mut batches = Vec::new();
     while let Some(batch) = args.next_pos() {
         let (offsets, types) = batch.split_once('/').ok_or("expected RANGE/TYPES")?;
         batches.push((range(offsets)?, types.bytes().map(|digit| (digit - b'0') as i8).collect::<Vec<_>>()));
@@ -293,7 +299,8 @@ fn state_batch(text: &str) -> Result<StateBatch> {
 }
 
 fn text(offsets: &Range<Offset>) -> String {
-    let (first, last) = (offsets.start, offsets.end - 1);
+    let first = offsets.start;
+    let last = offsets.end - 1;
     if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
 

@@ -112,7 +112,8 @@ impl Model {
 
     /// Returns the records that may be delivered, if the window reaches them.
     pub(crate) fn deliverable(&self) -> Vec<Offset> {
-        let (mut open_keys, mut found) = (BTreeSet::new(), Vec::new());
+        let mut open_keys = BTreeSet::new();
+        let mut found = Vec::new();
         for (offset, record) in (0..).zip(&self.records).filter(|(_, record)| record.is_open()) {
             let waits = record.key.is_some_and(|key| !open_keys.insert(key)) && self.settings.orders_keys;
             let is_free = matches!(record.phase, Phase::Free(from) if from <= self.now);
@@ -125,7 +126,8 @@ impl Model {
 
     /// Ends or extends the locks whose time has come.
     pub(crate) fn expire(&mut self) {
-        let (now, settings) = (self.now, &self.settings);
+        let now = self.now;
+        let settings = &self.settings;
         for record in &mut self.records {
             let Phase::Held { member, since, until } = record.phase else { continue };
             let limit = since + i64::from(settings.max_lock_ms);

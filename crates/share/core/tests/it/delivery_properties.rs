@@ -181,8 +181,9 @@ impl World {
 
     /// Checks that a fetch gets the first deliverable records, within its limit and the window.
     fn fetch(&mut self, member: u8, max: i64, is_exact: bool, batches: usize) {
-        let (now, known_end, deliverable) =
-            (self.model.now, self.core.numbers().end, self.model.deliverable());
+        let now = self.model.now;
+        let known_end = self.core.numbers().end;
+        let deliverable = self.model.deliverable();
         let mode = if is_exact { AcquireMode::Records } else { AcquireMode::Batches { range_size: 4 } };
         let mut fetch = Acquisition::new(member.to_string().into(), max, mode, Millis(now));
         let sent = self.log.serve(&mut self.core, &mut fetch, batches);

@@ -27,7 +27,8 @@ impl Queue {
         }
         if !state.is_checking && std::mem::take(&mut state.wants_check) {
             state.is_checking = true;
-            let (state_epoch, start) = (state.core.state_epoch(), state.core.stored_start());
+            let state_epoch = state.core.state_epoch();
+            let start = state.core.stored_start();
             runtime.spawn(self.clone().compare_state(state_epoch, start, state.has_stored_finished));
         }
     }
@@ -91,7 +92,9 @@ impl Queue {
             state.is_writing_letters = !letters.is_empty();
             state.is_writing_letters.then(|| (letters, state.core.settings().dead_letters.clone()))
         };
-        let (mut pause, mut last_problem, counts) = (None, String::new(), &self.deliveries.counts);
+        let mut pause = None;
+        let mut last_problem = String::new();
+        let counts = &self.deliveries.counts;
         while let Some((letters, settings)) = self.change(next).flatten() {
             let Some(settings) = settings else {
                 let all = DeadLetter { offsets: 0..Offset::MAX, ..letters[0].clone() };

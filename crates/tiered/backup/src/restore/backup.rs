@@ -85,7 +85,8 @@ impl Backup {
         newest: &Newest,
         damage: &mut Vec<String>,
     ) -> Result<(), String> {
-        let (life, rest) = (self.life, newest.values().copied().filter(|name| name.part != Part::Metadata));
+        let life = self.life;
+        let rest = newest.values().copied().filter(|name| name.part != Part::Metadata);
         let read = |name: Name| async move { (name, get(bucket, life, name).await) };
         // The order of the names matters: `Part::Valid` comes after the parts that it names.
         let mut objects = stream::iter(rest).map(read).buffered(PARALLEL_READS);
@@ -152,7 +153,8 @@ pub(super) fn choose(mut all: Vec<Backup>) -> Result<Backup, String> {
     }
     let mut lines = vec!["the bucket has backups of several clusters. Choose one:".to_owned()];
     for Backup { life, cluster_id, image, last_round, .. } in &all {
-        let (topics, time) = (image.topics.len(), show_time(*last_round));
+        let topics = image.topics.len();
+        let time = show_time(*last_round);
         lines.push(format!("  --from {life}   cluster {cluster_id}, {topics} topics, last written {time}"));
     }
     Err(lines.join("\n"))

@@ -51,7 +51,8 @@ impl Chain {
         let mut epochs = LeaderEpochs::new(epochs.iter().chain(&last.epochs).copied());
         epochs.truncate_to(end);
         let mut lineage = Lineage { epochs, log_start, local_start: end, log_end: end };
-        let (partition, mut catalog) = (last.partition, Catalog::default());
+        let partition = last.partition;
+        let mut catalog = Catalog::default();
         chain.records().for_each(|record| catalog.apply(record));
         let links: Vec<_> = catalog.of(partition).chain(&lineage, log_start).collect();
 

@@ -155,7 +155,8 @@ impl Plan {
     /// # Panics
     /// If `dirs` lacks a log dir of the target.
     pub fn write_logs(&self, target: &Target, dirs: &[LogDir], progress: Progress<'_>) -> Result<(), String> {
-        let (partitions, mut internal) = (self.placed(target), self.internal_records(target.now)?);
+        let partitions = self.placed(target);
+        let mut internal = self.internal_records(target.now)?;
         for partition in &partitions {
             let head =
                 self.chains.get(&partition.old).map(|chain| &chain.head).filter(|head| head.local_start > 0);
@@ -178,7 +179,8 @@ impl Plan {
         for topic in self.topics() {
             let topic_id = if &*topic.name == REMOTE_METADATA_TOPIC { target.life } else { topic.id };
             for partition in 0..self.partition_count(topic) {
-                let (old, number) = (TopicPartitionId { topic: topic.id, partition }, placed.len());
+                let old = TopicPartitionId { topic: topic.id, partition };
+                let number = placed.len();
                 // Clients choose the epochs of their commits, so those may be near the limit.
                 let leader_epoch = self.newest_epoch(old).min(LeaderEpoch::MAX / 2) + SKIPPED_EPOCHS;
                 placed.push(Placed { topic, old, topic_id, number, leader_epoch });
@@ -224,7 +226,8 @@ fn abort_markers(head: &RemoteHead, now: Millis) -> Vec<Bytes> {
 }
 
 fn batches(entries: &[Entry], now: Millis) -> Vec<Bytes> {
-    let (mut batches, mut batch) = (Vec::new(), BatchBuilder::new(0));
+    let mut batches = Vec::new();
+    let mut batch = BatchBuilder::new(0);
     for (at, (key, value)) in entries.iter().enumerate() {
         batch.append(now.0, key.as_deref(), value.as_deref(), &[]);
         if batch.size_in_bytes() >= BATCH_BYTES || at + 1 == entries.len() {

@@ -33,7 +33,8 @@ pub(super) fn find_manifests<'a>(
     listing: &'a Listing,
     tiered: &BTreeMap<String, &'a Topic>,
 ) -> (Vec<(&'a str, &'a Topic)>, Vec<String>) {
-    let (mut manifests, mut unknown) = (Vec::new(), BTreeSet::new());
+    let mut manifests = Vec::new();
+    let mut unknown = BTreeSet::new();
     for name in listing.keys().filter(|name| parse_manifest_name(name).is_some()) {
         let parts: Vec<&str> = name.strip_prefix(prefix).unwrap_or_default().split('/').collect();
         // Deeper names belong to clusters with longer prefixes.
@@ -151,7 +152,9 @@ async fn read_chain(
     chain.newest_epoch = newest_epoch;
     if let Some(one) = chain.segments.first() {
         for gap in &chain.gaps {
-            let (topic, partition, last) = (&one.topic, one.partition.partition, gap.end - 1);
+            let topic = &one.topic;
+            let partition = one.partition.partition;
+            let last = gap.end - 1;
             problems.push(format!("{topic}-{partition} has no segment for offsets {} to {last}", gap.start));
         }
     }

@@ -29,7 +29,8 @@ impl Plan {
     }
 
     fn totals(&self, topics: usize) -> Vec<String> {
-        let (security, offsets) = (&self.image().security, &self.backup.offsets);
+        let security = &self.image().security;
+        let offsets = &self.backup.offsets;
         let bytes: u64 = self.chains.values().map(|chain| chain.bytes).sum();
         let newest = || self.chains.values().filter_map(|chain| chain.newest_record);
         let records = newest().min().zip(newest().max()).map_or_else(String::new, |(first, last)| {
@@ -108,11 +109,13 @@ impl Plan {
 }
 
 fn partition_line(topic: &Topic, id: TopicPartitionId, chain: &Chain) -> String {
-    let (name, head) = (format!("{}-{}", topic.name, id.partition), &chain.head);
+    let name = format!("{}-{}", topic.name, id.partition);
+    let head = &chain.head;
     match chain.newest_record.map(show_time) {
         None => format!("  {name}: no records, continues at offset {}", head.local_start),
         Some(time) => {
-            let (first, last) = (head.log_start, head.local_start - 1);
+            let first = head.log_start;
+            let last = head.local_start - 1;
             format!("  {name}: offsets {first} to {last}, {} bytes, up to {time}", chain.bytes)
         }
     }

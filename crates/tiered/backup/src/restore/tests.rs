@@ -75,7 +75,8 @@ fn reports_gap_when_only_a_replaced_leader_has_offsets() {
 
 #[test]
 fn takes_newest_object_of_each_part() {
-    let (dir, other) = (one_backup("p/", TIERED.topic), one_backup("p/", TopicId(Uuid::from_u128(8))));
+    let dir = one_backup("p/", TIERED.topic);
+    let other = one_backup("p/", TopicId(Uuid::from_u128(8)));
     let names =
         [format!("{dir}metadata.9.500"), format!("{dir}metadata.10.20"), format!("{other}valid-1.0.9")];
     let lives = backup::lives("p/", &names.into_iter().map(|name| (name, 1)).collect());
@@ -102,7 +103,9 @@ fn plan(offsets: Vec<Record>) -> Plan {
     let configs = ["t", TRANSACTIONS_TOPIC].map(|name| config(ResourceType::TOPIC, name, "preallocate"));
     let backup = Backup { image: image(records.chain(configs)), offsets, ..Backup::default() };
     let chains = BTreeMap::from([(TIERED, chain(vec![segment(0..10, 1)], &[(1, 0)], 0))]);
-    let (unknown, damage, expired) = (Vec::new(), Vec::new(), Vec::new());
+    let unknown = Vec::new();
+    let damage = Vec::new();
+    let expired = Vec::new();
     let mut plan = Plan { backup, chains, unknown, damage, expired, lowered: 0, dropped: 0 };
     plan.fit_offsets();
     plan
@@ -164,7 +167,8 @@ fn skips_producer_ids_when_segments_have_later_ones() {
 
 #[test]
 fn places_all_partitions_on_the_first_node() {
-    let (life, dir) = (TopicId(Uuid::from_u128(500)), Uuid::from_u128(600));
+    let life = TopicId(Uuid::from_u128(500));
+    let dir = Uuid::from_u128(600);
     let target = Target { node: 5, others: vec![6, 7, 8], dirs: vec![dir], life, now: Millis(0) };
     let facts = plan(Vec::new()).metadata(&target);
     assert!(ottla_metadata::records::encode(&facts, Millis(0)).is_ok());

@@ -84,7 +84,8 @@ impl IndexBuilder {
         // Kafka takes the last time entry for the segment's greatest timestamp.
         self.index_time();
         self.digests.put_u32(self.digest);
-        let (snapshot, epochs) = (producers.kafka_snapshot(), parts::write_epochs(epochs));
+        let snapshot = producers.kafka_snapshot();
+        let epochs = parts::write_epochs(epochs);
         let aborted = parts::write_aborted(aborted);
         let all: [&[u8]; 6] =
             [&self.offsets, &self.times, &snapshot, epochs.as_bytes(), &aborted, &self.digests];

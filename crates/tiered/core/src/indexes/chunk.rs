@@ -92,7 +92,9 @@ impl Chunk {
         if bytes.len() as u64 != end - start {
             return Err(FormatError(format!("the range {start}..{end} has come with {} bytes", bytes.len())));
         }
-        let (mut at, mut lowest, mut has_indexed) = (0, self.offsets.start, self.indexed.is_none());
+        let mut at = 0;
+        let mut lowest = self.offsets.start;
+        let mut has_indexed = self.indexed.is_none();
         let mut headers = self.digests.map(|(before, _)| before);
         while at < bytes.len() {
             let header = self.check_batch(segment, bytes, at, lowest).map_err(|fault| {

@@ -38,7 +38,8 @@ fn absolute(segment: &RemoteSegment, relative: u32) -> Option<Offset> {
 /// Reads an offset index: an `i32` offset and an `i32` position per entry.
 pub(super) fn read_offsets(bytes: &[u8], segment: &RemoteSegment) -> Result<Vec<Entry>, FormatError> {
     let read = |mut entry: &[u8]| {
-        let (offset, position) = (absolute(segment, entry.get_u32())?, entry.get_u32());
+        let offset = absolute(segment, entry.get_u32())?;
+        let position = entry.get_u32();
         (position < segment.size).then_some(Entry { offset, position: position.into() })
     };
     let all: Option<Vec<Entry>> = entries::<8>(bytes).and_then(|all| all.map(read).collect());
@@ -81,7 +82,8 @@ pub(super) fn read_epochs(bytes: &[u8]) -> Result<Vec<(LeaderEpoch, Offset)>, Fo
 
 fn parse_epochs(bytes: &[u8]) -> Option<Vec<(LeaderEpoch, Offset)>> {
     let mut lines = str::from_utf8(bytes).ok()?.lines();
-    let (version, count) = (lines.next()?, lines.next()?.parse::<usize>().ok()?);
+    let version = lines.next()?;
+    let count = lines.next()?.parse::<usize>().ok()?;
     let mut epochs = Vec::new();
     for line in lines {
         let (epoch, start) = line.split_once(' ')?;

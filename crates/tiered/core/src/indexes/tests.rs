@@ -39,7 +39,8 @@ impl Copied {
     /// Copies batches of one record. Each has a gap of offsets before it, a timestamp and the size of its
     /// value.
     fn new(records: &[(i64, i64, usize)]) -> Self {
-        let (mut log, mut end) = (Vec::new(), 100i64);
+        let mut log = Vec::new();
+        let mut end = 100i64;
         for (gap, timestamp, size) in records {
             let mut batch = BatchBuilder::new(end + gap).leader_epoch(3);
             let value = vec![7; *size];
@@ -49,7 +50,8 @@ impl Copied {
         let mut builder = IndexBuilder::new(100);
         batches(Bytes::from(log.clone())).for_each(|batch| builder.add(&batch.expect("a batch").header));
         let encoded = builder.finish(&[(1, 0), (3, 80)], &ProducerTable::default(), &[ABORTED]);
-        let (size, epochs) = (log.len() as u32, vec![(3, 100)]);
+        let size = log.len() as u32;
+        let epochs = vec![(3, 100)];
         let segment =
             RemoteSegment { offsets: 100..end, size, epochs, has_no_aborts: false, ..samples::segment() };
         let manifest = Manifest::decode(&Manifest::encode(&segment, &encoded)).expect("our manifest");
@@ -116,7 +118,8 @@ fn accepts_older_epochs_only_before_the_log_start() {
 
 #[test]
 fn refuses_objects_when_they_are_of_another_segment() {
-    let (own, other) = (Copied::new(&[(0, 1, 10)]), Copied::new(&[(0, 2, 10)]));
+    let own = Copied::new(&[(0, 1, 10)]);
+    let other = Copied::new(&[(0, 2, 10)]);
     assert!(own.indexes(&other.object).is_err());
     assert!(read(&own.segment, &own.indexes(&own.object).expect("our indexes"), &other.log).is_err());
     let renamed = RemoteSegment { id: crate::SegmentId::default(), ..own.segment };

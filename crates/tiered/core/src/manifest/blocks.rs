@@ -41,7 +41,8 @@ impl Blocks {
         if from.try_get_u32().ok()? != count {
             return None;
         }
-        let (mut bounds, mut end) = (vec![0], 0u32);
+        let mut bounds = vec![0];
+        let mut end = 0u32;
         if count > 1 {
             let smallest = from.try_get_u32().ok()?;
             let width = from.try_get_u8().ok().filter(|width| (1..=4).contains(width))?;

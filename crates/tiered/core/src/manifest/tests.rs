@@ -75,7 +75,8 @@ fn refuses_block_when_it_has_another_size() {
 proptest! {
     #[test]
     fn decompresses_any_range(a in 0..=616usize, b in 0..=616usize) {
-        let (start, end) = (a.min(b), a.max(b));
+        let start = a.min(b);
+        let end = a.max(b);
         let bytes = read(&decode(ZSTD_MANIFEST), ZSTD, start as u64..end as u64);
         prop_assert_eq!(bytes, Ok(Bytes::from_static(&PLAIN[start..end])));
     }

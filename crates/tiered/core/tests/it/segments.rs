@@ -43,7 +43,8 @@ pub(crate) fn segment(id: u128, offsets: Range<Offset>, epochs: &[(LeaderEpoch, 
 }
 
 pub(crate) fn change(id: u128, state: SegmentState) -> Record {
-    let (id, topic) = (SegmentId(Uuid::from_u128(id)), "orders".into());
+    let id = SegmentId(Uuid::from_u128(id));
+    let topic = "orders".into();
     Record::Changed(Change { id, topic, partition: PARTITION, state, custom: None, broker: 1, at: Millis(0) })
 }
 
@@ -100,8 +101,8 @@ impl Script {
             // log <offsets> <epoch>@<offset>... [local=<offset>] [stable=<offset>]
             ("log", [offsets, epochs @ ..]) => {
                 let Range { start: log_start, end: log_end } = parse_range(offsets)?;
-                let (epochs, local_start) =
-                    (LeaderEpochs::new(parse_epochs(epochs)?), number("local", log_start)?);
+                let epochs = LeaderEpochs::new(parse_epochs(epochs)?);
+                let local_start = number("local", log_start)?;
                 self.lineage = Lineage { epochs, log_start, local_start, log_end };
                 self.last_stable_offset = number("stable", log_end)?;
             }
@@ -121,7 +122,8 @@ impl Script {
         words: &[&str],
         number: &mut impl FnMut(&str, i64) -> Outcome<i64>,
     ) -> Outcome<String> {
-        let (segments, lineage) = (self.catalog.of(PARTITION), &self.lineage);
+        let segments = self.catalog.of(PARTITION);
+        let lineage = &self.lineage;
         let log = LocalLog { lineage, segments: &self.local, last_stable_offset: self.last_stable_offset };
         Ok(match (name, words) {
             ("list", []) => join(segments.all().map(|(segment, state)| show(segment, state))),

@@ -173,8 +173,11 @@ impl Tracked {
         tiering: TopicTiering,
         now: Millis,
     ) -> [Option<Work>; 2] {
-        let (config, wall, local) = (shared.replicas.config(), shared.clock.wall(), local(log));
-        let (interval_ms, max_delay_ms) = (config.remote.task_interval_ms, config.remote.copy_max_delay_ms);
+        let config = shared.replicas.config();
+        let wall = shared.clock.wall();
+        let local = local(log);
+        let interval_ms = config.remote.task_interval_ms;
+        let max_delay_ms = config.remote.copy_max_delay_ms;
         self.next_look = last_tick(now, interval_ms).plus(interval_ms);
         let uncopied: &[StoredSegment] =
             if tiering.copies { local.segments_from(segments.copied_end(&log.lineage)) } else { &[] };
@@ -205,7 +208,8 @@ impl Tracked {
             remote: Amount::of(segments.all().map(|(segment, _)| u64::from(segment.size))),
             ..Progress::default()
         };
-        let (topic, uncopied_since) = (Arc::clone(&self.replica.name().topic), oldest.map(|(_, seen)| seen));
+        let topic = Arc::clone(&self.replica.name().topic);
+        let uncopied_since = oldest.map(|(_, seen)| seen);
         let measured = Measured { topic, amounts, uncopied_since, behind_since: self.behind_since };
         shared.progress.lock().insert(self.replica.id(), measured);
         [copy, (log_start > log.lineage.log_start || !obsolete.is_empty()).then_some(Work::Expire)]

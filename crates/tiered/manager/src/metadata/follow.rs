@@ -43,7 +43,9 @@ struct Decoded {
 impl MetadataLog {
     /// Follows the topic and its leaders. Never returns.
     pub(crate) async fn follow(self: &Arc<Self>, image: &Arc<ImageCell>) {
-        let (mut images, mut known, mut tasks) = (image.watch(), (TopicId::ZERO, Vec::new()), JoinSet::new());
+        let mut images = image.watch();
+        let mut known = (TopicId::ZERO, Vec::new());
+        let mut tasks = JoinSet::new();
         let mut image = images.get();
         loop {
             let current = leaders(&image);
@@ -83,7 +85,8 @@ impl MetadataLog {
 
     async fn follow_leader(self: Arc<Self>, followed: Arc<Followed>, leader: NodeId, indexes: Vec<i32>) {
         let source = Source::new(&self, followed.topic, leader);
-        let (mut failures, mut trouble) = (0, Trouble::default());
+        let mut failures = 0;
+        let mut trouble = Trouble::default();
         let positions = || -> Vec<Wanted> {
             indexes
                 .iter()
@@ -92,12 +95,14 @@ impl MetadataLog {
         };
         let unready = || indexes.iter().filter(|&&index| !followed.part(index).read().is_ready).count();
         loop {
-            let (wanted, was_unready) = (positions(), unready());
+            let wanted = positions();
+            let was_unready = unready();
             let result = match source.read(&wanted, was_unready == 0).await {
                 Ok(reads) => self.apply_all(&followed, reads),
                 Err(reason) => Err(reason),
             };
-            let (has_moved, got_ready) = (positions() != wanted, unready() < was_unready);
+            let has_moved = positions() != wanted;
+            let got_ready = unready() < was_unready;
             if has_moved || got_ready {
                 self.applied.send_replace(());
             }

@@ -97,7 +97,9 @@ impl<'a> Source<'a> {
     }
 
     async fn read_here(&self, wanted: &[Wanted], wait_ms: u16) -> Vec<(Wanted, Read)> {
-        let (poll, mut is_idle, mut reads) = (LongPoll::new(1), true, Vec::new());
+        let poll = LongPoll::new(1);
+        let mut is_idle = true;
+        let mut reads = Vec::new();
         for &one in wanted {
             let id = TopicPartitionId { topic: self.topic, partition: one.index };
             let read =
@@ -121,7 +123,8 @@ impl<'a> Source<'a> {
     }
 
     async fn fetch(&self, wanted: &[Wanted], wait_ms: u16) -> Result<Vec<(Wanted, Read)>, String> {
-        let (leader, listener) = (self.leader, &self.log.listener);
+        let leader = self.leader;
+        let listener = &self.log.listener;
         let peer = self.connections.to_broker(&self.log.replicas.image(), leader, listener);
         let peer = peer.ok_or_else(|| format!("broker {leader} has no listener {listener}. Add it"))?;
         let request = fetch_request(self.topic, wanted, wait_ms);
@@ -165,7 +168,8 @@ fn read_replica(replica: &Arc<Replica>, from: Position, high_watermark: Offset) 
     if checked.error != ErrorCode::NONE {
         return Err(checked.error);
     }
-    let (mut batches, mut bytes) = (Vec::new(), 0);
+    let mut batches = Vec::new();
+    let mut bytes = 0;
     if from.next < high_watermark {
         for batch in replica.batches(from.next) {
             let batch = batch.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;

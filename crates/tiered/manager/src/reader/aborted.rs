@@ -82,7 +82,8 @@ impl Caches {
         (id, read): (Option<ReadId>, &Gathered),
         now: Millis,
     ) -> Answer<Vec<AbortedTransaction>> {
-        let (end, mut aborted) = (read.records.end, Vec::new());
+        let end = read.records.end;
+        let mut aborted = Vec::new();
         let is_complete =
             read.segments.iter().any(|(layout, offsets)| collect(layout, offsets, end, &mut aborted));
         if !is_complete && let Some((layout, offsets)) = read.segments.last() {

@@ -107,8 +107,11 @@ pub(super) struct Cache<K, V, J> {
 
 impl<K, V, J> Default for Cache<K, V, J> {
     fn default() -> Self {
-        let (limits, effects) = (Limits::default(), Effects::default());
-        let (entries, queue, refused) = (HashMap::new(), VecDeque::new(), BTreeSet::new());
+        let limits = Limits::default();
+        let effects = Effects::default();
+        let entries = HashMap::new();
+        let queue = VecDeque::new();
+        let refused = BTreeSet::new();
         Self { limits, effects, entries, queue, refused, bytes: 0, spent_bytes: 0, running: 0 }
     }
 }
@@ -397,7 +400,8 @@ mod tests {
 
     #[test]
     fn pauses_longer_when_damage_stays() {
-        let (mut cache, mut now) = (cache(2), START);
+        let mut cache = cache(2);
+        let mut now = START;
         for pause in [500, 1000, 2000, 4000, 8000, 8000] {
             assert!(demand(&mut cache, 1, now).is_pending());
             cache.finish(1, Err(Failure::Damage), now);

@@ -104,7 +104,8 @@ impl Caches {
     }
 
     fn chunk(&mut self, layout: &Arc<Layout>, number: usize, now: Millis) -> Answer<Arc<Batches>> {
-        let (segment, job) = (&layout.segment, (layout, layout.chunk_bytes(number)));
+        let segment = &layout.segment;
+        let job = (layout, layout.chunk_bytes(number));
         self.chunks.demand((segment.id, number), job, segment.partition, now).map_err(Unreadable::from)
     }
 
@@ -134,7 +135,8 @@ impl Caches {
 
     /// Returns the numbers of the chunks that may have records at or after `offset`.
     fn chunks_from(&mut self, layout: &Layout, offset: Offset, now: Millis) -> Range<usize> {
-        let (mut first, count) = (layout.indexes.chunk_of_offset(offset), layout.indexes.chunks.len());
+        let mut first = layout.indexes.chunk_of_offset(offset);
+        let count = layout.indexes.chunks.len();
         while first < count && self.is_before((layout.segment.id, first), offset, now) {
             first += 1;
         }
@@ -203,7 +205,8 @@ impl Caches {
         now: Millis,
     ) -> Answer<bool> {
         for number in self.chunks_from(layout, offsets.start, now) {
-            let (id, is_first) = ((layout.segment.id, number), out.bytes == 0);
+            let id = (layout.segment.id, number);
+            let is_first = out.bytes == 0;
             if !is_first && self.chunks.peek(id, now).is_none() {
                 return Poll::Ready(Ok(false));
             }
@@ -236,7 +239,8 @@ impl Caches {
             served.map_or((from, 0), |served| (served.records.end.max(from), served.bytes as u64));
         let window =
             self.streams.note(first.segment.partition, (from, next), bytes, self.chunks.limits.bytes, now);
-        let (mut distance, mut may_start) = (0, true);
+        let mut distance = 0;
+        let mut may_start = true;
         // Chunks can only be requested when their layout is there, so layouts are read twice as far ahead.
         for Found { segment, offsets } in chain.found.iter().filter(|found| found.offsets.end > next) {
             if distance > 2 * window || !self.layouts.read_ahead(segment.id, layout_job(segment), now) {

@@ -34,7 +34,8 @@ fn until_gap<'a>(
     log: &'a Lineage,
     from: Offset,
 ) -> impl Iterator<Item = Result<Found, Range<Offset>>> + 'a {
-    let (mut chain, mut next) = (segments.chain(log, from), from);
+    let mut chain = segments.chain(log, from);
+    let mut next = from;
     std::iter::from_fn(move || {
         (next < log.local_start).then(|| match chain.next() {
             Some(found) if found.offsets.start == next => {
@@ -66,7 +67,8 @@ pub(super) fn next_segment(
 impl Chain {
     /// Returns the chain that begins at `from`.
     pub(super) fn new(segments: &Segments, log: &Lineage, from: Offset) -> Self {
-        let (mut chain, mut bytes) = (Self { found: Vec::new(), end: from, gap: None }, 0);
+        let mut chain = Self { found: Vec::new(), end: from, gap: None };
+        let mut bytes = 0;
         for step in until_gap(segments, log, from) {
             let found = match step {
                 Ok(found) => found,

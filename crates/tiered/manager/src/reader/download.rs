@@ -60,7 +60,8 @@ impl Reader {
     }
 
     async fn load_layout(&self, segment: &Arc<RemoteSegment>) -> Result<Layout, Failed> {
-        let (names, segment) = (self.names(segment)?, Arc::clone(segment));
+        let names = self.names(segment)?;
+        let segment = Arc::clone(segment);
         let (manifest, indexes) = tokio::try_join!(
             self.bucket.get(&names.manifest, MAX_MANIFEST_BYTES),
             self.bucket.get(&names.indexes, MAX_INDEXES_BYTES)
@@ -75,7 +76,8 @@ impl Reader {
     }
 
     async fn load_chunk(&self, layout: &Arc<Layout>, number: usize) -> Result<Batches, Failed> {
-        let (name, layout) = (self.names(&layout.segment)?.log, Arc::clone(layout));
+        let name = self.names(&layout.segment)?.log;
+        let layout = Arc::clone(layout);
         let range = layout.manifest.stored_range(layout.indexes.chunks[number].bytes.clone());
         let bytes = range.end.saturating_sub(range.start);
         // Compression never makes a segment much larger.

@@ -50,7 +50,8 @@ impl Batches {
     /// Unpacks and checks the downloaded bytes of a chunk. This reads each byte, so no worker may call it.
     pub(super) fn verify(layout: &Layout, number: usize, stored: Bytes) -> Result<Self, FormatError> {
         let chunk = &layout.indexes.chunks[number];
-        let (bytes, mut marks) = (layout.manifest.unpack(chunk.bytes.clone(), stored)?, Vec::new());
+        let bytes = layout.manifest.unpack(chunk.bytes.clone(), stored)?;
+        let mut marks = Vec::new();
         chunk.verify(&layout.segment, &bytes, |position, header| {
             marks.push(Mark {
                 offsets: header.base_offset..header.next_offset(),

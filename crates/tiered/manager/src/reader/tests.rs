@@ -48,7 +48,8 @@ impl World {
 
     /// Adds a segment with a batch per offset. The timestamp of a record is ten times its offset.
     fn add(&mut self, offsets: Range<Offset>) {
-        let (mut builder, mut log) = (IndexBuilder::new(offsets.start), Vec::new());
+        let mut builder = IndexBuilder::new(offsets.start);
+        let mut log = Vec::new();
         for offset in offsets.clone() {
             let producer = Producer { id: 1, epoch: 0, base_sequence: offset as i32 };
             let batch = BatchBuilder::new(offset).leader_epoch(0).producer(producer);
@@ -125,7 +126,8 @@ impl World {
 
     /// Returns the offsets of all remote records, as a consumer gets them.
     fn consume(&mut self, max_bytes: usize) -> Vec<Offset> {
-        let (mut all, mut next) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut next = 0;
         while next < self.log.local_start {
             let records = self.read(next, max_bytes).expect("records");
             assert!(records.end > next);

@@ -57,9 +57,11 @@ fn round_up(value: f32) -> f32 {
 }
 
 fn line(points: &Series, now: u32, seconds: u32, top: f32) -> String {
-    let (mut path, mut last) = (String::new(), None);
+    let mut path = String::new();
+    let mut last = None;
     for (time, value) in points.range(now.saturating_sub(seconds)..) {
-        let (x, y) = (SIZE.0 - now.saturating_sub(*time) * SIZE.0 / seconds, SIZE.1 * (1.0 - value / top));
+        let x = SIZE.0 - now.saturating_sub(*time) * SIZE.0 / seconds;
+        let y = SIZE.1 * (1.0 - value / top);
         // A line without a length is drawn as a dot.
         let _ = match last.replace(*time).is_some_and(|last| time - last < GAP) {
             true => write!(path, "L{x} {y:.0}"),

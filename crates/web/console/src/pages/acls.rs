@@ -56,7 +56,8 @@ fn kind_of(code: i8) -> ResourceKind {
 
 impl Acl {
     fn given(visit: &Visit) -> Result<Self> {
-        let (kind, principal) = (kind_of(visit.number("kind")?.unwrap_or(0)), visit.or("principal", "NAME"));
+        let kind = kind_of(visit.number("kind")?.unwrap_or(0));
+        let principal = visit.or("principal", "NAME");
         Ok(Self {
             principal: if principal.contains(':') {
                 principal.to_owned()
@@ -87,8 +88,8 @@ impl Acl {
     }
 
     fn words(&self) -> String {
-        let (operation, prefix) =
-            (operation_name(self.operation), if self.is_prefix { " with the prefix" } else { "" });
+        let operation = operation_name(self.operation);
+        let prefix = if self.is_prefix { " with the prefix" } else { "" };
         format!(
             "{} {} {operation} on {}{prefix} {} from host {}",
             self.permission(),
@@ -100,10 +101,10 @@ impl Acl {
     }
 
     fn command(&self, visit: &Visit, verb: &[&str]) -> String {
-        let (who, from) =
-            (format!("--{}-principal", self.permission()), format!("--{}-host", self.permission()));
-        let (operation, option) =
-            (operation_name(self.operation), KINDS.iter().find(|it| it.0 == self.kind).map_or("", |it| it.1));
+        let who = format!("--{}-principal", self.permission());
+        let from = format!("--{}-host", self.permission());
+        let operation = operation_name(self.operation);
+        let option = KINDS.iter().find(|it| it.0 == self.kind).map_or("", |it| it.1);
         let mut words =
             [verb, &[&who, &self.principal, &from, &self.host, "--operation", &operation, option]].concat();
         words.extend((self.kind != ResourceKind::Cluster).then_some(self.name.as_str()));
@@ -112,7 +113,8 @@ impl Acl {
     }
 
     fn removal_url(&self) -> String {
-        let (kind, operation) = ((self.kind as i8).to_string(), self.operation.to_string());
+        let kind = (self.kind as i8).to_string();
+        let operation = self.operation.to_string();
         let mut parameters = vec![
             ("principal", &*self.principal),
             ("kind", &kind),
@@ -217,7 +219,8 @@ pub(crate) async fn check(visit: &Visit) -> Result<Reply> {
         Some(authorizer) => {
             // The answer tells as much as the ACLs, so the user must be allowed to read them.
             describe(visit.client()).await?;
-            let (asked, authorizer) = (Acl::given(visit)?, authorizer.load());
+            let asked = Acl::given(visit)?;
+            let authorizer = authorizer.load();
             let host = visit
                 .or("host", "127.0.0.1")
                 .trim()
@@ -240,9 +243,11 @@ pub(crate) async fn check(visit: &Visit) -> Result<Reply> {
                 }
                 Rule::Default => "No ACL allows it.".into(),
                 Rule::Acl(it) => {
-                    let (principal, name, host) =
-                        (it.principal.to_string(), it.resource_name.to_string(), it.host.to_string());
-                    let (is_prefix, allows) = (it.pattern_type == PREFIXED, verdict.allowed);
+                    let principal = it.principal.to_string();
+                    let name = it.resource_name.to_string();
+                    let host = it.host.to_string();
+                    let is_prefix = it.pattern_type == PREFIXED;
+                    let allows = verdict.allowed;
                     let acl = Acl {
                         principal,
                         kind: asked.kind,

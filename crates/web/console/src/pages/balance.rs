@@ -79,7 +79,8 @@ pub(crate) fn progress(visit: &Visit) -> Markup {
         // An error may name a topic that other users may not see.
         return html! { @if job.owner == visit.user { (html::alert(*tone, &html! { (text) })) } };
     }
-    let (Progress { finished, moves_left, bytes_left, .. }, (copied, took_ms)) = (&job.progress, job.copied);
+    let Progress { finished, moves_left, bytes_left, .. } = &job.progress;
+    let (copied, took_ms) = job.copied;
     let share = if copied + bytes_left > 0 {
         copied as f64 / (copied + bytes_left) as f64
     } else {
@@ -103,8 +104,8 @@ pub(crate) fn progress(visit: &Visit) -> Markup {
 }
 
 pub(crate) async fn start(visit: &Visit) -> Result<Reply> {
-    let (drained, throttle) =
-        (visit.number::<NodeId>("drain")?, visit.given("throttle").unwrap_or("50MiB").trim());
+    let drained = visit.number::<NodeId>("drain")?;
+    let throttle = visit.given("throttle").unwrap_or("50MiB").trim();
     let limit = visit.given("limit").unwrap_or("85").trim();
     let percent = limit.parse().ok().filter(|percent| (1..=100).contains(percent));
     let goals = Goals {
@@ -192,10 +193,12 @@ fn spawn(visit: &Visit, title: String, goals: Goals, limits: Limits, plan: Plan)
     }
     let progress = Progress { moves_left: plan.moves.len(), bytes_left: plan.bytes(), ..Progress::default() };
     *job = Some(Job { title, owner: visit.user.clone(), progress, ..Job::default() });
-    let (shared, client, drained) =
-        (visit.shared.clone(), visit.new_client(CALL_TIMEOUT), goals.leaving.first().copied());
+    let shared = visit.shared.clone();
+    let client = visit.new_client(CALL_TIMEOUT);
+    let drained = goals.leaving.first().copied();
     tokio::task::spawn_blocking(move || {
-        let (mut onlooker, watch) = (Onlooker(shared.clone()), Watch::new(&client, &*shared.parts.clock));
+        let mut onlooker = Onlooker(shared.clone());
+        let watch = Watch::new(&client, &*shared.parts.clock);
         let Some(outcome) = shared.run(Run::new(watch, goals, limits, &mut onlooker).carry_out(&plan)) else {
             return;
         };

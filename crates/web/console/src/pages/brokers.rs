@@ -30,7 +30,9 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
         cluster::any_report(client, part::STATES),
         cluster::reports(client, part::TOPICS | part::DISKS, None)
     );
-    let (any, reports, quorum) = (any?, reports?, quorum(client).await);
+    let any = any?;
+    let reports = reports?;
+    let quorum = quorum(client).await;
     let live = html! {
         (reports.warning())
         @if !reports.denies(part::DISKS) { (balance::progress(visit)) }

@@ -112,10 +112,11 @@ fn source(entry: &Entry, owner: &Owner<'_>) -> Markup {
 }
 
 async fn change(visit: &Visit, owner: &Owner<'_>, entry: &Entry) -> Result<Reply> {
-    let (name, key) = (entry.name.as_str(), owner.key(entry));
+    let name = entry.name.as_str();
+    let key = owner.key(entry);
     let value = visit.given("value").or(entry.value.as_deref()).unwrap_or_default().trim();
-    let (removes, for_all) =
-        (visit.is_checked("remove"), owner.scope == Scope::Broker && visit.is_checked("all"));
+    let removes = visit.is_checked("remove");
+    let for_all = owner.scope == Scope::Broker && visit.is_checked("all");
     let resource = if for_all { Resource::new(Kind::Broker, "") } else { owner.resource.clone() };
     let shown = if entry.is_sensitive { "SECRET" } else { value };
     let setting = if shown.contains([',', '=']) || shown.is_empty() {

@@ -35,7 +35,9 @@ pub(crate) fn head(visit: &Visit, id: &str) -> Markup {
 }
 
 pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
-    let (client, id, now) = (visit.client(), visit.text("group"), visit.now());
+    let client = visit.client();
+    let id = visit.text("group");
+    let now = visit.now();
     let facts = Facts::gather(client, id).await?;
     let (shown, pages) = html::pages(visit, facts.positions.len());
     let positions = &facts.positions[shown];

@@ -19,7 +19,8 @@ fn page_of(id: &str) -> String {
 }
 
 pub(crate) async fn reset(visit: &Visit) -> Result<Reply> {
-    let (client, id) = (visit.client(), visit.text("group"));
+    let client = visit.client();
+    let id = visit.text("group");
     let facts = Facts::gather(client, id).await?;
     let plan = plan(visit, &facts).await;
     let topics = BTreeSet::from_iter(facts.positions.iter().map(|position| &*position.at.topic));
@@ -72,7 +73,8 @@ pub(crate) async fn reset(visit: &Visit) -> Result<Reply> {
 
 /// Returns the new offsets.
 async fn plan(visit: &Visit, facts: &Facts) -> Result<BTreeMap<TopicPartition, i64>> {
-    let (topic, partition) = (visit.text("topic"), visit.number::<i32>("partition")?);
+    let topic = visit.text("topic");
+    let partition = visit.number::<i32>("partition")?;
     let is_chosen = |it: &&Position| {
         (topic.is_empty() || *it.at.topic == *topic) && partition.is_none_or(|only| only == it.at.partition)
     };
@@ -139,14 +141,15 @@ fn preview(facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -> Markup {
 }
 
 fn command(visit: &Visit, facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -> String {
-    let (at, partition) = (visit.text("at").replace(',', ""), visit.text("partition").trim());
+    let at = visit.text("at").replace(',', "");
+    let partition = visit.text("partition").trim();
     let time =
         html::parse_moment(&at).map_or("TIME".into(), |ms| html::moment(ms).replace(' ', "T") + ".000");
     let topics = by_topic(plan.keys())
         .into_keys()
         .map(|name| if partition.is_empty() { name.into() } else { format!("{name}:{partition}") });
-    let (topics, option): (Vec<String>, _) =
-        (topics.collect(), if facts.listed.kind == "streams" { "--input-topic" } else { "--topic" });
+    let topics: Vec<String> = topics.collect();
+    let option: _ = if facts.listed.kind == "streams" { "--input-topic" } else { "--topic" };
     let mut words = vec!["--reset-offsets", "--group", &facts.listed.id];
     words.extend(topics.iter().flat_map(|topic| [option, topic]));
     match visit.or("to", "earliest") {

@@ -65,7 +65,8 @@ pub(crate) fn table(groups: &[Listed<'_>]) -> Markup {
 
 pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
     let reports = cluster::reports(visit.client(), part::GROUPS, None).await?;
-    let (mut groups, matches) = (all(&reports), html::matcher(visit));
+    let mut groups = all(&reports);
+    let matches = html::matcher(visit);
     let has_any = !groups.is_empty();
     groups.retain(|it| matches(&it.group.id) || it.topics.iter().any(|topic| matches(topic)));
     let (shown, pages) = html::pages(visit, groups.len());

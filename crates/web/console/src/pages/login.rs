@@ -55,7 +55,9 @@ pub(crate) async fn log_in(visit: &Visit) -> Result<Reply> {
 
 /// Checks the password. Returns the id of a new session.
 fn begin(visit: &Visit) -> Result<String> {
-    let (parts, sessions, from) = (&visit.shared.parts, &visit.shared.sessions, visit.address.ip());
+    let parts = &visit.shared.parts;
+    let sessions = &visit.shared.sessions;
+    let from = visit.address.ip();
     if !sessions.lock().attempt(from, parts.clock.ticks()) {
         parts.metrics.console.refused.add(1);
         return Err(Fault::busy("Too many logins have failed. Wait a minute."));

@@ -27,7 +27,8 @@ pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
         cluster::any_report(client, part::DECISIONS),
     );
     let reports = reports?;
-    let (problems, groups) = (problems::find(&topics, &reports, &quorum), groups::all(&reports));
+    let problems = problems::find(&topics, &reports, &quorum);
+    let groups = groups::all(&reports);
     let own = || topics.iter().filter(|topic| !ottla_types::is_internal_topic(&topic.name));
     let lagging: Vec<_> = groups.iter().filter(|group| group.lag > 0).take(SHOWN.0).cloned().collect();
     let live = html! {

@@ -25,7 +25,8 @@ const KEYS: [(&str, &str); 5] = [
 ];
 
 pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
-    let (entries, mut quotas) = (visit.client().quotas(None).await, Vec::new());
+    let entries = visit.client().quotas(None).await;
+    let mut quotas = Vec::new();
     for entry in entries.iter().flatten() {
         let entity: Vec<_> = entry
             .entity
@@ -59,11 +60,13 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
 }
 
 pub(crate) async fn set(visit: &Visit) -> Result<Reply> {
-    let (key, value, removes) =
-        (visit.or("key", KEYS[0].0), visit.text("value").trim(), visit.is_checked("remove"));
+    let key = visit.or("key", KEYS[0].0);
+    let value = visit.text("value").trim();
+    let removes = visit.is_checked("remove");
     let entity: Vec<_> =
         KINDS.iter().map(|kind| (kind, visit.text(kind.0))).filter(|(_, name)| !name.is_empty()).collect();
-    let (setting, mut words) = (format!("{key}={value}"), vec!["--alter"]);
+    let setting = format!("{key}={value}");
+    let mut words = vec!["--alter"];
     for (kind, name) in &entity {
         words.extend(["--entity-type", kind.2]);
         words.extend(if *name == DEFAULT { vec!["--entity-default"] } else { vec!["--entity-name", name] });

@@ -54,11 +54,9 @@ pub(crate) async fn read(client: &Client, at: &TopicPartition, offset: i64) -> R
     let found = source.first(offset, |record, fate| {
         let headers =
             record.headers.take(MAX_HEADERS).map(|it| (it.key.to_vec(), it.value.map(<[u8]>::to_vec)));
-        let (key, value, is_cut) = (
-            record.key.map(<[u8]>::to_vec),
-            record.value.map(<[u8]>::to_vec),
-            record.headers.len() > MAX_HEADERS,
-        );
+        let key = record.key.map(<[u8]>::to_vec);
+        let value = record.value.map(<[u8]>::to_vec);
+        let is_cut = record.headers.len() > MAX_HEADERS;
         (
             Record {
                 offset: record.offset,
@@ -79,10 +77,12 @@ pub(crate) async fn read(client: &Client, at: &TopicPartition, offset: i64) -> R
 }
 
 pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
-    let (name, partition, wanted) =
-        (visit.text("topic"), visit.required("partition")?, visit.required("offset")?);
+    let name = visit.text("topic");
+    let partition = visit.required("partition")?;
+    let wanted = visit.required("offset")?;
     let (record, outcome) = read(visit.client(), &TopicPartition::new(name, partition), wanted).await?;
-    let (index, offset) = (partition.to_string(), record.offset.to_string());
+    let index = partition.to_string();
+    let offset = record.offset.to_string();
     let actions = html! {
         @if record.origin().is_some() {
             (html::action(visit, "Send again", &html::url("/topics/resend", &[("topic", name), ("partition", &index), ("offset", &offset)])))
@@ -128,8 +128,10 @@ pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
 
 fn bytes(name: &str, bytes: Option<&[u8]>, format: &str) -> Markup {
     let Some(all) = bytes else { return html! { h2 { (name) } p.hint { "null" } } };
-    let (shown, is_cut) = (&all[..all.len().min(MAX_SHOWN)], all.len() > MAX_SHOWN);
-    let (json, text) = (show::as_json(shown).filter(|_| !is_cut), show::as_text(shown, is_cut));
+    let shown = &all[..all.len().min(MAX_SHOWN)];
+    let is_cut = all.len() > MAX_SHOWN;
+    let json = show::as_json(shown).filter(|_| !is_cut);
+    let text = show::as_text(shown, is_cut);
     let (kind, content) = match (format, json, text) {
         ("hex", ..) => ("hex", show::as_hex(shown)),
         ("text", ..) => ("text", String::from_utf8_lossy(shown).into_owned()),

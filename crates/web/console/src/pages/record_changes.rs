@@ -56,8 +56,8 @@ pub(crate) async fn write(visit: &Visit) -> Result<Reply> {
 }
 
 pub(crate) async fn resend(visit: &Visit) -> Result<Reply> {
-    let (at, offset) =
-        (TopicPartition::new(visit.text("topic"), visit.required("partition")?), visit.required("offset")?);
+    let at = TopicPartition::new(visit.text("topic"), visit.required("partition")?);
+    let offset = visit.required("offset")?;
     let (letter, fate) = record::read(visit.client(), &at, offset).await?;
     let (origin, first) = letter
         .origin()
@@ -100,7 +100,8 @@ fn command(visit: &Visit, topic: &str, record: &Record) -> String {
     let header = |(key, value): &(Vec<u8>, Option<Vec<u8>>)| {
         Some(format!("{}:{}", text(Some(key), &['\t', ',', ':'])?, text(value.as_deref(), &['\t', ','])?))
     };
-    let (mut parts, mut words) = (Vec::new(), vec!["--topic", topic]);
+    let mut parts = Vec::new();
+    let mut words = vec!["--topic", topic];
     if !record.headers.is_empty() {
         parts.push(record.headers.iter().map(header).collect::<Option<Vec<_>>>().map(|all| all.join(",")));
         words.extend(["--reader-property", "parse.headers=true"]);
@@ -116,14 +117,14 @@ fn command(visit: &Visit, topic: &str, record: &Record) -> String {
     let Some(parts) = parts.into_iter().collect::<Option<Vec<String>>>() else {
         return "# The console producer cannot write line breaks or binary values. Use a client.".into();
     };
-    let (format, parts) =
-        (vec!["%s"; parts.len()].join(r"\t"), parts.iter().map(|part| quoted(part)).collect::<Vec<_>>());
+    let format = vec!["%s"; parts.len()].join(r"\t");
+    let parts = parts.iter().map(|part| quoted(part)).collect::<Vec<_>>();
     format!(r"printf '{format}\n' {} | {}", parts.join(" "), visit.command("kafka-console-producer", &words))
 }
 
 async fn send(visit: &Visit, name: &str, partition: Option<i32>, record: &Record) -> Result<()> {
-    let (topic, random) =
-        (cluster::topic(visit.client(), name).await?, (visit.shared.parts.random)() as usize);
+    let topic = cluster::topic(visit.client(), name).await?;
+    let random = (visit.shared.parts.random)() as usize;
     let count = topic.partitions.len().max(1);
     let index = partition
         .unwrap_or_else(|| record.key.as_ref().map_or(random % count, |key| partition_of(key, count)) as i32);

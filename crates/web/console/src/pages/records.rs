@@ -30,7 +30,9 @@ struct Chosen<'a> {
 }
 
 async fn choose(visit: &Visit) -> Result<Chosen<'_>> {
-    let (client, topic, only) = (visit.client(), visit.text("topic"), visit.number::<i32>("partition")?);
+    let client = visit.client();
+    let topic = visit.text("topic");
+    let only = visit.number::<i32>("partition")?;
     let mut leaders = cluster::leaders([&cluster::topic(client, topic).await?]);
     leaders.retain(|at, _| only.is_none_or(|only| only == at.partition));
     match leaders.len() {
@@ -140,7 +142,8 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
 }
 
 async fn results(visit: &Visit) -> Result<Markup> {
-    let (chosen, text) = (choose(visit).await?, visit.text("q").as_bytes());
+    let chosen = choose(visit).await?;
+    let text = visit.text("q").as_bytes();
     let is_backward = visit.or("from", "newest") == "newest";
     let selected = selection(visit, &chosen).await?;
     let silent: Vec<_> =
@@ -216,7 +219,8 @@ fn tail_url(visit: &Visit, chosen: &Chosen<'_>) -> String {
 
 /// Returns the newest records since the cursor, one page at most.
 pub(crate) async fn tail(visit: &Visit) -> Result<Reply> {
-    let (chosen, seen) = (choose(visit).await?, BTreeMap::from_iter(read_cursor(visit.text("cursor"))));
+    let chosen = choose(visit).await?;
+    let seen = BTreeMap::from_iter(read_cursor(visit.text("cursor")));
     let wanted = chosen
         .spans
         .keys()

@@ -106,7 +106,8 @@ fn pattern(name: &str) -> String {
 }
 
 pub(crate) async fn purge(visit: &Visit) -> Result<Reply> {
-    let (client, name) = (visit.client(), visit.text("topic"));
+    let client = visit.client();
+    let name = visit.text("topic");
     let leaders = cluster::leaders([&cluster::topic(client, name).await?]);
     let entries: Vec<_> =
         leaders.keys().map(|at| json!({ "topic": name, "partition": at.partition, "offset": -1 })).collect();

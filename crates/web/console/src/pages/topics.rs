@@ -45,10 +45,12 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
         cluster::any_report(visit.client(), part::STATES),
         cluster::reports(visit.client(), part::TOPICS, None)
     );
-    let (mut topics, reports) = (topics?.states, reports?);
-    let (uses, matches) = (uses(&reports), html::matcher(visit));
-    let (has_any, is_on) =
-        (topics.iter().any(|topic| !is_internal_topic(&topic.name)), |name| visit.is_checked(name));
+    let mut topics = topics?.states;
+    let reports = reports?;
+    let uses = uses(&reports);
+    let matches = html::matcher(visit);
+    let has_any = topics.iter().any(|topic| !is_internal_topic(&topic.name));
+    let is_on = |name| visit.is_checked(name);
     topics.retain(|topic| matches(&topic.name) && (!is_internal_topic(&topic.name) || is_on("internal")));
     topics.retain(|topic| !is_on("unhealthy") || health(topic).0 != Tone::Good);
     let weight = |it: &TopicUse| {
@@ -106,9 +108,11 @@ pub(crate) fn head(visit: &Visit, name: &str) -> Markup {
 }
 
 pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
-    let (client, name) = (visit.client(), visit.text("topic"));
+    let client = visit.client();
+    let name = visit.text("topic");
     let mut topic = cluster::topic(client, name).await?;
-    let (total, (shown, pages)) = (topic.partitions.len(), html::pages(visit, topic.partitions.len()));
+    let total = topic.partitions.len();
+    let (shown, pages) = html::pages(visit, topic.partitions.len());
     topic.partitions = topic.partitions[shown].to_vec();
     let leaders = cluster::leaders([&topic]);
     let (reports, ranges) =

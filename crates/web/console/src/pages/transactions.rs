@@ -77,7 +77,8 @@ async fn drop_known(client: &Client, at: &TopicPartition, old: &mut Vec<Producer
 
 pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
     let client = visit.client();
-    let (listed, reports) = (open(client).await?, cluster::reports(client, part::UNDECIDED, None).await?);
+    let listed = open(client).await?;
+    let reports = cluster::reports(client, part::UNDECIDED, None).await?;
     let mut ids: Vec<&str> =
         listed.all().flatten().map(|listing| listing.transactional_id.as_str()).collect();
     ids.sort_unstable();
@@ -135,7 +136,8 @@ async fn all_hanging(visit: &Visit, undecided: Vec<TopicPartition>) -> Markup {
 }
 
 pub(crate) async fn abort(visit: &Visit) -> Result<Reply> {
-    let (client, back) = (visit.client(), "/transactions".to_owned());
+    let client = visit.client();
+    let back = "/transactions".to_owned();
     let change = Change { action: "Abort transaction", back, ..Change::default() };
     if let Some(id) = visit.given("id") {
         let change = Change {
@@ -149,10 +151,8 @@ pub(crate) async fn abort(visit: &Visit) -> Result<Reply> {
         };
         return change.offer(visit, async { Ok(client.fence(id).await?) }).await;
     }
-    let (at, start) = (
-        TopicPartition::new(visit.text("topic"), visit.required("partition")?),
-        visit.required::<i64>("offset")?,
-    );
+    let at = TopicPartition::new(visit.text("topic"), visit.required("partition")?);
+    let start = visit.required::<i64>("offset")?;
     let place = [
         "abort",
         "--topic",
@@ -177,7 +177,8 @@ pub(crate) async fn abort(visit: &Visit) -> Result<Reply> {
             let it = found.ok_or_else(|| {
                 Fault::missing("No transaction hangs at this offset. Look at the list again.")
             })?;
-            let (producer_id, producer_epoch) = (it.producer_id.0, it.producer_epoch as i16);
+            let producer_id = it.producer_id.0;
+            let producer_epoch = it.producer_epoch as i16;
             Ok(client
                 .abort(&Abort {
                     at: at.clone(),

@@ -67,7 +67,8 @@ async fn alter(client: &Client, request: AlterUserScramCredentialsRequest) -> Re
 }
 
 pub(crate) async fn set(visit: &Visit) -> Result<Reply> {
-    let (user, (name, hash)) = (visit.text("user"), mechanism(visit));
+    let user = visit.text("user");
+    let (name, hash) = mechanism(visit);
     let setting = format!("{name}=[password=PASSWORD]");
     let change = Change {
         title: "Add a user, or set a password".into(),
@@ -109,7 +110,8 @@ pub(crate) async fn set(visit: &Visit) -> Result<Reply> {
 }
 
 pub(crate) async fn delete(visit: &Visit) -> Result<Reply> {
-    let (user, (name, hash)) = (visit.text("user"), mechanism(visit));
+    let user = visit.text("user");
+    let (name, hash) = mechanism(visit);
     let change = Change {
         title: format!("Delete the user {user}"),
         action: "Delete user",

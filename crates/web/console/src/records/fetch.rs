@@ -45,7 +45,8 @@ impl Source<'_> {
         while !offsets.is_empty() {
             let bytes =
                 (offsets.end - offsets.start).saturating_mul(1024).clamp(FETCH_BYTES.0, FETCH_BYTES.1);
-            let (data, before) = (self.records(offsets.start, bytes as i32).await?, offsets.start);
+            let data = self.records(offsets.start, bytes as i32).await?;
+            let before = offsets.start;
             if before >= data.high_watermark {
                 return Ok(offsets.end);
             }

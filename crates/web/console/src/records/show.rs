@@ -49,7 +49,10 @@ pub(crate) fn as_text(bytes: &[u8], is_cut: bool) -> Option<&str> {
 /// Indents JSON. Keys keep their order, and numbers their digits. `None` for another text.
 pub(crate) fn as_json(bytes: &[u8]) -> Option<String> {
     let text = str::from_utf8(bytes).ok().filter(|text| serde_json::from_str::<IgnoredAny>(text).is_ok())?;
-    let (mut out, mut depth, mut in_string, mut is_escaped) = (String::new(), 0, false, false);
+    let mut out = String::new();
+    let mut depth = 0;
+    let mut in_string = false;
+    let mut is_escaped = false;
     let new_line = |out: &mut String, depth: usize| out.extend(["\n", &"  ".repeat(depth.min(MAX_INDENT))]);
     for c in text.chars() {
         if in_string {

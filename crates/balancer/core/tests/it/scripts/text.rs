@@ -14,7 +14,8 @@ pub(super) fn actions(actions: &Actions) -> Vec<String> {
         let value = setting.value.as_deref().unwrap_or("none");
         settings.entry(&setting.resource).or_default().push_str(&format!(" {key}={value}"));
     }
-    let (mut lines, mut rates) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut lines = Vec::new();
+    let mut rates = BTreeMap::<_, Vec<_>>::new();
     for (resource, values) in settings {
         match resource {
             Resource::Topic(name) => lines.push(format!("set topic {name}:{values}")),
@@ -66,7 +67,8 @@ pub(super) fn cluster(cluster: &Cluster) -> Vec<String> {
             let dir = one.dir.filter(|&dir| dir > 0).map_or(String::new(), |dir| format!("/data{dir}"));
             format!(" {sign}{}{dir}{}", one.broker, if one.in_sync { "" } else { "(behind)" })
         });
-        let (name, replicas) = (topic.name_of(partition), replicas.collect::<String>());
+        let name = topic.name_of(partition);
+        let replicas = replicas.collect::<String>();
         lines.push(format!("{name}:{replicas}, leader {}", partition.leader));
     }
     let topics = cluster.topics.iter().filter(|topic| topic.throttled != Default::default());

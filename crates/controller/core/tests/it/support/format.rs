@@ -173,7 +173,8 @@ pub(crate) fn format_answer(answer: &Answer) -> String {
             let ids = |list: &[BrokerId]| list.iter().map(|id| id.0).collect::<Vec<_>>();
             for topic in &it.topics {
                 for at in &topic.partitions {
-                    let (replicas, adding) = (ids(&at.replicas), ids(&at.adding_replicas));
+                    let replicas = ids(&at.replicas);
+                    let adding = ids(&at.adding_replicas);
                     let more =
                         format!("{replicas:?} adding={adding:?} removing={:?}", ids(&at.removing_replicas));
                     line(&format!("{}-{}", topic.name.as_str(), at.partition_index), 0, None, more);

@@ -142,7 +142,8 @@ fn scram(args: &mut ArgumentConsumer<'_>) -> Result<Command, Box<dyn Error>> {
     let mut request = AlterUserScramCredentialsRequest::default();
     while let Some(change) = args.next_pos() {
         let parts: Vec<&str> = change.split(':').collect();
-        let (name, mechanism) = (parts[0].to_owned().into(), parts[1].parse()?);
+        let name = parts[0].to_owned().into();
+        let mechanism = parts[1].parse()?;
         match parts.get(2) {
             Some(iterations) => request.upsertions.push(
                 ScramCredentialUpsertion::default()
@@ -185,8 +186,10 @@ fn quota(args: &mut ArgumentConsumer<'_>) -> Result<Command, Box<dyn Error>> {
 fn create_token(args: &mut ArgumentConsumer<'_>) -> Result<Command, Box<dyn Error>> {
     use create_delegation_token_request::CreatableRenewers;
     let client = Principal::user(args.next_pos().unwrap_or("ann"));
-    let (owner, kind) = (args.take_key("owner").map(text), text(&key(args, "type", "User".to_owned())?));
-    let (lifetime, length) = (key(args, "lifetime", -1)?, key(args, "length", 0)?);
+    let owner = args.take_key("owner").map(text);
+    let kind = text(&key(args, "type", "User".to_owned())?);
+    let lifetime = key(args, "lifetime", -1)?;
+    let length = key(args, "length", 0)?;
     let renewers = std::iter::from_fn(|| args.next_pos()).map(|name| {
         let name = text(&format!("{name:_<length$}"));
         CreatableRenewers::default().with_principal_type(kind.clone()).with_principal_name(name)

@@ -93,7 +93,8 @@ impl World {
     /// Adds a node with this directory on a new disk. Replaces the node of the same id, if there is one.
     pub fn add_in(&mut self, id: NodeId, directory: Uuid, initial_voters: InitialVoters) {
         let disk = MemoryDisk::default();
-        let (places, faults) = (BTreeSet::new(), Vec::new());
+        let places = BTreeSet::new();
+        let faults = Vec::new();
         self.members.insert(id, Member { disk, directory, initial_voters, core: None, places, faults });
         self.start(id);
     }
@@ -103,7 +104,8 @@ impl World {
     }
 
     pub fn try_start(&mut self, id: NodeId) -> Result<(), Fault> {
-        let (now, max_entries) = (self.now, self.max_entries);
+        let now = self.now;
+        let max_entries = self.max_entries;
         let member = self.members.get_mut(&id).expect("a member");
         let options = Options {
             endpoints: voter(id).endpoints,
@@ -153,7 +155,9 @@ impl World {
         let (Some(core), places) = (member.core.as_mut(), &mut member.places) else { return };
         let mut rng = || next(&mut self.seed);
         let mut ctx = Ctx { now: Millis(self.now), wall: Millis(self.now), rng: &mut rng };
-        let (net, answers, changed) = (&mut self.net, &mut self.answers, &mut self.changed);
+        let net = &mut self.net;
+        let answers = &mut self.answers;
+        let changed = &mut self.changed;
         let settled = core.process(&mut ctx, &mut |output| match output {
             Output::Send(messages) => net.extend(messages),
             Output::Answer(token, answer) => drop(answers.insert(token.0, answer)),
@@ -173,12 +177,14 @@ impl World {
         self.now += 1;
         let arriving: Vec<Message> = self.net.drain(..).collect();
         for message in arriving {
-            let (from, to) = (node_of(message.from).expect("a node"), node_of(message.to).expect("a node"));
+            let from = node_of(message.from).expect("a node");
+            let to = node_of(message.to).expect("a node");
             if self.stalled.contains(&to) {
                 self.held.push(message);
                 continue;
             }
-            let (name, sender_raft_id) = (message.to, message.from);
+            let name = message.to;
+            let sender_raft_id = message.from;
             let snapshot = message.msg_type == MessageType::MsgSnapshot as i32;
             let placed = !self.by_address || self.members[&from].places.contains(&name);
             let arrives = placed
@@ -310,7 +316,8 @@ impl World {
 
     /// Announces a member's address and raft id to all others, as a transport does.
     pub fn introduce(&mut self, id: NodeId) {
-        let (seen, name) = (self.seen(id), self.members[&id].core.as_ref().map(Core::raft_id));
+        let seen = self.seen(id);
+        let name = self.members[&id].core.as_ref().map(Core::raft_id);
         for other in self.members.keys().copied().filter(|other| *other != id).collect::<Vec<_>>() {
             let seen = seen.clone();
             self.with(other, |core, _| core.seen(seen, name));

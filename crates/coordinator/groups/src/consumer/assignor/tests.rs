@@ -146,7 +146,8 @@ proptest! {
         group.assert_complete(&targets);
         group.assert_even(&targets);
         let total = group.partitions.values().sum::<i32>() as usize;
-        let (share, extras) = (total / targets.len(), total % targets.len());
+        let share = total / targets.len();
+        let extras = total % targets.len();
         let had: Vec<usize> =
             group.members.iter().map(|it| it.previous.iter().filter(|id| group.exists(id)).count()).collect();
         let within_share: usize = had.iter().map(|&count| count.min(share)).sum();
@@ -166,7 +167,8 @@ proptest! {
             let ranges: Vec<Vec<i32>> = readers.map(|(_, target)| range_of(target)).collect();
             prop_assert!(ranges.concat().is_sorted());
             for (at, range) in ranges.iter().enumerate() {
-                let (share, extras) = (count as usize / ranges.len(), count as usize % ranges.len());
+                let share = count as usize / ranges.len();
+                let extras = count as usize % ranges.len();
                 prop_assert_eq!(range.len(), share + usize::from(at < extras));
             }
         }

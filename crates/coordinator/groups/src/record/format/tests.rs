@@ -7,7 +7,8 @@ fn unhex(hex: &str) -> Vec<u8> {
 }
 
 fn golden(key: &str, value: Option<&str>, expected: &Record) {
-    let (key, value) = (unhex(key), value.map(unhex));
+    let key = unhex(key);
+    let value = value.map(unhex);
     assert_eq!(Record::decode(&key, value.as_deref()), Ok(Some(expected.clone())));
     let (ours, our_value) = expected.encode().expect("short names");
     assert_eq!(&ours[..], &key[..]);

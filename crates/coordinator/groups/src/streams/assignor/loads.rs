@@ -60,7 +60,8 @@ impl Loads {
     /// Returns members without tasks. A process has the tags of its first member.
     pub(super) fn new(members: &[MemberView<Streams>], tags: &[Arc<str>]) -> Self {
         let mut loads = Self::default();
-        let (mut processes, mut zones) = (BTreeMap::new(), BTreeMap::new());
+        let mut processes = BTreeMap::new();
+        let mut zones = BTreeMap::new();
         let mut known_values: Vec<BTreeMap<Option<&Arc<str>>, usize>> = vec![BTreeMap::new(); tags.len()];
         for (member, view) in members.iter().enumerate() {
             let details = &view.profile.details;

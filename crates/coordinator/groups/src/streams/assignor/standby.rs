@@ -45,7 +45,8 @@ impl Standbys<'_, '_> {
     fn follow_hints(&mut self, source: Source, copies: usize) {
         for task in 0..self.tasks.len() {
             for at in 0..self.tasks[task].hints.len() {
-                let (hint, placed) = (self.tasks[task].hints[at], &self.tasks[task].copies);
+                let hint = self.tasks[task].hints[at];
+                let placed = &self.tasks[task].copies;
                 if hint.source == source && placed.len() < copies && self.loads.is_apart(hint.member, placed)
                 {
                     self.add(task, hint.member);

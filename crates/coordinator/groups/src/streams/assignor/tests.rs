@@ -214,7 +214,8 @@ proptest! {
         group.remember(&before);
         let targets = group.assign();
         let kept: usize = targets.iter().zip(&before).map(|(new, old)| new.intersection(old).count()).sum();
-        let (share, extras) = (owners.len() / before.len(), owners.len() % before.len());
+        let share = owners.len() / before.len();
+        let extras = owners.len() % before.len();
         let within_share: usize = before.iter().map(|old| old.len().min(share)).sum();
         let above_share = before.iter().filter(|old| old.len() > share).count();
         prop_assert_eq!(kept, within_share + above_share.min(extras));

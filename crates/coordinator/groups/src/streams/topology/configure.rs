@@ -75,7 +75,8 @@ fn missing_internal_topics(subtopologies: &Subtopologies, image: &Image) -> Resu
 
 /// Checks the limits that bound assignments, endpoints and the creation of topics.
 fn check_size(subtopologies: &Subtopologies, image: &Image) -> Result<(), Obstacle> {
-    let (mut tasks, mut partitions) = (0_i64, 0_i64);
+    let mut tasks = 0_i64;
+    let mut partitions = 0_i64;
     for subtopology in subtopologies.values() {
         let sources = subtopology.topics.source_topics.iter().filter_map(|name| existing_count(image, name));
         let internal = subtopology.topics.internal_topics().map(|it| it.partitions);

@@ -127,7 +127,9 @@ impl<'a> Counts<'a> {
     }
 
     fn repartitions(&self, subtopologies: &[&'a Subtopology]) -> Repartitions<'a> {
-        let (mut names, mut fixed, mut fixed_counts) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let mut names = BTreeSet::new();
+        let mut fixed = BTreeSet::new();
+        let mut fixed_counts = BTreeSet::new();
         for topic in subtopologies.iter().flat_map(|&it| &it.repartition_source_topics) {
             names.insert(&*topic.name);
             if topic.partitions != 0 {

@@ -31,7 +31,8 @@ fn names(list: &str) -> Vec<Arc<str>> {
 pub(crate) fn image(topics: &str) -> Image {
     let mut image = Image::new();
     for (number, topic) in (100_u128..).zip(infos(topics)) {
-        let (name, topic_id) = (StrBytes::from_string(topic.name.to_string()), Uuid::from_u128(number));
+        let name = StrBytes::from_string(topic.name.to_string());
+        let topic_id = Uuid::from_u128(number);
         let record = TopicRecord { name, topic_id, ..Default::default() };
         image.apply(&Fact::Record(MetadataRecord::Topic(record), 0));
         for partition_id in 0..topic.partitions {

@@ -111,8 +111,8 @@ impl goldenscript::Runner for Conversation {
             "work" => self.finish_work(&mut args)?,
             "delete-topics" => {
                 let token = self.token(required(args.next_pos(), "TOKEN")?);
-                let (id, name) =
-                    (args.take_key("id").map(str::parse).transpose()?, required(args.next_pos(), "TOPIC")?);
+                let id = args.take_key("id").map(str::parse).transpose()?;
+                let name = required(args.next_pos(), "TOPIC")?;
                 self.cluster.grow(name, 1, Some(id.unwrap_or(0)));
                 let deleted = self.cluster.delete(name).ok_or("the topic exists")?;
                 self.decide(token, deleted)
@@ -150,7 +150,8 @@ fn list(value: Option<&str>) -> Vec<String> {
 
 impl Conversation {
     fn core(&mut self) -> &mut Groups {
-        let (config, image) = (Arc::new(self.config.clone()), self.cluster.image.clone());
+        let config = Arc::new(self.config.clone());
+        let image = self.cluster.image.clone();
         self.groups.get_or_insert_with(|| Groups::new(config, image))
     }
 
@@ -181,7 +182,8 @@ impl Conversation {
 
     fn command(&self, name: &str, sender: &str, args: &mut ArgumentConsumer<'_>) -> Result<Command> {
         if name == "list" {
-            let (states, types) = (list(args.take_key("states")), list(args.take_key("types")));
+            let states = list(args.take_key("states"));
+            let types = list(args.take_key("types"));
             return Ok(ListGroups::new(states.iter().map(String::as_str), types.iter().map(String::as_str))
                 .command());
         } else if name == "end" {
@@ -331,7 +333,8 @@ impl Conversation {
     }
 
     fn with_ctx<R>(&mut self, work: impl FnOnce(&mut Groups, &mut Ctx<'_>) -> R) -> R {
-        let (now, mut drawn) = (self.now, self.drawn);
+        let now = self.now;
+        let mut drawn = self.drawn;
         let mut rng = || {
             drawn += 1;
             drawn

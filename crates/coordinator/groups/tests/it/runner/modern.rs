@@ -32,7 +32,8 @@ pub(super) fn configure(config: &mut GroupsConfig, args: Args<'_, '_>) -> Result
     config.share.assigns_at_once = interval.is_none();
     config.streams.initial_rebalance_delay_ms = config.initial_rebalance_delay_ms;
     config.streams.keeps_descriptions = number(args, "descriptions", false)?;
-    let (upgrade, downgrade) = (number(args, "upgrade", true)?, number(args, "downgrade", true)?);
+    let upgrade = number(args, "upgrade", true)?;
+    let downgrade = number(args, "downgrade", true)?;
     config.consumer.migration_policy = MigrationPolicy { upgrade, downgrade };
     Ok(())
 }
@@ -62,7 +63,8 @@ impl Conversation {
                 Vec::new()
             }
             _ => {
-                let (pattern, log) = (next("TEXT")?, std::mem::take(&mut self.log));
+                let pattern = next("TEXT")?;
+                let log = std::mem::take(&mut self.log);
                 self.log =
                     log.into_iter().filter(|entry| !show::entry(entry, self).contains(&pattern)).collect();
                 Vec::new()
@@ -103,7 +105,8 @@ impl Conversation {
         let owned = owned.map(|owned| partitions(owned.split(',')).into_iter().map(id).collect());
         let topics =
             args.take_key("topics").map(|topics| topics.split_terminator(',').map(Arc::from).collect());
-        let (regex, denied) = (text(args, "regex"), text(args, "denied"));
+        let regex = text(args, "regex");
+        let denied = text(args, "denied");
         Ok(ConsumerHeartbeat {
             may_lack_member_id: number(args, "v", 1)? == 0,
             topics: topics.map(Arc::new),

@@ -73,7 +73,8 @@ pub(super) fn answer(to: &str, answer: &Answer, talk: &Conversation) -> String {
     let text = match answer {
         Answer::Join(join) => joined(join),
         Answer::Sync(sync) if sync.error == ErrorCode::NONE => {
-            let (kind, name) = (or_none(&sync.protocol_type), or_none(&sync.protocol_name));
+            let kind = or_none(&sync.protocol_type);
+            let name = or_none(&sync.protocol_name);
             format!("sync {:?} type={kind} protocol={name}", assignment(&sync.assignment))
         }
         Answer::Sync(sync) => format!("sync {}", sync.error.name()),
@@ -81,7 +82,8 @@ pub(super) fn answer(to: &str, answer: &Answer, talk: &Conversation) -> String {
         Answer::Leave(leave) => {
             let mut text = format!("leave {}", leave.error.name());
             for member in &leave.members {
-                let (id, instance) = (&member.member_id, or_none(&member.group_instance_id));
+                let id = &member.member_id;
+                let instance = or_none(&member.group_instance_id);
                 let _ = write!(text, " {id:?}/{instance}={}", member.error.name());
             }
             text
@@ -114,7 +116,8 @@ pub(super) fn answer(to: &str, answer: &Answer, talk: &Conversation) -> String {
             let mut text = format!("describe {} type={:?}", group.state.name(), group.protocol_type);
             let _ = write!(text, " protocol={:?}", group.protocol);
             for member in &group.members {
-                let (metadata, assignment) = (member.metadata.clone(), member.assignment.clone());
+                let metadata = member.metadata.clone();
+                let assignment = member.assignment.clone();
                 let _ = write!(text, " {} {}{}", member.member_id, member.client_id, member.client_host);
                 let _ = write!(text, " metadata={metadata:?} assignment={assignment:?}");
             }
@@ -143,7 +146,8 @@ fn joined(join: &JoinAnswer) -> String {
         return format!("join {} member={:?}", join.error.name(), join.member_id);
     }
     let mut text = format!("join generation={} member={}", join.generation_id, join.member_id);
-    let (kind, name) = (or_none(&join.protocol_type), or_none(&join.protocol_name));
+    let kind = or_none(&join.protocol_type);
+    let name = or_none(&join.protocol_name);
     let _ = write!(text, " leader={} type={kind} protocol={name}", join.leader);
     if join.skip_assignment {
         text.push_str(" skip-assignment");

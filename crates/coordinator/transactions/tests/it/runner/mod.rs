@@ -96,7 +96,8 @@ impl goldenscript::Runner for Conversation {
                 None => "none\n".to_owned(),
             },
             "written" => {
-                let (producer, partitions) = (producer(&mut args)?, partitions(&mut args)?);
+                let producer = producer(&mut args)?;
+                let partitions = partitions(&mut args)?;
                 self.decide(Token(u64::MAX), Command::MarkersWritten { producer, partitions })
             }
             name => {
@@ -156,11 +157,13 @@ fn command(name: &str, args: &mut ArgumentConsumer<'_>) -> Result<Command> {
         }),
         "add" => {
             let waits = number(args, "wait", true)?;
-            let (producer, partitions) = (producer(args)?, partitions(args)?);
+            let producer = producer(args)?;
+            let partitions = partitions(args)?;
             Command::AddPartitions(AddPartitions { producer, partitions, client_version, waits })
         }
         "verify" => {
-            let (producer, partitions) = (producer(args)?, partitions(args)?);
+            let producer = producer(args)?;
+            let partitions = partitions(args)?;
             Command::VerifyPartitions(VerifyPartitions { producer, partitions })
         }
         "commit" | "abort" => {
@@ -180,7 +183,9 @@ fn command(name: &str, args: &mut ArgumentConsumer<'_>) -> Result<Command> {
 
 impl Conversation {
     fn core(&mut self) -> &mut Transactions {
-        let (config, ids, version) = (self.config, &self.ids, self.version);
+        let config = self.config;
+        let ids = &self.ids;
+        let version = self.version;
         self.transactions.get_or_insert_with(|| Transactions::new(config, ids.clone(), version))
     }
 
@@ -191,7 +196,8 @@ impl Conversation {
     }
 
     fn record(&self, args: &mut ArgumentConsumer<'_>) -> Result<Record> {
-        let (producer, state) = (producer(args)?, required(args.next_pos(), "STATE")?);
+        let producer = producer(args)?;
+        let state = required(args.next_pos(), "STATE")?;
         let states =
             [State::Empty, State::Ongoing, State::PrepareCommit, State::PrepareAbort, State::CompleteCommit];
         let state = states.into_iter().find(|known| known.name() == state).ok_or("no such state")?;
@@ -212,7 +218,8 @@ impl Conversation {
     }
 
     fn with_ctx<R>(&mut self, work: impl FnOnce(&mut Transactions, &mut Ctx<'_>) -> R) -> R {
-        let (now, wall) = (self.now, Millis(EPOCH_MS + self.now + self.stepped));
+        let now = self.now;
+        let wall = Millis(EPOCH_MS + self.now + self.stepped);
         let mut rng = || unreachable!("transactions need no random numbers");
         work(self.core(), &mut Ctx { now: Millis(now), wall, rng: &mut rng })
     }

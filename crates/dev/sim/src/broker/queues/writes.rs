@@ -70,8 +70,8 @@ impl Queue {
         {
             let offsets = letters.iter().flat_map(|letter| letter.offsets.clone()).collect();
             let payload = Arc::new(Payload::DeadLetters { partition: self.tp.partition, offsets });
-            let (tp, facts) =
-                (TopicPartitionId { topic: topic.id, partition: 0 }, unplaced((-1, -1, -1), 1, env.wall));
+            let tp = TopicPartitionId { topic: topic.id, partition: 0 };
+            let facts = unplaced((-1, -1, -1), 1, env.wall);
             let batch = Batch { facts, tp, leader_epoch: -1, content: id, payload };
             env.send(leader, Message::Produce { id, tp, batch });
         }

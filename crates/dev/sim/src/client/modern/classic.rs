@@ -130,7 +130,8 @@ impl ModernMember {
 
     /// Sends SyncGroup. The leader deals out the partitions, starting at a random member.
     fn sync(&mut self, env: &mut Env<'_>, join: &JoinAnswer) {
-        let (count, members) = (self.partition_count(), join.members.len());
+        let count = self.partition_count();
+        let members = join.members.len();
         let shift = env.rng.index(members);
         let assignments = join.members.iter().enumerate().map(|(at, member)| {
             let partitions = (0..count).skip((at + shift) % members).step_by(members).collect();

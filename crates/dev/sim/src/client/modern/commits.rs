@@ -21,13 +21,15 @@ pub(super) fn is_accepted(answer: &Answer) -> bool {
 impl ModernMember {
     /// Commits offsets for the partitions and active tasks in use. The member does not wait for the response.
     pub(super) fn commit(&mut self, env: &mut Env<'_>) {
-        let (image, offset) = (&self.cluster.image, env.now.0);
+        let image = &self.cluster.image;
+        let offset = env.now.0;
         let entry = |unit: Unit| {
             let topic = match &unit.source {
                 Source::Topic(id) => image.topic_by_id(*id)?,
                 Source::Subtopology(name) => image.topic(name)?,
             };
-            let (partition, metadata) = (unit.partition, Arc::from(""));
+            let partition = unit.partition;
+            let metadata = Arc::from("");
             let partitions = vec![CommitPartition { partition, offset, leader_epoch: -1, metadata }];
             Some(CommitTopic { name: topic.name.clone(), topic_id: topic.id, partitions })
         };

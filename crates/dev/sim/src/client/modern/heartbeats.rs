@@ -58,7 +58,8 @@ impl ModernMember {
     /// Returns the next heartbeat. It has all fields, unless the same coordinator has answered the last one.
     pub(super) fn heartbeat(&self, env: &Env<'_>) -> Command {
         let confirmed = self.confirmed.as_ref().filter(|it| Some(it.from) == self.coordinator());
-        let (is_full, used) = (confirmed.is_none(), self.holding.used());
+        let is_full = confirmed.is_none();
+        let used = self.holding.used();
         let owned = confirmed.is_none_or(|it| it.used != used).then_some(used);
         let rebalance_timeout_ms = is_full.then_some(TIMEOUT_MS);
         let member = MemberHeartbeat { rebalance_timeout_ms, ..self.identity(env, self.holding.epoch) };
@@ -84,7 +85,8 @@ impl ModernMember {
     }
 
     fn request(&self, member: MemberHeartbeat, owned: Option<BTreeSet<Unit>>) -> Command {
-        let (is_full, joins) = (member.rebalance_timeout_ms.is_some(), member.member_epoch == JOIN_EPOCH);
+        let is_full = member.rebalance_timeout_ms.is_some();
+        let joins = member.member_epoch == JOIN_EPOCH;
         let names = self.subscription.names;
         if self.settings.protocol == Protocol::Streams {
             let heartbeat = StreamsHeartbeat {

@@ -87,7 +87,9 @@ fn structure(out: &mut String, scope: &Scope<'_>) -> Result<()> {
     writeln!(out, "    {name}{tags} {{")?;
     for field in scope.fields {
         document(out, scope, field)?;
-        let (name, kind, default) = (field_name(&field.name), scope.rust(field)?, scope.default(field)?);
+        let name = field_name(&field.name);
+        let kind = scope.rust(field)?;
+        let default = scope.default(field)?;
         writeln!(out, "        {name} / with_{}: {kind} = {default};", name.trim_start_matches('_'))?;
     }
     writeln!(out, "    }}\n}}\n")?;

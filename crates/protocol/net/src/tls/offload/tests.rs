@@ -64,7 +64,8 @@ impl Pair {
 
     /// Sends the client's messages and data in pieces. Returns the data that the server has decrypted.
     fn ask(&mut self, data: &[u8], piece: usize) -> std::io::Result<Vec<u8>> {
-        let (mut bytes, mut received) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut received = Vec::new();
         self.client.writer().write_all(data)?;
         while self.client.wants_write() {
             self.client.write_tls(&mut bytes)?;
@@ -101,7 +102,8 @@ impl Pair {
     /// Sends a response as the transport does. Returns true if it needed a new key.
     fn answer(&mut self, kernel: &mut Sealer, counted: u64) -> bool {
         let key = self.server.0.offload().expect("handed over").spend(counted).expect("a key");
-        let (renewed, mut bytes) = (key.is_some(), Vec::new());
+        let renewed = key.is_some();
+        let mut bytes = Vec::new();
         if let Some(key) = key {
             bytes = kernel.seal(ContentType::Handshake, &KEY_UPDATE);
             *kernel = Sealer::new(&self.client, key);
@@ -188,7 +190,8 @@ fn closes_clients_that_break_the_rules() {
         &[(ApplicationData, &[][..]); 33],
     ];
     for (number, records) in cases.into_iter().enumerate() {
-        let ((mut server, mut client), mut data) = (hostile(), Vec::new());
+        let (mut server, mut client) = hostile();
+        let mut data = Vec::new();
         let results: Vec<bool> = (records.iter())
             .map(|(typ, content)| server.receive(&client.seal(*typ, content), 1000, &mut data).is_ok())
             .collect();
@@ -208,7 +211,8 @@ fn accepts_a_key_update_in_several_records() {
 
 #[test]
 fn ignores_data_after_the_end() {
-    let ((mut server, mut client), mut data) = (hostile(), Vec::new());
+    let (mut server, mut client) = hostile();
+    let mut data = Vec::new();
     let records: [(_, &[u8]); 3] = [
         (ContentType::Alert, &[1, 90]),
         (ContentType::Alert, &[1, 0]),
@@ -222,14 +226,16 @@ fn ignores_data_after_the_end() {
 #[test]
 fn never_accepts_damaged_or_repeated_records() {
     for at in 0..26 {
-        let ((mut server, mut client), mut data) = (hostile(), Vec::new());
+        let (mut server, mut client) = hostile();
+        let mut data = Vec::new();
         let mut bytes = client.seal(ContentType::ApplicationData, b"data");
         bytes[at] ^= 0x80;
         bytes.extend([0; 20_000]);
         server.receive(&bytes, 1000, &mut data).expect_err("damaged");
         assert!(data.is_empty());
     }
-    let ((mut server, mut client), mut data) = (hostile(), Vec::new());
+    let (mut server, mut client) = hostile();
+    let mut data = Vec::new();
     let record = client.seal(ContentType::ApplicationData, b"data");
     server.receive(&record, 1000, &mut data).expect("the first time");
     server.receive(&record, 1000, &mut data).expect_err("repeated");

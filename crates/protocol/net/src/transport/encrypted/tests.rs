@@ -24,7 +24,8 @@ const HANGS: Duration = Duration::from_secs(20);
 /// Connects a client and a server. Bytes from the client arrive in pieces of `piece` bytes until the
 /// handshake ends. Returns both sides, the client's next bytes, and the socket that leads to the server.
 async fn connected(piece: usize) -> (TlsStream<DuplexStream>, Transport, DuplexStream, TcpStream) {
-    let (memory, server) = (Memory::new(BufferPool::new(0), 1 << 20), tls(config("server.pem")));
+    let memory = Memory::new(BufferPool::new(0), 1 << 20);
+    let server = tls(config("server.pem"));
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
     let mut socket = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("open");
     socket.set_nodelay(true).expect("set");
@@ -36,7 +37,8 @@ async fn connected(piece: usize) -> (TlsStream<DuplexStream>, Transport, DuplexS
         tokio::join!(client, Transport::accept(stream, server.server().expect("a key"), &memory, None))
     };
     let passing = async {
-        let (mut out, mut back) = (vec![0; piece], vec![0; 1 << 14]);
+        let mut out = vec![0; piece];
+        let mut back = vec![0; 1 << 14];
         loop {
             tokio::select! {
                 sent = relay.read(&mut out) => {
@@ -76,7 +78,8 @@ async fn wakes_up_for_the_last_bytes_of_a_record() {
     relay.read_exact(&mut records).await.expect("two records");
     let (most, last) = records.split_at(records.len() - 20);
     socket.write_all(most).await.expect("sent");
-    let (encrypted, mut data) = (transport.encrypted.as_ref().expect("TLS"), [0; 1 << 15]);
+    let encrypted = transport.encrypted.as_ref().expect("TLS");
+    let mut data = [0; 1 << 15];
     let mut got = 0;
     while encrypted.session.lock().incomplete() < (1 << 14) {
         transport.readable(1).await.expect("open");

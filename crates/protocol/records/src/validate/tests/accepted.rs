@@ -80,7 +80,8 @@ fn accepts_odd_batches_as_kafka() {
 
 #[test]
 fn accepts_payloads_of_several_frames() {
-    let (one, two) = (record(0).bytes(), record(1).bytes());
+    let one = record(0).bytes();
+    let two = record(1).bytes();
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Zstd] {
         let pieces = [&one, &two].map(|bytes| compression::compress(codec, None, bytes)).concat();
         unchanged(

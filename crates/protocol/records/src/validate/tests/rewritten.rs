@@ -30,7 +30,8 @@ fn plain(batch: &Batch) -> Vec<Plain> {
     let mut records = batch.records().expect("sound");
     while let Some(record) = records.try_next().expect("sound") {
         let headers = record.headers.map(|h| (h.key.to_vec(), h.value.map(<[u8]>::to_vec))).collect();
-        let (key, value) = (record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec));
+        let key = record.key.map(<[u8]>::to_vec);
+        let value = record.value.map(<[u8]>::to_vec);
         all.push((record.offset, record.timestamp, key, value, headers));
     }
     all

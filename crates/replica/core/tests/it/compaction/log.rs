@@ -69,7 +69,8 @@ impl Log {
     pub(crate) fn committed(&self) -> Vec<Record> {
         let mut later = self.aborted();
         later.sort_by_key(|ended| ended.first_offset);
-        let (mut later, mut open) = (later.into_iter().peekable(), HashMap::new());
+        let mut later = later.into_iter().peekable();
+        let mut open = HashMap::new();
         let mut out = Vec::new();
         for batch in &self.batches {
             let header = &batch.header;

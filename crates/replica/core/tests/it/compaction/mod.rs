@@ -57,7 +57,9 @@ proptest! {
     fn readers_see_the_last_value_of_each_key(
         rounds in prop::collection::vec((prop::collection::vec(step(), 1..25), 1usize..14, 0i64..150), 1..6)
     ) {
-        let (mut log, mut cleaned_to, mut now) = (Log::default(), 0, 1000);
+        let mut log = Log::default();
+        let mut cleaned_to = 0;
+        let mut now = 1000;
         for (steps, keys, wait) in &rounds {
             steps.iter().for_each(|step| apply(&mut log, step));
             log.table.high_watermark_moved(log.end);

@@ -69,7 +69,8 @@ impl Runner for Script {
             "replica-leaves" | "replica-returns" => log.lacks_a_replica = command.name == "replica-leaves",
             // clean [now=0] [keys=100] [end=<log end>]    Prints the log.
             "clean" => {
-                let (now, keys) = (number("now", 0)?, number("keys", 100)?);
+                let now = number("now", 0)?;
+                let keys = number("keys", 100)?;
                 let end = number("end", log.end)?;
                 log.table.high_watermark_moved(log.end);
                 let end = log.table.first_unstable().unwrap_or(log.end).min(end);

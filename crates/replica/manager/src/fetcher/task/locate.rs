@@ -56,7 +56,8 @@ impl Task {
         };
         for (Lost { name, leader_epoch: epoch, .. }, range) in lost.into_iter().zip(ranges) {
             let Some(replica) = registry.by_name(&name) else { continue };
-            let (key, leader) = (replica.id(), LeaderRef { node: self.leader, epoch });
+            let key = replica.id();
+            let leader = LeaderRef { node: self.leader, epoch };
             match turn.with(&replica, || range.map(|range| replica.enter(leader, &range)))? {
                 Some(Ok(Some(position))) => self.core.lock().located(&key, epoch, position, now),
                 None | Some(Ok(None)) => self.core.lock().pause(&key, true, now),
@@ -69,14 +70,16 @@ impl Task {
 
     /// Returns this broker's id, and the partitions that it still has.
     fn lost(&self, keys: &[(TopicPartitionId, LeaderEpoch)]) -> Option<(NodeId, Vec<Lost>)> {
-        let (registry, mut lost) = (self.registry.upgrade()?, Vec::new());
+        let registry = self.registry.upgrade()?;
+        let mut lost = Vec::new();
         for &(key, leader_epoch) in keys {
             let Some(replica) = registry.by_id(key) else {
                 self.core.lock().failed(&key);
                 continue;
             };
             let view = replica.view();
-            let (is_tiered, is_empty) = (replica.tiering().is_some(), view.log_start == view.log_end);
+            let is_tiered = replica.tiering().is_some();
+            let is_empty = view.log_start == view.log_end;
             let skips_copied = is_tiered && is_empty && registry.config().remote.follows_last_tiered;
             lost.push(Lost { name: replica.name.clone(), leader_epoch, is_tiered, skips_copied });
         }

@@ -81,7 +81,8 @@ pub struct Cluster {
 
 /// Applies an image, with the configuration that it gives to the broker.
 fn apply(broker: &ReplicaManager, image: &Arc<Image>) {
-    let (cluster, own) = (image.configs.broker_default(), image.configs.broker(broker.node()));
+    let cluster = image.configs.broker_default();
+    let own = image.configs.broker(broker.node());
     broker.apply_image(image, &broker.config().reconfigure(cluster, own));
 }
 
@@ -430,7 +431,8 @@ impl LeaderLinks for Links {
         if let Some(cluster) = self.cluster.upgrade() {
             cluster.links.lock().push((self.from, broker));
         }
-        let (closed, last) = (tokio::sync::Notify::new(), Mutex::default());
+        let closed = tokio::sync::Notify::new();
+        let last = Mutex::default();
         Arc::new(Link { cluster: self.cluster.clone(), from: self.from, to: broker, closed, last })
     }
 }
@@ -502,7 +504,8 @@ fn serve(
     arrived: bool,
 ) -> (FetchResponse, bool, bool) {
     let state = &request.replica_state;
-    let (mut enough, mut still) = (false, true);
+    let mut enough = false;
+    let mut still = true;
     let mut topics = Vec::new();
     for topic in &request.topics {
         let mut partitions = Vec::new();

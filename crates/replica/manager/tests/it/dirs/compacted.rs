@@ -44,7 +44,8 @@ fn fill(manager: &ReplicaManager, count: u32) {
 /// Returns the keys that a consumer with read_committed sees, as the Java client finds them.
 fn committed_keys(manager: &ReplicaManager) -> BTreeMap<u8, bool> {
     let replica = manager.by_name(&name(0)).expect("hosted");
-    let (mut from, mut keys) = (0, BTreeMap::new());
+    let mut from = 0;
+    let mut keys = BTreeMap::new();
     loop {
         let position =
             FetchPosition { from, current_leader_epoch: -1, last_fetched_epoch: -1, leader_only: true };

@@ -10,7 +10,8 @@ use super::{A, Node, append, content, name};
 fn spreads_many_new_logs_over_the_dirs() {
     let node = Node::new(200);
     let manager = node.start();
-    let (a, b) = (node.names("a"), node.names("b"));
+    let a = node.names("a");
+    let b = node.names("b");
     assert_eq!((a.len(), b.len()), (100, 100));
     for partition in 0..200 {
         assert_eq!(append(&manager, partition), Ok(0));

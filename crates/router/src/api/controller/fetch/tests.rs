@@ -23,7 +23,8 @@ const LAST: &str =
     "0000000001ffffffff010101090000000100000001000001001502000000010a3132372e302e302e3100005e1c0000";
 
 fn node(is_active: bool, log: FakeLog) -> (Fetch, Arc<FakeQuorum>, Arc<FakeLog>) {
-    let (quorum, log) = (FakeQuorum::new(is_active), Arc::new(log));
+    let quorum = FakeQuorum::new(is_active);
+    let log = Arc::new(log);
     (Fetch::new(quorum.clone(), image(), log.clone(), CLUSTER.into(), Arc::new(Stopped)), quorum, log)
 }
 
@@ -184,7 +185,8 @@ struct Changing(FakeLog, Arc<FakeQuorum>);
 
 impl MetadataLogView for Changing {
     fn start(&self) -> Offset {
-        let (quorum, (done, is_done)) = (self.1.clone(), std::sync::mpsc::channel());
+        let quorum = self.1.clone();
+        let (done, is_done) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             quorum.status.send_modify(|status| status.high_watermark += 1);
             let _ = done.send(());

@@ -49,7 +49,9 @@ pub(super) fn trim(text: &str) -> &str {
 ///
 /// The parser keeps one member of each name. In the text, each member has one colon outside of strings.
 pub(super) fn repeats_name(json: &[u8], parsed: &Map<String, Value>) -> bool {
-    let (mut colons, mut is_in_string, mut bytes) = (0, false, json.iter());
+    let mut colons = 0;
+    let mut is_in_string = false;
+    let mut bytes = json.iter();
     while let Some(byte) = bytes.next() {
         match byte {
             b'\\' => _ = bytes.next(),

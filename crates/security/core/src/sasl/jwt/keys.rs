@@ -225,7 +225,8 @@ mod tests {
 
     #[test]
     fn reads_point_when_coordinates_have_other_lengths() {
-        let (x, y) = (BASE64.encode([&[0][..], &[0xfb; 32][..]].concat()), BASE64.encode([7; 31]));
+        let x = BASE64.encode([&[0][..], &[0xfb; 32][..]].concat());
+        let y = BASE64.encode([7; 31]);
         let key = json!({ "kty": "EC", "crv": "P-256", "x": x, "y": y });
         let point = [vec![4], vec![0xfb; 32], vec![0], vec![7; 31]].concat();
         assert_eq!(Material::parse(&key), Ok(Material::Ec { curve: "P-256".into(), point }));

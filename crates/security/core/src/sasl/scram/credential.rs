@@ -54,7 +54,8 @@ impl Hash {
 
     /// Returns the salted password (`Hi` in RFC 5802). The time grows with the number of iterations.
     pub fn salted_password(self, password: &str, salt: &[u8], iterations: i32) -> Vec<u8> {
-        let (password, iterations) = (password.as_bytes(), iterations.max(1).unsigned_abs());
+        let password = password.as_bytes();
+        let iterations = iterations.max(1).unsigned_abs();
         match self {
             Self::Sha256 => pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password, salt, iterations).to_vec(),
             Self::Sha512 => pbkdf2::pbkdf2_hmac_array::<Sha512, 64>(password, salt, iterations).to_vec(),

@@ -62,7 +62,8 @@ impl Server {
     fn first(&mut self, token: &[u8], rules: &SaslRules, around: &Surroundings<'_>) -> Result<Step, Refusal> {
         let message = ClientFirst::parse(token)
             .ok_or_else(|| Refusal::Hidden("Invalid SCRAM client first message format".into()))?;
-        let (id, user) = (message.authorization_id, &message.username);
+        let id = message.authorization_id;
+        let user = &message.username;
         // Kafka compares the escaped id with the name, so a client with such a name must not send an id.
         if !id.is_empty() && id != user {
             let text =
@@ -127,7 +128,8 @@ fn of_user(hash: Hash, user: &str, image: &Image, decoy: &Credential) -> Option<
 /// Returns the credential of a delegation token, and the identity of its owner (KIP-48). The session ends
 /// with the token.
 fn of_token(hash: Hash, id: &str, around: &Surroundings<'_>, decoy: &Credential) -> Option<Known> {
-    let (secret, record) = (around.token_secret?, around.image.security.tokens.get(id)?);
+    let secret = around.token_secret?;
+    let record = around.image.security.tokens.get(id)?;
     if token::has_expired(record, around.wall) {
         return None;
     }

@@ -49,7 +49,8 @@ impl TokenCredentials {
         if let Some(known) = self.lock().get(&key).filter(fits) {
             return known.clone();
         }
-        let (password, mut credential) = (token::password(secret, id), None);
+        let password = token::password(secret, id);
+        let mut credential = None;
         (self.block_in_place)(&mut || {
             credential = Some(Credential::of_password(hash, &password, &form.salt, form.iterations));
         });
@@ -92,7 +93,8 @@ mod tests {
 
     #[test]
     fn computes_credential_again_only_for_another_salt() {
-        let (credentials, image) = (TokenCredentials::default(), image(&["a"]));
+        let credentials = TokenCredentials::default();
+        let image = image(&["a"]);
         let get = |hash, salt: &str| credentials.get(hash, ("secret", "a"), &form(salt), &image);
         let first = get(Hash::Sha256, "salt");
         assert!(*first == Credential::of_password(Hash::Sha256, &token::password("secret", "a"), b"salt", 1));

@@ -69,8 +69,10 @@ fn named<T: FromStr<Err: Error + 'static>>(line: &Line, name: &str, default: T) 
 }
 
 fn request(line: &Line, key: ShareKey) -> Outcome<Command> {
-    let (state_epoch, leader_epoch) = (named(line, "epoch", 0)?, named(line, "leader", 0)?);
-    let (start, finished) = (named(line, "start", -1)?, named(line, "finished", -1)?);
+    let state_epoch = named(line, "epoch", 0)?;
+    let leader_epoch = named(line, "leader", 0)?;
+    let start = named(line, "start", -1)?;
+    let finished = named(line, "finished", -1)?;
     Ok(match line.name.as_str() {
         "init" => Command::Initialize(Initialize { key, state_epoch, start }),
         "read" => Command::Read(Read { key, leader_epoch }),

@@ -117,7 +117,8 @@ proptest! {
     ) {
         let config =
             StateConfig { updates_per_snapshot, cold_snapshot_interval_ms: 100, prune_interval_ms: 70 };
-        let (mut harness, mut models) = (Harness::new(config), BTreeMap::new());
+        let mut harness = Harness::new(config);
+        let mut models = BTreeMap::new();
         for step in steps {
             perform(&mut harness, &mut models, step);
             let expected: Vec<_> =

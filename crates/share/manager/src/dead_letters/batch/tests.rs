@@ -34,7 +34,8 @@ fn rejected(offsets: Range<Offset>) -> DeadLetter {
 fn source(offsets: &[Offset], last: Offset, bytes: usize) -> Batch {
     let mut builder = BatchBuilder::new(offsets[0]).compression(Codec::Lz4, None);
     for &offset in offsets {
-        let (key, value) = (format!("k{offset}"), "v".repeat(bytes));
+        let key = format!("k{offset}");
+        let value = "v".repeat(bytes);
         builder.append_at(offset, 5, Some(key.as_bytes()), Some(value.as_bytes()), &[header("trace", "t")]);
     }
     Batch::parse(&builder.last_offset(last).build(), 0).expect("a batch")
@@ -61,7 +62,8 @@ fn read(built: &Built) -> Vec<Letter> {
     check_produce(&built.bytes, &ProduceRules::new(&target, 13, NOW)).expect("a leader takes it");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let batch = Batch::parse(&built.bytes, 0).expect("a batch");
-    let (mut records, mut letters) = (batch.records().expect("records"), Vec::new());
+    let mut records = batch.records().expect("records");
+    let mut letters = Vec::new();
     while let Some(record) = records.try_next().expect("a record") {
         assert_eq!(record.timestamp, NOW.0);
         let headers =
@@ -131,7 +133,8 @@ fn skips_transaction_markers() {
 
 #[test]
 fn stops_when_next_letter_exceeds_the_batch() {
-    let (log, letters) = ([source(&[0, 1, 2], 2, 300)], [rejected(0..3)]);
+    let log = [source(&[0, 1, 2], 2, 300)];
+    let letters = [rejected(0..3)];
     let size = build(&log, &letters, true, ROOMY).bytes.len();
     assert_eq!(build(&log, &letters, true, Limits { several: size, ..ROOMY }).end, 3);
     let built = build(&log, &letters, true, Limits { several: size - 1, ..ROOMY });
@@ -141,7 +144,8 @@ fn stops_when_next_letter_exceeds_the_batch() {
 
 #[test]
 fn omits_value_then_record_when_letter_is_too_large() {
-    let (log, letters) = ([source(&[0], 0, 300)], [rejected(0..1)]);
+    let log = [source(&[0], 0, 300)];
+    let letters = [rejected(0..1)];
     let within = |single| build(&log, &letters, true, Limits { several: 0, single });
     let size = within(usize::MAX).bytes.len();
     assert_eq!(read(&within(size))[0].header(OMITTED), None);
@@ -159,8 +163,10 @@ fn omits_value_then_record_when_letter_is_too_large() {
 
 #[test]
 fn shrinks_batch_until_nothing_is_left_to_omit() {
-    let (log, letters) = ([source(&[0, 1], 1, 300)], [rejected(0..2)]);
-    let (mut next, mut attempts) = (Some(ROOMY), Vec::new());
+    let log = [source(&[0, 1], 1, 300)];
+    let letters = [rejected(0..2)];
+    let mut next = Some(ROOMY);
+    let mut attempts = Vec::new();
     while let Some(limits) = next.filter(|_| attempts.len() < 10) {
         let built = build(&log, &letters, true, limits);
         attempts.push(format!("{} {}", built.letters, read(&built)[0].header(OMITTED).unwrap_or("whole")));

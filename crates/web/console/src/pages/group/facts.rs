@@ -76,7 +76,8 @@ impl Facts {
         let leaders = cluster::leaders_of(client, &Vec::from_iter(progress.keys().cloned())).await?;
         let mut ranges = cluster::ranges(client, &leaders).await;
         let position = |(at, leader): (TopicPartition, NodeId)| {
-            let ((next, lag), offsets) = (progress.get(&at).copied().unwrap_or_default(), ranges.remove(&at));
+            let (next, lag) = progress.get(&at).copied().unwrap_or_default();
+            let offsets = ranges.remove(&at);
             let lag = lag.or_else(|| Some((offsets.as_ref()?.end - next?).max(0)));
             Position { at, leader, next, offsets, lag }
         };
