@@ -4,7 +4,14 @@
 //! answers NOT_CONTROLLER, and the sender tries another one. On brokers,
 //! [`Forwarded`](crate::controllers::Forwarded) wraps the same handler and finds the active controller.
 
-use std::{marker::PhantomData, ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{
+    future::{pending, poll_fn},
+    marker::PhantomData,
+    ops::RangeInclusive,
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
 
 use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::{ErrorCodes, Request};
@@ -87,12 +94,6 @@ impl<T: Send + 'static> PendingChange<T> {
         Self(self.0.inspect(look).boxed())
     }
 
-    /// Fails with REQUEST_TIMED_OUT after the limit. The controller may still make the change.
-    fn within(self, limit: Duration) -> Self {
-        let timed_out = Err(ErrorCode::REQUEST_TIMED_OUT.into());
-        Self::new(async move { tokio::time::timeout(limit, self.0).await.unwrap_or(timed_out) })
-    }
-
     /// Returns a reply with the response that `answer` makes. The connection's next request waits for this
     /// response.
     pub(crate) fn reply<R: Send + 'static>(
@@ -105,12 +106,26 @@ impl<T: Send + 'static> PendingChange<T> {
     /// Returns the reply to `request`: the response, or a refusal if there is an error or the time limit is
     /// over.
     pub(crate) fn reply_to<R: ControllerRequest<Response = T>>(self, request: R, version: i16) -> Reply<T> {
-        let answer = match request.time_limit() {
-            Some(limit) => self.within(limit),
-            None => self,
-        };
-        answer.reply(move |answer| answer.unwrap_or_else(|error| request.refuse(version, &error)))
+        let mut decision = self.0;
+        let mut timer = timer(request.time_limit());
+        let response = poll_fn(move |cx| {
+            let answer = match decision.poll_unpin(cx) {
+                Poll::Pending => timer.poll_unpin(cx).map(Err),
+                decided => decided,
+            };
+            answer.map(|answer| answer.unwrap_or_else(|error| request.refuse(version, &error)))
+        });
+        Reply::later(response).before_next_request()
     }
+}
+
+/// Ends with REQUEST_TIMED_OUT after the limit. Unlike tokio's `timeout`, it is compiled once for all APIs.
+fn timer(limit: Option<Duration>) -> BoxFuture<'static, ApiError> {
+    let Some(limit) = limit else { return pending().boxed() };
+    Box::pin(async move {
+        tokio::time::sleep(limit).await;
+        ErrorCode::REQUEST_TIMED_OUT.into()
+    })
 }
 
 /// Returns the sender of a request, for the audit log.

@@ -1,11 +1,10 @@
 //! The trait that each API implements, and the replies of its handler.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use ottla_codec::{DecodeError, Encodable, EncodeError, ErrorCodes, Request};
-use ottla_metrics::ApiMetrics;
+use ottla_codec::{Encodable, EncodeError, ErrorCodes, Request};
 use ottla_net::{Frame, Next, Work, blocking::Computations};
 
 use crate::{Authorization, RawRequest, RequestContext, Throttled, work::FEW_ENTRIES};
@@ -159,105 +158,15 @@ pub trait IntoFrame: ErrorCodes {
 impl<T: Encodable + ErrorCodes> IntoFrame for T {
     fn into_frame(self, key: i16, version: i16, correlation_id: i32) -> Result<Frame, EncodeError> {
         let is_large = self.compute_size(version).is_ok_and(|size| size >= LARGE_RESPONSE);
-        let encode = || ottla_codec::encode_response(key, version, correlation_id, &self).map(Frame::from);
-        if is_large { LARGE_RESPONSES.run(encode) } else { encode() }
+        encode_aside_if(is_large, &|| ottla_codec::encode_response(key, version, correlation_id, &self))
     }
 }
 
-/// A handler of any API, without its request and response types.
-pub(crate) trait Erased: Send + Sync {
-    /// Returns [`Handler::HAS_QUOTAS`].
-    fn has_quotas(&self) -> bool;
-
-    /// Calls [`Handler::work`].
-    fn work(&self, request: RawRequest<'_>) -> Work;
-
-    /// Counts the errors of the response in `metrics`.
-    fn serve(
-        &self,
-        ctx: &RequestContext,
-        body: Bytes,
-        metrics: &Arc<ApiMetrics>,
-    ) -> Result<Reply<Encoded>, DecodeError>;
-
-    /// Serves a request in an Envelope. The metrics count only the Envelope.
-    fn serve_inner(&self, ctx: &RequestContext, body: Bytes) -> Result<Reply<Inner>, DecodeError>;
-}
-
-/// The response to a request in an Envelope.
-pub(crate) enum Inner {
-    /// The encoded response.
-    Answer(Encoded),
-    /// This node is not the active controller.
-    NotController,
-}
-
-/// An encoded response, or the reason why it could not be encoded.
-pub(crate) type Encoded = Result<Frame, EncodeError>;
-
-pub(crate) struct Erase<H>(H);
-
-impl<H> Erase<H> {
-    pub(crate) fn new(handler: H) -> Self {
-        Self(handler)
-    }
-}
-
-impl<H: Handler> Erase<H> {
-    fn run<T: 'static>(
-        &self,
-        ctx: &RequestContext,
-        mut body: Bytes,
-        finish: impl FnOnce(H::Response) -> T + Send + 'static,
-    ) -> Result<Reply<T>, DecodeError> {
-        let request: H::Request = ottla_codec::decode(ctx.api_key, ctx.api_version, &mut body)?;
-        // From here on, only slices in the request keep the frame in memory.
-        drop(body);
-        let charge = ctx.charge.clone();
-        Ok(serve(&self.0, ctx, request).map(move |mut answer| {
-            if let Some(charge) = charge {
-                charge.throttle(&mut answer);
-            }
-            finish(answer)
-        }))
-    }
-}
-
-impl<H: Handler> Erased for Erase<H> {
-    fn has_quotas(&self) -> bool {
-        H::HAS_QUOTAS
-    }
-
-    fn work(&self, request: RawRequest<'_>) -> Work {
-        self.0.work(request)
-    }
-
-    fn serve(
-        &self,
-        ctx: &RequestContext,
-        body: Bytes,
-        metrics: &Arc<ApiMetrics>,
-    ) -> Result<Reply<Encoded>, DecodeError> {
-        let key = ctx.api_key;
-        let version = ctx.api_version;
-        let correlation_id = ctx.correlation_id;
-        let metrics = Arc::clone(metrics);
-        self.run(ctx, body, move |answer| {
-            metrics.count_errors(|each| answer.error_codes(version, each));
-            answer.into_frame(key, version, correlation_id)
-        })
-    }
-
-    fn serve_inner(&self, ctx: &RequestContext, body: Bytes) -> Result<Reply<Inner>, DecodeError> {
-        let key = ctx.api_key;
-        let version = ctx.api_version;
-        let correlation_id = ctx.correlation_id;
-        self.run(ctx, body, move |answer| {
-            if H::says_not_controller(&answer) {
-                Inner::NotController
-            } else {
-                Inner::Answer(answer.into_frame(key, version, correlation_id))
-            }
-        })
-    }
+/// Encodes a response. A large one leaves the worker first, so that other connections do not wait.
+fn encode_aside_if(
+    is_large: bool,
+    encode: &dyn Fn() -> Result<Bytes, EncodeError>,
+) -> Result<Frame, EncodeError> {
+    let bytes = if is_large { LARGE_RESPONSES.run(encode) } else { encode() };
+    bytes.map(Frame::from)
 }

@@ -6,6 +6,7 @@
 //! - `service`: reads the header of a request, checks its version, and finds its handler;
 //! - `authentication`: authenticates the clients of listeners with SASL;
 //! - `handler`: the trait that each API implements, and `work`: which requests leave the workers;
+//! - `erased`: handlers and responses without their types;
 //! - `access`: what a client may do, according to the authorizer;
 //! - `quotas`: how much a client may use, and `throttled`: responses that tell it to wait;
 //! - `table`: the APIs of a broker's listeners;
@@ -35,6 +36,7 @@ mod controller_table;
 mod controllers;
 mod coordinators;
 mod deleted_topics;
+mod erased;
 mod fetch_session;
 mod gather;
 mod handler;

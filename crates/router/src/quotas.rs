@@ -183,7 +183,7 @@ impl Charge {
     /// Writes the throttle time into the response, and makes the connection wait. The response may already
     /// have a time, from the active controller or from [`add_fetch`](Self::add_fetch). The longest time
     /// counts.
-    pub(crate) fn throttle(&self, response: &mut impl Throttled) {
+    pub(crate) fn throttle(&self, response: &mut dyn Throttled) {
         let now = self.client.now();
         let mut field = response.throttle_time_ms();
         let known = field.as_ref().map_or(0, |field| **field).max(self.owed_ms);

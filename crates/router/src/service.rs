@@ -21,13 +21,8 @@ use ottla_types::Clock;
 use tracing::{debug, error, warn};
 
 use crate::{
-    Authenticator, AuthorizerCell, RequestContext, Session, Table,
-    api::api_versions,
-    client::Purpose,
-    handler::{Encoded, Reply},
-    loopback::LoopbackListeners,
-    quotas::Meter,
-    request_log::Logged,
+    Authenticator, AuthorizerCell, RequestContext, Session, Table, api::api_versions, client::Purpose,
+    erased::Encoded, handler::Reply, loopback::LoopbackListeners, quotas::Meter, request_log::Logged,
     unsupported::UnsupportedVersions,
 };
 

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 use bytes::Bytes;
 use ottla_client_metrics::Telemetry;
 use ottla_codec::{
-    DecodeError, EncodeError, Message, Request, api,
+    DecodeError, Message, Request, VersionRange, api,
     messages::{CreateDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest},
 };
 use ottla_config::{BrokerConfig, Settings};
@@ -16,7 +16,7 @@ use ottla_coordinator_manager::{
 };
 use ottla_metadata::ImageCell;
 use ottla_metrics::{ApiMetrics, Metrics, RequestMetrics};
-use ottla_net::{Frame, Work, peer::PeerOptions};
+use ottla_net::{Work, peer::PeerOptions};
 use ottla_replica_manager::ReplicaManager;
 use ottla_share_core::state::ShareStates;
 use ottla_share_manager::Deliveries;
@@ -33,7 +33,7 @@ use crate::{
         producer_ids::ProducerIdBlocks,
         share_states::{OnShareCoordinator, StateApi},
     },
-    handler::{Erase, Erased, Inner},
+    erased::{AnyHandler, AnyResponse, Encoded},
     quorum::voters::Voters,
     share::ShareParts,
     tokens::{TokenRequest, TokensOnBroker, TokensOnController},
@@ -107,11 +107,13 @@ impl Served {
     /// # Panics
     /// If the handler claims a version that Kafka does not have.
     fn by<H: Handler>() -> Self {
-        let key = H::Request::KEY;
+        Self::checked(H::Request::KEY, <H::Request as Message>::VERSIONS, H::VERSIONS, H::ADVERTISED_FROM)
+    }
+
+    fn checked(key: i16, schema: VersionRange, versions: RangeInclusive<i16>, advertised_from: i16) -> Self {
         let known = api::by_key(key).expect("every request type has a key");
-        let schema = <H::Request as Message>::VERSIONS;
-        let from = *H::VERSIONS.start();
-        let to = *H::VERSIONS.end();
+        let from = *versions.start();
+        let to = *versions.end();
         assert!(
             schema.min <= from && to <= schema.max,
             "{}: versions {from}-{to} are not all in the schema",
@@ -122,7 +124,7 @@ impl Served {
             "{}: Kafka does not serve all of the versions {from}-{to}",
             known.name
         );
-        Self { key, name: known.name, versions: H::VERSIONS, advertised: H::ADVERTISED_FROM..=to }
+        Self { key, name: known.name, versions, advertised: advertised_from..=to }
     }
 }
 
@@ -130,35 +132,62 @@ impl Served {
 pub struct Entry {
     /// The API and its versions.
     pub served: Served,
-    handler: Box<dyn Erased>,
+    handler: Box<dyn AnyHandler>,
     pub(crate) metrics: Arc<ApiMetrics>,
     /// True if quotas apply to the API.
     pub(crate) has_quotas: bool,
 }
 
 impl Entry {
-    fn new(served: Served, handler: Box<dyn Erased>) -> Self {
+    fn new(served: Served, handler: Box<dyn AnyHandler>) -> Self {
         let has_quotas = handler.has_quotas();
         Self { served, handler, metrics: Arc::default(), has_quotas }
     }
 
     /// Returns the work that a request of a served version may cause.
     pub(crate) fn work(&self, frame: &Bytes) -> Work {
-        self.handler.work(RawRequest(frame))
+        self.handler.work_of(RawRequest(frame))
     }
 
-    /// Decodes a request's body and calls the handler.
-    pub(crate) fn serve(
+    /// Decodes a request's body, calls the handler, and counts the errors of the response.
+    pub(crate) fn serve(&self, ctx: &RequestContext, body: Bytes) -> Result<Reply<Encoded>, DecodeError> {
+        let RequestContext { api_key, api_version, correlation_id, .. } = *ctx;
+        let metrics = Arc::clone(&self.metrics);
+        self.serve_throttled(ctx, body, move |response| {
+            metrics.count_errors(|each| response.error_codes(api_version, each));
+            response.encode_frame(api_key, api_version, correlation_id)
+        })
+    }
+
+    /// Serves a request in an Envelope. The metrics count only the Envelope. The response is `None` if this node
+    /// is not the active controller.
+    pub(crate) fn serve_inner(
         &self,
         ctx: &RequestContext,
         body: Bytes,
-    ) -> Result<Reply<Result<Frame, EncodeError>>, DecodeError> {
-        self.handler.serve(ctx, body, &self.metrics)
+    ) -> Result<Reply<Option<Encoded>>, DecodeError> {
+        let RequestContext { api_key, api_version, correlation_id, .. } = *ctx;
+        let says_not_controller = self.handler.not_controller_check();
+        self.serve_throttled(ctx, body, move |response| {
+            let is_active = !says_not_controller(&*response);
+            is_active.then(|| response.encode_frame(api_key, api_version, correlation_id))
+        })
     }
 
-    /// Does the same as [`serve`](Self::serve) for a request in an Envelope.
-    pub(crate) fn serve_inner(&self, ctx: &RequestContext, body: Bytes) -> Result<Reply<Inner>, DecodeError> {
-        self.handler.serve_inner(ctx, body)
+    /// Calls the handler, writes the throttle time into its response, and passes the response to `finish`.
+    fn serve_throttled<T: 'static>(
+        &self,
+        ctx: &RequestContext,
+        body: Bytes,
+        finish: impl FnOnce(Box<dyn AnyResponse>) -> T + Send + 'static,
+    ) -> Result<Reply<T>, DecodeError> {
+        let charge = ctx.charge.clone();
+        Ok(self.handler.serve_body(ctx, body)?.map(move |mut response| {
+            if let Some(charge) = charge {
+                charge.throttle(&mut *response);
+            }
+            finish(response)
+        }))
     }
 }
 
@@ -182,7 +211,7 @@ impl Table {
     #[must_use]
     pub fn with<H: Handler>(mut self, handler: H) -> Self {
         let served = Served::by::<H>();
-        self.entries.insert(served.key, Entry::new(served, Box::new(Erase::new(handler))));
+        self.entries.insert(served.key, Entry::new(served, Box::new(handler)));
         self
     }
 
@@ -241,14 +270,11 @@ pub(crate) struct Line<S> {
     handler: MakeHandler<S>,
 }
 
-type MakeHandler<S> = Box<dyn Fn(&S) -> Box<dyn Erased>>;
+type MakeHandler<S> = Box<dyn Fn(&S) -> Box<dyn AnyHandler>>;
 
 impl<S: 'static> Line<S> {
     pub(crate) fn new<H: Handler>(handler: impl Fn(&S) -> H + 'static) -> Self {
-        Self {
-            served: Served::by::<H>(),
-            handler: Box::new(move |services| Box::new(Erase::new(handler(services)))),
-        }
+        Self { served: Served::by::<H>(), handler: Box::new(move |services| Box::new(handler(services))) }
     }
 }
 

@@ -58,19 +58,17 @@ pub fn encode_response<T: Encodable>(
     correlation_id: i32,
     response: &T,
 ) -> Result<Bytes, EncodeError> {
+    response_frame(key, version, correlation_id, response)
+}
+
+fn response_frame(
+    key: i16,
+    version: i16,
+    correlation_id: i32,
+    body: &dyn Body,
+) -> Result<Bytes, EncodeError> {
     let tags = api::response_header_version(key, version).ok_or(EncodeError::UnknownKey(key))? >= 1;
-    let fail = |source| EncodeError::Body { key, version, source };
-    let size = response.compute_size(version).map_err(fail)? + 4 + usize::from(tags);
-    let length = i32::try_from(size).map_err(|_| EncodeError::TooLong(size))?;
-    let mut out = BytesMut::with_capacity(size + 4);
-    out.put_i32(length);
-    out.put_i32(correlation_id);
-    if tags {
-        out.put_u8(0);
-    }
-    response.encode(&mut out, version).map_err(fail)?;
-    debug_assert_eq!(out.len(), size + 4, "compute_size and encode disagree on key {key} version {version}");
-    Ok(out.freeze())
+    frame(key, version, &[&correlation_id.to_be_bytes()], tags, body)
 }
 
 /// Returns a whole request frame: 4-byte length, request header, body.
@@ -86,27 +84,70 @@ pub fn encode_request<R: Request + Message + HeaderVersion>(
     client_id: Option<&str>,
     request: &R,
 ) -> Result<Bytes, EncodeError> {
-    let key = R::KEY;
-    let fail = |source| EncodeError::Body { key, version, source };
-    let tags = R::header_version(version) >= 2;
-    let id_len = client_id.map_or(0, str::len);
-    let id_prefix = match client_id {
+    request_frame(R::KEY, version, correlation_id, client_id, R::header_version(version) >= 2, request)
+}
+
+fn request_frame(
+    key: i16,
+    version: i16,
+    correlation_id: i32,
+    client_id: Option<&str>,
+    tags: bool,
+    body: &dyn Body,
+) -> Result<Bytes, EncodeError> {
+    let id_length = match client_id {
         None => -1,
         Some(id) => i16::try_from(id.len()).map_err(|_| EncodeError::TooLong(id.len()))?,
     };
-    let size = 10 + id_len + usize::from(tags) + request.compute_size(version).map_err(fail)?;
+    let id = client_id.unwrap_or_default().as_bytes();
+    let header = [
+        &key.to_be_bytes()[..],
+        &version.to_be_bytes(),
+        &correlation_id.to_be_bytes(),
+        &id_length.to_be_bytes(),
+        id,
+    ];
+    frame(key, version, &header, tags, body)
+}
+
+/// A message of any type. With it, the code for frames is compiled only once.
+trait Body {
+    fn size(&self, version: i16) -> anyhow::Result<usize>;
+    fn write(&self, out: &mut BytesMut, version: i16) -> anyhow::Result<()>;
+}
+
+impl<T: Encodable> Body for T {
+    fn size(&self, version: i16) -> anyhow::Result<usize> {
+        self.compute_size(version)
+    }
+
+    fn write(&self, out: &mut BytesMut, version: i16) -> anyhow::Result<()> {
+        self.encode(out, version)
+    }
+}
+
+/// Joins the length, the fields of the header, an empty tag section if `tags` is true, and the body.
+fn frame(
+    key: i16,
+    version: i16,
+    header: &[&[u8]],
+    tags: bool,
+    body: &dyn Body,
+) -> Result<Bytes, EncodeError> {
+    let fail = |source| EncodeError::Body { key, version, source };
+    let header_size: usize = header.iter().map(|field| field.len()).sum();
+    let size = header_size + usize::from(tags) + body.size(version).map_err(fail)?;
     let length = i32::try_from(size).map_err(|_| EncodeError::TooLong(size))?;
     let mut out = BytesMut::with_capacity(size + 4);
     out.put_i32(length);
-    out.put_i16(key);
-    out.put_i16(version);
-    out.put_i32(correlation_id);
-    out.put_i16(id_prefix);
-    out.put_slice(client_id.unwrap_or_default().as_bytes());
+    for field in header {
+        out.put_slice(field);
+    }
     if tags {
         out.put_u8(0);
     }
-    request.encode(&mut out, version).map_err(fail)?;
+    body.write(&mut out, version).map_err(fail)?;
+    debug_assert_eq!(out.len(), size + 4, "compute_size and encode disagree on key {key} version {version}");
     Ok(out.freeze())
 }
 

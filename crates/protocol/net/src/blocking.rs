@@ -77,6 +77,14 @@ pub fn lock_unless<T>(mutex: &Mutex<T>, gives_up: impl Fn() -> bool) -> Option<M
 /// Runs `work` on this thread, while another thread takes over this thread's other tasks. Otherwise long work
 /// would delay their sockets and timers.
 pub fn block_in_place<R>(work: impl FnOnce() -> R) -> R {
+    let mut work = Some(work);
+    let mut result = None;
+    hand_over_and_run(&mut || result = work.take().map(|work| work()));
+    result.expect("the work has run")
+}
+
+/// This function is not generic, because tokio's code for it would be compiled again for each closure.
+fn hand_over_and_run(work: &mut dyn FnMut()) {
     let several =
         Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
     if several { tokio::task::block_in_place(work) } else { work() }

@@ -20,7 +20,7 @@ use ottla_security_core::{
 use ottla_types::ErrorCode;
 use tracing::{debug, error};
 
-use crate::{Authorization, Handler, Reply, RequestContext, Table, handler::Inner, quotas::Meter};
+use crate::{Authorization, Handler, Reply, RequestContext, Table, erased::Encoded, quotas::Meter};
 
 /// APIs that brokers forward.
 pub(crate) const FORWARDED: [i16; 20] = [
@@ -66,7 +66,11 @@ impl Envelope {
         Self { inner, meter }
     }
 
-    fn open(&self, ctx: &RequestContext, request: EnvelopeRequest) -> Result<Reply<Inner>, ErrorCode> {
+    fn open(
+        &self,
+        ctx: &RequestContext,
+        request: EnvelopeRequest,
+    ) -> Result<Reply<Option<Encoded>>, ErrorCode> {
         let principal = request.request_principal.and_then(Principal::decode);
         let principal = principal.ok_or(ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE)?;
         let address = address(&request.client_host_address).ok_or(ErrorCode::INVALID_REQUEST)?;
@@ -143,14 +147,14 @@ fn refused(code: ErrorCode) -> EnvelopeResponse {
     EnvelopeResponse::default().with_response_data(None).with_error_code(code.0)
 }
 
-fn seal(answer: Inner) -> EnvelopeResponse {
+fn seal(answer: Option<Encoded>) -> EnvelopeResponse {
     match answer {
-        Inner::NotController => refused(ErrorCode::NOT_CONTROLLER),
-        Inner::Answer(Ok(frame)) => match in_memory(frame) {
+        None => refused(ErrorCode::NOT_CONTROLLER),
+        Some(Ok(frame)) => match in_memory(frame) {
             Some(bytes) => EnvelopeResponse::default().with_response_data(Some(bytes)),
             None => refused(ErrorCode::UNKNOWN_SERVER_ERROR),
         },
-        Inner::Answer(Err(e)) => {
+        Some(Err(e)) => {
             error!("The response to a forwarded request cannot be encoded: {e}");
             refused(ErrorCode::UNKNOWN_SERVER_ERROR)
         }

@@ -3,7 +3,7 @@
 //! This node decodes request and response, because it may answer some parts of a request itself. See
 //! AlterConfigs.
 
-use std::{net::IpAddr, ops::RangeInclusive, sync::Arc};
+use std::{any::Any, net::IpAddr, ops::RangeInclusive, sync::Arc};
 
 use bytes::{Buf, Bytes};
 use futures::{
@@ -22,6 +22,7 @@ use super::Controllers;
 use crate::{
     Authorization, Handler, IntoFrame, Quorum, Reply, RequestContext,
     controller_request::{CommandRequest, ControllerRequest, OnController, PendingChange},
+    erased::{AnyResponse, erase},
     handler::serve,
 };
 
@@ -72,10 +73,9 @@ where
         if request.is_malformed() {
             return Reply::Close;
         }
-        let here = self.here.clone();
-        let max_bytes = self.controllers.envelope_max_bytes();
-        let question = FromClient { here, ctx: ctx.clone(), request: request.clone(), max_bytes };
-        let answer = self.controllers.active.find_answer(question).map_err(ApiError::from);
+        let typed = TypedRequest { here: self.here.clone(), request: request.clone() };
+        let answer = self.controllers.forward(ctx.clone(), Box::new(typed));
+        let answer = answer.map(|answer| answer.map(restore_type).map_err(ApiError::from));
         PendingChange::new(answer).reply_to(request, ctx.api_version)
     }
 }
@@ -93,7 +93,11 @@ impl Controllers {
     {
         let here = self.active.access().quorum.clone().map(|quorum| Arc::new(OnController::<R>::new(quorum)));
         let ctx = RequestContext { api_key: R::KEY, api_version: *R::SUPPORTED.end(), ..client.clone() };
-        self.active.find_answer(FromClient { here, ctx, request, max_bytes: self.envelope_max_bytes() })
+        self.forward(ctx, Box::new(TypedRequest { here, request })).map_ok(restore_type)
+    }
+
+    fn forward(&self, ctx: RequestContext, request: Box<dyn AnyRequest>) -> BoxFuture<'static, Answer> {
+        self.active.find_answer(FromClient { ctx, request, max_bytes: self.envelope_max_bytes() }).boxed()
     }
 
     /// Returns the maximum size of an Envelope's fields in bytes.
@@ -102,43 +106,84 @@ impl Controllers {
     }
 }
 
-/// A client's request.
-struct FromClient<H: Handler> {
-    here: Option<Arc<H>>,
-    ctx: RequestContext,
-    request: H::Request,
-    /// Maximum size of the Envelope's fields in bytes.
-    max_bytes: usize,
+/// The active controller's response, or the reason why there is none.
+type Answer = Result<Box<dyn AnyResponse>, ErrorCode>;
+
+fn restore_type<R: 'static>(response: Box<dyn AnyResponse>) -> R {
+    *(response as Box<dyn Any>).downcast().expect("a request gets the response of its own API")
 }
 
-impl<H, R> Question for FromClient<H>
+/// The steps of forwarding that depend on the API. All other steps are compiled only once.
+trait AnyRequest: Send + Sync {
+    fn changes_metadata(&self) -> bool;
+
+    /// Returns `None` if this node is not a controller.
+    fn serve_here(&self, ctx: &RequestContext) -> Option<Reply<Answer>>;
+
+    fn seal(&self, ctx: &RequestContext) -> Result<EnvelopeRequest, EncodeError>;
+
+    fn open(&self, version: i16, body: Bytes) -> Result<Answer, DecodeError>;
+}
+
+/// A request, and the handler that serves it while this node is the active controller.
+struct TypedRequest<H: Handler> {
+    here: Option<Arc<H>>,
+    request: H::Request,
+}
+
+impl<H, R> AnyRequest for TypedRequest<H>
 where
     H: Handler<Request = R, Response = R::Response>,
     R: ControllerRequest,
     R::Response: IntoFrame,
 {
-    type Answer = R::Response;
+    fn changes_metadata(&self) -> bool {
+        R::CHANGES_METADATA
+    }
+
+    fn serve_here(&self, ctx: &RequestContext) -> Option<Reply<Answer>> {
+        Some(serve(self.here.as_deref()?, ctx, self.request.clone()).map(active::<R>))
+    }
+
+    fn seal(&self, ctx: &RequestContext) -> Result<EnvelopeRequest, EncodeError> {
+        envelope(ctx, &self.request)
+    }
+
+    fn open(&self, version: i16, body: Bytes) -> Result<Answer, DecodeError> {
+        open::<R>(version, body).map(active::<R>)
+    }
+}
+
+/// A client's request.
+struct FromClient {
+    ctx: RequestContext,
+    request: Box<dyn AnyRequest>,
+    /// Maximum size of the Envelope's fields in bytes.
+    max_bytes: usize,
+}
+
+impl Question for FromClient {
+    type Answer = Box<dyn AnyResponse>;
 
     fn channel(&self) -> Channel {
         Channel::Clients
     }
 
     fn changes_metadata(&self) -> bool {
-        R::CHANGES_METADATA
+        self.request.changes_metadata()
     }
 
-    fn ask_here(&self, _: &dyn Quorum) -> BoxFuture<'static, Result<R::Response, ErrorCode>> {
-        let reply = self.here.as_ref().map(|here| serve(&**here, &self.ctx, self.request.clone()));
-        match reply {
-            Some(Reply::Now(response)) => ready(active::<R>(response)).boxed(),
-            Some(Reply::Later { answer, .. }) => answer.map(active::<R>).boxed(),
+    fn ask_here(&self, _: &dyn Quorum) -> BoxFuture<'static, Answer> {
+        match self.request.serve_here(&self.ctx) {
+            Some(Reply::Now(answer)) => ready(answer).boxed(),
+            Some(Reply::Later { answer, .. }) => answer,
             Some(Reply::None | Reply::Close) => ready(Err(ErrorCode::UNKNOWN_SERVER_ERROR)).boxed(),
             None => ready(Err(ErrorCode::NOT_CONTROLLER)).boxed(),
         }
     }
 
-    async fn ask_peer(&self, peer: &Peer) -> Result<Result<R::Response, ErrorCode>, PeerError> {
-        let envelope = envelope(&self.ctx, &self.request)?;
+    async fn ask_peer(&self, peer: &Peer) -> Result<Answer, PeerError> {
+        let envelope = self.request.seal(&self.ctx)?;
         let principal = envelope.request_principal.as_ref().map_or(0, Bytes::len);
         if envelope.request_data.len() + principal + envelope.client_host_address.len() > self.max_bytes {
             // The controller would close the connection of all clients, at each attempt.
@@ -148,11 +193,11 @@ where
         match ErrorCode(answer.error_code) {
             ErrorCode::NONE => {
                 let body = answer.response_data.unwrap_or_default();
-                Ok(active::<R>(open::<R>(self.ctx.api_version, body)?))
+                Ok(self.request.open(self.ctx.api_version, body)?)
             }
             ErrorCode::NOT_CONTROLLER => Ok(Err(ErrorCode::NOT_CONTROLLER)),
             code => {
-                let key = R::KEY;
+                let key = self.ctx.api_key;
                 let version = self.ctx.api_version;
                 warn!("{peer:?} refused a forwarded request, API key {key} version {version}: {code}");
                 Ok(Err(code))
@@ -162,23 +207,26 @@ where
 }
 
 /// Returns the response if its sender is the active controller.
-fn active<R: ControllerRequest>(response: R::Response) -> Result<R::Response, ErrorCode> {
-    if R::is_not_controller(&response) { Err(ErrorCode::NOT_CONTROLLER) } else { Ok(response) }
+fn active<R: ControllerRequest>(response: R::Response) -> Answer {
+    if R::is_not_controller(&response) { Err(ErrorCode::NOT_CONTROLLER) } else { Ok(erase(response)) }
 }
 
 /// Puts a client's request into an Envelope, in the version that the client used.
 fn envelope<R: Request>(ctx: &RequestContext, request: &R) -> Result<EnvelopeRequest, EncodeError> {
     let client_id = ctx.client_id.as_ref().map(ottla_codec::StrBytes::as_str);
-    let mut frame = encode_request(ctx.api_version, CORRELATION_ID, client_id, request)?;
+    Ok(envelope_around(ctx, encode_request(ctx.api_version, CORRELATION_ID, client_id, request)?))
+}
+
+fn envelope_around(ctx: &RequestContext, mut frame: Bytes) -> EnvelopeRequest {
     frame.advance(PREFIX);
     let address = match ctx.peer.ip().to_canonical() {
         IpAddr::V4(address) => Bytes::copy_from_slice(&address.octets()),
         IpAddr::V6(address) => Bytes::copy_from_slice(&address.octets()),
     };
-    Ok(EnvelopeRequest::default()
+    EnvelopeRequest::default()
         .with_request_data(frame)
         .with_request_principal(Some(ctx.principal.encode()))
-        .with_client_host_address(address))
+        .with_client_host_address(address)
 }
 
 /// Takes the inner response out of an Envelope response.
