@@ -139,12 +139,19 @@ async fn releases_memory_that_a_waiting_request_does_not_hold() {
     let limits = Limits { queued_max_bytes: 12 << 20, ..Limits::default() };
     let world = world(limits, ConnectionLimits::default()).await;
     let large = |start: &[u8]| [start, &vec![b'x'; 8 << 20][..]].concat();
-    let mut waiting = TcpStream::connect(world.addr).await.expect("connected");
-    without_time(send(&mut waiting, &large(b"w0"))).await;
-    // This large request fits only if the waiting one has released its memory.
+    // One request could fill the budget, and the other one the reserve for half-read frames.
+    let mut waiting = Vec::new();
+    for _ in 0..2 {
+        let mut client = TcpStream::connect(world.addr).await.expect("connected");
+        without_time(send(&mut client, &large(b"w0"))).await;
+        waiting.push(client);
+    }
+    // This large request fits only if the waiting ones have released their memory.
     without_time(answered(&world, 8 << 20)).await;
-    world.service.go.add_permits(1);
-    assert_eq!(receive(&mut waiting).await, large(b"w0"));
+    world.service.go.add_permits(2);
+    for answer in futures::future::join_all(waiting.iter_mut().map(receive)).await {
+        assert_eq!(answer, large(b"w0"));
+    }
 }
 
 #[tokio::test]

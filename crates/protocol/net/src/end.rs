@@ -26,7 +26,7 @@ pub(crate) enum End {
     Handshake(String),
     /// The process is shutting down.
     Drained,
-    /// The socket failed, or a frame was invalid.
+    /// The socket failed, or a frame was invalid or got no memory.
     Failed(FrameError),
 }
 
@@ -34,7 +34,6 @@ impl From<FrameError> for End {
     fn from(error: FrameError) -> Self {
         match error {
             FrameError::Closed => Self::Peer,
-            FrameError::Scarce => Self::Stalled,
             error => Self::Failed(error),
         }
     }
@@ -47,7 +46,7 @@ impl From<io::Error> for End {
 }
 
 impl End {
-    /// Logs the reason. Only invalid frames are warnings. All other reasons are normal.
+    /// Logs the reason. Invalid frames and missing memory are warnings. All other reasons are normal.
     pub(crate) fn log(&self, peer: SocketAddr) {
         match self {
             Self::Peer => debug!("Connection with {peer} closed by the peer"),

@@ -113,6 +113,7 @@ impl FrameReader {
             partial.filled += n;
             if partial.filled == partial.len {
                 let done = self.partial.take().expect("it was there");
+                memory.note_finished(&done.permit);
                 self.waited = Duration::ZERO;
                 out.push_back(Arrived { frame: done.buf.freeze(done.len), permit: done.permit });
             }
@@ -122,11 +123,9 @@ impl FrameReader {
             let len = frame_len(&self.head, max)?.expect("the prefix is complete");
             let data = &self.head[4..];
             let size = memory.buffer_size(transport.unread(), data.len(), len);
-            let held = self.head_permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-            let mut permit = memory.reserve_more(size, held).await.ok_or(FrameError::Scarce)?;
-            if let Some(held) = self.head_permit.take() {
-                permit.merge(held);
-            }
+            let held = self.head_permit.take().or_else(|| memory.try_reserve(0));
+            let mut permit = held.expect("zero bytes are always free");
+            memory.extend(&mut permit, size, len).await.ok_or(FrameError::Scarce)?;
             self.partial = Some(Box::new(Partial::begin(data, len, size, permit, memory)));
             self.head = Vec::new();
             return Ok(());
@@ -205,8 +204,7 @@ impl Partial {
             return Ok(());
         }
         let size = memory.buffer_size(transport.unread(), self.filled, self.len);
-        let more = memory.reserve_more(size, self.permit.num_permits()).await;
-        self.permit.merge(more.ok_or(FrameError::Scarce)?);
+        memory.extend(&mut self.permit, size, self.len).await.ok_or(FrameError::Scarce)?;
         let mut larger = memory.pool.take(size);
         larger.as_mut()[..self.filled].copy_from_slice(&self.buf.as_ref()[..self.filled]);
         self.buf = larger;

@@ -1,13 +1,19 @@
 //! The memory budget for requests that are being read or served, shared by all connections.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::pool::{BufferPool, POOLED_MIN};
 
-/// Longest time that a half-read frame waits for more memory. Without a limit, half-read frames could wait
-/// for each other forever. Slow senders are closed earlier than this.
+/// Longest time that a half-read frame waits for memory while no frame is finished from the reserve. Its
+/// connection is closed then. Otherwise thousands of stalled senders would be found only one after the other.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(12);
 /// Maximum bytes per read.
 const READ: usize = 128 << 10;
@@ -30,6 +36,11 @@ pub(crate) struct Memory {
     /// memory.
     small: Arc<Semaphore>,
     small_total: usize,
+    /// Reserve for half-read frames that `budget` cannot extend, as large as `small`. A frame gets its whole
+    /// length from here, and never waits again. So half-read frames cannot wait for each other.
+    finishing: Arc<Semaphore>,
+    /// Number of frames that were finished with memory from `finishing`.
+    finished: Arc<AtomicU64>,
     /// Further budget for unfinished TLS handshakes, as large as `small`. So they take nothing from requests.
     handshakes: Arc<Semaphore>,
 }
@@ -38,11 +49,12 @@ impl Memory {
     pub(crate) fn new(pool: Arc<BufferPool>, queued_max_bytes: usize) -> Self {
         let all = queued_max_bytes.clamp(1 << 20, u32::MAX as usize);
         let small_total = all / 8;
-        let total = all - small_total;
+        let total = all - 2 * small_total;
         let budget = Arc::new(Semaphore::new(total));
         let small = Arc::new(Semaphore::new(small_total));
+        let finishing = Arc::new(Semaphore::new(small_total));
         let handshakes = Arc::new(Semaphore::new(small_total));
-        Self { pool, budget, total, small, small_total, handshakes }
+        Self { pool, budget, total, small, small_total, finishing, finished: Arc::default(), handshakes }
     }
 
     /// Reserves memory for `bytes` bytes of an unfinished TLS handshake if it is free now.
@@ -62,11 +74,47 @@ impl Memory {
         self.budget.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed")
     }
 
-    /// Extends a reservation from `held` to `size` bytes. Returns `None` after a timeout, because other
-    /// requests may wait for the bytes that this one holds.
-    pub(crate) async fn reserve_more(&self, size: usize, held: usize) -> Option<OwnedSemaphorePermit> {
-        let more = size.min(self.total).saturating_sub(held);
-        tokio::time::timeout(MEMORY_TIMEOUT, self.reserve(more)).await.ok()
+    /// Extends the reservation of a frame of `len` bytes to at least `size` bytes. Returns `None` after
+    /// [`MEMORY_TIMEOUT`] without progress.
+    pub(crate) async fn extend(
+        &self,
+        held: &mut OwnedSemaphorePermit,
+        size: usize,
+        len: usize,
+    ) -> Option<()> {
+        if Arc::ptr_eq(held.semaphore(), &self.finishing) {
+            return Some(());
+        }
+        let more = size.min(self.total).saturating_sub(held.num_permits());
+        // As in Kafka, one very large frame at a time may exceed the budget. It does not ask for the whole
+        // reserve, because long polls keep small parts of the reserve.
+        let whole = self.permits(len.min(self.small_total / 4 * 3));
+        let finishing = async { self.finishing.clone().acquire_many_owned(whole).await };
+        tokio::select! {
+            biased;
+            permit = self.reserve(more) => held.merge(permit),
+            permit = finishing => *held = permit.expect("the semaphore is never closed"),
+            () = self.stalled() => return None,
+        }
+        Some(())
+    }
+
+    /// Waits until no frame was finished from the reserve for [`MEMORY_TIMEOUT`].
+    async fn stalled(&self) {
+        loop {
+            let before = self.finished.load(Ordering::Relaxed);
+            tokio::time::sleep(MEMORY_TIMEOUT).await;
+            if self.finished.load(Ordering::Relaxed) == before {
+                return;
+            }
+        }
+    }
+
+    /// Notes that the frame with this reservation is complete.
+    pub(crate) fn note_finished(&self, held: &OwnedSemaphorePermit) {
+        if Arc::ptr_eq(held.semaphore(), &self.finishing) {
+            self.finished.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// Reserves memory for `bytes` bytes if it is free now.
@@ -96,6 +144,7 @@ impl Memory {
     /// True if little memory is left. Connections that hold memory without progress must then be closed.
     pub(crate) fn is_scarce(&self) -> bool {
         self.budget.available_permits() < self.total / 4
+            || self.finishing.available_permits() < self.small_total / 2
             || self.small.available_permits() < self.small_total / 2
     }
 

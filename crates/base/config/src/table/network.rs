@@ -59,7 +59,7 @@ keys! { NETWORK: Broker;
     needless "num.network.threads": Int = "3", AtLeast(1), High, ClusterWide;
         "Kafka's threads that read and write connections. Ottla has one thread per processor for all connections."
     done "queued.max.request.bytes": Long = "-1", Any, Medium, ReadOnly;
-        "Maximum memory for unanswered requests of all connections, -1 for the broker's choice (256 MiB). An eighth is reserved for requests of up to 16 KiB. TLS handshakes get another eighth."
+        "Maximum memory for unanswered requests of all connections, -1 for the broker's choice (256 MiB). An eighth is reserved for requests of up to 16 KiB, and an eighth for finishing half-read requests. One very large request may exceed the limit. TLS handshakes get another eighth."
     needless "queued.max.requests": Int = "500", AtLeast(1), High, ReadOnly;
         "Requests that may wait before reading stops. Ottla limits their bytes instead: queued.max.request.bytes."
     done "quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly;
