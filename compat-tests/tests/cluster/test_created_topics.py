@@ -57,3 +57,22 @@ def test_new_topic_accepts_records(new_cluster):
                 if first[partition][0] != 0:
                     until(f"{node} to lead", lambda: write(topic, partition) == (0, 0))
             view.until_whole(cluster, topic, len(replicas))
+
+
+def test_auto_creates_with_broker_defaults_when_set(new_cluster):
+    cluster = new_cluster("1+2")
+    controller, with_keys, without_keys = cluster.nodes.values()
+    controller.properties |= {"num.partitions": "3", "default.replication.factor": "1"}
+    with_keys.properties |= {"num.partitions": "4", "default.replication.factor": "2"}
+    del without_keys.properties["default.replication.factor"]
+    for node in cluster.nodes.values():
+        node.write_config()
+    cluster.start()
+
+    def replica_counts(node, topic: str) -> list[int]:
+        with Connection(node) as connection:
+            [found] = connection.ask(*requests.metadata(7, topic, may_create=True))["Topics"]
+        return [len(partition["ReplicaNodes"]) for partition in found["Partitions"]]
+
+    assert until("the first topic", lambda: replica_counts(with_keys, "first")) == [2, 2, 2, 2]
+    assert until("the second topic", lambda: replica_counts(without_keys, "second")) == [1, 1, 1]

@@ -11,6 +11,7 @@ mod streams_topics;
 
 use std::{collections::HashSet, sync::Arc};
 
+use ottla_config::BrokerConfig;
 use ottla_coordinator_manager::InternalTopic;
 use ottla_membership::controller::ActiveController;
 use parking_lot::Mutex;
@@ -24,6 +25,10 @@ pub struct Controllers {
     pub(crate) active: ActiveController,
     /// `socket.request.max.bytes` of this node. Requests whose Envelope is longer are not forwarded.
     request_max_bytes: usize,
+    /// `num.partitions` of this node. -1 if the key is not set, so that the controller's value applies.
+    num_partitions: i32,
+    /// `default.replication.factor` of this node, or -1 in the same way.
+    replication_factor: i16,
     /// Topics that are created with settings of their own.
     internal_topics: Vec<InternalTopic>,
     /// Names of topics that are being created in the background.
@@ -35,14 +40,14 @@ pub struct Controllers {
 impl Controllers {
     /// Creates the sender. `internal_topics` has the settings of internal topics that it creates.
     #[must_use]
-    pub fn new(
-        active: ActiveController,
-        request_max_bytes: usize,
-        internal_topics: Vec<InternalTopic>,
-    ) -> Self {
+    pub fn new(active: ActiveController, config: &BrokerConfig, internal_topics: Vec<InternalTopic>) -> Self {
+        let if_set = |key, value| if config.layers.set_text(key).is_some() { value } else { -1 };
+        let factor = if_set("default.replication.factor", config.new_topics.default_replication_factor);
         Self {
             active,
-            request_max_bytes,
+            request_max_bytes: usize::try_from(config.sockets.request_max_bytes).unwrap_or(usize::MAX),
+            num_partitions: if_set("num.partitions", config.new_topics.num_partitions),
+            replication_factor: i16::try_from(factor).unwrap_or(i16::MAX),
             internal_topics,
             being_created: Mutex::default(),
             warnings: LogOnce::default(),

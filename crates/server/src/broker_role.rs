@@ -183,9 +183,8 @@ impl BrokerRole {
             let max_bytes = usize::try_from(config.telemetry_max_bytes).unwrap_or(0);
             Telemetry::new(max_bytes, random())
         });
-        let request_max_bytes = usize::try_from(config.sockets.request_max_bytes).unwrap_or(usize::MAX);
         self.parts.coordinators.dead_letters.create_topics_with(controller.clone());
-        let controllers = Controllers::new(controller, request_max_bytes, settings::internal_topics(&config));
+        let controllers = Controllers::new(controller, &config, settings::internal_topics(&config));
         let controllers = Arc::new(controllers);
         controllers.create_topic_for(&self.parts.coordinators.state_store);
         let services = Services {

@@ -86,7 +86,8 @@ fn broker() -> Broker {
         kraft_version: Arc::new(|| 0),
         metrics: Arc::default(),
     };
-    let controllers = Arc::new(Controllers::new(ActiveController::new(access), usize::MAX, Vec::new()));
+    let controllers =
+        Arc::new(Controllers::new(ActiveController::new(access), &Default::default(), Vec::new()));
     Broker {
         metadata: Metadata::new(
             image.clone(),

@@ -44,7 +44,7 @@ impl Controllers {
         self.auto_create(vec![name.into()], None, CREATION_WAIT).await;
     }
 
-    /// Creates topics with the cluster's defaults. Internal topics get settings of their own. `client` is the
+    /// Creates topics with this broker's defaults. Internal topics get settings of their own. `client` is the
     /// request that uses the topics, `None` for the topic of a coordinator.
     ///
     /// Returns the topics that were not created, with the error for the client.
@@ -97,8 +97,8 @@ impl Controllers {
     fn creatable(&self, name: &str) -> CreatableTopic {
         let topic = CreatableTopic::default()
             .with_name(TopicName(wire(name)))
-            .with_num_partitions(-1)
-            .with_replication_factor(-1);
+            .with_num_partitions(self.num_partitions)
+            .with_replication_factor(self.replication_factor);
         let Some(internal) = self.internal_topics.iter().find(|internal| internal.name == name) else {
             return topic;
         };
