@@ -169,6 +169,24 @@ def test_takes_the_user_from_a_certificate_when_tls_is_on(new_broker, tmp_path):
     assert "<h1>Topics</h1>" in get() and "CN=ann" in get()
 
 
+@pytest.mark.parametrize("client_auth", ["ssl.client.auth", "listener.name.console.ssl.client.auth"])
+def test_asks_for_password_when_only_nodes_use_certificates(new_broker, tmp_path, client_auth):
+    ca = CA(tmp_path / "ca")
+    tls = key_store(ca.issue("node")) | trust_store(ca) | {"ssl.client.auth": "required", client_auth: "required"}
+    passwords = sasl.listener("CLIENTS", ("ann", "secret"), {"ann": "secret"}, ("PLAIN",))
+    protocols = {"listener.security.protocol.map": "CONTROLLER:SSL,PLAINTEXT:SSL,CLIENTS:SASL_SSL"}
+    broker = new_broker(browser.address() | tls | passwords | protocols | {"ottla.console.ssl.enable": "true"})
+    broker.properties["listeners"] += f",CLIENTS://127.0.0.1:{free_port()}"
+    broker.write_config()
+    url = f"https://{broker.start().properties[ADDRESS]}/topics"
+    context = ssl.create_default_context(cafile=ca.certificate)
+    if client_auth == "ssl.client.auth":
+        assert b'type="password"' in urllib.request.urlopen(url, context=context).read()
+    laptop = ca.issue("laptop")
+    context.load_cert_chain(laptop.certificate, laptop.key)
+    assert b'type="password"' in urllib.request.urlopen(url, context=context).read()
+
+
 def test_refuses_to_act_for_a_user_when_a_client_asks(new_broker):
     broker = new_broker(acls.PROPERTIES).start()
     acls.protect(broker)

@@ -12,8 +12,7 @@ use ottla_codec::{
     },
 };
 use ottla_config::{
-    BrokerConfig, ClientAuth, Listener, PasswordLogin, SaslListener, SaslMechanism, SecurityProtocol,
-    TlsConfig,
+    BrokerConfig, ClientAuth, PasswordLogin, SaslListener, SaslMechanism, SecurityProtocol, TlsConfig,
 };
 use ottla_metadata::ImageCell;
 use ottla_net::blocking::block_in_place;
@@ -100,7 +99,7 @@ impl Authenticator {
     #[must_use]
     pub fn log_in(&self, user: &str, password: &str) -> Option<(Principal, i64)> {
         let config = self.configs.borrow().clone();
-        for_users(&config).map(|name| self.rules(name)).find_map(|rules| {
+        password_listeners(&config).map(|name| self.rules(name)).find_map(|rules| {
             rules.mechanisms.iter().find_map(|own| {
                 let (client, token) = match own.mechanism {
                     SaslMechanism::OauthBearer if user.is_empty() => {
@@ -246,22 +245,16 @@ impl Authenticator {
     }
 }
 
-/// Returns the listeners whose passwords the console accepts. A firewall may protect those between nodes, so
-/// they count only if there is no other. A password is not enough for a listener that requires certificates.
-fn for_users(config: &BrokerConfig) -> impl Iterator<Item = &String> {
-    let all = &config.listeners;
-    let rank = |it: &Listener| (it.is_controller, all.inter_broker.as_ref() == Some(&it.endpoint.name));
-    let best = all.listeners.iter().map(rank).min();
-    let needs_certificate = |name: &str| {
-        let tls = SecurityProtocol::SaslSsl;
-        all.protocol(name) == Some(tls)
-            && TlsConfig::of_listener(&config.layers, name, tls).client_auth == ClientAuth::Required
-    };
-    all.listeners
-        .iter()
-        .filter(move |it| Some(rank(it)) == best)
-        .map(|it| &it.endpoint.name)
-        .filter(move |name| !needs_certificate(name))
+/// Returns the listeners whose passwords the console accepts. A password is not enough for a listener that
+/// requires certificates.
+fn password_listeners(config: &BrokerConfig) -> impl Iterator<Item = &String> {
+    config.listeners.for_users().filter_map(|listener| {
+        let name = &listener.endpoint.name;
+        let needs_certificate = listener.protocol == SecurityProtocol::SaslSsl
+            && TlsConfig::of_listener(&config.layers, name, listener.protocol).client_auth
+                == ClientAuth::Required;
+        (!needs_certificate).then_some(name)
+    })
 }
 
 fn handshake(sasl: &mut Authentication, rules: &SaslListener, request: Request) -> Answer {

@@ -134,6 +134,14 @@ impl Listeners {
         self.protocols.iter().find(|(known, _)| known == name).map(|(_, protocol)| *protocol)
     }
 
+    /// Returns the listeners whose logins the console accepts. A firewall may protect the listeners between
+    /// nodes, so they count only if there is no other.
+    pub fn for_users(&self) -> impl Iterator<Item = &Listener> {
+        let rank = |it: &Listener| (it.is_controller, self.inter_broker.as_ref() == Some(&it.endpoint.name));
+        let best = self.listeners.iter().map(rank).min();
+        self.listeners.iter().filter(move |it| Some(rank(it)) == best)
+    }
+
     /// Takes over the addresses of those listeners that `open` has, too.
     pub(crate) fn keep_addresses(&mut self, open: &Self) {
         for listener in &mut self.listeners {

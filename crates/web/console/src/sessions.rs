@@ -102,12 +102,12 @@ impl Shared {
             })
     }
 
-    /// True if a listener accepts the same certificates as the console, and gives them the same names.
+    /// True if a listener for users accepts the same certificates as the console, under the same names.
     pub(crate) fn trusts_certificates(&self) -> bool {
         let config = self.config();
         let console = tls(&config, ConsoleConfig::LISTENER);
-        config.listeners.listeners.iter().map(|listener| &listener.endpoint.name).any(|name| {
-            config.listeners.protocol(name) == Some(SecurityProtocol::Ssl) && tls(&config, name) == console
+        config.listeners.for_users().any(|listener| {
+            listener.protocol == SecurityProtocol::Ssl && tls(&config, &listener.endpoint.name) == console
         })
     }
 }
