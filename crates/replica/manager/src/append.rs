@@ -176,7 +176,7 @@ impl Replica {
                 epoch_if_no_appends: owned.partition.epoch_if_no_appends(facts.producer_id),
                 ..ProduceRefusal::code(refusal.code())
             })?;
-            let (log_append_time, wakeup) = match admitted {
+            let (log_append_time, wakeup, new_records) = match admitted {
                 Admitted::Append { base_offset, leader_epoch } => {
                     facts.base_offset = base_offset;
                     facts.last_offset += base_offset - validated.header().base_offset;
@@ -186,15 +186,19 @@ impl Replica {
                     owned.count_appended(bytes);
                     let mut effects = Effects::default();
                     owned.partition.appended((now, wall), &facts, options.origin, end, &mut effects);
-                    let wakeup = self.publish(owned, &effects);
-                    self.sync_if_due(owned, &settings, facts.last_offset - base_offset + 1, now);
-                    (validated.log_append_time, wakeup)
+                    (
+                        validated.log_append_time,
+                        self.publish(owned, &effects),
+                        facts.last_offset - base_offset + 1,
+                    )
                 }
                 Admitted::Duplicate { base_offset, last_offset, timestamp } => {
                     facts = BatchInfo { base_offset, last_offset, ..facts };
-                    (timestamp.0, Default::default())
+                    (timestamp.0, Default::default(), 0)
                 }
             };
+            // A duplicate may be the retry of a batch whose sync has failed.
+            let synced = self.sync_if_due(owned, &settings, new_records, now);
             let end = facts.last_offset + 1;
             let appended = Appended {
                 base_offset: facts.base_offset,
@@ -202,6 +206,7 @@ impl Replica {
                 log_append_time,
                 log_start: owned.partition.log_start(),
                 ticket: match options.acks {
+                    _ if synced.is_none() => Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR),
                     -1 => self.ticket(owned, end),
                     // Another broker may have begun to lead during the write.
                     _ if self.place().dir.hangs() => Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR),
@@ -277,23 +282,25 @@ impl Replica {
     }
 
     /// Syncs the log as `flush.messages` and `flush.ms` require: the number of unsynced records, and their
-    /// age.
+    /// age. Returns `None` if the sync fails. The sync then stays due.
+    #[must_use]
     pub(crate) fn sync_if_due(
         self: &Arc<Self>,
         owned: &mut Owned,
         settings: &TopicConfig,
         records: i64,
         now: Millis,
-    ) {
+    ) -> Option<()> {
         owned.unsynced_records += records;
         if owned.unsynced_records >= settings.flush_messages {
-            owned.unsynced_records = 0;
             if let Some(log) = &mut owned.log {
-                self.on_disk(|| log.flush());
+                self.on_disk(|| log.flush())?;
             }
-        } else if settings.flush_ms != i64::MAX {
+            owned.unsynced_records = 0;
+        } else if records > 0 && settings.flush_ms != i64::MAX {
             self.plan_sync(now.plus(settings.flush_ms));
         }
+        Some(())
     }
 
     fn write(

@@ -230,7 +230,7 @@ impl Cleaner {
         if lists {
             // No lock is held here, because a disk may begin to hang.
             for dir in self.dirs.online().filter(|dir| dir.activity.state() == DiskState::Answers) {
-                dir.check(dir.storage.write_cleaned_offsets());
+                dir.fail_on_error(dir.storage.write_cleaned_offsets());
             }
         }
         let mut due = self.due.lock();

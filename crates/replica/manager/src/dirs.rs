@@ -176,8 +176,14 @@ impl Dir {
     }
 
     /// Returns the value of a disk operation. On an error, the dir [fails](Self::fail).
+    #[must_use]
     pub(crate) fn check<T>(&self, result: Result<T, Fault>) -> Option<T> {
         result.inspect_err(|fault| self.fail(fault)).ok()
+    }
+
+    /// Handles the result of a disk operation whose caller continues in any case.
+    pub(crate) fn fail_on_error<T>(&self, result: Result<T, Fault>) {
+        let _ = self.check(result);
     }
 
     /// Creates a log. On an error, the dir [fails](Self::fail), unless a file has the log's name.
@@ -197,7 +203,7 @@ impl Dir {
 
     /// Deletes a log.
     pub(crate) fn remove(&self, log: Log) {
-        self.check(self.storage.remove_log(log));
+        self.fail_on_error(self.storage.remove_log(log));
     }
 
     pub(crate) fn path(&self) -> &Path {

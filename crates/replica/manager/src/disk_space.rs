@@ -125,7 +125,7 @@ pub(crate) fn check(dir: &Dir) -> Option<Full> {
     }
     let had_room = reserved || accepted_all;
     if had_room {
-        dir.check(dir.storage.free_reserve());
+        dir.fail_on_error(dir.storage.free_reserve());
     }
     let is_new = space.lacked_inodes.swap(lacks_inodes, Ordering::Relaxed) != lacks_inodes || had_room;
     space.set(accepts, false);

@@ -50,6 +50,9 @@ pub(crate) enum FollowError {
     /// The log dir accepts no records for now.
     #[error("the disk is full")]
     DiskFull,
+    /// The records are in the log, but the sync that `flush.messages` requires has failed.
+    #[error("the records are not synced")]
+    Unsynced,
     /// The write failed but may succeed later. A part of the records may be in the log.
     #[error("{0}")]
     Fault(#[from] Fault),
@@ -137,6 +140,8 @@ impl Replica {
         let wall = self.clock.wall();
         let (result, wakeup, bytes) = self.with(|owned| {
             if !follows(owned, sent.leader) || owned.partition.position().log_end != sent.offset {
+                // After a failed sync, the fetcher repeats its old offset until a sync succeeds.
+                self.sync_if_due(owned, &self.settings.load(), 0, now).ok_or(FollowError::Unsynced)?;
                 return Err(FollowError::OutOfDate);
             }
             let mut effects = Effects::default();
@@ -174,8 +179,9 @@ impl Replica {
                 self.perform(owned, &mut effects);
             }
             let wakeup = self.publish(owned, &effects);
-            if bytes > 0 {
-                self.sync_if_due(owned, &self.settings.load(), owned.partition.log_end() - before, now);
+            let records = owned.partition.log_end() - before;
+            if bytes > 0 && self.sync_if_due(owned, &self.settings.load(), records, now).is_none() {
+                return Ok((Err(FollowError::Unsynced), wakeup, bytes));
             }
             Ok((written.map(|()| owned.partition.position()), wakeup, bytes))
         })?;

@@ -119,7 +119,7 @@ impl FutureLog {
         }
         if self.dir.check(self.dir.storage.promote(log)).is_none() {
             if let Some(aside) = &aside {
-                from.check(from.storage.put_back(old, aside));
+                from.fail_on_error(from.storage.put_back(old, aside));
             }
             return None;
         }

@@ -312,7 +312,7 @@ impl Hosting {
         for (replica, assigned, settings) in std::mem::take(&mut self.elected) {
             // Only the first call for a dir has work to do.
             let dir = &replica.place().dir;
-            dir.check(dir.storage.sync_store());
+            dir.fail_on_error(dir.storage.sync_store());
             self.apply_role(&replica, &assigned, &settings);
         }
         let loaded: Vec<_> =

@@ -102,7 +102,7 @@ pub(crate) fn load(
         let moved = logs.found.get(&log.partition).map(|(_, found)| found.log.log_end());
         if moved.is_some_and(|end| end >= log.synced) || logs.damaged.contains(&log.partition) {
             // The whole log has moved to another dir.
-            dir.check(dir.storage.forget_missing(&log.partition));
+            dir.fail_on_error(dir.storage.forget_missing(&log.partition));
         } else {
             logs.missing.insert(log.partition.clone(), (dir, log));
         }

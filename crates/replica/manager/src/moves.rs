@@ -205,7 +205,7 @@ fn replace(replica: &Replica, future: &Arc<FutureLog>) -> bool {
         owned.future = None;
         replica.set_place(Place { dir: Arc::clone(&future.dir), reader: Arc::clone(&future.reader) });
         if let (Some(old), Some(aside)) = (old, aside) {
-            from.check(from.storage.remove_aside(old, aside));
+            from.fail_on_error(from.storage.remove_aside(old, aside));
         }
         let from = from.path().display();
         let to = future.dir.path().display();

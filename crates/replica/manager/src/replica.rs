@@ -206,6 +206,7 @@ impl Replica {
     }
 
     /// Runs an operation on the log's disk, and [handles](Self::fail) its error.
+    #[must_use]
     pub(crate) fn on_disk<T>(&self, work: impl FnOnce() -> Result<T, Fault>) -> Option<T> {
         self.place().dir.activity.run(work).inspect_err(|fault| self.fail(fault)).ok()
     }
@@ -295,7 +296,7 @@ impl Replica {
         self.sync_planned.store(false, Ordering::Release);
         self.with(|owned| owned.unsynced_records = 0);
         let place = self.place();
-        place.dir.check(place.reader.sync_up_to(place.reader.log_end()));
+        place.dir.fail_on_error(place.reader.sync_up_to(place.reader.log_end()));
     }
 
     /// Asks the dir's sync threads to sync all records of the log.

@@ -201,7 +201,7 @@ impl Retention {
         if !dir.is_offline() {
             // A broker that stops does not wait, either.
             let gently = || dir.space().accepts(false) && !self.alarm().is_stopped();
-            dir.check(head.remove_files(&gently));
+            dir.fail_on_error(head.remove_files(&gently));
         }
         true
     }
@@ -308,7 +308,7 @@ impl Replica {
         if !self.is_in_service() || place.dir.number != dir.number {
             return None;
         }
-        dir.check(place.reader.detach_below_start(&mut head));
+        dir.fail_on_error(place.reader.detach_below_start(&mut head));
         if head.deletion.segments == 0 {
             // The disk may have been too full to store the new log start.
             return None;

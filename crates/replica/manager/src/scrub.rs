@@ -146,7 +146,7 @@ fn plan(dir: &Dir, registry: &Registry) -> Result<Pass, i64> {
 impl Pass {
     fn save(&self, dir: &Dir) {
         let next = self.logs.last().map(|name| (name.clone(), self.offset));
-        dir.check(dir.storage.set_scrub_position(&ScrubPosition { began: self.began, next }));
+        dir.fail_on_error(dir.storage.set_scrub_position(&ScrubPosition { began: self.began, next }));
     }
 
     /// Returns the number of verified bytes.

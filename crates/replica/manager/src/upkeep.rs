@@ -142,7 +142,7 @@ impl Upkeep {
         changed
             .filter_map(|reader| registry.by_name(reader.partition()))
             .for_each(|replica| replica.checkpoint_producers());
-        dir.check(dir.storage.checkpoint());
+        dir.fail_on_error(dir.storage.checkpoint());
     }
 
     /// Writes Kafka's checkpoint files. Each file costs a sync, so they are written only if a high watermark
@@ -152,7 +152,7 @@ impl Upkeep {
         let mut any = false;
         self.parts.registry.each_in(dir, |replica| any |= replica.store_high_watermark());
         if any && !dir.is_offline() {
-            dir.check(dir.storage.write_kafka_checkpoints());
+            dir.fail_on_error(dir.storage.write_kafka_checkpoints());
         }
     }
 }

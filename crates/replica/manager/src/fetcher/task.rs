@@ -305,6 +305,8 @@ impl Task {
         let key = replica.id();
         match error {
             FollowError::Offline => return self.core.lock().failed(&key),
+            // A fetch from the new log end would acknowledge the records.
+            FollowError::Unsynced => return self.core.lock().pause(&key, false, now),
             // The log dir reports a full disk itself.
             FollowError::OutOfDate | FollowError::DiskFull => {}
             FollowError::Refused(_) | FollowError::Fault(_) => tracing::error!(

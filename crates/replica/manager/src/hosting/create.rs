@@ -51,7 +51,7 @@ impl Hosting {
         };
         log.update_config(log_config(settings, number));
         let loss = self.loss_of(&name, &log, if is_explained { directory::UNASSIGNED } else { assigned_dir });
-        dir.check(log.set_loss(loss));
+        dir.fail_on_error(log.set_loss(loss));
         self.losses.add(loss.is_some().into());
         let future = self.take_future(&dir, &log);
         let partition = Partition::new(
@@ -78,7 +78,7 @@ impl Hosting {
     /// Returns the loss of a replica's log. An empty log has one if it replaces a log that is gone.
     fn loss_of(&mut self, name: &TopicPartition, log: &Log, assigned_dir: Uuid) -> Option<Loss> {
         let missing = self.logs.missing.remove(name).and_then(|(dir, missing)| {
-            dir.check(dir.storage.forget_missing(name));
+            dir.fail_on_error(dir.storage.forget_missing(name));
             let is_meant = missing.topic_id.is_zero() || missing.topic_id == log.topic_id();
             (is_meant && log.log_end() < missing.synced).then_some(missing.synced)
         });

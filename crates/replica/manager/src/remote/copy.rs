@@ -104,7 +104,7 @@ impl Replica {
         self.with(|owned| {
             let is_due = leads(owned, epoch) && self.place().reader.sealed_end() == base;
             if let Some(log) = owned.log.as_mut().filter(|_| is_due) {
-                self.on_disk(|| log.roll());
+                let _ = self.on_disk(|| log.roll());
             }
         });
     }

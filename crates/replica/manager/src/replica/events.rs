@@ -148,10 +148,10 @@ impl Replica {
             }
         }
         if let Some(history) = effects.store_history.take() {
-            self.on_disk(|| log.set_history(&history));
+            let _ = self.on_disk(|| log.set_history(&history));
         }
         if std::mem::take(&mut effects.store_loss) {
-            self.on_disk(|| log.set_loss(owned.partition.loss()));
+            let _ = self.on_disk(|| log.set_loss(owned.partition.loss()));
             self.report_end_of_loss(&owned.partition);
         }
     }
