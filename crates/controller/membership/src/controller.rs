@@ -52,9 +52,9 @@ pub fn follow_leader(
     receiver
 }
 
-/// Returns the address of a controller. The address comes from the controller's registration, else from the
-/// list of voters, else from `controller.quorum.voters`. A new leader may not be registered yet, because only
-/// a leader can register controllers.
+/// Returns the address of a controller. In a static quorum, `controller.quorum.voters` decides. Otherwise the
+/// address comes from the controller's registration, else from the list of voters, else from that key. A new
+/// leader may not be registered yet, because only a leader can register controllers.
 fn address(
     config: &BrokerConfig,
     image: &ImageCell,
@@ -62,11 +62,10 @@ fn address(
     id: i32,
 ) -> Option<ControllerAddress> {
     let image = image.load();
-    let registered = registered(config, &image, id);
-    let voter = || {
-        let voters = quorum.quorum().voters;
-        voters.into_iter().find(|voter| voter.id == id)?.endpoints.into_iter().next()
-    };
+    let view = quorum.quorum();
+    let is_static = quorum.status().borrow().kraft_version == 0;
+    let registered = if is_static { None } else { registered(config, &image, id) };
+    let voter = || view.voters.into_iter().find(|voter| voter.id == id)?.endpoints.into_iter().next();
     let configured = || config.quorum.voters.iter().find(|voter| voter.id == id);
     registered
         .map(|at| ControllerAddress { id, host: at.host.clone(), port: at.port })

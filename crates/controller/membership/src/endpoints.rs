@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use dns_lookup::AddrInfoHints;
 use ottla_config::{BrokerConfig, SecurityProtocol};
 use ottla_metadata::Endpoint;
 use ottla_net::Bound;
@@ -34,11 +35,24 @@ pub fn of_controller(config: &BrokerConfig, open: &Ports) -> Vec<Endpoint> {
         let advertised = listeners.advertised.iter().find(|endpoint| endpoint.name == *name);
         let configured = || listeners.listeners.iter().find(|listener| listener.endpoint.name == *name);
         let at = advertised.or_else(|| configured().map(|listener| &listener.endpoint))?;
-        // These addresses mean all interfaces, so no other node can connect to them.
-        let all_interfaces = matches!(at.host.as_str(), "" | "0.0.0.0" | "::");
-        Some(endpoint(config, open, at, all_interfaces))
+        let is_first = listeners.controllers.first() == Some(name);
+        let own_voter = config.quorum.voters.iter().find(|voter| is_first && voter.id == config.node_id);
+        Some(match own_voter {
+            // The other nodes use this address already. They may be unable to resolve the host's own name.
+            Some(voter) if is_wildcard(&at.host) && !is_wildcard(&voter.host) => {
+                let at =
+                    ottla_config::Endpoint { name: name.clone(), host: voter.host.clone(), port: voter.port };
+                endpoint(config, open, &at, false)
+            }
+            _ => endpoint(config, open, at, is_wildcard(&at.host)),
+        })
     });
     endpoints.collect()
+}
+
+/// True if the host means all interfaces, so that no other node can connect to it.
+fn is_wildcard(host: &str) -> bool {
+    matches!(host, "" | "0.0.0.0" | "::")
 }
 
 fn endpoint(
@@ -62,10 +76,12 @@ fn endpoint(
     }
 }
 
-/// Returns the machine's name if it resolves, as in Kafka. Otherwise, returns `localhost`.
+/// Returns the machine's canonical name, as in Kafka. Returns `localhost` if the name does not resolve.
 fn host_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let name = name.trim();
-    let resolves = !name.is_empty() && std::net::ToSocketAddrs::to_socket_addrs(&(name, 0)).is_ok();
-    if resolves { name.to_owned() } else { "localhost".to_owned() }
+    let canonical = dns_lookup::get_hostname().ok().and_then(|name| {
+        let hints = AddrInfoHints { flags: libc::AI_CANONNAME, ..AddrInfoHints::default() };
+        let first = dns_lookup::getaddrinfo(Some(&name), None, Some(hints)).ok()?.next()?.ok()?;
+        Some(first.canonname.unwrap_or(name))
+    });
+    canonical.unwrap_or_else(|| "localhost".to_owned())
 }

@@ -269,6 +269,7 @@ impl Runner {
     }
 
     fn publish(&mut self) {
+        self.observer.set_kraft_version(self.store.kraft_version());
         self.version.send_replace(self.store.kraft_version());
         (self.publish)(Arc::new(self.store.image().clone()));
     }

@@ -115,8 +115,10 @@ pub struct Observer {
     identity: Identity,
     /// Configured addresses of controllers. The observer asks them in turn while it knows no leader.
     bootstrap: Vec<Address>,
-    /// `controller.quorum.voters`: addresses by node id, for answers that name a leader without its address.
+    /// `controller.quorum.voters`: addresses by node id.
     voters: BTreeMap<NodeId, Address>,
+    /// True if the quorum is static. Then `voters` overrides the addresses in responses.
+    is_static: bool,
     /// Index of the next address in `bootstrap`, modulo its length.
     next_bootstrap: usize,
     epoch: LeaderEpoch,
@@ -141,11 +143,17 @@ impl Observer {
             identity,
             bootstrap,
             voters,
+            is_static: true,
             epoch,
             leader: None,
             high_watermark: -1,
             next_request: NextRequest::Log,
         }
+    }
+
+    /// Notes the `kraft.version` of the local log.
+    pub fn set_kraft_version(&mut self, version: i16) {
+        self.is_static = version == 0;
     }
 
     /// Returns the active controller. `None` while it is unknown.
@@ -326,7 +334,9 @@ impl Observer {
             return Some(Action::Wait(None));
         }
         if epoch == self.epoch && leader >= 0 {
-            let address = endpoints.get(&leader).or_else(|| self.voters.get(&leader));
+            let configured = self.voters.get(&leader);
+            let reported = endpoints.get(&leader);
+            let address = if self.is_static { configured.or(reported) } else { reported.or(configured) };
             match address {
                 Some((host, port)) if self.leader.is_none() && !host.is_empty() => {
                     self.leader = Some(ControllerAddress { id: leader, host: host.clone(), port: *port });

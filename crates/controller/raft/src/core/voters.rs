@@ -523,8 +523,10 @@ impl<M: Machine> Core<M> {
         let adding = adding.iter().map(|voter| (self.raft_id_to_add(voter), voter));
         places.extend(voters.chain(adding).map(|(raft_id, voter)| (raft_id, voter.endpoints.clone())));
         for (raft_id, seen) in &self.changes.peers {
-            if !seen.endpoints.is_empty() {
-                // Endpoints that a node reports are newer than those in the log.
+            // Endpoints that a node reports are newer than those in the log. But in a static quorum,
+            // `controller.quorum.voters` decides, as in Kafka.
+            let is_configured = self.quorum.kraft_version == 0 && places.contains_key(raft_id);
+            if !is_configured && !seen.endpoints.is_empty() {
                 places.insert(*raft_id, seen.endpoints.clone());
             }
         }
