@@ -1,4 +1,4 @@
-# A cluster of three nodes, each broker and controller, and any number of further brokers. docs/operations.md explains
+# A cluster of three nodes, each broker and controller, and any number of further brokers. docs/kubernetes.md explains
 # how to use it.
 ---
 # Gives each node a name that clients and other nodes can resolve: ottla-0.ottla.

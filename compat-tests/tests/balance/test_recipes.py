@@ -1,4 +1,4 @@
-"""The recipes of docs/operations.md work as written. The tests do the steps that the page describes in words."""
+"""The recipes of docs/recipes.md work as written. The tests do the steps that the page describes in words."""
 
 import os
 import re
@@ -23,9 +23,10 @@ from harness.waiting import until
 pytestmark = pytest.mark.only("ottla", reason="the recipes use Ottla's own commands")
 
 
-def recipe(title: str, page: str = "operations.md") -> list[str]:
+def recipe(title: str, page: str = "recipes.md") -> list[str]:
     """Returns the commands of a section."""
-    section = re.search(rf"^#+ {title}\n(.*?)^#", (settings.CHECKOUT / "docs" / page).read_text(), re.M | re.S)
+    text = (settings.CHECKOUT / "docs" / page).read_text()
+    section = re.search(rf"^#+ {title}\n(.*?)(?:^#|\Z)", text, re.M | re.S)
     return re.findall(r"^    (\S.*)$", section[1], re.MULTILINE)
 
 

@@ -5,7 +5,7 @@ pub(super) const PARTITION: &str = "partition";
 
 /// The words of a line. The changed objects stand between `before` and `after`.
 pub(super) struct Words {
-    /// Name of the event in JSON. `docs/operations.md` lists these names.
+    /// Name of the event in JSON. `docs/logging.md` lists these names.
     pub(super) name: &'static str,
     pub(super) before: &'static str,
     pub(super) noun: &'static str,

@@ -240,7 +240,7 @@ fn warn_of_wait(missing: &[u64], lost_term: Option<u64>) {
         tracing::warn!(
             "This controller does not vote yet. It waits for the metadata of an active controller. If no \
              controller has raft's state, because Kafka used the directories or all stores were damaged, \
-             follow \"Move from Kafka\" in docs/operations.md"
+             follow \"Move from Kafka\" in docs/migration.md"
         );
     }
 }
