@@ -11,9 +11,7 @@ use ottla_codec::{
         SaslHandshakeResponse,
     },
 };
-use ottla_config::{
-    BrokerConfig, ClientAuth, PasswordLogin, SaslListener, SaslMechanism, SecurityProtocol, TlsConfig,
-};
+use ottla_config::{BrokerConfig, ClientAuth, PasswordLogin, SaslListener, SaslMechanism, SecurityProtocol};
 use ottla_metadata::ImageCell;
 use ottla_net::blocking::block_in_place;
 use ottla_net::{Frame, Outcome};
@@ -251,8 +249,7 @@ fn password_listeners(config: &BrokerConfig) -> impl Iterator<Item = &String> {
     config.listeners.for_users().filter_map(|listener| {
         let name = &listener.endpoint.name;
         let needs_certificate = listener.protocol == SecurityProtocol::SaslSsl
-            && TlsConfig::of_listener(&config.layers, name, listener.protocol).client_auth
-                == ClientAuth::Required;
+            && config.layers.tls_config(name, listener.protocol).client_auth == ClientAuth::Required;
         (!needs_certificate).then_some(name)
     })
 }

@@ -226,7 +226,7 @@ impl Listeners {
 
 impl Secure {
     fn new(wanted: &Wanted<'_>, layers: &Layers) -> Result<Self, TlsError> {
-        Self::with(wanted, TlsConfig::of_listener(layers, wanted.name, wanted.protocol))
+        Self::with(wanted, layers.tls_config(wanted.name, wanted.protocol))
     }
 
     fn with(wanted: &Wanted<'_>, settings: TlsConfig) -> Result<Self, TlsError> {
@@ -240,7 +240,7 @@ impl Secure {
             Ok(secure) => return Ok(secure),
             Err(refused) => refused,
         };
-        let settings = |layers| TlsConfig::of_listener(layers, wanted.name, wanted.protocol);
+        let settings = |layers: &Layers| layers.tls_config(wanted.name, wanted.protocol);
         // Only the key store is replaced. Other values of the file could let more clients in.
         let TlsConfig { key_store, key, key_password, .. } = settings(fixed);
         let fallback = TlsConfig { key_store, key, key_password, ..settings(layers) };
@@ -256,7 +256,7 @@ impl Secure {
     }
 
     fn settings(&self, layers: &Layers) -> TlsConfig {
-        TlsConfig::of_listener(layers, &self.name, self.protocol)
+        layers.tls_config(&self.name, self.protocol)
     }
 
     /// Reads changed settings and files. If they are unusable, logs the reason once.

@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_config::WriteMode;
 use ottla_metrics::Timings;
+use ottla_types::WriteMode;
 
 /// One log's settings, named as Kafka's topic configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -60,7 +60,7 @@ impl LogDir {
         let Beginning { start, broker_epoch } = start::begin(&path, &store)?;
         let losses = loss::read_all(&store)?;
         let texts = shared::read_texts(&path)?;
-        let dont_cache = options.write_mode == ottla_config::WriteMode::DontCache;
+        let dont_cache = options.write_mode == ottla_types::WriteMode::DontCache;
         let shared = Shared {
             cleaned_file: Mutex::new(CleanedFile {
                 names: texts.cleaned.keys().cloned().collect(),

@@ -72,7 +72,7 @@ pub use load::{Collect, LoadReport, Loader, PartitionLoader};
 pub use log::Log;
 pub use loss::MissingLog;
 pub use meta::MetaProperties;
-pub use ottla_config::WriteMode;
+pub use ottla_types::WriteMode;
 pub use pin::Pin;
 pub use read::{Part, Slice};
 pub use reader::{Batches, LogReader, SegmentInfo, TimestampHit};

@@ -4,11 +4,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
+    KeyStoreConfig, TlsConfig,
     jaas::{LoginModule, Secret},
     location::{Location, WebAddress},
     lookup::Lookup,
     rule::Rule,
-    tls::{KeyStoreConfig, TlsConfig},
 };
 
 pub(crate) const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";

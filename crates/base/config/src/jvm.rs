@@ -3,10 +3,10 @@
 //! Some properties restrict clients or peers. Ottla obeys such a property, or refuses to start.
 
 use crate::{
+    KeyStoreConfig, TlsConfig,
     error::ConfigError,
     jaas::{LoginModule, Secret},
     rule::Rule,
-    tls::{KeyStoreConfig, TlsConfig},
 };
 
 /// Variables from which Kafka's scripts or the JVM take options. Later ones override earlier ones.

@@ -65,7 +65,7 @@ pub use bearer::{
 };
 pub use broker::{
     AcksAllFsync, BrokerConfig, ConnectionLimits, Dirs, NewTopics, OffsetsConfig, Quorum, ReplicaFetch,
-    ReplicationThrottle, ShareCoordinatorConfig, Sockets, Voter, WriteMode,
+    ReplicationThrottle, ShareCoordinatorConfig, Sockets, Voter,
 };
 pub use cleaner::CleanerConfig;
 pub use client_metrics::{ClientCondition, ClientProperty, Subscription};
@@ -91,6 +91,7 @@ pub use log_levels::{LogLevel, LogLevels, ROOT_LOGGER};
 pub use login::{PasswordLogin, SaslLogin};
 pub use lookup::Lookup;
 pub use mechanism::SaslMechanism;
+pub use ottla_types::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig, WriteMode};
 pub use pattern::Pattern;
 pub use placeholders::ReadFile;
 pub use reconfigure::validate_broker_change;
@@ -101,7 +102,6 @@ pub use sasl::{SaslConfig, SaslListener, SaslRules};
 pub use settings::{Layers, Origin, Overrides, Setting, Settings};
 pub use spelling::closest;
 pub use synonyms::{of_broker_key, of_topic_key};
-pub use tls::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
 pub use topic::{ThrottledReplicas, TopicConfig, TopicTiering};
 pub use validate::{
     BrokerResource, validate_broker_override, validate_broker_overrides, validate_group_overrides,

@@ -1,109 +1,23 @@
 //! TLS settings of a listener: `ssl.*`, also with the listener's prefix (`listener.name.internal.ssl.*`).
 
+use ottla_types::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
+
 use crate::{SecurityProtocol, key::Scope, settings::Layers, table, value::Value};
 
-/// The key that names the files with revocation lists.
-pub const REVOCATION_LISTS: &str = "ottla.ssl.crl.location";
-
-/// Place and format of a key store or a trust store.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeyStoreConfig {
-    /// `ssl.keystore.type` or `ssl.truststore.type`, in upper case: JKS, JCEKS, PKCS12 or PEM.
-    pub format: String,
-    /// Path of the file.
-    pub location: Option<String>,
-    /// Password of the file.
-    pub password: Option<String>,
-    /// Certificates as PEM text, instead of a file.
-    pub certificates: Option<String>,
-}
-
-impl KeyStoreConfig {
-    /// Reads the settings `ssl.keystore.*`. `get` returns the value of a key, also an empty one.
-    pub fn of_keys(get: impl Fn(&str) -> Option<String>) -> Self {
-        Self::read("certificate.chain", |end| get(&format!("ssl.keystore.{end}")))
-    }
-
-    /// Reads the settings `ssl.truststore.*`. `get` returns the value of a key, also an empty one.
-    pub fn of_trust(get: impl Fn(&str) -> Option<String>) -> Self {
-        Self::read("certificates", |end| get(&format!("ssl.truststore.{end}")))
-    }
-
-    /// True if any setting besides the format is there.
-    pub(crate) fn is_set(&self) -> bool {
-        self.location.is_some() || self.certificates.is_some() || self.password.is_some()
-    }
-
-    fn read(certificates: &str, get: impl Fn(&str) -> Option<String>) -> Self {
-        let text = |end| get(end).filter(|text| !text.is_empty());
-        let format = text("type").unwrap_or("JKS".into()).to_uppercase();
-        let location = text("location");
-        // The password of a file may be empty. Without such a file, an empty value means that there is no
-        // password.
-        let password = if location.is_some() && format != "PEM" { get("password") } else { text("password") };
-        Self { format, location, password, certificates: text(certificates) }
-    }
-}
-
-/// Certificates that a listener requests from its clients.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ClientAuth {
-    /// Clients send no certificate.
-    #[default]
-    None,
-    /// Clients may send a certificate.
-    Requested,
-    /// Connections without a certificate are refused.
-    Required,
-}
-
-/// TLS settings of a listener, and of connections to the same listener on other nodes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TlsConfig {
-    /// The store with this node's certificates.
-    pub key_store: KeyStoreConfig,
-    /// `ssl.keystore.key`: the private key as PEM text, if `key_store` is no file.
-    pub key: Option<String>,
-    /// `ssl.key.password`.
-    pub key_password: Option<String>,
-    /// The store with the trusted certificates.
-    pub trust_store: KeyStoreConfig,
-    /// `ottla.ssl.crl.location`: paths of files with revocation lists. Empty if revocation is not checked.
-    pub revocation_lists: Vec<String>,
-    /// True if Java's option `checkRevocation` is on. Settings without revocation lists are refused then.
-    pub demands_revocation_lists: bool,
-    /// `ssl.client.auth`.
-    pub client_auth: ClientAuth,
-    /// `ssl.enabled.protocols`, such as `TLSv1.3`.
-    pub protocols: Vec<String>,
-    /// `ssl.cipher.suites`. Empty for all.
-    pub cipher_suites: Vec<String>,
-    /// True if other nodes must prove their host names: `ssl.endpoint.identification.algorithm` is not empty.
-    pub checks_host_names: bool,
-    /// `ssl.principal.mapping.rules`.
-    pub principal_rules: String,
-    /// `ssl.allow.dn.changes`.
-    pub allow_dn_changes: bool,
-    /// `ssl.allow.san.changes`.
-    pub allow_san_changes: bool,
-    /// `ottla.ssl.kernel.enable`: true if the kernel may encrypt responses (kTLS).
-    pub kernel_may_encrypt: bool,
-}
-
-impl TlsConfig {
-    /// Reads the settings of a listener. Values with its prefix override those without.
-    pub fn of_listener(layers: &Layers, listener: &str, protocol: SecurityProtocol) -> Self {
+impl Layers {
+    /// Reads the TLS settings of a listener. Values with its prefix override those without.
+    pub fn tls_config(&self, listener: &str, protocol: SecurityProtocol) -> TlsConfig {
         let prefix = format!("listener.name.{}.", listener.to_lowercase());
         let value = |key: &str| {
-            let own = layers.set_text(&format!("{prefix}{key}"));
+            let own = self.set_text(&format!("{prefix}{key}"));
             let parse =
                 |text| Value::parse(table::find(Scope::Broker, key).expect("a broker key"), text).ok();
-            own.and_then(parse).or_else(|| layers.value(key))
+            own.and_then(parse).or_else(|| self.value(key))
         };
         let whole = |key: &str| value(key).map(|value| value.to_string());
         let text = |key: &str| whole(key).filter(|text| !text.is_empty());
         // A placeholder without a value stays as it is, so the key store cannot be opened.
-        let reveal = |text: String| layers.secrets.reveal(&text).unwrap_or(&text).to_owned();
+        let reveal = |text: String| self.secrets.reveal(&text).unwrap_or(&text).to_owned();
         let secret = |key: &str| text(key).map(reveal);
         let list = |key: &str| match value(key) {
             Some(Value::List(items)) => items.into_iter().filter(|item| !item.is_empty()).collect(),
@@ -117,13 +31,13 @@ impl TlsConfig {
         };
         // KIP-684: with SASL, certificates of clients are only requested if the listener's own key says so.
         let auth_key = "ssl.client.auth";
-        let is_requested = !protocol.sasl() || layers.set_text(&format!("{prefix}{auth_key}")).is_some();
+        let is_requested = !protocol.sasl() || self.set_text(&format!("{prefix}{auth_key}")).is_some();
         let client_auth = match text(auth_key).filter(|_| is_requested).as_deref() {
             Some("required") => ClientAuth::Required,
             Some("requested") => ClientAuth::Requested,
             _ => ClientAuth::None,
         };
-        layers.fixed.jvm.apply(Self {
+        self.fixed.jvm.apply(TlsConfig {
             key_store: revealed(KeyStoreConfig::of_keys(whole)),
             key: secret("ssl.keystore.key"),
             key_password: secret("ssl.key.password"),
@@ -137,7 +51,7 @@ impl TlsConfig {
             principal_rules: text("ssl.principal.mapping.rules").unwrap_or_default(),
             allow_dn_changes: flag("ssl.allow.dn.changes"),
             allow_san_changes: flag("ssl.allow.san.changes"),
-            kernel_may_encrypt: layers.value("ottla.ssl.kernel.enable") == Some(Value::Boolean(true)),
+            kernel_may_encrypt: self.value("ottla.ssl.kernel.enable") == Some(Value::Boolean(true)),
         })
     }
 }
@@ -152,7 +66,7 @@ mod tests {
         for (key, value) in pairs {
             settings.set(*key, *value, Origin::Argument);
         }
-        TlsConfig::of_listener(&Layers::fixed_only(settings), "INTERNAL", protocol)
+        Layers::fixed_only(settings).tls_config("INTERNAL", protocol)
     }
 
     #[test]
@@ -180,7 +94,7 @@ mod tests {
         settings.set("ssl.keystore.location", "/all", Origin::Argument);
         let dynamic = [("listener.name.internal.ssl.keystore.location".into(), "/own".into())];
         let layers = Layers::new(settings.into(), Overrides::new(), dynamic.into());
-        let location = |name| TlsConfig::of_listener(&layers, name, SecurityProtocol::Ssl).key_store.location;
+        let location = |name| layers.tls_config(name, SecurityProtocol::Ssl).key_store.location;
         assert_eq!(location("INTERNAL").as_deref(), Some("/own"));
         assert_eq!(location("OTHER").as_deref(), Some("/all"));
     }

@@ -2,12 +2,16 @@
 //!
 //! These types only hold, compare, print and parse values. Rules belong elsewhere.
 
+mod backoff;
 mod clock;
 mod error;
 mod first_few;
 mod ids;
 mod internal_topics;
+mod tls;
+mod write_mode;
 
+pub use backoff::Backoff;
 pub use clock::{Clock, Millis, SystemClock};
 pub use error::{ApiError, ErrorCode};
 pub use first_few::FirstFew;
@@ -18,6 +22,8 @@ pub use internal_topics::{
     METADATA_TOPIC, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
     is_internal_topic,
 };
+pub use tls::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
+pub use write_mode::WriteMode;
 
 /// Node id of a broker or controller (`node.id`).
 pub type NodeId = i32;

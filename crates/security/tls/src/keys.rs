@@ -141,7 +141,7 @@ fn contains(certificate: &CertificateDer<'_>, part: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use ottla_config::TlsConfig;
+    use ottla_types::TlsConfig;
     use rustls::SignatureScheme::{ECDSA_NISTP256_SHA256, ED25519, RSA_PKCS1_SHA256, RSA_PSS_SHA256};
 
     use super::*;

@@ -5,7 +5,7 @@
 
 use std::{collections::HashSet, sync::OnceLock};
 
-use ottla_config::{REVOCATION_LISTS, TlsConfig};
+use ottla_types::{REVOCATION_LISTS, TlsConfig};
 use rustls::{CertificateError, Error, crypto::WebPkiSupportedAlgorithms, pki_types::UnixTime};
 use x509_cert::{
     certificate::TbsCertificate,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::{ClientAuth, TlsConfig};
+use ottla_types::{ClientAuth, TlsConfig};
 use rustls::{
     ClientConfig, ServerConfig, SupportedProtocolVersion,
     client::{Resumption, danger::ServerCertVerifier},

@@ -1,7 +1,7 @@
 //! Reads private keys and certificates from key stores: PEM, PKCS12, JKS and JCEKS.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use ottla_config::{KeyStoreConfig, TlsConfig};
+use ottla_types::{KeyStoreConfig, TlsConfig};
 use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12Archive, Pkcs12ImportPolicy};
 use pkcs8::PrivateKeyInfoRef;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};

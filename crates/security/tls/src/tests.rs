@@ -2,7 +2,7 @@
 
 use std::{fs, io, path::Path, sync::Arc, time::Duration};
 
-use ottla_config::{ClientAuth, KeyStoreConfig, TlsConfig};
+use ottla_types::{ClientAuth, KeyStoreConfig, TlsConfig};
 use rustls::{
     crypto::CryptoProvider,
     pki_types::{CertificateDer, ServerName, UnixTime},

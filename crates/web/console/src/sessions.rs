@@ -113,7 +113,7 @@ impl Shared {
 }
 
 fn tls(config: &BrokerConfig, listener: &str) -> TlsConfig {
-    TlsConfig::of_listener(&config.layers, listener, SecurityProtocol::Ssl)
+    config.layers.tls_config(listener, SecurityProtocol::Ssl)
 }
 
 #[cfg(test)]

@@ -1,9 +1,7 @@
 //! Tests of settings that must not be ignored silently.
 
 use super::*;
-use crate::{
-    Overrides, SaslLogin, SecurityProtocol, TlsConfig, TokenSource, check_inherited, validate_topic_overrides,
-};
+use crate::{Overrides, SaslLogin, SecurityProtocol, TokenSource, check_inherited, validate_topic_overrides};
 
 const BASE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
                     listeners=IN://:9092,CONTROLLER://:9093\ninter.broker.listener.name=IN\n\
@@ -71,10 +69,7 @@ fn demands_revocation_lists_when_javas_option_is_on() {
     let option = "-Dcom.sun.net.ssl.checkRevocation";
     for (value, expected) in [("TRUE", true), ("false", false)] {
         let layers = with_options("", &format!("{option}={value}")).unwrap().broker.layers;
-        assert_eq!(
-            TlsConfig::of_listener(&layers, "IN", SecurityProtocol::Ssl).demands_revocation_lists,
-            expected
-        );
+        assert_eq!(layers.tls_config("IN", SecurityProtocol::Ssl).demands_revocation_lists, expected);
     }
     let refused = with_options(&signed(), &format!("{option}=true")).map(drop).unwrap_err();
     assert!(refused.contains("checkRevocation for identity providers"), "{refused}");
@@ -85,7 +80,7 @@ fn uses_javas_trust_store_when_no_other_is_set() {
     let options = "-Djavax.net.ssl.trustStore=/java -Djavax.net.ssl.trustStorePassword=p";
     let of_listener = |text: &str| {
         let layers = with_options(text, options).unwrap().broker.layers;
-        let store = TlsConfig::of_listener(&layers, "IN", SecurityProtocol::Ssl).trust_store;
+        let store = layers.tls_config("IN", SecurityProtocol::Ssl).trust_store;
         (store.location, store.password)
     };
     assert_eq!(of_listener(""), (Some("/java".into()), Some("p".into())));

@@ -124,7 +124,7 @@ fn count(text: &str, is_provider: impl Fn(&str) -> bool) -> usize {
 mod tests {
     use super::*;
     use crate::{
-        BrokerConfig, Inputs, Loaded, ReadFile, SecurityProtocol, TlsConfig, describe_broker, load,
+        BrokerConfig, Inputs, Loaded, ReadFile, SecurityProtocol, describe_broker, load,
         validate_broker_change,
     };
 
@@ -158,7 +158,7 @@ mod tests {
     }
 
     fn password(config: &BrokerConfig) -> String {
-        TlsConfig::of_listener(&config.layers, "S", SecurityProtocol::Ssl).key_store.password.unwrap()
+        config.layers.tls_config("S", SecurityProtocol::Ssl).key_store.password.unwrap()
     }
 
     #[test]

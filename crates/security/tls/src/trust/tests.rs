@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::TlsConfig;
+use ottla_types::TlsConfig;
 use rustls::pki_types::ServerName;
 
 use crate::tests::*;
