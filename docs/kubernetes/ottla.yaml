@@ -28,7 +28,8 @@ spec:
   ports:
     - {name: clients, port: 9092}
 ---
-# Only one pod of both sets may be down. Then the quorum keeps its majority, and each partition keeps two replicas.
+# Only one pod of both sets may be down. Then the quorum keeps its majority.
+# A ready pod may not be in sync yet (docs/known-issues.md).
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
