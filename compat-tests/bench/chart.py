@@ -10,7 +10,6 @@ ROWS = {
     "idle RSS, MB": ("Memory when idle", "MB"),
     "kill -9, restart with 1000 partitions: the last one after, ms": ("Restart after kill -9, 1000 partitions", "ms"),
     "produce 1 KiB acks=1: CPU-s/GB": ("CPU time per GB produced, 1 KiB records", "s"),
-    "consume 1 KiB cached: CPU-s/GB": ("CPU time per GB consumed", "s"),
 }
 _COLOURS = {"ottla": "#0b7285", "kafka": "#adb5bd"}
 #: Sizes in pixels.
