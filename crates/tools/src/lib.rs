@@ -84,7 +84,7 @@ pub struct Tool {
     main: fn(&[String], &mut Console) -> Result<(), Exit>,
 }
 
-/// All tools of this crate. `kafka-storage` is in the crate `broker`, because it shares code with the start.
+/// All tools of this crate. `kafka-storage` is in `ottla-server`, because it shares code with the start.
 pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-acls", main: kafka_acls::main },
     Tool { name: "kafka-broker-api-versions", main: kafka_broker_api_versions::main },

@@ -1,4 +1,4 @@
-//! Driver of the balancer (ADR 0033). The rules are in the crate `balance`.
+//! Driver of the balancer (ADR 0033). The rules are in `ottla-balancer-core`.
 //!
 //! [`Survey::take`] asks a cluster for its state, and [`act`] sends the requests that the rules want. Both
 //! use only Kafka's admin requests, so ACLs apply. `ottla cluster` and the console call them in a [`Run`],

@@ -18,8 +18,8 @@
 //!
 //! Group coordinators and the leaders of partitions reach the share coordinators through a [`StateStore`].
 //!
-//! Other crates have the rules (`groups`, `transactions`, `share`), the order of decisions and answers
-//! (`machine`), the wire versions (`router`) and the logs (`replica`).
+//! Other crates have the rules (`groups`, `transactions`, `share-core`), the order of decisions and answers
+//! (`state-machine`), the wire versions (`router`) and the logs (`replica-manager`).
 
 mod brokers;
 mod coordinators;

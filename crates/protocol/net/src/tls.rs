@@ -1,6 +1,6 @@
 //! TLS: the settings of a listener, and of connections to the same listener on other nodes.
 //!
-//! The crate `pki` makes them from the files that this module reads and watches. `session` encrypts and
+//! `ottla-tls` makes them from the files that this module reads and watches. `session` encrypts and
 //! decrypts the bytes of a client's connection. `offload` replaces rustls in a session when the kernel
 //! encrypts.
 

@@ -1,7 +1,7 @@
 //! The parts of SASL that need other systems: Kerberos, and identity providers for OAuth.
 //!
 //! [`kerberos`] and [`signing_keys`] serve the logins of clients. [`SystemCredentials`] serves this process's
-//! own logins at other nodes. The crate `security` has the messages and rules of SASL.
+//! own logins at other nodes. `ottla-security-core` has the messages and rules of SASL.
 
 mod http;
 pub mod kerberos;

@@ -17,7 +17,7 @@ use super::{PeerError, link::Link};
 /// Maximum number of characters of a peer's error message in the log.
 const SHOWN: usize = 200;
 
-/// The source of credentials that other systems issue. The crate `login` has the real one.
+/// The source of credentials that other systems issue. `ottla-sasl-providers` has the real one.
 pub trait Credentials: Send + Sync {
     /// Returns a valid OAuth token. `random` varies the time at which a new token is replaced.
     ///
