@@ -51,7 +51,7 @@ const PURE: usize = 3;
 const IMPURE_DEPENDENCIES: &[&str] =
     &["tokio", "rocksdb", "raft", "rustls", "rustix", "socket2", "mio", "tokio-rustls", "libc", "nix"];
 
-/// Allowed exceptions. `pki` makes configurations of rustls, and opens no connection (ADR 0028).
+/// Allowed exceptions. `tls` makes configurations of rustls, and opens no connection (ADR 0028).
 const PURE_USES: &[(&str, &str)] = &[("tls", "rustls")];
 
 /// Standard modules that pure crates must not use.
@@ -108,7 +108,7 @@ fn pure_crates_use_nothing_impure() {
     for Crate { name, dependencies } in crates().into_iter().filter(|c| is_pure(&c.name)) {
         for used in dependencies.iter().filter(|d| !d.dev && IMPURE_DEPENDENCIES.contains(&d.name.as_str())) {
             if !PURE_USES.contains(&(name.as_str(), used.name.as_str())) {
-                wrong.push(format!("crates/{name}/Cargo.toml depends on {}", used.name));
+                wrong.push(format!("ottla-{name} depends on {}", used.name));
             }
         }
     }
@@ -220,74 +220,4 @@ fn every_handler_is_in_the_table() {
     }
     assert!(found, "no `impl Handler for` below crates/router/src/api, where this test looks for them");
     verdict("An API needs its handler and a line in a table of crates/router/src:", &wrong);
-}
-
-/// Pages that the tests check, besides those in `docs`.
-const PAGES: &[&str] =
-    &["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md", "compat-tests/README.md"];
-
-/// The page that names files and functions of the code.
-const MAP: &str = "ARCHITECTURE.md";
-
-/// Returns the name and text of [`PAGES`] and of all pages below `docs`.
-fn pages() -> Vec<(String, String)> {
-    let root = house::root();
-    let mut paths: Vec<String> = PAGES.iter().map(|page| (*page).to_owned()).collect();
-    for directory in ["docs", "docs/adr"] {
-        for entry in std::fs::read_dir(root.join(directory)).expect(directory) {
-            let name = entry.expect("an entry").file_name().to_string_lossy().into_owned();
-            if name.ends_with(".md") {
-                paths.push(format!("{directory}/{name}"));
-            }
-        }
-    }
-    paths.sort();
-    let text =
-        |path: &String| std::fs::read_to_string(root.join(path)).unwrap_or_else(|e| panic!("{path}: {e}"));
-    paths.iter().map(|path| (path.clone(), text(path))).collect()
-}
-
-#[test]
-fn links_between_pages_work() {
-    let mut wrong = Vec::new();
-    for (page, text) in pages() {
-        let beside = Path::new(&page).parent().expect("a file is in a directory").to_owned();
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split_once(')')).map(|(link, _)| link) {
-            let file = link.split('#').next().unwrap_or_default();
-            let outside = link.contains("://") || file.is_empty();
-            if !outside && !house::root().join(&beside).join(file).exists() {
-                wrong.push(format!("{page} links to {link}, which does not exist"));
-            }
-        }
-    }
-    verdict("Correct the link, or write the page:", &wrong);
-}
-
-/// Files with a directory in their name must exist below `crates/`, functions and types anywhere in the code.
-#[test]
-fn the_architecture_page_names_existing_code() {
-    let text = std::fs::read_to_string(house::root().join(MAP)).expect("the map");
-    let sources = sources();
-    let mut wrong = Vec::new();
-    for name in text.split('`').skip(1).step_by(2).filter(|name| !name.contains(['<', ' ', '('])) {
-        if let Some((directory, _)) = name.rsplit_once('/')
-            && name.ends_with(".rs")
-        {
-            let found = sources.iter().any(|s| s.path.ends_with(Path::new(name)));
-            if !found {
-                wrong.push(format!("no {name} in {directory}"));
-            }
-        } else if name.ends_with(".rs") {
-            if !sources.iter().any(|s| s.path.file_name().is_some_and(|file| file == name)) {
-                wrong.push(format!("no file is called {name}"));
-            }
-        } else if let Some((_, last)) = name.rsplit_once("::") {
-            let declared =
-                if last.starts_with(char::is_uppercase) { last.to_owned() } else { format!("fn {last}") };
-            if !sources.iter().any(|s| s.text.contains(&declared)) {
-                wrong.push(format!("nothing is called {name}"));
-            }
-        }
-    }
-    verdict(&format!("{MAP} names code that was moved or renamed. Correct the page:"), &wrong);
 }

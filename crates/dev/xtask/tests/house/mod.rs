@@ -1,5 +1,7 @@
 //! Lists the workspace's crates and sources for the tests.
 
+mod pages;
+mod subjects;
 mod words;
 
 use std::path::{Path, PathBuf};
@@ -73,37 +75,56 @@ pub(crate) fn crates() -> Vec<Crate> {
 /// Returns every Rust file of every crate.
 pub(crate) fn sources() -> Vec<Source> {
     let source = |(path, text): (PathBuf, String)| {
-        let read_manifest =
-            |directory| std::fs::read_to_string(root().join(directory).join("Cargo.toml")).ok();
-        let manifest = path.ancestors().find_map(read_manifest).expect("a source file belongs to a crate");
-        let name = manifest.lines().find_map(|line| line.strip_prefix("name = \"ottla-"));
-        Source { krate: name.expect("a crate has a name").trim_end_matches('"').to_owned(), path, text }
+        let krate = path.ancestors().find_map(crate_name).expect("a source file belongs to a crate");
+        Source { krate, path, text }
     };
     files(&root().join("crates"), "rs").into_iter().map(source).collect()
 }
 
-/// Returns the relative path and the text of all files with an extension below a directory of the repository.
-fn files(directory: &Path, extension: &str) -> Vec<(PathBuf, String)> {
+/// Returns the name of the crate in a directory of the repository, without the prefix `ottla-`.
+fn crate_name(directory: &Path) -> Option<String> {
+    let manifest = std::fs::read_to_string(root().join(directory).join("Cargo.toml")).ok()?;
+    let name = manifest.lines().find_map(|line| line.strip_prefix("name = \"ottla-"))?;
+    Some(name.trim_end_matches('"').to_owned())
+}
+
+/// Returns the entries of a directory, relative to the root. Leaves out hidden ones and the output of builds.
+fn entries(directory: &Path) -> Vec<PathBuf> {
     let root = root();
     let mut found = Vec::new();
-    let mut open = vec![directory.to_owned()];
-    while let Some(directory) = open.pop() {
-        for entry in std::fs::read_dir(&directory).expect("a directory that was listed") {
-            let path = entry.expect("an entry").path();
-            if path.is_dir() {
-                // Cargo may have built a crate in its own directory.
-                if path.file_name().is_some_and(|name| name != "target") {
-                    open.push(path);
-                }
-            } else if path.extension().is_some_and(|found| found == extension) {
-                // Another process may move the file at the same time.
-                let Ok(text) = std::fs::read_to_string(&path) else { continue };
-                let path = path.strip_prefix(&root).expect("it is below the root").to_owned();
-                found.push((path, text));
-            }
+    for entry in std::fs::read_dir(root.join(directory)).expect("a directory of the repository") {
+        let entry = entry.expect("an entry");
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if !name.starts_with('.') && !["target", "node_modules", "__pycache__"].contains(&name.as_str()) {
+            found.push(entry.path().strip_prefix(&root).expect("it is below the root").to_owned());
         }
     }
     found.sort();
+    found
+}
+
+/// Returns all files and directories below a directory, relative to the root.
+fn tree(directory: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for path in entries(directory) {
+        if root().join(&path).is_dir() {
+            found.extend(tree(&path));
+        }
+        found.push(path);
+    }
+    found
+}
+
+/// Returns a path with its text, or `None` if it is no text file.
+fn with_text(path: PathBuf) -> Option<(PathBuf, String)> {
+    let text = std::fs::read_to_string(root().join(&path)).ok()?;
+    Some((path, text))
+}
+
+/// Returns the relative path and the text of all files with an extension below a directory of the repository.
+fn files(directory: &Path, extension: &str) -> Vec<(PathBuf, String)> {
+    let matches = |path: &PathBuf| path.extension().is_some_and(|found| found == extension);
+    let found: Vec<_> = tree(directory).into_iter().filter(matches).filter_map(with_text).collect();
     assert!(!found.is_empty(), "no .{extension} files below {}", directory.display());
     found
 }
