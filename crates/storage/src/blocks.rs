@@ -18,8 +18,8 @@ use rustix::{
 };
 
 use crate::{
-    dir::Shared,
     fault::Fault,
+    reader::Shared,
     transfers::Transfers,
     write::{PAGE, write_slices},
 };

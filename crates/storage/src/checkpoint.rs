@@ -14,6 +14,7 @@ use crate::{
     fault::Fault,
     files::{Handle, SealedIndex},
     index::{CHUNK, End, Index},
+    leftovers,
     log_start::LogStart,
     names,
     reader::LogReader,
@@ -367,7 +368,7 @@ pub(crate) fn leave_kafka_snapshot(reader: &LogReader) -> Result<(), Fault> {
             state.snapshots.quiet && state.snapshots.latest.as_ref().is_some_and(|(_, blob)| blob.is_empty());
         (state.log_start, none || state.log_end == state.log_start)
     };
-    if none_ever || names::has_snapshot(&reader.path())? {
+    if none_ever || leftovers::has_snapshot(&reader.path())? {
         return Ok(());
     }
     LogStart { offset: start, ..LogStart::default() }.write_kafka_snapshot(reader)

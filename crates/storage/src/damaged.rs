@@ -10,12 +10,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rocksdb::ErrorKind;
-
-use crate::{fault::Fault, names, store::Store};
-
-/// Marker file in the directory of a store with unreadable data. The next start replaces the store.
-const MARK: &str = "DAMAGED";
+use crate::{
+    fault::Fault,
+    names,
+    store::{MARK, Store, is_damage},
+};
 
 /// Opens the store of the log dir `dir`, and replaces it if it is damaged. `wall` makes the old store's new
 /// name unique.
@@ -49,24 +48,6 @@ fn open_intact(path: &Path) -> Result<Result<Store, PathBuf>, Fault> {
     match store.lost_table()? {
         Some(table) => Ok(Err(table)),
         None => store.verify().map(|()| Ok(store)),
-    }
-}
-
-/// Marks the store as damaged, so that the next start replaces it.
-pub(crate) fn mark(store: &Path) {
-    // If even this write fails, the next start detects the damage by itself.
-    let _ = fs::write(store.join(MARK), b"");
-}
-
-/// True if the error means damaged files. Errors of the system, such as missing memory or permissions, are
-/// temporary.
-pub(crate) fn is_damage(error: &rocksdb::Error) -> bool {
-    match error.kind() {
-        // RocksDB says "Invalid argument" if the column families or the comparator differ from ours. The
-        // manifest is then damaged.
-        ErrorKind::Corruption | ErrorKind::InvalidArgument | ErrorKind::NotFound => true,
-        ErrorKind::IOError => error.to_string().contains("No such file or directory"),
-        _ => false,
     }
 }
 

@@ -12,9 +12,6 @@ use std::{
 use ottla_types::{Clock, METADATA_TOPIC, TopicId};
 use parking_lot::Mutex;
 
-pub use self::checkpointing::CheckpointReport;
-use self::shared::CleanedFile;
-pub(crate) use self::shared::Shared;
 use crate::{
     config::DirOptions,
     damaged,
@@ -26,18 +23,21 @@ use crate::{
     meta::MetaProperties,
     names::{self, Aside},
     pin::Pin,
-    reader::LogReader,
+    reader::{LogReader, Shared},
     recover::{self, Place},
+    shared::{self, CleanedFile},
+    space::space,
     start::{self, Beginning, Start},
     store::Store,
     tail::TailCache,
     witness::Witness,
 };
 
+pub use self::checkpointing::CheckpointReport;
+
 mod checkpointing;
 mod logs;
-pub(crate) mod reserve;
-mod shared;
+mod reserve;
 
 /// One directory of `log.dirs`. Clones are cheap. The directory stays locked until the last clone and the
 /// last log are dropped.
@@ -93,11 +93,6 @@ impl LogDir {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    #[cfg(test)]
-    pub(crate) fn shared(&self) -> &Shared {
-        &self.shared
-    }
-
     /// Returns the directory's path.
     #[must_use]
     pub fn path(&self) -> &Path {
@@ -109,7 +104,7 @@ impl LogDir {
     /// # Errors
     /// [`Fault`] if the disk fails.
     pub fn space(&self) -> Result<(u64, u64), Fault> {
-        self.shared.space()
+        space(self.path())
     }
 
     /// Writes and syncs one byte. The call takes as long as the disk hangs. Errors show in other operations,

@@ -4,17 +4,20 @@ use std::{
     collections::VecDeque,
     fs::File,
     io,
+    ops::Range,
     path::Path,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use ottla_types::Offset;
 use parking_lot::Mutex;
+use smallvec::{SmallVec, smallvec};
 
-use crate::{fault::Fault, index::Index, verify::Recent};
+use crate::{fault::Fault, index::Index};
 
 /// Maximum number of files closed at a time when the system is out of file descriptors.
 const MADE_ROOM: usize = 8;
@@ -163,6 +166,41 @@ impl Files {
 
 fn open(path: &Path, create: bool) -> io::Result<File> {
     File::options().read(true).write(true).create(create).truncate(false).open(path)
+}
+
+/// Maximum number of verified ranges that a segment remembers. Beyond it, the oldest is forgotten.
+const RANGES: usize = 32;
+
+/// Bytes of a segment that were written or verified since some time.
+#[derive(Debug)]
+pub(crate) struct Recent {
+    pub(crate) since: Duration,
+    ranges: SmallVec<[Range<u64>; 2]>,
+}
+
+impl Recent {
+    /// Begins a period for a segment of `size` bytes. Later bytes are written within the period.
+    pub(crate) fn new(since: Duration, size: u64) -> Box<Self> {
+        Box::new(Self { since, ranges: smallvec![size..u64::MAX] })
+    }
+
+    pub(crate) fn contains(&self, bytes: &Range<u64>) -> bool {
+        self.ranges.iter().any(|known| known.start <= bytes.start && bytes.end <= known.end)
+    }
+
+    pub(crate) fn add(&mut self, mut bytes: Range<u64>) {
+        self.ranges.retain(|known| {
+            let touches = known.start <= bytes.end && bytes.start <= known.end;
+            if touches {
+                bytes = bytes.start.min(known.start)..bytes.end.max(known.end);
+            }
+            !touches
+        });
+        if self.ranges.len() == RANGES {
+            self.ranges.remove(0);
+        }
+        self.ranges.push(bytes);
+    }
 }
 
 #[cfg(test)]

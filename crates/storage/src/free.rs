@@ -8,13 +8,12 @@ use std::{
     io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Arc, Weak},
-    time::SystemTime,
+    sync::Weak,
 };
 
 use ottla_types::Offset;
 
-use crate::{fault::Fault, files::Handle, names, reader::LogReader};
+use crate::{fault::Fault, names};
 
 /// Maximum number of bytes that are freed at once. The page cache's largest unit has the same size, see
 /// [`shorten`].
@@ -23,62 +22,8 @@ const STEP: u64 = 2 << 20;
 /// Files that readers have not finished with, with the base offsets of their segments.
 pub(crate) type OpenFiles = Vec<(Offset, Weak<File>)>;
 
-/// A segment that a log has replaced or deleted. Its file ends in `.deleted`. A start removes such files.
-#[derive(Debug)]
-pub(crate) struct OldSegment {
-    log: Weak<LogReader>,
-    base: Offset,
-    /// The renamed file. A newer segment's file may get the same name.
-    file: Option<FileId>,
-    /// The file, if readers have not finished with it.
-    read: Weak<File>,
-}
-
-/// Inode number and time of creation. File systems use the numbers of removed files again.
-type FileId = (u64, Option<SystemTime>);
-
-fn id_of(file: &Metadata) -> FileId {
-    (file.ino(), file.created().ok())
-}
-
-impl OldSegment {
-    /// Closes a segment's file, which has been renamed. The caller holds the log's lock `syncing`.
-    pub(crate) fn new(log: &Arc<LogReader>, handle: &Handle) -> Self {
-        let renamed = fs::symlink_metadata(deleted(&log.segment_path(handle.base)));
-        let file = renamed.ok().map(|renamed| id_of(&renamed));
-        Self { log: Arc::downgrade(log), base: handle.base, file, read: handle.close() }
-    }
-
-    /// Removes the file and frees its disk space: in small steps as long as `gently` returns true, otherwise
-    /// at once. Does nothing if the log was closed or removed. A new log may then have a file with the same
-    /// name.
-    ///
-    /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub(crate) fn remove(&self, gently: &dyn Fn() -> bool) -> Result<(), Fault> {
-        let Some(log) = self.log.upgrade() else { return Ok(()) };
-        let path = deleted(&log.segment_path(self.base));
-        let unread = {
-            // Removals take this lock.
-            let _not_removed = log.syncing.lock();
-            if log.is_removed() {
-                return Ok(());
-            }
-            let unread = open_unread(&path, &self.read, |found| self.file == Some(id_of(found)));
-            if unread.is_some() {
-                // A power cut could otherwise restore the old name of a shortened file. The next start would
-                // then delete all records after that file.
-                log.sync_names()?;
-            }
-            unread
-        };
-        unread.iter().for_each(|file| shorten(file, gently));
-        remove_if_there(&path)
-    }
-}
-
 /// Deletes a log's directory, after it was renamed. `read` has the files that readers have not finished with.
-/// For `gently` see [`OldSegment::remove`].
+/// Disk space is freed in small steps as long as `gently` returns true.
 ///
 /// # Errors
 /// Any error of the disk.
@@ -103,7 +48,11 @@ pub(crate) fn remove_dir(
 
 /// Opens a large file to shorten it. Returns `None` if a reader uses the file, if `expected` refuses it, or
 /// if it cannot be opened. Also returns `None` for links: backups may share the file with this log dir.
-fn open_unread(path: &Path, read: &Weak<File>, expected: impl Fn(&Metadata) -> bool) -> Option<File> {
+pub(crate) fn open_unread(
+    path: &Path,
+    read: &Weak<File>,
+    expected: impl Fn(&Metadata) -> bool,
+) -> Option<File> {
     let found = fs::symlink_metadata(path).ok()?;
     let own = found.is_file() && found.nlink() == 1 && expected(&found);
     let unread = own && found.len() > STEP && read.strong_count() == 0;
@@ -111,7 +60,7 @@ fn open_unread(path: &Path, read: &Weak<File>, expected: impl Fn(&Metadata) -> b
 }
 
 /// Shortens a file step by step, until the rest can be freed at once.
-fn shorten(file: &File, gently: &dyn Fn() -> bool) {
+pub(crate) fn shorten(file: &File, gently: &dyn Fn() -> bool) {
     let mut size = file.metadata().map_or(0, |found| found.len());
     while size > STEP && gently() {
         // Responses in socket buffers still use the file's pages. Truncating the file within a page would

@@ -11,9 +11,10 @@ use ottla_types::{Millis, Offset};
 use crate::{
     checkpoint,
     fault::Fault,
-    free::{OldSegment, deleted, remove_if_there},
+    free::{deleted, remove_if_there},
     log::Log,
     names,
+    old_segment::OldSegment,
     reader::LogReader,
     state::Segment,
     store::Family,

@@ -1,6 +1,10 @@
-//! Lists a partition's directory, and completes or reverts a compaction that Kafka did not finish.
+//! Lists a partition's directory, and cleans up after Kafka: unfinished compactions and outdated files.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    ops::Range,
+    path::{Path, PathBuf},
+};
 
 use ottla_types::Offset;
 
@@ -88,7 +92,7 @@ fn swap(dir: &Path, base: Offset, complete: bool, listing: &mut Listing) -> Resu
     }
     let (end, size) = end_of(&path)?;
     // The index files describe the old segments. Kafka rebuilds missing index files.
-    names::remove_all(names::kafka_indexes(dir, base..end.max(base + 1))?)?;
+    remove_kafka_indexes(dir, base..end.max(base + 1))?;
     let mut kept = Vec::new();
     for &(old, old_size) in &listing.segments {
         if (base..end.max(base + 1)).contains(&old) {
@@ -117,6 +121,57 @@ fn end_of(path: &Path) -> Result<(Offset, u64), Fault> {
         at += header.size_in_bytes() as u64;
     }
     Ok((end, size))
+}
+
+/// Removes the files.
+pub(crate) fn remove_all(paths: Vec<PathBuf>) -> Result<(), Fault> {
+    paths.into_iter().try_for_each(|path| fs::remove_file(&path).map_err(Fault::io("remove", &path)))
+}
+
+/// Returns the files of a directory that are named after an offset: the offset, the ending and the path.
+fn numbered_files(dir: &Path) -> Result<Vec<(Offset, String, PathBuf)>, Fault> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir).map_err(Fault::io("list", dir))? {
+        let name = entry.map_err(Fault::io("list", dir))?.file_name();
+        let parsed = name.to_str().and_then(names::parse_segment);
+        found.extend(parsed.map(|(offset, kind)| (offset, kind.to_owned(), dir.join(&name))));
+    }
+    Ok(found)
+}
+
+fn is_kafka_index(kind: &str) -> bool {
+    matches!(kind, "index" | "timeindex" | "txnindex")
+}
+
+/// Returns Kafka's files that no longer fit a log that ends at `log_end`, and that Kafka rebuilds. These are
+/// indexes of the active segment or of missing ones, and producer snapshots beyond the log's end.
+/// `last_segment` is the base offset of the log's last segment after a pending change; `None` takes the last
+/// segment file in the directory.
+pub(crate) fn of_kafka(
+    dir: &Path,
+    last_segment: Option<Offset>,
+    log_end: Offset,
+) -> Result<Vec<PathBuf>, Fault> {
+    let mut files = numbered_files(dir)?;
+    let last_found = files.iter().filter(|(_, kind, _)| kind == "log").map(|(base, ..)| *base).max();
+    let last_segment = last_segment.or(last_found).unwrap_or(Offset::MIN);
+    files.retain(|(offset, kind, _)| match kind.as_str() {
+        "snapshot" => *offset > log_end,
+        kind => is_kafka_index(kind) && *offset >= last_segment,
+    });
+    Ok(files.into_iter().map(|(.., path)| path).collect())
+}
+
+/// Removes Kafka's index files of segments with a base offset in `range`.
+pub(crate) fn remove_kafka_indexes(dir: &Path, range: Range<Offset>) -> Result<(), Fault> {
+    let mut files = numbered_files(dir)?;
+    files.retain(|(base, kind, _)| range.contains(base) && is_kafka_index(kind));
+    remove_all(files.into_iter().map(|(.., path)| path).collect())
+}
+
+/// True if a partition's directory holds a producer snapshot of Kafka's.
+pub(crate) fn has_snapshot(dir: &Path) -> Result<bool, Fault> {
+    Ok(numbered_files(dir)?.iter().any(|(_, kind, _)| kind == "snapshot"))
 }
 
 #[cfg(test)]

@@ -8,8 +8,16 @@ use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::RwLock;
 
 use crate::{
-    checkpoint, config::LogConfig, dir::Shared, epochs, fault::Fault, log_start::LogStart, names,
-    reader::LogReader, state::State, text, write::Cached,
+    checkpoint,
+    config::LogConfig,
+    epochs,
+    fault::Fault,
+    log_start::LogStart,
+    names,
+    reader::{LogReader, Shared},
+    state::State,
+    text,
+    write::Cached,
 };
 
 /// A log that is open for writing. Each partition has one. Use [`Log::close`] for a clean shutdown. Dropping

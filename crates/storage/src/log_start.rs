@@ -6,14 +6,13 @@
 use std::{fs, io, path::Path};
 
 use bytes::Bytes;
-use ottla_replica_core::{ProducerTable, RemoteHead};
+use ottla_replica_core::ProducerTable;
 use ottla_types::{LeaderEpoch, METADATA_TOPIC, Millis, Offset, TopicId, TopicPartition};
 
 use crate::{
     codec::{Reader, put_count},
     epochs,
     fault::Fault,
-    log::Log,
     names,
     reader::LogReader,
     state::State,
@@ -47,7 +46,7 @@ impl Remote {
     }
 
     /// Returns the records from `start` to `end`. `None` if there are none.
-    fn between(start: Offset, end: Offset, all: &[(LeaderEpoch, Offset)]) -> Option<Self> {
+    pub(crate) fn between(start: Offset, end: Offset, all: &[(LeaderEpoch, Offset)]) -> Option<Self> {
         let mut epochs = all.to_vec();
         epochs::truncate_from_start(&mut epochs, start);
         epochs::truncate_from_end(&mut epochs, end);
@@ -200,102 +199,5 @@ impl LogReader {
     /// [`Fault`] if the store fails.
     pub fn producers_at_start(&self) -> Result<Option<Bytes>, Fault> {
         Ok(self.stored_start()?.filter(|start| start.offset == self.log_start()).map(|start| start.producers))
-    }
-}
-
-impl Log {
-    /// Returns the first offset of the records that precede this log in remote storage. `None` if there are
-    /// none.
-    #[must_use]
-    pub fn remote_start(&self) -> Option<Offset> {
-        self.reader.state.read().remote_start
-    }
-
-    /// Deletes the records before `offset`, local and remote ones. Does nothing if there are none.
-    /// `producers` is the owner's snapshot of the producers before `offset`.
-    ///
-    /// The new log start survives a kill of the process, and after [`LogDir::sync_store`] also a power cut.
-    ///
-    /// [`LogDir::sync_store`]: crate::LogDir::sync_store
-    ///
-    /// # Errors
-    /// [`Fault::OutOfOrder`] if `offset` is beyond the log end; another [`Fault`] if the store fails.
-    pub fn advance_log_start(&mut self, offset: Offset, producers: &[u8]) -> Result<(), Fault> {
-        let local = self.log_start();
-        if offset <= self.remote_start().unwrap_or(local) {
-            return Ok(());
-        }
-        let producers = match offset < local {
-            true => self.reader.producers_at_start()?.unwrap_or_default(),
-            false => Bytes::copy_from_slice(producers),
-        };
-        let remote = Remote::between(offset, local, &self.reader.state.read().epochs);
-        self.set_start(&LogStart { offset: offset.max(local), remote, producers })
-    }
-
-    /// Moves the log start to `offset` as [`advance_log_start`](Self::advance_log_start) does, but keeps the
-    /// earlier records as remote ones. The batches before `offset` must be synced.
-    ///
-    /// # Errors
-    /// As for [`advance_log_start`](Self::advance_log_start).
-    pub fn offload(&mut self, offset: Offset, producers: Bytes) -> Result<(), Fault> {
-        let local = self.log_start();
-        if offset <= local {
-            return Ok(());
-        }
-        let remote = Remote::between(self.remote_start().unwrap_or(local), offset, &self.epochs());
-        self.set_start(&LogStart { offset, remote, producers })
-    }
-
-    /// Gives this copy of the log `source` the same starts, as far as it has records.
-    ///
-    /// # Errors
-    /// The inner [`Fault`] is of this log's store, the outer one of the source's.
-    pub fn follow_start(&mut self, source: &LogReader) -> Result<Result<(), Fault>, Fault> {
-        let starts = |state: &State| (state.log_start, state.remote_start);
-        let (start, remote_start) = starts(&source.state.read());
-        if remote_start.is_none() {
-            return Ok(self.advance_log_start(start.min(self.log_end()), b""));
-        }
-        if starts(&self.reader.state.read()) == (start, remote_start) {
-            return Ok(Ok(()));
-        }
-        let entry = source.stored_start()?.map(|entry| LogStart { offset: entry.offset.max(start), ..entry });
-        Ok(match entry.filter(|entry| (self.log_start()..=self.log_end()).contains(&entry.offset)) {
-            Some(entry) => self
-                .set_start(&entry)
-                .and_then(|()| self.reader.shared.sync_store())
-                .and_then(|()| self.reader.leave_remote_snapshot()),
-            None => Ok(()),
-        })
-    }
-
-    fn set_start(&mut self, start: &LogStart) -> Result<(), Fault> {
-        let offset = start.offset;
-        let log_end = self.log_end();
-        if offset > log_end {
-            return Err(Fault::OutOfOrder { path: self.reader.path(), given: offset, log_end });
-        }
-        start.write(&self.reader)?;
-        let mut state = self.reader.state.write();
-        state.log_start = offset;
-        state.snapshots.advance_start(offset, start.producers.clone());
-        start.apply_remote(&mut state);
-        drop(state);
-        self.reader.mark_dirty();
-        Ok(())
-    }
-
-    /// Removes all batches, and lets the log continue after remote records. A crash leaves the old log or the
-    /// new one.
-    ///
-    /// # Errors
-    /// Same as [`Log::truncate_to`].
-    pub fn start_from(&mut self, head: &RemoteHead) -> Result<(), Fault> {
-        let producers = if head.producers.is_blank() { Bytes::new() } else { head.producers.snapshot() };
-        let remote = Remote::between(head.log_start, head.local_start, head.epochs.entries());
-        let start = LogStart { offset: head.local_start, remote, producers };
-        self.start_over(&start)?;
-        self.reader.leave_remote_snapshot()
     }
 }

@@ -3,10 +3,7 @@
 //! A new checkpoint describes the damaged log as it is. So the loss has an entry of its own, which stays
 //! until the log's owner has the records again.
 
-use std::{
-    collections::{HashMap, HashSet},
-    ops::ControlFlow,
-};
+use std::{collections::HashSet, ops::ControlFlow};
 
 use ottla_replica_core::recovery::Loss;
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartition};
@@ -14,10 +11,11 @@ use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartition};
 use crate::{
     checkpoint::Checkpoint,
     codec::Reader,
-    dir::{LogDir, Shared},
     fault::Fault,
     log::Log,
     names,
+    reader::Shared,
+    shared::Losses,
     start::Start,
     store::{Family, Store},
 };
@@ -32,9 +30,6 @@ pub struct MissingLog {
     /// The log had all records before this offset on disk.
     pub synced: Offset,
 }
-
-/// Losses in the store, by partition, with the id of the topic.
-pub(crate) type Losses = HashMap<TopicPartition, (TopicId, Loss)>;
 
 /// Reads all losses.
 pub(crate) fn read_all(store: &Store) -> Result<Losses, Fault> {
@@ -137,15 +132,4 @@ pub(crate) fn missing(shared: &Shared, present: &HashSet<&TopicPartition>) -> Re
     })?;
     let had_records = missing.into_iter().filter(|(.., synced)| *synced > 0);
     Ok(had_records.map(|(partition, topic_id, synced)| MissingLog { partition, topic_id, synced }).collect())
-}
-
-impl LogDir {
-    /// Deletes the store's entries of a missing log, so that later starts do not report it. Does nothing if
-    /// the partition has a new log in this dir.
-    ///
-    /// # Errors
-    /// [`Fault`] if the store fails.
-    pub fn forget_missing(&self, partition: &TopicPartition) -> Result<(), Fault> {
-        self.shared.forget_closed(partition)
-    }
 }

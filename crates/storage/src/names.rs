@@ -1,14 +1,6 @@
 //! Names of files and directories, as Kafka has them, and keys in the store.
 
-use std::{
-    fs,
-    ops::Range,
-    path::{Path, PathBuf},
-};
-
 use ottla_types::{Offset, TopicPartition};
-
-use crate::fault::Fault;
 
 /// Kafka's marker file of a clean shutdown.
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
@@ -98,77 +90,9 @@ pub(crate) fn aside(partition: &TopicPartition, unique: u128, why: Aside) -> Str
     name + &suffix
 }
 
-/// Removes Kafka's index files and producer snapshots that no longer fit a log that ends at `log_end`. These
-/// are indexes of the active segment or of missing ones, and snapshots beyond the log's end. Kafka rebuilds
-/// them.
-pub(crate) fn remove_kafka_leftovers(dir: &Path, log_end: Offset) -> Result<(), Fault> {
-    remove_all(kafka_leftovers(dir, None, log_end)?)
-}
-
-/// Returns the files that [`remove_kafka_leftovers`] would remove. `last_segment` is the base offset of the
-/// log's last segment after a pending change; `None` takes the last segment file in the directory.
-pub(crate) fn kafka_leftovers(
-    dir: &Path,
-    last_segment: Option<Offset>,
-    log_end: Offset,
-) -> Result<Vec<PathBuf>, Fault> {
-    let mut names: Vec<(Offset, String)> = Vec::new();
-    let mut last_found = Offset::MIN;
-    for entry in fs::read_dir(dir).map_err(Fault::io("list", dir))? {
-        let name = entry.map_err(Fault::io("list", dir))?.file_name();
-        let Some((offset, kind)) = name.to_str().and_then(parse_segment) else { continue };
-        match kind {
-            "log" => last_found = last_found.max(offset),
-            "index" | "timeindex" | "txnindex" | "snapshot" => {
-                names.push((offset, name.to_string_lossy().into()))
-            }
-            _ => {}
-        }
-    }
-    let last_segment = last_segment.unwrap_or(last_found);
-    names.retain(
-        |(offset, name)| {
-            if name.ends_with("snapshot") { *offset > log_end } else { *offset >= last_segment }
-        },
-    );
-    Ok(names.into_iter().map(|(_, name)| dir.join(name)).collect())
-}
-
-/// Returns Kafka's index files of segments with a base offset in `range`.
-pub(crate) fn kafka_indexes(dir: &Path, range: Range<Offset>) -> Result<Vec<PathBuf>, Fault> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(dir).map_err(Fault::io("list", dir))? {
-        let entry = entry.map_err(Fault::io("list", dir))?;
-        let name = entry.file_name();
-        let parsed = name.to_str().and_then(parse_segment);
-        if parsed.is_some_and(|(base, kind)| {
-            range.contains(&base) && matches!(kind, "index" | "timeindex" | "txnindex")
-        }) {
-            found.push(entry.path());
-        }
-    }
-    Ok(found)
-}
-
-/// Removes the files.
-pub(crate) fn remove_all(paths: Vec<PathBuf>) -> Result<(), Fault> {
-    paths.into_iter().try_for_each(|path| fs::remove_file(&path).map_err(Fault::io("remove", &path)))
-}
-
 /// Returns the name of Kafka's snapshot of the producers before `offset`.
 pub(crate) fn kafka_snapshot(offset: Offset) -> String {
     format!("{offset:020}.snapshot")
-}
-
-/// True if a partition's directory holds a producer snapshot of Kafka's.
-pub(crate) fn has_snapshot(dir: &Path) -> Result<bool, Fault> {
-    for entry in fs::read_dir(dir).map_err(Fault::io("list", dir))? {
-        let name = entry.map_err(Fault::io("list", dir))?.file_name();
-        if matches!(name.to_str().and_then(parse_segment), Some((_, "snapshot"))) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// Key of the record about the log dir itself.

@@ -12,9 +12,9 @@ use crate::{
     load::PartitionLoader,
     reader::LogReader,
     scan::{HEADERS, Scanner},
-    seek::View,
     state::Snapshots,
     verify::SKIP_ALL,
+    view::View,
 };
 
 /// Slots in the store: the latest snapshot, and the latest one whose batches were synced.

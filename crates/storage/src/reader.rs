@@ -9,11 +9,13 @@ use std::{
     },
 };
 
-use ottla_records::Batch;
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 
-use crate::{dir::Shared, fault::ReadError, free::OpenFiles, names, read::Part, scan, state::State};
+use crate::{free::OpenFiles, names, shared::DirState, state::State};
+
+/// State that all logs of a dir share.
+pub(crate) type Shared = DirState<LogReader>;
 
 /// The part of a log that all threads share, for reads and syncs.
 pub struct LogReader {
@@ -164,13 +166,6 @@ impl LogReader {
         self.state.read().epochs.clone()
     }
 
-    /// Returns the batches from the one that contains `from` up to the log end, including batches that are
-    /// appended meanwhile. About a megabyte is in memory at a time, or one larger batch.
-    #[must_use]
-    pub fn batches_from(self: &Arc<Self>, from: Offset) -> Batches {
-        Batches { reader: Arc::clone(self), next: from, ready: ottla_records::batches(bytes::Bytes::new()) }
-    }
-
     /// Returns the partition's directory.
     #[must_use]
     pub fn path(&self) -> PathBuf {
@@ -241,66 +236,6 @@ impl LogReader {
         }
         if state.tail.is_empty() {
             state.tail.shrink_to_fit();
-        }
-    }
-}
-
-/// Iterator over the batches of a log.
-#[derive(Debug)]
-pub struct Batches {
-    reader: Arc<LogReader>,
-    next: Offset,
-    ready: ottla_records::Batches,
-}
-
-/// Maximum number of bytes per read, unless one batch is larger.
-const STEP: usize = 1 << 20;
-
-impl Batches {
-    fn refill(&mut self) -> Result<bool, ReadError> {
-        let slice = self.reader.read(self.next, STEP, Offset::MAX, true)?;
-        if slice.is_empty() {
-            return Ok(false);
-        }
-        let mut bytes = bytes::BytesMut::with_capacity(slice.bytes);
-        for part in &slice.parts {
-            match part {
-                Part::Memory(memory) => bytes.extend_from_slice(memory),
-                Part::File { file, offset, len } => {
-                    let range = scan::read_range(file, *offset, *len)
-                        .map_err(crate::fault::Fault::io("read", self.reader.path()))?;
-                    bytes.extend_from_slice(&range);
-                }
-            }
-        }
-        self.ready = ottla_records::batches(bytes.freeze());
-        Ok(true)
-    }
-}
-
-impl Iterator for Batches {
-    type Item = Result<Batch, ReadError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            match self.ready.next() {
-                Some(Ok(batch)) => {
-                    self.next = batch.header.next_offset();
-                    return Some(Ok(batch));
-                }
-                Some(Err(_)) => {
-                    let state = self.reader.state.read();
-                    let path = self.reader.segment_path(state.segments[state.segment_of(self.next)].base);
-                    let what = "a batch cannot be parsed: check the disk for errors";
-                    self.ready = ottla_records::batches(bytes::Bytes::new());
-                    return Some(Err(crate::fault::Fault::Segment { path, position: 0, what }.into()));
-                }
-                None => match self.refill() {
-                    Ok(true) => {}
-                    Ok(false) => return None,
-                    Err(error) => return Some(Err(error)),
-                },
-            }
         }
     }
 }

@@ -8,29 +8,26 @@ use std::{
 };
 
 use ottla_replica_core::recovery::{self, Expected, Judgement, Loss, judge};
-
 use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
 use rustix::fs::{Advice, fadvise};
 
 use crate::{
     checkpoint::{Checkpoint, SegmentRecord, UNVERIFIED},
     config::LogConfig,
-    dir::Shared,
     epochs,
     fault::Fault,
-    files::SealedIndex,
+    files::{Recent, SealedIndex},
     headers::{self, Before},
     index::{self, Index},
     leftovers::Listing,
     load::LoadReport,
     names,
+    reader::Shared,
     scan::{At, HEADERS, Scanner, WHOLE},
     start::Start,
     state::{NONE, Segment, State, Stored},
     store::Family,
-    text,
-    verify::Recent,
-    witness,
+    text, witness,
 };
 
 /// A log that is being rebuilt.

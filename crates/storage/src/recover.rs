@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 
 use crate::{
     checkpoint::{self, Checkpoint},
-    dir::Shared,
     epochs,
     fault::Fault,
     leftovers::{self, Listing},
@@ -25,6 +24,7 @@ use crate::{
     log::Log,
     log_start::{LogStart, Remote, read_kafka_snapshot},
     names, producers,
+    reader::Shared,
     rebuild::Rebuild,
     start::Start,
     state::{Snapshots, State},
@@ -222,7 +222,7 @@ pub(crate) fn load_one(
         shared.forget_checkpoint(partition)?;
     }
     if listing.has_kafka_files && (checkpoint.is_none() || report.truncated_bytes > 0) {
-        names::remove_kafka_leftovers(&dir, state.log_end)?;
+        leftovers::remove_all(leftovers::of_kafka(&dir, None, state.log_end)?)?;
     }
     state.snapshots = Snapshots::default();
     let mut log = Log::new(shared, partition, topic_id, state, place.future.clone(), config);

@@ -19,9 +19,9 @@ use crate::{
     log::Log,
     reader::LogReader,
     rewrite::SegmentRewrite,
-    seek::View,
+    state::Damage,
     transfers::Transfers,
-    verify::Damage,
+    view::View,
 };
 
 /// Returns batches of another replica, from the one that contains an offset on. The second argument is the

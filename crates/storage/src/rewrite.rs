@@ -25,9 +25,9 @@ use crate::{
     checkpoint,
     fault::Fault,
     files::{Handle, SealedIndex},
-    free::OldSegment,
     index::Index,
-    names,
+    leftovers,
+    old_segment::OldSegment,
     reader::LogReader,
     sealed::{self, SealedSegment},
     state::Segment,
@@ -155,7 +155,7 @@ impl SegmentRewrite {
             return Ok(false);
         }
         // The index files of the old segments would be wrong for the new one. Kafka rebuilds missing ones.
-        shared.files.with_room(|| names::remove_all(names::kafka_indexes(&reader.path(), self.range())?))?;
+        shared.files.with_room(|| leftovers::remove_kafka_indexes(&reader.path(), self.range()))?;
         // Open the directory first: without a file descriptor, the replacement could not be completed.
         let dir = reader.path();
         let dir = shared.files.with_room(|| File::open(&dir).map_err(Fault::io("open", &dir)))?;

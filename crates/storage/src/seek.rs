@@ -2,59 +2,26 @@
 
 use std::{fs::File, sync::Arc};
 
-use ottla_records::{Batch, BatchHeader};
 use ottla_types::Offset;
-use rustix::io::Errno;
-use smallvec::SmallVec;
 
 use crate::{
     fault::{Fault, ReadError},
-    files::{Handle, SealedIndex},
-    index::{self, Index},
-    names,
     read::{Part, Slice},
     reader::LogReader,
-    scan::{At, HEADERS, NOT_FOLLOWED, Scanner, WHOLE},
-    state::{NONE, Segment, State},
-    store::Family,
-    truncate::Cut,
-    verify::SKIP_NONE,
+    scan::{HEADERS, Scanner},
+    state::{NONE, State},
+    view::View,
 };
 
 /// Maximum number of cached batches per read. Longer reads use the segment file or end there. The limit keeps
 /// the socket's vectored writes short: each batch can need two slices.
 const TAIL_BATCHES: usize = 256;
 
-/// A copy of a segment's state, with which readers use the file without the log's lock.
-#[derive(Clone)]
-pub(crate) struct View {
-    pub(crate) handle: Arc<Handle>,
-    pub(crate) size: u64,
-    /// Base offset of the following segment, or the log end.
-    pub(crate) end: Offset,
-    pub(crate) max_timestamp: i64,
-    /// Value of `State::truncations` when the copy was made.
-    pub(crate) truncations: u32,
-}
-
 /// Location of a batch in a segment.
 struct Located {
     view: View,
     position: u64,
     offset: Offset,
-}
-
-impl State {
-    pub(crate) fn view(&self, place: usize) -> Option<View> {
-        let segment = self.segments.get(place)?;
-        Some(View {
-            handle: Arc::clone(&segment.handle),
-            size: segment.size,
-            end: self.segments.get(place + 1).map_or(self.log_end, |next| next.base),
-            max_timestamp: segment.max_timestamp,
-            truncations: self.truncations,
-        })
-    }
 }
 
 impl LogReader {
@@ -275,138 +242,6 @@ impl LogReader {
             u32::try_from(offset.saturating_sub(base).clamp(0, i64::from(u32::MAX))).unwrap_or(u32::MAX);
         let entry = self.with_index(view, |index| index.floor(relative))?;
         Ok(entry.map(|entry| (u64::from(entry.position), base + i64::from(entry.relative))))
-    }
-
-    /// Reads the batch header at `at`. Returns `None` at the segment's end; any other content is an error.
-    pub(crate) fn header(
-        &self,
-        scanner: &mut Scanner<'_>,
-        view: &View,
-        at: u64,
-    ) -> Result<Option<BatchHeader>, Fault> {
-        let path = || self.segment_path(view.handle.base);
-        let damage = |what| Err(Fault::Segment { path: path(), position: at, what });
-        match scanner.at(at).map_err(|e| Fault::io("read", path())(e))? {
-            At::Batch(header) => Ok(Some(header)),
-            At::End => Ok(None),
-            At::Torn(what) => damage(what),
-            At::OldFormat => damage("a message in a format older than 2: convert the topic with Kafka first"),
-        }
-    }
-
-    /// Reads the whole batch at `at`, whose header is known. Checks the length of a large batch first,
-    /// because a damaged one could fill the memory with the rest of the segment.
-    pub(crate) fn batch(
-        &self,
-        scanner: &mut Scanner<'_>,
-        view: &View,
-        at: u64,
-        header: BatchHeader,
-    ) -> Result<Batch, Fault> {
-        let path = || self.segment_path(view.handle.base);
-        let is_large = header.size_in_bytes() > WHOLE;
-        if is_large && !scanner.is_followed(at, &header).map_err(|e| Fault::io("read", path())(e))? {
-            return Err(Fault::Segment { path: path(), position: at, what: NOT_FOLLOWED });
-        }
-        let bytes = scanner.whole(at, &header).map_err(|e| Fault::io("read", path())(e))?;
-        Ok(Batch { header, bytes })
-    }
-
-    pub(crate) fn open_segment(&self, handle: &Arc<Handle>) -> Result<Arc<File>, Fault> {
-        let path = || self.segment_path(handle.base);
-        let file = self.shared.files.get(handle, false, path)?;
-        // After a removal, the file may belong to a new log with the same name.
-        if self.is_removed() { Err(Fault::os("open", path())(Errno::NOENT)) } else { Ok(file) }
-    }
-
-    /// Queries the index of a segment, wherever it is stored.
-    pub(crate) fn with_index<R>(&self, view: &View, ask: impl Fn(&Index) -> R) -> Result<R, Fault> {
-        {
-            let state = self.state.read();
-            if Arc::ptr_eq(&state.active().handle, &view.handle) {
-                return Ok(ask(&state.index));
-            }
-        }
-        Ok(ask(&*self.sealed_index(view)?))
-    }
-
-    /// Returns the index of a sealed segment from memory or from the store, or rebuilds it from batch
-    /// headers.
-    pub(crate) fn sealed_index(&self, view: &View) -> Result<Arc<Index>, Fault> {
-        let mut slot = view.handle.index.lock();
-        match &*slot {
-            SealedIndex::Held(index) => return Ok(Arc::clone(index)),
-            SealedIndex::Stored(index) => {
-                if let Some(index) = index.upgrade() {
-                    return Ok(index);
-                }
-            }
-        }
-        let key = names::sealed_key(self.partition(), view.handle.base);
-        let stored = self.shared.store.get(Family::Index, &key)?;
-        match stored.and_then(|bytes| Index::from_bytes(&bytes)) {
-            Some(index) => {
-                let index = Arc::new(index);
-                *slot = SealedIndex::Stored(Arc::downgrade(&index));
-                self.shared.keep_index(&index);
-                Ok(index)
-            }
-            None => {
-                // Checkpoints need the lock, and must not wait for the scan.
-                drop(slot);
-                let index = Arc::new(self.rebuild_index(view)?);
-                let mut slot = view.handle.index.lock();
-                if matches!(&*slot, SealedIndex::Stored(other) if other.strong_count() == 0) {
-                    // Held in memory, so that the next checkpoint writes it to the store again.
-                    *slot = SealedIndex::Held(Arc::clone(&index));
-                }
-                drop(slot);
-                self.shared.mark_dirty(self.partition());
-                Ok(index)
-            }
-        }
-    }
-
-    fn rebuild_index(&self, view: &View) -> Result<Index, Fault> {
-        let file = self.open_segment(&view.handle)?;
-        let mut window = Vec::new();
-        let mut scanner = Scanner::new(&file, view.size, HEADERS, &mut window);
-        let mut index = Index::default();
-        let mut segment = Segment::new(view.handle.base, 0);
-        while let Some(header) = self.header(&mut scanner, view, segment.size)? {
-            let is_ordered = header.base_offset >= segment.base + i64::from(index.end().relative);
-            if !is_ordered || header.next_offset() > view.end || !segment.note(&mut index, &header, 4096) {
-                return Err(self.unreadable(segment.base, segment.size));
-            }
-        }
-        Ok(index)
-    }
-
-    /// Finds the cut that removes every batch at or after `offset`. `offset` must be greater than the first
-    /// segment's base offset. `interval` is `index.interval.bytes`.
-    pub(crate) fn cut_at(&self, offset: Offset, interval: u32) -> Result<Cut, Fault> {
-        let place = self.state.read().segment_of(offset);
-        let view = self.state.read().view(place).expect("a log has a segment");
-        let base = view.handle.base;
-        let mut index = self.with_index(&view, Index::clone)?;
-        let mut kept = Segment::new(base, 0);
-        let floor = index.floor(index::relative(base, offset).unwrap_or(u32::MAX));
-        let entry = floor.unwrap_or(index::Entry { relative: 0, position: 0, max_before: NONE, digest: 0 });
-        index.rewind(entry);
-        (kept.size, kept.max_timestamp) = (entry.position.into(), entry.max_before);
-        if floor.is_some() && base + i64::from(entry.relative) < offset {
-            self.walk(&view, (kept.size, SKIP_NONE), |_, _, header| {
-                let goes_on = header.next_offset() <= offset && kept.note(&mut index, &header, interval);
-                Ok((!goes_on || header.next_offset() == offset).then_some(()))
-            })?;
-        }
-        Ok(Cut { segment: place, position: kept.size, index, max_timestamp: kept.max_timestamp })
-    }
-
-    /// Returns all segments, oldest first.
-    pub(crate) fn views(&self) -> SmallVec<[View; 4]> {
-        let state = self.state.read();
-        (0..state.segments.len()).filter_map(|place| state.view(place)).collect()
     }
 }
 

@@ -1,6 +1,6 @@
 //! State of an open log in memory.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use ottla_records::BatchHeader;
@@ -11,7 +11,6 @@ use crate::{
     files::Handle,
     index::{self, Index},
     tail::TailBatch,
-    verify::Damage,
 };
 
 /// Stands for a missing timestamp, as in Kafka's format.
@@ -252,4 +251,15 @@ impl State {
         }
         true
     }
+}
+
+/// Batches that cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    /// Base offset of the segment.
+    pub segment: Offset,
+    /// Positions in the segment file.
+    pub bytes: Range<u64>,
+    /// Offsets of the records.
+    pub offsets: Range<Offset>,
 }

@@ -21,13 +21,12 @@ use std::{
 };
 
 use parking_lot::RwLock;
-
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode,
-    IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
+    ErrorKind, IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
 };
 
-use crate::{damaged, fault::Fault};
+use crate::{fault::Fault, space::is_cramped};
 
 /// Size of the block cache that a store's column families share, in bytes.
 const BLOCK_CACHE: usize = 512 << 10;
@@ -247,8 +246,9 @@ impl Store {
             self.inner.refuses_writes.store(true, Ordering::Release);
             return self.disk_full();
         }
-        if damaged::is_damage(&source) {
-            damaged::mark(&self.inner.path);
+        if is_damage(&source) {
+            // If even this write fails, the next start detects the damage by itself.
+            let _ = std::fs::write(self.inner.path.join(MARK), b"");
         }
         Fault::Store { path: self.inner.path.clone(), source }
     }
@@ -257,14 +257,6 @@ impl Store {
 /// True if an error of RocksDB means that the disk or a quota is full. Only the message shows this.
 fn is_full(message: &str) -> bool {
     ["No space left on device", "Disk quota exceeded"].iter().any(|reason| message.contains(reason))
-}
-
-/// True if the disk has less room than the broker needs to accept records again.
-fn is_cramped(path: &Path) -> bool {
-    rustix::fs::statvfs(path).is_ok_and(|disk| {
-        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-        bytes(disk.f_bavail) < 3 * crate::dir::reserve::reserve_of(bytes(disk.f_blocks))
-    })
 }
 
 fn open_database(path: &Path, options: &Options, is_cramped: bool) -> Result<DB, rocksdb::Error> {
@@ -418,6 +410,21 @@ fn family_options(cache: &Cache) -> Options {
     options.set_target_file_size_base(4 << 20);
     options.set_max_bytes_for_level_base(16 << 20);
     options
+}
+
+/// Marker file in the directory of a store with unreadable data. The next start replaces the store.
+pub(crate) const MARK: &str = "DAMAGED";
+
+/// True if the error means damaged files. Errors of the system, such as missing memory or permissions, are
+/// temporary.
+pub(crate) fn is_damage(error: &rocksdb::Error) -> bool {
+    match error.kind() {
+        // RocksDB says "Invalid argument" if the column families or the comparator differ from ours. The
+        // manifest is then damaged.
+        ErrorKind::Corruption | ErrorKind::InvalidArgument | ErrorKind::NotFound => true,
+        ErrorKind::IOError => error.to_string().contains("No such file or directory"),
+        _ => false,
+    }
 }
 
 #[cfg(test)]

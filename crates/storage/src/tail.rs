@@ -200,7 +200,7 @@ mod tests {
             dir.create_log(&partition, TopicId::METADATA, Arc::default()).expect("creates")
         };
         let mut logs = [log(0), log(1), log(2)];
-        let tail = &dir.shared().tail;
+        let tail = &dir.shared.tail;
         for round in 0..200 {
             let log = &mut logs[round % 3];
             let batch = batch([10, 30_000, 12_000][round % 3]).stamp(log.log_end(), 0);

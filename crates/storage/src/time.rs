@@ -6,8 +6,8 @@ use ottla_types::Offset;
 use crate::{
     fault::Fault,
     reader::{LogReader, TimestampHit},
-    seek::View,
     state::NONE,
+    view::View,
 };
 
 impl LogReader {

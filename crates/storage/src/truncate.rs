@@ -11,23 +11,25 @@ use ottla_types::Offset;
 use crate::{
     checkpoint, epochs,
     fault::Fault,
-    index::Index,
+    index::{self, Index},
+    leftovers,
     log::Log,
     log_start::LogStart,
-    names,
+    reader::LogReader,
     state::{NONE, Segment, State},
+    verify::SKIP_NONE,
 };
 
 /// The point where a log is cut.
-pub(crate) struct Cut {
+struct Cut {
     /// Position in the list of segments of the new last segment.
-    pub(crate) segment: usize,
+    segment: usize,
     /// New size of that segment in bytes.
-    pub(crate) position: u64,
+    position: u64,
     /// Index of the remaining part.
-    pub(crate) index: Index,
+    index: Index,
     /// Greatest timestamp of the remaining part.
-    pub(crate) max_timestamp: i64,
+    max_timestamp: i64,
 }
 
 impl Log {
@@ -64,7 +66,7 @@ impl Log {
             if let Some(file) = &file {
                 file.set_len(position).map_err(Fault::io("truncate a segment of", self.reader.path()))?;
             }
-            names::remove_all(leftovers)?;
+            leftovers::remove_all(leftovers)?;
             self.sync_cut(file.as_deref())
         })
     }
@@ -111,7 +113,7 @@ impl Log {
         let old = self.change_state(true, |_| new)?;
         self.change_files(|| {
             self.remove_segments(&old.segments, true)?;
-            names::remove_all(leftovers)?;
+            leftovers::remove_all(leftovers)?;
             self.sync_cut(None)?;
             if offset == 0 {
                 return Ok(());
@@ -185,7 +187,7 @@ impl Log {
 
     fn leftovers(&self, last_segment: Option<Offset>, log_end: Offset) -> Result<Vec<PathBuf>, Fault> {
         let dir = self.reader.path();
-        self.reader.shared.files.with_room(|| names::kafka_leftovers(&dir, last_segment, log_end))
+        self.reader.shared.files.with_room(|| leftovers::of_kafka(&dir, last_segment, log_end))
     }
 
     /// Removes epochs without records that begin at or after `offset`. Another leader may have written at
@@ -258,5 +260,28 @@ fn state_after(old: &mut State, cut: Cut, offset: Offset) -> State {
         broken: false,
         damage: old.damage.iter().filter(|damage| damage.offsets.end <= offset).cloned().collect(),
         aborted_end: old.aborted_end.min(offset),
+    }
+}
+
+impl LogReader {
+    /// Finds the cut that removes every batch at or after `offset`. `offset` must be greater than the first
+    /// segment's base offset. `interval` is `index.interval.bytes`.
+    fn cut_at(&self, offset: Offset, interval: u32) -> Result<Cut, Fault> {
+        let place = self.state.read().segment_of(offset);
+        let view = self.state.read().view(place).expect("a log has a segment");
+        let base = view.handle.base;
+        let mut index = self.with_index(&view, Index::clone)?;
+        let mut kept = Segment::new(base, 0);
+        let floor = index.floor(index::relative(base, offset).unwrap_or(u32::MAX));
+        let entry = floor.unwrap_or(index::Entry { relative: 0, position: 0, max_before: NONE, digest: 0 });
+        index.rewind(entry);
+        (kept.size, kept.max_timestamp) = (entry.position.into(), entry.max_before);
+        if floor.is_some() && base + i64::from(entry.relative) < offset {
+            self.walk(&view, (kept.size, SKIP_NONE), |_, _, header| {
+                let goes_on = header.next_offset() <= offset && kept.note(&mut index, &header, interval);
+                Ok((!goes_on || header.next_offset() == offset).then_some(()))
+            })?;
+        }
+        Ok(Cut { segment: place, position: kept.size, index, max_timestamp: kept.max_timestamp })
     }
 }

@@ -1,22 +1,20 @@
 //! Verifies stored batches before they are read, and remembers damage until it is repaired (docs/adr/0027).
 
-use std::{cell::RefCell, ops::Range, time::Duration};
+use std::{cell::RefCell, ops::Range};
 
 use ottla_records::BatchHeader;
 use ottla_types::Offset;
-use smallvec::{SmallVec, smallvec};
 
 use crate::{
     block::Block,
     fault::Fault,
+    files::Recent,
     reader::LogReader,
     scan::{HEADERS, Scanner, WHOLE, read_full},
-    seek::View,
+    state::Damage,
+    view::View,
     write::PAGE,
 };
-
-/// Maximum number of verified ranges that a segment remembers. Beyond it, the oldest is forgotten.
-const RANGES: usize = 32;
 
 /// Maximum size in bytes of the buffer that a thread keeps for verifications.
 const KEPT_BUFFER: usize = 2 << 20;
@@ -24,49 +22,6 @@ const KEPT_BUFFER: usize = 2 << 20;
 /// Offsets with which [`LogReader::walk`] skips all damage, or none.
 pub(crate) const SKIP_ALL: Offset = Offset::MAX;
 pub(crate) const SKIP_NONE: Offset = Offset::MIN;
-
-/// Batches that cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
-    /// Base offset of the segment.
-    pub segment: Offset,
-    /// Positions in the segment file.
-    pub bytes: Range<u64>,
-    /// Offsets of the records.
-    pub offsets: Range<Offset>,
-}
-
-/// Bytes of a segment that were written or verified since some time.
-#[derive(Debug)]
-pub(crate) struct Recent {
-    since: Duration,
-    ranges: SmallVec<[Range<u64>; 2]>,
-}
-
-impl Recent {
-    /// Begins a period for a segment of `size` bytes. Later bytes are written within the period.
-    pub(crate) fn new(since: Duration, size: u64) -> Box<Self> {
-        Box::new(Self { since, ranges: smallvec![size..u64::MAX] })
-    }
-
-    fn contains(&self, bytes: &Range<u64>) -> bool {
-        self.ranges.iter().any(|known| known.start <= bytes.start && bytes.end <= known.end)
-    }
-
-    fn add(&mut self, mut bytes: Range<u64>) {
-        self.ranges.retain(|known| {
-            let touches = known.start <= bytes.end && bytes.start <= known.end;
-            if touches {
-                bytes = bytes.start.min(known.start)..bytes.end.max(known.end);
-            }
-            !touches
-        });
-        if self.ranges.len() == RANGES {
-            self.ranges.remove(0);
-        }
-        self.ranges.push(bytes);
-    }
-}
 
 impl LogReader {
     /// Returns the known damage after the log start, in order. Adjacent ranges of a segment are joined.
@@ -107,15 +62,6 @@ impl LogReader {
             _ => (last.bytes.end, last.offsets.end),
         };
         Ok(Ok(if size < view.size { View { size, end, ..view.clone() } } else { view.clone() }))
-    }
-
-    /// Returns the error for a read of damaged batches.
-    pub(crate) fn unreadable(&self, base: Offset, position: u64) -> Fault {
-        Fault::Segment {
-            path: self.segment_path(base),
-            position,
-            what: "a batch is damaged: check the disk for errors",
-        }
     }
 
     /// Passes the verified batches from `position` on to `visit`, until it returns a value. Skips damage that

@@ -2,13 +2,10 @@
 
 use std::sync::{Arc, Weak};
 
-use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
+use ottla_types::Offset;
 
-use super::{
-    LogDir,
-    shared::{CleanedFile, Line, Registered, Shared},
-};
-use crate::{checkpoint, fault::Fault, names, reader::LogReader, text};
+use super::LogDir;
+use crate::{checkpoint, fault::Fault, names, reader::LogReader, shared::Line};
 
 /// Size in bytes from which a batch of changes is written. RocksDB must be able to store a batch in the
 /// reserve.
@@ -114,42 +111,5 @@ impl LogDir {
     /// [`Fault`] if the disk fails.
     pub fn write_cleaned_offsets(&self) -> Result<(), Fault> {
         self.shared.write_cleaned_if(|file| file.outdated)
-    }
-}
-
-impl Shared {
-    /// Writes `cleaner-offset-checkpoint` if `needed` is true for its state.
-    pub(crate) fn write_cleaned_if(&self, needed: impl FnOnce(&CleanedFile) -> bool) -> Result<(), Fault> {
-        // One writer at a time, or an older text could replace a newer one.
-        let mut file = self.cleaned_file.lock();
-        if needed(&file) {
-            let mut lines = self.lines();
-            lines.retain(|(_, line)| line.cleaned >= 0);
-            self.write_text(names::CLEANED, &lines, &|line| Some(line.cleaned))?;
-            let names = lines.into_iter().map(|(partition, _)| partition).collect();
-            *file = CleanedFile { names, outdated: false };
-        }
-        Ok(())
-    }
-
-    fn lines(&self) -> Vec<(TopicPartition, Line)> {
-        let logs = self.logs.lock();
-        let line = |registered: &Registered| match registered.reader.upgrade() {
-            Some(reader) => Some(Line::of(&reader)),
-            None => registered.closed,
-        };
-        let known = |(partition, registered)| Some((TopicPartition::clone(partition), line(registered)?));
-        logs.iter().filter(|(partition, _)| &*partition.topic != METADATA_TOPIC).filter_map(known).collect()
-    }
-
-    fn write_text(
-        &self,
-        name: &str,
-        lines: &[(TopicPartition, Line)],
-        keep: &dyn Fn(&Line) -> Option<Offset>,
-    ) -> Result<(), Fault> {
-        let kept: Vec<_> = lines.iter().filter_map(|(p, line)| Some((p, keep(line)?))).collect();
-        let text = text::offsets_text(kept.into_iter());
-        self.files.with_room(|| text::replace(&self.path.join(name), text.as_bytes(), true))
     }
 }

@@ -237,6 +237,15 @@ impl LogDir {
         self.shared.forget(&reader)?;
         Ok((to, read))
     }
+
+    /// Deletes the store's entries of a missing log, so that later starts do not report it. Does nothing if
+    /// the partition has a new log in this dir.
+    ///
+    /// # Errors
+    /// [`Fault`] if the store fails.
+    pub fn forget_missing(&self, partition: &TopicPartition) -> Result<(), Fault> {
+        self.shared.forget_closed(partition)
+    }
 }
 
 #[cfg(test)]
@@ -304,7 +313,7 @@ mod tests {
         assert_eq!(create(0).0, 1);
 
         // Replacing a damaged copy that was set aside needs a sync, too.
-        dir.shared().forget_checkpoint(&name(2)).expect("forgets");
+        dir.shared.forget_checkpoint(&name(2)).expect("forgets");
         assert_eq!([create_future(2).0, create_future(3).0], [1, 0]);
     }
 

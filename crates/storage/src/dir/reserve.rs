@@ -7,26 +7,19 @@
 //! segments would take their inodes.
 
 use std::{
-    fs, io,
+    fs,
     path::{Path, PathBuf},
 };
 
 use rustix::{fs::FallocateFlags, io::Errno};
 
-use super::{LogDir, Shared};
-use crate::{fault::Fault, names};
+use super::LogDir;
+use crate::{fault::Fault, free::remove_if_there, names, space::reserve_of};
 
 /// Name of the file in the store's directory. RocksDB ignores the file.
 const FILE: &str = "reserve";
-/// Maximum size of the reserve in bytes. The store's write-ahead log has up to 8 MiB.
-const MAX_SIZE: u64 = 16 << 20;
-/// Small volumes reserve only their size divided by this number.
-const FRACTION: u64 = 16;
 /// Number of reserved inodes.
 const INODES: u64 = 8;
-
-/// Maximum size in bytes of a producer snapshot that may use the reserve.
-const SMALL_SNAPSHOT: usize = 8 << 10;
 
 impl LogDir {
     /// Returns the size of the reserve in bytes.
@@ -88,58 +81,13 @@ impl LogDir {
     /// [`Fault`] if the disk fails.
     pub fn free_reserve(&self) -> Result<(), Fault> {
         self.shared.deleter.set_disk_full(true);
-        remove(&path(self.path()))
+        remove_if_there(&path(self.path()))
     }
-}
-
-impl Shared {
-    /// Returns the size of the directory's volume and its free space, both in bytes.
-    pub(super) fn space(&self) -> Result<(u64, u64), Fault> {
-        space(&self.path)
-    }
-
-    /// True if the store may write a producer snapshot of this size. RocksDB needs room for several copies of
-    /// it.
-    pub(crate) fn has_room_for_producers(&self, bytes: usize) -> bool {
-        bytes <= SMALL_SNAPSHOT || check_room(&self.path, 4 * bytes as u64).is_ok()
-    }
-}
-
-/// Returns the size of a path's volume and its free space, both in bytes.
-fn space(path: &Path) -> Result<(u64, u64), Fault> {
-    let found = rustix::fs::statvfs(path).map_err(Fault::os("read the free space of", path))?;
-    let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-    Ok((bytes(found.f_blocks), bytes(found.f_bavail)))
-}
-
-/// Checks that the disk of the existing `path` has space for `bytes` more bytes, beside the reserve.
-///
-/// # Errors
-/// [`Fault`] for a full disk if there is too little space; another one if the disk fails.
-pub fn check_room(path: &Path, bytes: u64) -> Result<(), Fault> {
-    let (total, free) = space(path)?;
-    if free >= bytes.saturating_add(reserve_of(total)) {
-        return Ok(());
-    }
-    let text = format!("the disk has only {free} bytes left");
-    Err(Fault::io("write", path)(io::Error::new(io::ErrorKind::StorageFull, text)))
-}
-
-/// Returns the size of the reserve on a volume of `total` bytes.
-pub(crate) fn reserve_of(total: u64) -> u64 {
-    (total / FRACTION).min(MAX_SIZE)
 }
 
 /// Frees the reserved space and inodes of the log dir `dir`, before its store is opened.
 pub(crate) fn free(dir: &Path) -> Result<(), Fault> {
-    inode_paths(dir).chain([path(dir)]).try_for_each(|path| remove(&path))
-}
-
-fn remove(path: &Path) -> Result<(), Fault> {
-    match fs::remove_file(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Fault::io("remove", path)(e)),
-        _ => Ok(()),
-    }
+    inode_paths(dir).chain([path(dir)]).try_for_each(|path| remove_if_there(&path))
 }
 
 fn path(dir: &Path) -> PathBuf {

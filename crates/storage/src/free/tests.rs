@@ -1,6 +1,6 @@
 //! Tests with real files. Their own descriptors show whether a removed file was shortened before.
 
-use std::os::unix::fs::symlink;
+use std::{os::unix::fs::symlink, sync::Arc};
 
 use ottla_records::{Batch, BatchBuilder};
 use ottla_types::{SystemClock, TopicId, TopicPartition};
@@ -43,7 +43,7 @@ impl Files {
     /// Removes the log, and waits until its files are removed.
     fn remove(&self, log: Log) {
         self.dir.remove_log(log).expect("removes");
-        self.dir.shared().deleter.wait();
+        self.dir.shared.deleter.wait();
         let names = fs::read_dir(self.temporary.path()).expect("lists");
         let mut names = names.map(|entry| entry.expect("lists").file_name());
         assert!(!names.any(|name| name.to_string_lossy().starts_with("t-0")));

@@ -10,6 +10,7 @@ use std::{
 };
 
 use ottla_metrics::Timings;
+use ottla_replica_core::recovery::Loss;
 use ottla_types::{Clock, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
@@ -18,10 +19,9 @@ use crate::{
     fault::Fault,
     files::Files,
     index::Index,
-    loss::Losses,
     meta::MetaProperties,
     names,
-    reader::LogReader,
+    space::check_room,
     start::Start,
     store::{Changes, Family, Store},
     tail::TailCache,
@@ -33,8 +33,14 @@ use crate::{
 /// dropped.
 const SEALED_INDEXES: usize = 32;
 
-/// State that all logs of a dir share.
-pub(crate) struct Shared {
+/// Maximum size in bytes of a producer snapshot that may use the reserve.
+const SMALL_SNAPSHOT: usize = 8 << 10;
+
+/// Losses in the store, by partition, with the id of the topic.
+pub(crate) type Losses = HashMap<TopicPartition, (TopicId, Loss)>;
+
+/// State that all logs of a dir share. `L` is an open log, of which this module needs to know nothing.
+pub(crate) struct DirState<L> {
     pub(crate) path: PathBuf,
     pub(crate) meta: MetaProperties,
     pub(crate) store: Store,
@@ -43,7 +49,7 @@ pub(crate) struct Shared {
     /// See [`DirOptions::verify_interval`](crate::DirOptions::verify_interval).
     pub(crate) verify_interval: std::time::Duration,
     pub(crate) files: Files,
-    pub(crate) tail: TailCache<LogReader>,
+    pub(crate) tail: TailCache<L>,
     /// True while appends and reads use `RWF_DONTCACHE`. Set to false if the kernel does not support the
     /// flag.
     pub(crate) dont_cache: AtomicBool,
@@ -51,7 +57,7 @@ pub(crate) struct Shared {
     /// flag.
     pub(crate) direct: AtomicBool,
     /// Logs that changed since their last checkpoint.
-    pub(crate) dirty: Mutex<Vec<Weak<LogReader>>>,
+    pub(crate) dirty: Mutex<Vec<Weak<L>>>,
     /// Held while a checkpoint is collected and committed, and by operations that would invalidate it.
     pub(crate) checkpointing: Mutex<()>,
     pub(crate) cleaned_file: Mutex<CleanedFile>,
@@ -61,16 +67,16 @@ pub(crate) struct Shared {
     /// Offsets from Kafka's text files, read when the dir was opened.
     pub(crate) texts: Texts,
     /// See [`DirOptions::recovery_threads`](crate::DirOptions::recovery_threads).
-    pub(super) recovery_threads: AtomicUsize,
-    pub(super) previous_broker_epoch: Option<i64>,
-    pub(super) logs: Mutex<BTreeMap<TopicPartition, Registered>>,
-    pub(super) sealed: Mutex<VecDeque<Arc<Index>>>,
+    pub(crate) recovery_threads: AtomicUsize,
+    pub(crate) previous_broker_epoch: Option<i64>,
+    pub(crate) logs: Mutex<BTreeMap<TopicPartition, Registered<L>>>,
+    pub(crate) sealed: Mutex<VecDeque<Arc<Index>>>,
     /// True if the store may have unsynced log starts, histories or deletions, from this process or from a
     /// killed one.
-    pub(super) unsynced: Mutex<bool>,
+    pub(crate) unsynced: Mutex<bool>,
     pub(crate) deleter: Deleter,
     /// Counter that makes directory names unique.
-    pub(super) names: AtomicU32,
+    pub(crate) names: AtomicU32,
     /// Holds the lock on the dir.
     pub(crate) witness: Witness,
 }
@@ -88,68 +94,34 @@ pub(crate) struct Texts {
 #[derive(Debug, Default)]
 pub(crate) struct CleanedFile {
     /// Partitions in the file.
-    pub(super) names: HashSet<TopicPartition>,
+    pub(crate) names: HashSet<TopicPartition>,
     /// True if the file is out of date.
     pub(crate) outdated: bool,
 }
 
 /// A log of the dir, open or closed.
-pub(super) struct Registered {
-    pub(super) reader: Weak<LogReader>,
-    pub(super) closed: Option<Line>,
+pub(crate) struct Registered<L> {
+    pub(crate) reader: Weak<L>,
+    pub(crate) closed: Option<Line>,
 }
 
 /// One log's offsets for Kafka's checkpoint files.
 #[derive(Clone, Copy)]
-pub(super) struct Line {
-    pub(super) recovery_point: Offset,
+pub(crate) struct Line {
+    pub(crate) recovery_point: Offset,
     /// `None` if the name of the first segment tells it.
-    pub(super) log_start: Option<Offset>,
-    pub(super) high_watermark: Offset,
-    pub(super) cleaned: Offset,
+    pub(crate) log_start: Option<Offset>,
+    pub(crate) high_watermark: Offset,
+    pub(crate) cleaned: Offset,
 }
 
-impl Line {
-    pub(super) fn of(reader: &LogReader) -> Self {
-        let state = reader.state.read();
-        Self {
-            recovery_point: state.recovery_point,
-            log_start: state
-                .remote_start
-                .or(Some(state.log_start).filter(|start| *start > state.segments[0].base)),
-            high_watermark: reader.high_watermark.load(Ordering::Relaxed),
-            cleaned: reader.cleaned.load(Ordering::Relaxed),
-        }
-    }
-}
-
-impl std::fmt::Debug for Shared {
+impl<L> std::fmt::Debug for DirState<L> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Shared").field("path", &self.path).finish_non_exhaustive()
+        f.debug_struct("DirState").field("path", &self.path).finish_non_exhaustive()
     }
 }
 
-impl Shared {
-    pub(crate) fn register(&self, reader: &Arc<LogReader>) {
-        if let Some(&offset) = self.texts.high_watermarks.get(reader.partition()) {
-            reader.high_watermark.store(offset.min(reader.log_end()), Ordering::Relaxed);
-        }
-        match self.texts.cleaned.get(reader.partition()) {
-            Some(&offset) if offset <= reader.log_end() => reader.cleaned.store(offset, Ordering::Relaxed),
-            // Damage has shortened the log, so its new records at these offsets are not cleaned.
-            Some(_) => self.cleaned_file.lock().outdated = true,
-            None => {}
-        }
-        let registered = Registered { reader: Arc::downgrade(reader), closed: None };
-        self.logs.lock().insert(reader.partition().clone(), registered);
-    }
-
-    /// Notes that a log was closed. Its offsets stay known for Kafka's text files.
-    pub(crate) fn unregister(&self, reader: &LogReader) {
-        let registered = Registered { reader: Weak::new(), closed: Some(Line::of(reader)) };
-        self.logs.lock().insert(reader.partition().clone(), registered);
-    }
-
+impl<L> DirState<L> {
     /// Returns a number that makes the name of a directory unique.
     pub(crate) fn unique(&self, topic_id: TopicId) -> u128 {
         let wall = u128::from(self.clock.wall().0.unsigned_abs());
@@ -158,33 +130,13 @@ impl Shared {
     }
 
     /// True if the partition has a log, open or closed.
-    pub(super) fn is_known(&self, partition: &TopicPartition) -> bool {
+    pub(crate) fn is_known(&self, partition: &TopicPartition) -> bool {
         self.logs.lock().contains_key(partition)
     }
 
-    /// Adds the partition's open log to the next checkpoint.
-    pub(crate) fn mark_dirty(&self, partition: &TopicPartition) {
-        let open = self.logs.lock().get(partition).and_then(|known| known.reader.upgrade());
-        open.iter().for_each(LogReader::mark_dirty);
-    }
-
     /// True if the partition has an open log.
-    pub(super) fn is_open(&self, partition: &TopicPartition) -> bool {
+    pub(crate) fn is_open(&self, partition: &TopicPartition) -> bool {
         self.logs.lock().get(partition).is_some_and(|known| known.reader.strong_count() > 0)
-    }
-
-    /// Removes a log from the list, and its entries from the store. Does nothing if a new log of the
-    /// partition uses them.
-    pub(super) fn forget(&self, reader: &Arc<LogReader>) -> Result<(), Fault> {
-        let partition = reader.partition();
-        {
-            let mut logs = self.logs.lock();
-            if logs.get(partition).is_some_and(|known| known.reader.as_ptr() != Arc::as_ptr(reader)) {
-                return Ok(());
-            }
-            logs.remove(partition);
-        }
-        self.commit_to_sync(self.deletions_for(partition))
     }
 
     /// Deletes the store's entries of a partition that has no open log.
@@ -216,34 +168,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Deletes the store's entries of an earlier log with the same name, before a new log gets records. Such
-    /// entries exist if a crash interrupted the removal of the earlier log, for example after a move to
-    /// another dir. Also removes the earlier log from `cleaner-offset-checkpoint`: the new records are not
-    /// cleaned.
-    ///
-    /// The deletion is synced, together with earlier unsynced deletions. Otherwise a power cut could restore
-    /// entries that contradict the new log's records. One sync covers all names, so a new log usually costs
-    /// only two lookups.
-    pub(super) fn forget_previous(&self, partition: &TopicPartition) -> Result<(), Fault> {
-        // Hold the lock until the sync is done, so that no other new log gets records before the sync.
-        let mut unsynced = self.unsynced.lock();
-        if *unsynced || self.has_entries(partition)? {
-            self.deletions_for(partition).commit_synced()?;
-            *unsynced = false;
-        }
-        self.write_cleaned_if(|file| file.names.contains(partition))
-    }
-
-    fn has_entries(&self, partition: &TopicPartition) -> Result<bool, Fault> {
-        for key in [names::checkpoint_key(partition), names::log_start_key(partition)] {
-            if self.store.get(Family::Index, &key)?.is_some() {
-                return Ok(true);
-            }
-        }
-        Ok(self.losses.contains_key(partition))
-    }
-
-    fn deletions_for(&self, partition: &TopicPartition) -> Changes<'_> {
+    pub(crate) fn deletions_for(&self, partition: &TopicPartition) -> Changes<'_> {
         let mut changes = self.store.changes();
         changes.delete(Family::Index, &names::checkpoint_key(partition));
         changes.delete(Family::Index, &names::log_start_key(partition));
@@ -267,9 +192,15 @@ impl Shared {
         }
         sealed.push_back(Arc::clone(index));
     }
+
+    /// True if the store may write a producer snapshot of this size. RocksDB needs room for several copies of
+    /// it.
+    pub(crate) fn has_room_for_producers(&self, bytes: usize) -> bool {
+        bytes <= SMALL_SNAPSHOT || check_room(&self.path, 4 * bytes as u64).is_ok()
+    }
 }
 
-pub(super) fn read_texts(path: &Path) -> Result<Texts, Fault> {
+pub(crate) fn read_texts(path: &Path) -> Result<Texts, Fault> {
     let read = |name: &str| -> Result<HashMap<TopicPartition, Offset>, Fault> {
         let Some(text) = text::read_optional(&path.join(name))? else { return Ok(HashMap::new()) };
         if text.is_empty() {
