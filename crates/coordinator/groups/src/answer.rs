@@ -7,9 +7,11 @@ use ottla_types::{ApiError, ErrorCode, TopicId};
 
 use crate::{
     GroupType, INVALID_OFFSET, LeavingMember, NO_GENERATION, State,
-    consumer::{ConsumerAnswer, DescribedConsumerGroup},
-    share::{AlterOffsetsAnswer, DeleteOffsetsAnswer, DescribedShareGroup, ShareAnswer, StateTopic},
-    streams::{DescribedStreamsGroup, StreamsAnswer},
+    types::{
+        consumer::{ConsumerAnswer, DescribedConsumerGroup},
+        share::{AlterOffsetsAnswer, DeleteOffsetsAnswer, DescribedShareGroup, ShareAnswer, StateTopic},
+        streams::{DescribedStreamsGroup, StreamsAnswer},
+    },
 };
 
 /// An answer. [`Ask`](ottla_state_machine::Ask) names the variant for each question.

@@ -3,9 +3,8 @@
 use std::{collections::HashMap, str::FromStr, sync::Arc};
 
 use ottla_metadata::{Image, Topic, TopicsDelta};
+use ottla_types::TopicId;
 use twox_hash::XxHash3_64;
-
-use crate::DeletedTopic;
 
 /// A change of the metadata that matters to groups. It is computed once for all shards.
 #[derive(Clone, Debug)]
@@ -106,6 +105,15 @@ fn hash_of(topic: &Topic, image: &Image) -> u64 {
         }
     }
     XxHash3_64::oneshot(&bytes)
+}
+
+/// A topic that was deleted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeletedTopic {
+    /// The topic's name. A newer topic may have the same name.
+    pub name: Arc<str>,
+    /// The topic's id.
+    pub id: TopicId,
 }
 
 #[cfg(test)]

@@ -11,23 +11,15 @@ use std::{
 
 use bytes::Bytes;
 use ottla_state_machine::Marker;
-use ottla_types::{ApiError, ErrorCode, ProducerEpoch, ProducerId, TopicId};
+use ottla_types::{ApiError, ProducerEpoch, ProducerId, TopicId, TopicPartitionId};
 
 use crate::{
-    Answer, DescribedGroup, Groups, GroupsConfig, JoinAnswer, LeaveAnswer, ListedGroup, MetadataChange,
-    OffsetCommitAnswer, OffsetDeleteAnswer, OffsetFetchAnswer, SyncAnswer,
-    consumer::{
-        ConsumerAnswer, ConsumerCommand, ConsumerHeartbeat, DescribeConsumerGroup, DescribedConsumerGroup,
-    },
-    modern::ModernTimer,
-    share::{
-        AlterOffsetsAnswer, AlterShareOffsets, DeleteOffsetsAnswer, DeleteShareOffsets, DescribeShareGroup,
-        DescribedShareGroup, HasShareMember, InitializedPartitions, ShareAnswer, ShareCommand,
-        ShareHeartbeat, StateTopic, StateWork,
-    },
-    streams::{
-        DescribeStreamsGroup, DescribedStreamsGroup, StreamsAnswer, StreamsCommand, StreamsHeartbeat,
-        UpdateDescription,
+    GroupsConfig, MetadataChange, Protocol,
+    types::{
+        consumer::ConsumerCommand,
+        modern::ModernTimer,
+        share::{ShareCommand, StateChanged, StateWork},
+        streams::StreamsCommand,
     },
 };
 
@@ -85,45 +77,6 @@ pub enum OffsetsCommand {
     Fetch(OffsetFetch),
     /// OffsetDelete (47).
     Delete(OffsetDelete),
-}
-
-ottla_state_machine::asks! { Groups;
-    JoinGroup => Answer::Join(JoinAnswer), |it| Command::Classic(ClassicCommand::Join(it));
-    SyncGroup => Answer::Sync(SyncAnswer), |it| Command::Classic(ClassicCommand::Sync(it));
-    Heartbeat => Answer::Heartbeat(ErrorCode), |it| Command::Classic(ClassicCommand::Heartbeat(it));
-    LeaveGroup => Answer::Leave(LeaveAnswer), |it| Command::Classic(ClassicCommand::Leave(it));
-    DescribeGroup => Answer::Describe(Result<DescribedGroup, ApiError>),
-        |it| Command::Classic(ClassicCommand::Describe(it));
-    ConsumerHeartbeat => Answer::ConsumerHeartbeat(Result<ConsumerAnswer, ApiError>),
-        |it| Command::Consumer(ConsumerCommand::Heartbeat(it));
-    DescribeConsumerGroup => Answer::ConsumerDescribe(Result<DescribedConsumerGroup, ApiError>),
-        |it| Command::Consumer(ConsumerCommand::Describe(it));
-    StreamsHeartbeat => Answer::StreamsHeartbeat(Result<StreamsAnswer, ApiError>),
-        |it| Command::Streams(StreamsCommand::Heartbeat(Box::new(it)));
-    DescribeStreamsGroup => Answer::StreamsDescribe(Result<DescribedStreamsGroup, ApiError>),
-        |it| Command::Streams(StreamsCommand::Describe(it));
-    UpdateDescription => Answer::DescriptionUpdate(Result<(), ApiError>),
-        |it| Command::Streams(StreamsCommand::UpdateDescription(it));
-    ShareHeartbeat => Answer::ShareHeartbeat(Result<ShareAnswer, ApiError>),
-        |it| Command::Share(ShareCommand::Heartbeat(it));
-    DescribeShareGroup => Answer::ShareDescribe(Result<DescribedShareGroup, ApiError>),
-        |it| Command::Share(ShareCommand::Describe(it));
-    HasShareMember => Answer::ShareMember(Result<bool, ErrorCode>),
-        |it| Command::Share(ShareCommand::HasMember(it));
-    InitializedPartitions => Answer::SharePartitions(BTreeMap<TopicId, StateTopic>),
-        |it| Command::Share(ShareCommand::Partitions(it));
-    AlterShareOffsets => Answer::ShareOffsetsAlter(AlterOffsetsAnswer),
-        |it| Command::Share(ShareCommand::AlterOffsets(it));
-    DeleteShareOffsets => Answer::ShareOffsetsDelete(DeleteOffsetsAnswer),
-        |it| Command::Share(ShareCommand::DeleteOffsets(it));
-    OffsetCommit => Answer::OffsetCommit(OffsetCommitAnswer), |it| Command::Offsets(OffsetsCommand::Commit(it));
-    TxnOffsetCommit => Answer::OffsetCommit(OffsetCommitAnswer),
-        |it| Command::Offsets(OffsetsCommand::TxnCommit(it));
-    EndTransaction => Answer::Done(ErrorCode), |it| Command::Offsets(OffsetsCommand::EndTransaction(it));
-    OffsetFetch => Answer::OffsetFetch(OffsetFetchAnswer), |it| Command::Offsets(OffsetsCommand::Fetch(it));
-    OffsetDelete => Answer::OffsetDelete(OffsetDeleteAnswer), |it| Command::Offsets(OffsetsCommand::Delete(it));
-    ListGroups => Answer::List(Vec<ListedGroup>), |it| Command::List(it);
-    DeleteGroup => Answer::Done(ErrorCode), |it| Command::Delete(it);
 }
 
 /// Work that the driver does without the shard's lock. The driver submits the resulting command. A group
@@ -208,15 +161,6 @@ pub struct EndTransaction {
     pub producer: (ProducerId, ProducerEpoch),
     /// The outcome.
     pub marker: Marker,
-}
-
-/// An assignment strategy that a member supports.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Protocol {
-    /// The name, such as `range`.
-    pub name: Arc<str>,
-    /// The member's subscription, opaque to the coordinator.
-    pub metadata: Bytes,
 }
 
 /// `JoinGroup` (11).
@@ -403,15 +347,6 @@ pub struct OffsetDeleteTopic {
     pub partitions: Vec<i32>,
 }
 
-/// A topic that was deleted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DeletedTopic {
-    /// The topic's name. A newer topic may have the same name.
-    pub name: Arc<str>,
-    /// The topic's id.
-    pub id: TopicId,
-}
-
 /// `ListGroups` (16): filters for groups, ignoring case. An empty filter accepts all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListGroups {
@@ -429,5 +364,13 @@ impl ListGroups {
             states: Arc::new(states.map(str::to_ascii_lowercase).collect()),
             types: Arc::new(types.map(str::to_ascii_lowercase).collect()),
         }
+    }
+}
+
+impl StateWork {
+    /// Returns the command that reports the end of the work. `errors` has the partitions that failed.
+    pub fn done(self, errors: BTreeMap<TopicPartitionId, ApiError>) -> Command {
+        let Self { group_id, job, .. } = self;
+        Command::Share(ShareCommand::StateChanged(StateChanged { group_id, job, errors }))
     }
 }

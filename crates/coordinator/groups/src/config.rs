@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-pub use ottla_config::Bounded;
+use crate::types::consumer::Assignor;
 
-use crate::consumer::Assignor;
+pub use ottla_config::Bounded;
 
 /// Limits and times of the group coordinator. Each field is named after its configuration key.
 #[derive(Clone, Debug, PartialEq, Eq)]

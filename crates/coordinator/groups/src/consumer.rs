@@ -2,11 +2,10 @@
 
 mod assignor;
 mod classic_members;
-mod embedded;
+pub(crate) mod embedded;
 mod heartbeat;
-mod migration;
+pub(crate) mod migration;
 mod regexes;
-mod types;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -18,13 +17,10 @@ use bytes::Bytes;
 use ottla_metadata::{Image, Topic};
 use ottla_types::{TopicId, TopicPartitionId};
 
+pub use crate::types::consumer::*;
 use assignor::Subscriber;
 pub(crate) use heartbeat::is_too_large;
 use regexes::Refresh;
-pub use types::{
-    Assignor, ClassicDetails, Consumer, ConsumerAnswer, ConsumerCommand, ConsumerFact, ConsumerHeartbeat,
-    DescribeConsumerGroup, DescribedConsumerGroup, Resolved, ResolvedRegex, Subscription, TopicFilter,
-};
 
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
@@ -32,7 +28,7 @@ use crate::{
     turn::Turn,
 };
 
-type ConsumerGroup = ModernGroup<Consumer>;
+pub(crate) type ConsumerGroup = ModernGroup<Consumer>;
 
 /// The subscriptions of a consumer group. The counts are numbers of members.
 #[derive(Clone, Debug, Default)]
@@ -44,7 +40,7 @@ pub(crate) struct Subscriptions {
     old_topics: Option<Bytes>,
     refresh: Refresh,
     /// True after the log has refused records. The record of a classic group may have been too large.
-    skips_downgrade: bool,
+    pub(crate) skips_downgrade: bool,
 }
 
 impl Subscriptions {
@@ -63,7 +59,7 @@ impl Subscriptions {
     }
 
     /// Returns the assignor that most members prefer, or the broker's first one.
-    fn assignor(&self, config: &GroupsConfig) -> Assignor {
+    pub(crate) fn assignor(&self, config: &GroupsConfig) -> Assignor {
         let votes = |assignor: &Assignor| self.assignors.get(assignor.name()).copied().unwrap_or(0);
         config.consumer.assignors.iter().copied().rev().max_by_key(votes).unwrap_or(Assignor::Uniform)
     }

@@ -1,11 +1,15 @@
 //! One group: its offsets, and its members of one type. Code for all types asks its questions here.
 
+mod deletion;
+mod expiry;
+mod migration;
+
 use std::{mem, sync::Arc};
 
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    ListedGroup, OffsetCommit, OffsetFetch, Record, State,
+    GroupType, ListedGroup, OffsetCommit, OffsetFetch, Record, State,
     classic::ClassicGroup,
     consumer::Consumer,
     modern::{MemberHeartbeat, ModernGroup},
@@ -15,47 +19,20 @@ use crate::{
     turn::{Turn, Undo},
 };
 
-/// The protocol of a group's members.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum GroupType {
-    /// JoinGroup and SyncGroup. Also groups that only have offsets.
-    Classic,
-    /// KIP-848.
-    Consumer,
-    /// KIP-1071.
-    Streams,
-    /// KIP-932.
-    Share,
-}
-
-impl GroupType {
-    /// Returns the error for a request that needs this type, and finds another.
-    pub(crate) fn mismatch(self, id: &str) -> ApiError {
-        ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} is not a {} group.", self.name()))
-    }
-
-    /// Returns the name in ListGroups.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Classic => "classic",
-            Self::Consumer => "consumer",
-            Self::Streams => "streams",
-            Self::Share => "share",
-        }
-    }
-}
-
 /// One group and its offsets.
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
     pub(crate) id: Arc<str>,
     pub(crate) members: Members,
     pub(crate) offsets: OffsetTable,
+    /// Members from before each change of type in the running decision. The journal takes them at its end.
+    pub(crate) replaced: Vec<Members>,
 }
 
 impl Group {
     pub(crate) fn new(id: Arc<str>) -> Self {
-        Self { members: Members::new(GroupType::Classic, &id), id, offsets: OffsetTable::default() }
+        let members = Members::new(GroupType::Classic, &id);
+        Self { id, members, offsets: OffsetTable::default(), replaced: Vec::new() }
     }
 
     /// Prepares the group for a heartbeat of a modern group. A join gives the type to a new group, and to a
@@ -81,7 +58,7 @@ impl Group {
             ));
         } else if is_new {
             self.members = Members::new(group_type, &self.id);
-            crate::expiry::check_within(turn, &self.id, 0);
+            turn.check_expiry_within(&self.id, 0);
         } else if member.joins()
             && group_type != GroupType::Share
             && self.members.group_type() == GroupType::Classic
@@ -97,10 +74,11 @@ impl Group {
         let mut former = mem::replace(&mut self.members, members);
         former.stop(turn);
         let tombstones = former.tombstones();
-        turn.will_undo(Undo::Restore(Box::new(former)));
+        self.replaced.push(former);
+        turn.will_undo(Undo::Restore);
         turn.records.extend(tombstones.into_iter().chain(self.members.records()));
         self.members.start_timers(turn);
-        crate::expiry::check_within(turn, &self.id, 0);
+        turn.check_expiry_within(&self.id, 0);
     }
 }
 

@@ -1,9 +1,15 @@
 //! All groups of one partition: finds the group of each command and runs the timers.
 
+mod classic;
+mod consumer;
+mod offsets;
 mod refusal;
+mod replay;
+mod share;
+mod streams;
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     mem,
     sync::Arc,
 };
@@ -15,32 +21,31 @@ use ottla_state_machine::{
 };
 use ottla_types::{ApiError, ErrorCode, Millis, ProducerId};
 
-use refusal::Journal;
-
 use crate::{
-    Answer, Command, GroupsConfig, MetadataChange, OffsetsCommand, Record, Timer, Work,
+    Answer, Command, GroupsConfig, ListGroups, ListedGroup, MetadataChange, OffsetsCommand, Record, Timer,
+    Work,
     catalog::Catalog,
     consumer::{ConsumerCommand, ConsumerHeartbeat},
     group::{Group, Members},
     modern::ModernTimer,
-    query,
-    replay::OpenTransactions,
     share::ShareCommand,
     streams::StreamsCommand,
     turn::{Shared, Turn, Undo},
 };
+use refusal::Journal;
+use replay::OpenTransactions;
 
 /// A decision of the group coordinator.
-pub(crate) type Decided = DecisionOf<Groups>;
+type Decided = DecisionOf<Groups>;
 
 /// The groups of one partition of `__consumer_offsets`. A [`Shard`](ottla_state_machine::Shard) runs them.
 #[derive(Clone, Debug)]
 pub struct Groups {
-    pub(crate) groups: HashMap<Arc<str>, Group>,
-    pub(crate) shared: Shared,
-    pub(crate) open: OpenTransactions,
+    groups: HashMap<Arc<str>, Group>,
+    shared: Shared,
+    open: OpenTransactions,
     /// Tombstones that the log lacks, by group. Their keys belong to an earlier type.
-    pub(crate) missing_tombstones: BTreeMap<Arc<str>, Vec<Record>>,
+    missing_tombstones: BTreeMap<Arc<str>, Vec<Record>>,
     journal: Journal,
 }
 
@@ -68,18 +73,18 @@ impl Groups {
         self.groups.is_empty()
     }
 
-    pub(crate) fn group_or_new(&mut self, id: &Arc<str>) -> &mut Group {
+    fn group_or_new(&mut self, id: &Arc<str>) -> &mut Group {
         self.groups.entry(id.clone()).or_insert_with(|| Group::new(id.clone()))
     }
 
     /// Returns the members of a group, or `GROUP_ID_NOT_FOUND`.
-    pub(crate) fn members_of(&self, id: &str) -> Result<&Members, ApiError> {
+    fn members_of(&self, id: &str) -> Result<&Members, ApiError> {
         let unknown = || ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} not found."));
         self.groups.get(id).map(|group| &group.members).ok_or_else(unknown)
     }
 
     /// Runs `rule` on a group, which is created if it does not exist. An error undoes all changes.
-    pub(crate) fn change<R>(
+    fn change<R>(
         &mut self,
         ctx: &mut Ctx<'_>,
         id: &Arc<str>,
@@ -96,7 +101,9 @@ impl Groups {
             group.schedule_expiry(&mut turn);
         }
         let undo = mem::take(&mut turn.undo);
-        let mut journal = Journal { group: id.clone(), records: turn.records.len(), undo, repair: None };
+        let replaced = mem::take(&mut group.replaced);
+        let records = turn.records.len();
+        let mut journal = Journal { group: id.clone(), records, undo, replaced, repair: None };
         if result.is_err() {
             turn.records.clear();
             turn.notes.clear();
@@ -107,7 +114,7 @@ impl Groups {
     }
 
     /// Runs `rule` on a group, if it exists.
-    pub(crate) fn on_group(
+    fn on_group(
         &mut self,
         ctx: &mut Ctx<'_>,
         id: &Arc<str>,
@@ -182,6 +189,7 @@ impl Core for Groups {
 
     fn decide(&mut self, ctx: &mut Ctx<'_>, from: Token, command: Command) -> Decided {
         self.journal.undo.clear();
+        self.journal.replaced.clear();
         self.journal.repair = None;
         match command {
             Command::Classic(command) => self.decide_classic(ctx, from, command),
@@ -190,7 +198,7 @@ impl Core for Groups {
             Command::Share(command) => self.decide_share(ctx, from, command),
             Command::Offsets(command) => self.decide_offsets(ctx, from, command),
             Command::List(filter) => {
-                Decision::answer(from, Answer::List(query::list(self.groups.values(), &filter)))
+                Decision::answer(from, Answer::List(list(self.groups.values(), &filter)))
             }
             Command::Delete(delete) if self.share_group(&delete.0).is_ok() => {
                 self.delete_share_group(ctx, from, &delete.0)
@@ -360,6 +368,20 @@ impl Coordinator for Groups {
     fn take_notes(&mut self) -> Vec<String> {
         mem::take(&mut self.shared.notes)
     }
+}
+
+/// Returns the groups that pass the filters, sorted by id.
+fn list<'a>(groups: impl Iterator<Item = &'a Group>, filter: &ListGroups) -> Vec<ListedGroup> {
+    let matches = |wanted: &HashSet<String>, name: &str| {
+        wanted.is_empty() || wanted.contains(&name.to_ascii_lowercase())
+    };
+    let mut listed: Vec<ListedGroup> = groups
+        .filter(|group| matches(&filter.types, group.members.group_type().name()))
+        .map(|group| group.members.listed(&group.id))
+        .filter(|group| matches(&filter.states, group.state))
+        .collect();
+    listed.sort_by(|a, b| a.group_id.cmp(&b.group_id));
+    listed
 }
 
 #[cfg(test)]

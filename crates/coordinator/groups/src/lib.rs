@@ -10,45 +10,46 @@
 //!   Kafka, a record is written only when a generation becomes stable (KIP-62, KIP-345).
 //! - [`consumer`] groups (KIP-848), [`streams`] groups (KIP-1071) and [`share`] groups (KIP-932) get their
 //!   assignments from the coordinator. [`modern`] has their common rules. The log has all of their state.
+//!
+//! Each module uses only earlier ones of this list: `types`; commands, answers and records; `turn`, which is
+//! one decision; the rules of each type; `group`, which has members of any type; `groups`, which dispatches.
 
 mod answer;
+mod asks;
 mod catalog;
 mod classic;
 mod command;
 mod config;
 pub mod consumer;
-mod deletion;
-mod expiry;
 mod group;
 mod groups;
 pub mod modern;
 mod offsets;
-mod query;
 mod record;
-mod replay;
 pub mod share;
 pub mod streams;
 mod turn;
+mod types;
 
 pub use answer::{
     Answer, DescribedGroup, DescribedMember, FetchedPartition, FetchedTopic, JoinAnswer, JoinedMember,
     LeaveAnswer, LeftMember, ListedGroup, OffsetCommitAnswer, OffsetDeleteAnswer, OffsetFetchAnswer,
     SyncAnswer,
 };
-pub use catalog::MetadataChange;
-pub use classic::{Member, State};
+pub use catalog::{DeletedTopic, MetadataChange};
+pub use classic::Member;
 pub use command::{
     ClassicCommand, ClassicTimer, Command, CommitPartition, CommitTopic, Computation, DeleteGroup,
-    DeletedTopic, DescribeGroup, EndTransaction, FetchTopic, Heartbeat, JoinGroup, LeaveGroup, LeavingMember,
-    ListGroups, OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, OffsetsCommand, Protocol,
-    SyncGroup, Timer, TxnOffsetCommit, Work,
+    DescribeGroup, EndTransaction, FetchTopic, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, ListGroups,
+    OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, OffsetsCommand, SyncGroup, Timer,
+    TxnOffsetCommit, Work,
 };
 pub use config::{
     Bounded, ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, ShareConfig, StreamsConfig,
 };
-pub use group::GroupType;
 pub use groups::Groups;
 pub use record::{CommittedOffset, GroupSnapshot, MemberSnapshot, Record, RecordError};
+pub use types::{GroupType, Protocol, State};
 
 /// Generation of clients that are not in a group.
 pub const NO_GENERATION: i32 = -1;

@@ -15,7 +15,6 @@ mod presence;
 mod reconcile;
 mod target;
 mod timers;
-mod types;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -28,12 +27,9 @@ use ottla_metadata::Image;
 use ottla_types::Millis;
 use smallvec::SmallVec;
 
+pub use crate::types::modern::*;
 pub(crate) use presence::Admission;
 pub(crate) use target::{Assignor, SMALL};
-pub use types::{
-    AWAY_EPOCH, Assigned, Current, Described, Fact, GroupEpoch, GroupState, JOIN_EPOCH, Kind, LEAVE_EPOCH,
-    MemberAnswer, MemberHeartbeat, MemberState, MemberView, ModernTimer, Profile, Target, TargetEpoch,
-};
 
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,

@@ -1,7 +1,5 @@
 //! Committed offsets of one group.
 
-mod requests;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

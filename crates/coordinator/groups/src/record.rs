@@ -3,11 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-pub use ottla_state_machine::RecordError;
 use ottla_state_machine::{Marker, Transactional};
 use ottla_types::{ProducerEpoch, ProducerId, TopicId};
 
-use crate::{GroupType, consumer::Consumer, modern::Fact, share::Share, streams::Streams};
+use crate::{
+    GroupType,
+    types::{consumer::Consumer, modern::Fact, share::Share, streams::Streams},
+};
+
+pub use ottla_state_machine::RecordError;
 
 mod format;
 

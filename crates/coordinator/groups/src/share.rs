@@ -5,9 +5,8 @@
 
 mod assignor;
 mod heartbeat;
-mod jobs;
+pub(crate) mod jobs;
 mod partitions;
-mod types;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,27 +15,20 @@ use std::{
 };
 
 use ottla_metadata::{Image, Topic};
-use ottla_state_machine::{Ctx, Decision, Token};
-use ottla_types::{ApiError, TopicId, TopicPartitionId};
-
-use jobs::{Asked, Job, Request};
-pub use types::{
-    ASSIGNOR, AlterOffsetsAnswer, AlterShareOffsets, DeleteOffsetsAnswer, DeleteShareOffsets,
-    DescribeShareGroup, DescribedShareGroup, HasShareMember, InitializedPartitions, Share, ShareAnswer,
-    ShareCommand, ShareHeartbeat, StartOffsets, StateChange, StateChanged, StatePartitions, StateTopic,
-    StateWork, TopicNames,
-};
+use ottla_state_machine::Token;
+use ottla_types::{TopicId, TopicPartitionId};
 
 use crate::{
-    Answer, Command, CommitTopic, GroupType, Groups, GroupsConfig, ModernConfig, Record,
+    Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
     consumer::{count, existing},
-    group::{Group, Members},
-    groups::Decided,
-    modern::{self, Assigned, Described, Fact, GroupState, Keys, ModernGroup, ModernTimer, Profile, Rules},
+    modern::{self, Assigned, Fact, GroupState, Keys, ModernGroup, Profile, Rules},
     turn::Turn,
 };
+use jobs::{Asked, Job};
 
-type ShareGroup = ModernGroup<Share>;
+pub use crate::types::share::*;
+
+pub(crate) type ShareGroup = ModernGroup<Share>;
 
 /// The state that only share groups have.
 #[derive(Clone, Debug, Default)]
@@ -70,7 +62,7 @@ impl Sharing {
         turn.catalog.hash(self.existing_topics(&image).into_iter().map(|topic| &topic.name))
     }
 
-    fn state_partitions(&self) -> Arc<StatePartitions> {
+    pub(crate) fn state_partitions(&self) -> Arc<StatePartitions> {
         self.partitions.clone().unwrap_or_default()
     }
 }
@@ -156,106 +148,5 @@ impl ShareGroup {
     /// Returns the state that clients see. Kafka has only these two for share groups.
     pub(crate) fn shown_state(&self) -> GroupState {
         if self.is_empty() { GroupState::Empty } else { GroupState::Stable }
-    }
-}
-
-impl Groups {
-    pub(crate) fn decide_share(&mut self, ctx: &mut Ctx<'_>, from: Token, command: ShareCommand) -> Decided {
-        match command {
-            ShareCommand::Heartbeat(heartbeat) => self.share_heartbeat(ctx, from, &heartbeat),
-            ShareCommand::Describe(DescribeShareGroup(id)) => {
-                let described =
-                    |group: &ShareGroup| Described { state: group.shown_state(), ..group.describe() };
-                Decision::answer(from, Answer::ShareDescribe(self.share_group(&id).map(described)))
-            }
-            ShareCommand::HasMember(HasShareMember { group_id, member_id }) => {
-                let has = self.share_group(&group_id).is_ok_and(|it| it.profiles.contains_key(&member_id));
-                Decision::answer(from, Answer::ShareMember(Ok(has)))
-            }
-            ShareCommand::Partitions(InitializedPartitions(id)) => {
-                let topics = self.share_group(&id).map(|it| it.own.state_partitions().initialized.clone());
-                let mut topics = topics.unwrap_or_default();
-                topics.retain(|id, _| self.shared.catalog.image.topic_by_id(*id).is_some());
-                Decision::answer(from, Answer::SharePartitions(topics))
-            }
-            ShareCommand::AlterOffsets(alter) => self.alter_share_offsets(ctx, from, alter),
-            ShareCommand::DeleteOffsets(DeleteShareOffsets { group_id, topics }) => {
-                self.ask_share(ctx, &group_id, Asked { from, request: Request::DeleteOffsets(topics) })
-            }
-            ShareCommand::Assigned(assigned) => {
-                self.on_group(ctx, &assigned.group_id.clone(), |group, turn| {
-                    group.on_share(turn, |group, turn| group.assigned(turn, assigned));
-                })
-            }
-            ShareCommand::StateChanged(result) => {
-                self.on_group(ctx, &result.group_id.clone(), |group, turn| {
-                    group.on_share(turn, |group, turn| group.finish_job(turn, result));
-                })
-            }
-        }
-    }
-
-    pub(crate) fn share_group(&self, id: &str) -> Result<&ShareGroup, ApiError> {
-        match self.members_of(id)? {
-            Members::Share(group) => Ok(&**group),
-            _ => Err(GroupType::Share.mismatch(id)),
-        }
-    }
-
-    /// Deletes a share group, after the state of its partitions.
-    pub(crate) fn delete_share_group(&mut self, ctx: &mut Ctx<'_>, from: Token, id: &Arc<str>) -> Decided {
-        self.ask_share(ctx, id, Asked { from, request: Request::DeleteGroup })
-    }
-
-    fn alter_share_offsets(&mut self, ctx: &mut Ctx<'_>, from: Token, alter: AlterShareOffsets) -> Decided {
-        let AlterShareOffsets { group_id, mut topics } = alter;
-        topics.retain(|_, topic| !topic.partitions.is_empty());
-        let is_new = !self.groups.contains_key(&group_id);
-        if is_new && topics.is_empty() {
-            return Decision::answer(from, Answer::ShareOffsetsAlter(Ok(BTreeMap::new())));
-        }
-        let asked = Asked { from, request: Request::AlterOffsets(topics) };
-        if !is_new {
-            return self.ask_share(ctx, &group_id, asked);
-        }
-        let create = |group: &mut Group, turn: &mut Turn<'_, '_>| {
-            group.members = Members::new(GroupType::Share, &group.id);
-            group.on_share(turn, |group, turn| group.enqueue(turn, asked));
-            Ok(())
-        };
-        self.change(ctx, &group_id, create).0
-    }
-
-    /// Passes a request that needs the share coordinators to its group.
-    fn ask_share(&mut self, ctx: &mut Ctx<'_>, id: &Arc<str>, asked: Asked) -> Decided {
-        if let Err(error) = self.share_group(id) {
-            return Decision::answer(asked.from, asked.request.refusal(error));
-        }
-        self.on_group(ctx, id, |group, turn| group.on_share(turn, |group, turn| group.enqueue(turn, asked)))
-    }
-}
-
-impl Group {
-    /// Runs `rule` on a share group. Then starts the next job, and answers the joins that need not wait.
-    fn on_share(&mut self, turn: &mut Turn<'_, '_>, rule: impl FnOnce(&mut ShareGroup, &mut Turn<'_, '_>)) {
-        let Members::Share(group) = &mut self.members else { return };
-        rule(group, turn);
-        match group.advance(turn) {
-            Some(deleter) => {
-                let error = self.delete(turn);
-                turn.answer(deleter, Answer::Done(error));
-            }
-            None => group.answer_joins(turn, false),
-        }
-    }
-
-    pub(crate) fn on_share_timer(&mut self, turn: &mut Turn<'_, '_>, timer: &ModernTimer) {
-        self.on_share(turn, |group, turn| {
-            if *timer == ModernTimer::HeldJoins {
-                group.answer_joins(turn, true);
-            } else if let Some((id, reason)) = group.overdue(timer) {
-                group.remove(turn, &[id], reason);
-            }
-        });
     }
 }

@@ -2,11 +2,8 @@
 
 mod assignor;
 mod descriptions;
-mod endpoints;
 mod heartbeat;
 mod inputs;
-mod topology;
-mod types;
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -14,16 +11,8 @@ use std::{
     sync::Arc,
 };
 
+pub use crate::types::streams::*;
 use descriptions::Description;
-pub use endpoints::{EndpointPartitions, Endpoints};
-pub use topology::{
-    ConfiguredSubtopology, ConfiguredTopology, CopartitionGroup, Subtopology, TopicInfo, Topology,
-};
-pub use types::{
-    AssignorSettings, DescribeStreamsGroup, DescribedStreamsGroup, Endpoint, OffsetsByTask, Process, Role,
-    Status, StatusCode, Streams, StreamsAnswer, StreamsCommand, StreamsHeartbeat, StreamsMetadata, Task,
-    TaskOffsets, UpdateDescription,
-};
 
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
@@ -31,10 +20,7 @@ use crate::{
     turn::Turn,
 };
 
-/// Longest id of a subtopology in bytes, because each comparison of tasks reads it. A longer id is refused.
-pub const MAX_SUBTOPOLOGY_ID: usize = 255;
-
-type StreamsGroup = ModernGroup<Streams>;
+pub(crate) type StreamsGroup = ModernGroup<Streams>;
 
 /// The application of a Streams group. Only the topology is logged.
 #[derive(Clone, Debug, Default)]

@@ -2,13 +2,10 @@
 
 use std::sync::Arc;
 
-use ottla_state_machine::{Ctx, DecisionOf, TimerQueue, Token};
+use ottla_state_machine::{Ctx, Decision, TimerQueue, Token};
 use ottla_types::{ErrorCode, Millis};
 
-use crate::{
-    Answer, Groups, GroupsConfig, JoinAnswer, Record, SyncAnswer, Timer, Work, catalog::Catalog,
-    group::Members,
-};
+use crate::{Answer, GroupsConfig, JoinAnswer, Record, SyncAnswer, Timer, Work, catalog::Catalog};
 
 /// The parts that all groups of a partition use.
 #[derive(Clone, Debug)]
@@ -25,10 +22,7 @@ impl Shared {
     /// Begins a decision.
     pub(crate) fn turn<'a, 'c>(&'a mut self, ctx: &'a mut Ctx<'c>) -> Turn<'a, 'c> {
         let Self { config, catalog, timers, notes, work } = self;
-        let records = Vec::new();
-        let answers = Vec::new();
-        let undo = Vec::new();
-        Turn { config, catalog, timers, notes, work, ctx, records, answers, undo }
+        Turn { config, catalog, timers, notes, work, ctx, records: vec![], answers: vec![], undo: vec![] }
     }
 }
 
@@ -37,8 +31,8 @@ impl Shared {
 pub(crate) enum Undo {
     /// Applies this record, which has the former value of a key.
     Apply(Record),
-    /// Restores the members from before a change of type.
-    Restore(Box<Members>),
+    /// Restores the members from before a change of type, which the journal keeps.
+    Restore,
     /// Removes the group, which did not exist.
     Remove,
 }
@@ -60,8 +54,8 @@ pub(crate) struct Turn<'a, 'c> {
 
 impl Turn<'_, '_> {
     /// Ends a decision that has nothing to undo.
-    pub(crate) fn finish(self) -> DecisionOf<Groups> {
-        ottla_state_machine::Decision { records: self.records, answers: self.answers }
+    pub(crate) fn finish(self) -> Decision<Record, Answer> {
+        Decision { records: self.records, answers: self.answers }
     }
 
     /// Notes how to undo a change if the log refuses the next record.
@@ -95,5 +89,14 @@ impl Turn<'_, '_> {
     pub(crate) fn new_member_id(&mut self, prefix: &str) -> Arc<str> {
         let random = uuid::Builder::from_random_bytes(self.ctx.random_u128().to_be_bytes()).into_uuid();
         format!("{prefix}-{random}").into()
+    }
+
+    /// Schedules the next expiry check in at most `in_ms`, but not before the minimum check interval.
+    pub(crate) fn check_expiry_within(&mut self, group: &Arc<str>, in_ms: i64) {
+        let at = self.after(in_ms.max(self.config.offsets_retention_check_interval_ms));
+        let timer = Timer::Expiry(group.clone());
+        if self.timers.get(&timer).is_none_or(|set| set > at) {
+            self.timers.set(timer, at);
+        }
     }
 }

@@ -5,8 +5,8 @@ use std::{mem, sync::Arc};
 use ottla_state_machine::TimerQueue;
 use ottla_types::ErrorCode;
 
-use super::{ClassicGroup, State};
-use crate::{ClassicTimer, GroupSnapshot, Timer, turn::Turn};
+use super::ClassicGroup;
+use crate::{ClassicTimer, GroupSnapshot, State, Timer, turn::Turn};
 
 impl ClassicGroup {
     /// Returns a stable group with the members of a consumer group.

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use ottla_state_machine::TimerQueue;
 
-use super::{ClassicGroup, State};
-use crate::{ClassicTimer, Timer};
+use super::ClassicGroup;
+use crate::{ClassicTimer, State, Timer};
 
 impl ClassicGroup {
     /// Panics if an invariant is broken, and names it.

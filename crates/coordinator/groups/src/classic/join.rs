@@ -5,8 +5,8 @@ use std::sync::Arc;
 use ottla_state_machine::Token;
 use ottla_types::ErrorCode;
 
-use super::{ClassicGroup, Member, State};
-use crate::{Answer, ClassicTimer, JoinAnswer, JoinGroup, turn::Turn};
+use super::{ClassicGroup, Member};
+use crate::{Answer, ClassicTimer, JoinAnswer, JoinGroup, State, turn::Turn};
 
 impl ClassicGroup {
     /// Handles a JoinGroup. The caller has checked the limits of the session timeout.

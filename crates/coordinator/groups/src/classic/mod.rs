@@ -19,7 +19,6 @@ mod join;
 mod member;
 mod presence;
 mod rebalance;
-mod requests;
 mod statics;
 pub(crate) mod subscription;
 mod sync;
@@ -32,37 +31,14 @@ use std::{
 use bytes::Bytes;
 use ottla_types::ErrorCode;
 
-pub use member::Member;
+use crate::{
+    ClassicTimer, DescribedGroup, DescribedMember, GroupSnapshot, JoinedMember, MemberSnapshot, Protocol,
+    State, Timer,
+};
 use rebalance::InitialDelay;
 use statics::Replaced;
 
-use crate::{ClassicTimer, GroupSnapshot, JoinedMember, MemberSnapshot, Protocol, Timer};
-
-/// State of a group, with Kafka's names.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum State {
-    /// No members. The group may have offsets.
-    #[default]
-    Empty,
-    /// Waits for members to join.
-    PreparingRebalance,
-    /// Waits for the leader's assignment.
-    CompletingRebalance,
-    /// Every member has its assignment.
-    Stable,
-}
-
-impl State {
-    /// Returns the name that Kafka's tools print.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::PreparingRebalance => "PreparingRebalance",
-            Self::CompletingRebalance => "CompletingRebalance",
-            Self::Stable => "Stable",
-        }
-    }
-}
+pub use member::Member;
 
 /// The protocol type of consumers. The coordinator reads the topics of their subscriptions.
 pub(crate) const CONSUMER: &str = "consumer";
@@ -326,5 +302,26 @@ impl ClassicGroup {
             topics.extend(subscription::topics(self.subscription(member))?);
         }
         Some(topics)
+    }
+
+    /// Describes the group. Subscriptions are only shown for a stable group, as in Kafka. Assignments are
+    /// also shown during a rebalance.
+    pub(crate) fn describe(&self) -> DescribedGroup {
+        let stable = self.state == State::Stable;
+        let member = |member: &Member| DescribedMember {
+            member_id: member.id.clone(),
+            group_instance_id: member.instance_id.clone(),
+            client_id: member.client_id.clone(),
+            client_host: member.client_host.clone(),
+            metadata: if stable { self.subscription(member) } else { Bytes::new() },
+            assignment: member.assignment.clone(),
+        };
+        DescribedGroup {
+            group_id: self.id.clone(),
+            state: self.state,
+            protocol_type: self.protocol_type.clone().unwrap_or_default(),
+            protocol: self.protocol.clone().filter(|_| stable).unwrap_or_default(),
+            members: self.members.values().map(member).collect(),
+        }
     }
 }

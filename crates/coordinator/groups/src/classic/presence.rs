@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use ottla_types::ErrorCode;
 
-use super::{ClassicGroup, State};
-use crate::{ClassicTimer, Heartbeat, LeavingMember, LeftMember, OffsetCommit, turn::Turn};
+use super::ClassicGroup;
+use crate::{ClassicTimer, Heartbeat, LeavingMember, LeftMember, OffsetCommit, State, turn::Turn};
 
 impl ClassicGroup {
     /// Handles a heartbeat. The answer tells the member whether it must join again.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use ottla_state_machine::Token;
 use ottla_types::ErrorCode;
 
-use super::{ClassicGroup, State};
-use crate::{Answer, ClassicTimer, Record, turn::Turn};
+use super::ClassicGroup;
+use crate::{Answer, ClassicTimer, Record, State, turn::Turn};
 
 /// Delay of the first rebalance of an empty group, so that more members can join (KIP-134). The delay has one
 /// or more rounds.

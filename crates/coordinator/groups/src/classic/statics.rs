@@ -5,8 +5,8 @@ use std::sync::Arc;
 use ottla_state_machine::Token;
 use ottla_types::ErrorCode;
 
-use super::{ClassicGroup, Member, State};
-use crate::{Answer, ClassicTimer, JoinGroup, Record, turn::Turn};
+use super::{ClassicGroup, Member};
+use crate::{Answer, ClassicTimer, JoinGroup, Record, State, turn::Turn};
 
 /// The old state of a static member that came back. It is restored if the log refuses the record with the new
 /// id.

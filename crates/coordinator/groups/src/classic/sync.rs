@@ -6,8 +6,8 @@ use bytes::Bytes;
 use ottla_state_machine::Token;
 use ottla_types::ErrorCode;
 
-use super::{ClassicGroup, State};
-use crate::{Answer, ClassicTimer, Record, SyncAnswer, SyncGroup, turn::Turn};
+use super::ClassicGroup;
+use crate::{Answer, ClassicTimer, Record, State, SyncAnswer, SyncGroup, turn::Turn};
 
 impl ClassicGroup {
     /// Handles a SyncGroup. The leader's request carries the assignments of all members.

@@ -5,7 +5,6 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use ottla_state_machine::Token;
 use ottla_types::{ApiError, ErrorCode};
 
 use super::{
@@ -13,83 +12,15 @@ use super::{
     embedded::{ClassicSubscription, write_assignment},
 };
 use crate::{
-    Answer, Heartbeat, JoinAnswer, JoinGroup, LeavingMember, LeftMember, Protocol, SyncAnswer, SyncGroup,
+    Heartbeat, JoinAnswer, JoinGroup, Protocol, SyncAnswer, SyncGroup,
     classic::CONSUMER,
-    group::{Group, Members},
     modern::{Admission, MemberHeartbeat, MemberState},
     turn::Turn,
 };
 
-impl Group {
-    /// Handles a JoinGroup for a consumer group with members.
-    pub(crate) fn join_consumer_group(
-        &mut self,
-        turn: &mut Turn<'_, '_>,
-        from: Token,
-        join: JoinGroup,
-    ) -> Result<(), ApiError> {
-        let inconsistent = || ApiError::from(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
-        let Members::Consumer(group) = &mut self.members else { return Err(inconsistent()) };
-        let policy = turn.config.consumer.migration_policy;
-        if !(policy.upgrade || policy.downgrade) || &*join.protocol_type != CONSUMER {
-            return Err(inconsistent());
-        } else if !join.is_encodable() {
-            return Err(ErrorCode::UNKNOWN_SERVER_ERROR.into());
-        }
-        let protocol = group.shared_protocol(&join.protocols).ok_or_else(inconsistent)?;
-        let subscription = ClassicSubscription::read(join.protocols[0].metadata.clone(), &turn.catalog.image);
-        let subscription = subscription.ok_or_else(inconsistent)?;
-        let replaced =
-            group.static_member(join.group_instance_id.as_ref()).filter(|_| join.member_id.is_empty());
-        match replaced.cloned() {
-            Some(old) if group.may_downgrade_without(turn, std::slice::from_ref(&old), 1) => {
-                let is_settled =
-                    group.is_settled() && group.profiles[&old].details.topics == subscription.topics;
-                self.downgrade_for_static_member(turn, from, join, &protocol, is_settled);
-            }
-            _ => {
-                let answer = group.classic_join(turn, join, &subscription)?;
-                turn.answer(from, Answer::Join(answer));
-            }
-        }
-        Ok(())
-    }
-
-    /// Handles a LeaveGroup for a consumer group. Tools remove members of both protocols with it.
-    pub(crate) fn leave_consumer_group(
-        &mut self,
-        turn: &mut Turn<'_, '_>,
-        all: Vec<LeavingMember>,
-    ) -> Vec<LeftMember> {
-        let Members::Consumer(group) = &self.members else {
-            return all.into_iter().map(LeftMember::unknown).collect();
-        };
-        let mut ids = Vec::new();
-        let mut left = Vec::with_capacity(all.len());
-        for LeavingMember { member_id, group_instance_id } in all {
-            let by_instance =
-                group.static_member(group_instance_id.as_ref()).filter(|_| member_id.is_empty());
-            let id = by_instance.unwrap_or(&member_id);
-            let found = group.check_member(id, group_instance_id.as_ref());
-            ids.extend(found.is_ok().then(|| id.clone()));
-            left.push(LeftMember {
-                member_id,
-                group_instance_id,
-                error: found.err().unwrap_or(ErrorCode::NONE),
-            });
-        }
-        ids.sort();
-        ids.dedup();
-        if !ids.is_empty() {
-            self.remove_consumers(turn, &ids, "it has left");
-        }
-        left
-    }
-}
-
 impl ConsumerGroup {
     /// Returns the first of `protocols` that all classic members support.
-    pub(super) fn shared_protocol(&self, protocols: &[Protocol]) -> Option<Arc<str>> {
+    pub(crate) fn shared_protocol(&self, protocols: &[Protocol]) -> Option<Arc<str>> {
         // By name: the number of members in a row that support the protocol.
         let mut counts: HashMap<&str, usize> = protocols.iter().map(|it| (&*it.name, 0)).collect();
         let mut members = 0;
@@ -104,7 +35,7 @@ impl ConsumerGroup {
         protocols.iter().map(|it| &it.name).find(|name| counts[&***name] == members).cloned()
     }
 
-    fn classic_join(
+    pub(crate) fn classic_join(
         &mut self,
         turn: &mut Turn<'_, '_>,
         join: JoinGroup,

@@ -18,15 +18,15 @@ const VERSION: i16 = 3;
 pub(super) const NO_TOPICS: Bytes = Bytes::from_static(b"\0\0\0\0\0\0\xff\xff\xff\xff");
 
 /// A `ConsumerProtocolSubscription`.
-pub(super) struct ClassicSubscription {
-    pub(super) topics: Arc<BTreeSet<Arc<str>>>,
+pub(crate) struct ClassicSubscription {
+    pub(crate) topics: Arc<BTreeSet<Arc<str>>>,
     pub(super) owned: BTreeSet<TopicPartitionId>,
     pub(super) rack_id: Option<Arc<str>>,
 }
 
 impl ClassicSubscription {
     /// Returns `None` if the bytes are malformed.
-    pub(super) fn read(mut bytes: Bytes, image: &Image) -> Option<Self> {
+    pub(crate) fn read(mut bytes: Bytes, image: &Image) -> Option<Self> {
         let version = bytes.try_get_i16().ok().filter(|version| *version >= 0)?;
         let topics = Arc::new(array(&mut bytes, string)?.into_iter().collect());
         user_data(&mut bytes)?;

@@ -1,75 +1,15 @@
-//! ConsumerGroupHeartbeat and ConsumerGroupDescribe.
+//! ConsumerGroupHeartbeat.
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_state_machine::{Ctx, Decision, Token};
 use ottla_types::{ApiError, ErrorCode, TopicId};
 
-use super::{
-    ConsumerAnswer, ConsumerCommand, ConsumerGroup, ConsumerHeartbeat, DescribedConsumerGroup, Subscription,
-};
+use super::{ConsumerAnswer, ConsumerGroup, ConsumerHeartbeat, Subscription};
 use crate::{
-    Answer, GroupType, Groups, GroupsConfig, expiry,
-    group::{Group, Members},
-    groups::Decided,
+    GroupsConfig,
     modern::{AWAY_EPOCH, LEAVE_EPOCH, MemberHeartbeat},
     turn::Turn,
 };
-
-impl Groups {
-    pub(crate) fn decide_consumer(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        from: Token,
-        command: ConsumerCommand,
-    ) -> Decided {
-        match command {
-            ConsumerCommand::Heartbeat(heartbeat) => {
-                if let Err(error) = heartbeat.check(&self.shared.config) {
-                    return Decision::answer(from, Answer::ConsumerHeartbeat(Err(error)));
-                }
-                let id = heartbeat.member.group_id.clone();
-                let is_new = self.is_unknown(&heartbeat.member);
-                let (mut decision, answer) =
-                    self.change(ctx, &id, |group, turn| group.consumer_heartbeat(turn, heartbeat, is_new));
-                decision.answers.push((from, Answer::ConsumerHeartbeat(answer)));
-                decision
-            }
-            ConsumerCommand::Describe(group) => {
-                Decision::answer(from, Answer::ConsumerDescribe(self.describe_consumers(&group.0)))
-            }
-            ConsumerCommand::Assigned(assigned) => {
-                self.on_group(ctx, &assigned.group_id.clone(), |group, turn| {
-                    if let Members::Consumer(group) = &mut group.members {
-                        group.assigned(turn, assigned);
-                    }
-                })
-            }
-            ConsumerCommand::Resolved(resolved) => {
-                self.on_group(ctx, &resolved.group_id.clone(), |group, turn| {
-                    if let Members::Consumer(group) = &mut group.members {
-                        group.resolved(turn, resolved);
-                    }
-                })
-            }
-        }
-    }
-
-    /// True if the group of a heartbeat does not exist.
-    pub(crate) fn is_unknown(&self, member: &MemberHeartbeat) -> bool {
-        !self.groups.contains_key(&member.group_id)
-    }
-
-    fn describe_consumers(&self, id: &str) -> Result<DescribedConsumerGroup, ApiError> {
-        let Members::Consumer(group) = self.members_of(id)? else {
-            return Err(GroupType::Consumer.mismatch(id));
-        };
-        Ok(DescribedConsumerGroup {
-            group: group.describe(),
-            assignor: group.own.assignor(&self.shared.config),
-        })
-    }
-}
 
 /// True if the names have more than 1 MiB. The record of the member would not fit into a batch.
 pub(crate) fn is_too_large(topics: &BTreeSet<Arc<str>>) -> bool {
@@ -82,7 +22,7 @@ pub(crate) fn is_too_large(topics: &BTreeSet<Arc<str>>) -> bool {
 
 impl ConsumerHeartbeat {
     /// Checks the request by itself.
-    fn check(&self, config: &GroupsConfig) -> Result<(), ApiError> {
+    pub(crate) fn check(&self, config: &GroupsConfig) -> Result<(), ApiError> {
         let joins = self.member.joins();
         let epoch = self.member.member_epoch;
         self.member.check(!self.may_lack_member_id || epoch > 0 || epoch == LEAVE_EPOCH)?;
@@ -119,33 +59,8 @@ impl ConsumerHeartbeat {
     }
 }
 
-impl Group {
-    fn consumer_heartbeat(
-        &mut self,
-        turn: &mut Turn<'_, '_>,
-        heartbeat: ConsumerHeartbeat,
-        is_new: bool,
-    ) -> Result<ConsumerAnswer, ApiError> {
-        let member = &heartbeat.member;
-        if member.joins() && !is_new && !self.members.is_empty() {
-            self.upgrade(turn)?;
-        }
-        self.open_modern(turn, GroupType::Consumer, member, is_new)?;
-        let Members::Consumer(group) = &mut self.members else {
-            return Err(GroupType::Consumer.mismatch(&self.id));
-        };
-        if !member.leaves() {
-            return group.heartbeat(turn, heartbeat);
-        }
-        if group.leave(turn, member)? {
-            self.remove_consumers(turn, std::slice::from_ref(&member.member_id), "it has left");
-        }
-        Ok(member.farewell())
-    }
-}
-
 impl ConsumerGroup {
-    fn heartbeat(
+    pub(crate) fn heartbeat(
         &mut self,
         turn: &mut Turn<'_, '_>,
         mut beat: ConsumerHeartbeat,
@@ -214,7 +129,7 @@ impl ConsumerGroup {
         let hash = self.own.hash(turn);
         if needs_epoch || hash != self.topics_hash() {
             self.next_epoch(turn, hash, ());
-            expiry::check_within(turn, &self.id, 0);
+            turn.check_expiry_within(&self.id, 0);
         }
     }
 }

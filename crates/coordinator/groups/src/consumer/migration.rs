@@ -1,4 +1,4 @@
-//! Groups that change between the classic protocol and the consumer protocol while they have members.
+//! Converts the members of a group between the classic protocol and the consumer protocol.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -6,112 +6,23 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_state_machine::Token;
-use ottla_types::{ApiError, ErrorCode, TopicPartitionId};
+use ottla_types::TopicPartitionId;
 
 use super::{
     ClassicDetails, Consumer, ConsumerGroup, Subscription,
     embedded::{ClassicSubscription, NO_TOPICS, read_assignment, write_assignment},
 };
 use crate::{
-    GroupSnapshot, JoinGroup, Member, MemberSnapshot,
-    classic::{CONSUMER, ClassicGroup},
-    group::{Group, Members},
-    modern::{
-        Current, Fact, GroupEpoch, GroupState, MemberState, MemberView, ModernTimer, Profile, TargetEpoch,
-    },
+    Member, MemberSnapshot,
+    classic::ClassicGroup,
+    modern::{Current, Fact, GroupEpoch, GroupState, MemberState, MemberView, Profile, TargetEpoch},
     turn::Turn,
 };
-
-impl Group {
-    /// Turns a classic group with members into a consumer group. Does nothing for other types.
-    pub(super) fn upgrade(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), ApiError> {
-        let Members::Classic(classic) = &self.members else { return Ok(()) };
-        let group = upgraded(classic, turn).map_err(|reason| {
-            let message =
-                format!("Cannot upgrade classic group {} to consumer group because {reason}.", self.id);
-            ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
-        })?;
-        turn.notes.push(format!("Upgrading classic group {} to a consumer group", self.id));
-        self.change_type(turn, Members::Consumer(Box::new(group)));
-        Ok(())
-    }
-
-    pub(crate) fn on_consumer_timer(&mut self, turn: &mut Turn<'_, '_>, timer: &ModernTimer) {
-        if let Members::Consumer(group) = &self.members
-            && let Some((id, reason)) = group.overdue(timer)
-        {
-            self.remove_consumers(turn, &[id], reason);
-        }
-    }
-
-    /// Removes members of a consumer group; `ids` are sorted. If only classic members stay, the group becomes
-    /// a classic group.
-    pub(super) fn remove_consumers(&mut self, turn: &mut Turn<'_, '_>, ids: &[Arc<str>], reason: &str) {
-        let Members::Consumer(group) = &mut self.members else { return };
-        let stayer = group.profiles.iter().find(|(id, _)| ids.binary_search(id).is_err());
-        let classic = stayer.and_then(|(_, profile)| profile.details.classic.as_ref());
-        let protocol = classic
-            .filter(|_| group.may_downgrade_without(turn, ids, 0))
-            .and_then(|classic| group.shared_protocol(&classic.protocols));
-        let Some(protocol) = protocol else {
-            group.own.skips_downgrade = false;
-            return group.remove(turn, ids, reason);
-        };
-        // The record still has the leaving members. After a change of coordinator, their sessions expire and
-        // start the rebalance again.
-        if let Some(classic) = self.downgrade(turn, &protocol) {
-            classic.rebalance_without(turn, ids);
-        }
-    }
-
-    /// Handles a static classic member that replaces the last member of the consumer protocol.
-    pub(super) fn downgrade_for_static_member(
-        &mut self,
-        turn: &mut Turn<'_, '_>,
-        from: Token,
-        join: JoinGroup,
-        protocol: &Arc<str>,
-        is_settled: bool,
-    ) {
-        let Some(classic) = self.downgrade(turn, protocol) else { return };
-        classic.join(turn, from, join);
-        // KAFKA-20273: nothing else would bring the assignment up to date.
-        if !is_settled {
-            classic.rebalance_without(turn, &[]);
-        }
-    }
-
-    fn downgrade(&mut self, turn: &mut Turn<'_, '_>, protocol: &Arc<str>) -> Option<&mut ClassicGroup> {
-        let Members::Consumer(group) = &mut self.members else { return None };
-        // An undo restores this flag with the group. So a refused downgrade is not repeated for ever.
-        group.own.skips_downgrade = true;
-        let members = group.members();
-        let session_ms = group.session_timeout_ms(turn);
-        let snapshot = GroupSnapshot {
-            protocol_type: CONSUMER.into(),
-            generation: group.group_epoch(),
-            protocol: Some(protocol.clone()),
-            leader: members.iter().find(|it| it.profile.details.classic.is_some()).map(|it| it.id.clone()),
-            state_since_ms: Some(turn.wall_ms()),
-            members: members
-                .iter()
-                .map(|it| downgraded(it, protocol, session_ms, &turn.catalog.image))
-                .collect(),
-        };
-        turn.notes.push(format!("Downgrading consumer group {} to a classic group", self.id));
-        self.change_type(
-            turn,
-            Members::Classic(Box::new(ClassicGroup::converted(self.id.clone(), &snapshot))),
-        );
-        if let Members::Classic(classic) = &mut self.members { Some(classic) } else { None }
-    }
-}
 
 impl ConsumerGroup {
     /// True if the group may become a classic group, when the members `gone` go and `added` classic ones
     /// come.
-    pub(super) fn may_downgrade_without(&self, turn: &Turn<'_, '_>, gone: &[Arc<str>], added: usize) -> bool {
+    pub(crate) fn may_downgrade_without(&self, turn: &Turn<'_, '_>, gone: &[Arc<str>], added: usize) -> bool {
         let is_classic = |id: &Arc<str>| self.profiles.get(id).is_some_and(|it| it.details.classic.is_some());
         turn.config.consumer.migration_policy.downgrade
             && !self.own.skips_downgrade
@@ -125,7 +36,7 @@ impl ConsumerGroup {
     }
 
     /// True if every member has its target. A static member that is away counts, if it has its target.
-    pub(super) fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         let has_target = |it: &MemberView<Consumer>| {
             it.current.state == MemberState::Stable
                 && (it.current.epoch == self.target_epoch() || it.profile.details.classic.is_none())
@@ -136,7 +47,7 @@ impl ConsumerGroup {
 }
 
 /// Returns a member as the record of a classic group has it.
-fn downgraded(
+pub(crate) fn downgraded(
     member: &MemberView<Consumer>,
     protocol: &str,
     session_ms: i32,
@@ -161,7 +72,10 @@ fn downgraded(
 }
 
 /// Returns the consumer group with the members of a classic group. The error is the reason against it.
-fn upgraded(classic: &ClassicGroup, turn: &mut Turn<'_, '_>) -> Result<ConsumerGroup, &'static str> {
+pub(crate) fn upgraded(
+    classic: &ClassicGroup,
+    turn: &mut Turn<'_, '_>,
+) -> Result<ConsumerGroup, &'static str> {
     if !turn.config.consumer.migration_policy.upgrade {
         return Err("online upgrade is disabled");
     } else if !classic.has_consumers() {

@@ -82,7 +82,7 @@ impl ConsumerGroup {
     }
 
     /// Logs the expressions whose topics are new or different.
-    pub(super) fn resolved(&mut self, turn: &mut Turn<'_, '_>, resolved: Resolved) {
+    pub(crate) fn resolved(&mut self, turn: &mut Turn<'_, '_>, resolved: Resolved) {
         if self.own.refresh.job.take_if(|job| *job == resolved.job).is_none() {
             return;
         }

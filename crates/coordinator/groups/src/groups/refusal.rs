@@ -23,6 +23,8 @@ pub(super) struct Journal {
     /// Number of the decision's records.
     pub(super) records: usize,
     pub(super) undo: Vec<(usize, Undo)>,
+    /// The members for each [`Undo::Restore`], in the same order.
+    pub(super) replaced: Vec<Members>,
     /// The missing tombstones that the decision writes.
     pub(super) repair: Option<Vec<Record>>,
 }
@@ -61,8 +63,9 @@ impl Journal {
                     }
                     group.members.apply(record);
                 }
-                Undo::Restore(members) => {
-                    mem::replace(&mut group.members, *members).stop(turn);
+                Undo::Restore => {
+                    let members = self.replaced.pop().expect("each change of type has kept the members");
+                    mem::replace(&mut group.members, members).stop(turn);
                     is_restored = true;
                 }
                 Undo::Remove => {
@@ -109,7 +112,7 @@ impl Groups {
             group.withdraw(&mut turn, &decision.records, error);
         }
         let accepted = self.journal.records.saturating_sub(decision.records.len());
-        let changed_type = self.journal.undo.iter().any(|(_, undo)| matches!(undo, Undo::Restore(_)));
+        let changed_type = self.journal.undo.iter().any(|(_, undo)| matches!(undo, Undo::Restore));
         self.journal.undo_from(accepted, &mut self.groups, &mut turn);
         // Clients get this code for a batch that is too large.
         let is_large = |record: &Record| match record {

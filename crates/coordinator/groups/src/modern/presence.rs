@@ -8,7 +8,7 @@ use super::{
     AWAY_EPOCH, Current, Fact, JOIN_EPOCH, LEAVE_EPOCH, MemberAnswer, MemberHeartbeat, MemberState,
     ModernGroup, Profile, Rules, TargetEpoch,
 };
-use crate::{GroupType, expiry, turn::Turn};
+use crate::{GroupType, turn::Turn};
 
 /// Shortest heartbeat interval in milliseconds that idle members get. librdkafka also takes the interval as
 /// the timeout of its next heartbeat, so half of this is about the lowest safe value.
@@ -296,7 +296,7 @@ impl<K: Rules> ModernGroup<K> {
             );
             self.is_job_void = true;
         }
-        expiry::check_within(turn, &self.id, 0);
+        turn.check_expiry_within(&self.id, 0);
     }
 
     fn erase(&mut self, turn: &mut Turn<'_, '_>, id: &Arc<str>) {

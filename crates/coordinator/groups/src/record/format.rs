@@ -22,7 +22,7 @@ use ottla_codec::{
 use ottla_types::TopicId;
 
 use super::{CommittedOffset, GroupSnapshot, MemberSnapshot, Record, RecordError};
-use crate::modern::MemberState;
+use crate::types::modern::MemberState;
 
 /// Version of a group's value. Older brokers cannot read the versions after it (KIP-915).
 const GROUP_VERSION: i16 = 3;

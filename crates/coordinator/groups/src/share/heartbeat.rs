@@ -3,15 +3,13 @@
 use std::{collections::BTreeSet, mem, sync::Arc};
 
 use ottla_metadata::Image;
-use ottla_state_machine::{Ctx, Decision, Token};
+use ottla_state_machine::Token;
 use ottla_types::{ApiError, ErrorCode, TopicPartitionId};
 
 use super::{Share, ShareGroup, ShareHeartbeat};
 use crate::{
-    Answer, GroupType, Groups,
+    Answer,
     consumer::is_too_large,
-    group::{Group, Members},
-    groups::Decided,
     modern::{LEAVE_EPOCH, ModernTimer, Rules},
     turn::Turn,
 };
@@ -20,32 +18,9 @@ use crate::{
 /// librdkafka takes the last heartbeat interval, often a second, as the timeout.
 const HOLD_MS: i64 = 800;
 
-impl Groups {
-    pub(super) fn share_heartbeat(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        from: Token,
-        beat: &ShareHeartbeat,
-    ) -> Decided {
-        if let Err(error) = beat.check() {
-            return Decision::answer(from, Answer::ShareHeartbeat(Err(error)));
-        }
-        let is_new = self.is_unknown(&beat.member);
-        let (mut decision, result) = self.change(ctx, &beat.member.group_id, |group: &mut Group, turn| {
-            group.open_modern(turn, GroupType::Share, &beat.member, is_new)?;
-            match &mut group.members {
-                Members::Share(group) => group.heartbeat(turn, from, beat),
-                _ => Err(GroupType::Share.mismatch(&beat.member.group_id)),
-            }
-        });
-        decision.answers.extend(result.err().map(|error| (from, Answer::ShareHeartbeat(Err(error)))));
-        decision
-    }
-}
-
 impl ShareHeartbeat {
     /// Checks the request by itself.
-    fn check(&self) -> Result<(), ApiError> {
+    pub(crate) fn check(&self) -> Result<(), ApiError> {
         self.member.check_names(true)?;
         let problem = if self.member.joins() && self.topics.as_ref().is_none_or(|it| it.is_empty()) {
             "SubscribedTopicNames must be set in first request."
@@ -62,7 +37,7 @@ impl ShareHeartbeat {
 
 impl ShareGroup {
     /// Answers a heartbeat, or holds it. The caller answers after an error.
-    fn heartbeat(
+    pub(crate) fn heartbeat(
         &mut self,
         turn: &mut Turn<'_, '_>,
         from: Token,
@@ -163,7 +138,7 @@ impl ShareGroup {
     }
 
     /// Answers the joins that have their partitions, or all if `is_late` is true.
-    pub(super) fn answer_joins(&mut self, turn: &mut Turn<'_, '_>, is_late: bool) {
+    pub(crate) fn answer_joins(&mut self, turn: &mut Turn<'_, '_>, is_late: bool) {
         for (id, from) in mem::take(&mut self.own.joins) {
             if !self.profiles.contains_key(&id) {
                 turn.answer(from, Answer::ShareHeartbeat(Err(ErrorCode::UNKNOWN_MEMBER_ID.into())));

@@ -17,7 +17,7 @@ use std::{
 };
 
 use ottla_state_machine::Token;
-use ottla_types::{ApiError, ErrorCode, Offset, TopicId, TopicPartitionId};
+use ottla_types::{ApiError, Backoff, ErrorCode, Offset, TopicId, TopicPartitionId};
 
 use super::{
     ShareGroup, Sharing, StartOffsets, StateChange, StateChanged, StatePartitions, StateWork,
@@ -42,14 +42,14 @@ const UNKNOWN_START: Offset = -1;
 
 /// A request that needs the share coordinators, and an empty group.
 #[derive(Clone, Debug)]
-pub(super) enum Request {
+pub(crate) enum Request {
     AlterOffsets(BTreeMap<TopicId, StartOffsets>),
     DeleteOffsets(BTreeSet<TopicId>),
     DeleteGroup,
 }
 
 impl Request {
-    pub(super) fn refusal(&self, error: ApiError) -> Answer {
+    pub(crate) fn refusal(&self, error: ApiError) -> Answer {
         match self {
             Self::AlterOffsets(_) => Answer::ShareOffsetsAlter(Err(error)),
             Self::DeleteOffsets(_) => Answer::ShareOffsetsDelete(Err(error)),
@@ -60,9 +60,9 @@ impl Request {
 
 /// A request with its client.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
-    pub(super) from: Token,
-    pub(super) request: Request,
+pub(crate) struct Asked {
+    pub(crate) from: Token,
+    pub(crate) request: Request,
 }
 
 impl Asked {
@@ -103,7 +103,7 @@ fn not_empty() -> ApiError {
 }
 
 impl ShareGroup {
-    pub(super) fn enqueue(&mut self, turn: &mut Turn<'_, '_>, asked: Asked) {
+    pub(crate) fn enqueue(&mut self, turn: &mut Turn<'_, '_>, asked: Asked) {
         if !self.is_empty() {
             asked.refuse(turn, not_empty());
         } else if self.own.queue.len() >= MAX_QUEUE {
@@ -114,7 +114,7 @@ impl ShareGroup {
     }
 
     /// Starts the next job. Returns the client of DeleteGroups if the caller must delete the group now.
-    pub(super) fn advance(&mut self, turn: &mut Turn<'_, '_>) -> Option<Token> {
+    pub(crate) fn advance(&mut self, turn: &mut Turn<'_, '_>) -> Option<Token> {
         if !self.own.deleted.is_empty() {
             let mut state = StatePartitions::clone(&self.own.state_partitions());
             mem::take(&mut self.own.deleted).iter().for_each(|topic| state.forget(topic));
@@ -219,7 +219,7 @@ impl ShareGroup {
     }
 
     /// Logs the result of a job.
-    pub(super) fn finish_job(&mut self, turn: &mut Turn<'_, '_>, result: StateChanged) {
+    pub(crate) fn finish_job(&mut self, turn: &mut Turn<'_, '_>, result: StateChanged) {
         let Some(job) = self.own.job.take_if(|job| job.id == result.job) else { return };
         let errors = result.errors;
         let before = self.own.state_partitions();
@@ -251,7 +251,7 @@ impl ShareGroup {
 
     fn pause_jobs(&mut self, turn: &mut Turn<'_, '_>, error: &ApiError) {
         let longest_ms = i64::from(turn.config.share.initialize_retry_interval_ms);
-        let pause_ms = longest_ms.min(FIRST_PAUSE_MS << self.own.failures.min(30));
+        let pause_ms = Backoff::from_millis(FIRST_PAUSE_MS, longest_ms).wait_ms(self.own.failures);
         self.own.failures = self.own.failures.saturating_add(1);
         turn.notes
             .push(format!("Failed to change the state of partitions of share group {}: {error}", self.id));

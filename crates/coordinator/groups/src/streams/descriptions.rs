@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ottla_types::{ApiError, ErrorCode, Millis};
 
 use super::{DescribedStreamsGroup, StreamsGroup, UpdateDescription};
-use crate::{GroupType, Groups, group::Members, turn::Turn};
+use crate::turn::Turn;
 
 /// Maximum size of a description in bytes. A larger one is refused.
 const MAX_BYTES: usize = 1 << 20;
@@ -36,42 +36,22 @@ impl StreamsGroup {
         }
         asks
     }
-}
 
-impl Groups {
-    pub(super) fn describe_streams(&self, id: &str) -> Result<DescribedStreamsGroup, ApiError> {
-        let Members::Streams(group) = self.members_of(id)? else {
-            return Err(GroupType::Streams.mismatch(id));
-        };
-        let application = &group.own;
-        Ok(DescribedStreamsGroup {
-            group: group.describe(),
-            topology: application.topology.clone(),
-            configured: application.configured.clone(),
-            task_offsets: application.task_offsets.clone(),
-            description: if let Description::Stored(it) = &application.description {
-                Some(it.clone())
-            } else {
-                None
-            },
-        })
+    pub(crate) fn describe_application(&self) -> DescribedStreamsGroup {
+        let own = &self.own;
+        DescribedStreamsGroup {
+            group: self.describe(),
+            topology: own.topology.clone(),
+            configured: own.configured.clone(),
+            task_offsets: own.task_offsets.clone(),
+            description: if let Description::Stored(it) = &own.description { Some(it.clone()) } else { None },
+        }
     }
 
-    pub(super) fn update_description(&mut self, update: UpdateDescription) -> Result<(), ApiError> {
+    pub(crate) fn store_description(&mut self, update: UpdateDescription) -> Result<(), ApiError> {
         let UpdateDescription { group_id, member_id, topology_epoch, description } = update;
-        let invalid = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
-        if member_id.trim().is_empty() {
-            return invalid("MemberId can't be empty.".into());
-        } else if group_id.trim().is_empty() {
-            return invalid("GroupId can't be empty.".into());
-        }
-        self.members_of(&group_id)?;
-        let Some(Members::Streams(group)) = self.groups.get_mut(&group_id).map(|group| &mut group.members)
-        else {
-            return Err(GroupType::Streams.mismatch(&group_id));
-        };
-        let epoch = group.own.topology.as_ref().map_or(-1, |topology| topology.epoch);
-        if !group.profiles.contains_key(&member_id) {
+        let epoch = self.own.topology.as_ref().map_or(-1, |topology| topology.epoch);
+        if !self.profiles.contains_key(&member_id) {
             let message = format!("Member {member_id} is not a member of group {group_id}.");
             return Err(ApiError::new(ErrorCode::UNKNOWN_MEMBER_ID, message));
         } else if topology_epoch != epoch {
@@ -79,10 +59,23 @@ impl Groups {
                 "Topology epoch {topology_epoch} does not match the group's current topology epoch {epoch}."
             ));
         } else if description.len() > MAX_BYTES {
-            group.own.description = Description::Refused;
+            self.own.description = Description::Refused;
             return invalid(format!("The topology description has more than {MAX_BYTES} bytes."));
         }
-        group.own.description = Description::Stored(description);
+        self.own.description = Description::Stored(description);
         Ok(())
     }
+}
+
+impl UpdateDescription {
+    /// Checks the request by itself.
+    pub(crate) fn check(&self) -> Result<(), ApiError> {
+        let names = [("MemberId", &self.member_id), ("GroupId", &self.group_id)];
+        let blank = names.iter().find(|(_, value)| value.trim().is_empty());
+        blank.map_or(Ok(()), |(field, _)| invalid(format!("{field} can't be empty.")))
+    }
+}
+
+fn invalid(message: String) -> Result<(), ApiError> {
+    Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
 }

@@ -2,17 +2,13 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_state_machine::{Ctx, Decision, Token};
 use ottla_types::{ApiError, ErrorCode};
 
 use super::{
-    ConfiguredTopology, Endpoints, Process, Status, StatusCode, Streams, StreamsAnswer, StreamsCommand,
-    StreamsGroup, StreamsHeartbeat,
+    ConfiguredTopology, Endpoints, Process, Status, StatusCode, Streams, StreamsAnswer, StreamsGroup,
+    StreamsHeartbeat,
 };
 use crate::{
-    Answer, GroupType, Groups,
-    group::{Group, Members},
-    groups::Decided,
     modern::{AWAY_EPOCH, MemberAnswer, ModernTimer},
     turn::Turn,
 };
@@ -28,45 +24,9 @@ fn status(code: StatusCode, detail: impl Into<Arc<str>>) -> Status {
     Status { code, detail: detail.into() }
 }
 
-impl Groups {
-    pub(crate) fn decide_streams(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        from: Token,
-        command: StreamsCommand,
-    ) -> Decided {
-        match command {
-            StreamsCommand::Heartbeat(heartbeat) => {
-                if let Err(error) = heartbeat.check() {
-                    return Decision::answer(from, Answer::StreamsHeartbeat(Err(error)));
-                }
-                let id = &heartbeat.member.group_id;
-                let is_new = self.is_unknown(&heartbeat.member);
-                let (mut decision, answer) =
-                    self.change(ctx, id, |group, turn| group.streams_heartbeat(turn, &heartbeat, is_new));
-                decision.answers.push((from, Answer::StreamsHeartbeat(answer)));
-                decision
-            }
-            StreamsCommand::Describe(group) => {
-                Decision::answer(from, Answer::StreamsDescribe(self.describe_streams(&group.0)))
-            }
-            StreamsCommand::UpdateDescription(update) => {
-                Decision::answer(from, Answer::DescriptionUpdate(self.update_description(update)))
-            }
-            StreamsCommand::Assigned(assigned) => {
-                self.on_group(ctx, &assigned.group_id.clone(), |group, turn| {
-                    if let Members::Streams(group) = &mut group.members {
-                        group.assigned(turn, assigned);
-                    }
-                })
-            }
-        }
-    }
-}
-
 impl StreamsHeartbeat {
     /// Checks the request by itself.
-    fn check(&self) -> Result<(), ApiError> {
+    pub(crate) fn check(&self) -> Result<(), ApiError> {
         self.member.check(true)?;
         let joins = self.member.joins();
         let epoch = self.member.member_epoch;
@@ -100,36 +60,6 @@ impl StreamsHeartbeat {
     }
 }
 
-impl Group {
-    fn streams_heartbeat(
-        &mut self,
-        turn: &mut Turn<'_, '_>,
-        heartbeat: &StreamsHeartbeat,
-        is_new: bool,
-    ) -> Result<StreamsAnswer, ApiError> {
-        let member = &heartbeat.member;
-        self.open_modern(turn, GroupType::Streams, member, is_new)?;
-        let Members::Streams(group) = &mut self.members else {
-            return Err(GroupType::Streams.mismatch(&self.id));
-        };
-        if !member.leaves() {
-            let mut answer = group.heartbeat(turn, heartbeat)?;
-            if is_new {
-                // As in Kafka, a new group begins with endpoints of epoch 0, and without reports.
-                (group.own.endpoints_epoch, answer.endpoints_epoch) = (0, 0);
-                group.own.task_offsets.clear();
-            }
-            return Ok(answer);
-        }
-        let is_gone = group.leave(turn, member)?;
-        group.note_shutdown(heartbeat);
-        if is_gone {
-            group.remove(turn, std::slice::from_ref(&member.member_id), "it has left");
-        }
-        Ok(answer_with(member.farewell()))
-    }
-}
-
 /// Returns an answer with nothing else than the member's part.
 fn answer_with(member: MemberAnswer<Streams>) -> StreamsAnswer {
     StreamsAnswer {
@@ -145,6 +75,31 @@ fn answer_with(member: MemberAnswer<Streams>) -> StreamsAnswer {
 }
 
 impl StreamsGroup {
+    /// Handles any heartbeat. `is_new` is true if the group did not exist before.
+    pub(crate) fn on_heartbeat(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        heartbeat: &StreamsHeartbeat,
+        is_new: bool,
+    ) -> Result<StreamsAnswer, ApiError> {
+        let member = &heartbeat.member;
+        if !member.leaves() {
+            let mut answer = self.heartbeat(turn, heartbeat)?;
+            if is_new {
+                // As in Kafka, a new group begins with endpoints of epoch 0, and without reports.
+                (self.own.endpoints_epoch, answer.endpoints_epoch) = (0, 0);
+                self.own.task_offsets.clear();
+            }
+            return Ok(answer);
+        }
+        let is_gone = self.leave(turn, member)?;
+        self.note_shutdown(heartbeat);
+        if is_gone {
+            self.remove(turn, std::slice::from_ref(&member.member_id), "it has left");
+        }
+        Ok(answer_with(member.farewell()))
+    }
+
     fn heartbeat(
         &mut self,
         turn: &mut Turn<'_, '_>,

@@ -9,7 +9,8 @@ use proptest::{
 };
 use uuid::Uuid;
 
-use super::{Assignor, Subscriber};
+use super::Subscriber;
+use crate::consumer::Assignor;
 
 type Target = BTreeSet<TopicPartitionId>;
 

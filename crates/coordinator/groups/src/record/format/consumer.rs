@@ -18,8 +18,10 @@ use ottla_types::{TopicId, TopicPartitionId};
 use super::{bytes, member_state, text, with_epochs};
 use crate::{
     Protocol, Record,
-    consumer::{ClassicDetails, Consumer, ConsumerFact, ResolvedRegex, Subscription},
-    modern::{Current, Fact, GroupEpoch, Profile, TargetEpoch},
+    types::{
+        consumer::{ClassicDetails, Consumer, ConsumerFact, ResolvedRegex, Subscription},
+        modern::{Current, Fact, GroupEpoch, Profile, TargetEpoch},
+    },
 };
 
 pub(super) fn encode(group: StrBytes, fact: &Fact<Consumer>) -> Result<(Bytes, Option<Bytes>), EncodeError> {

@@ -19,8 +19,10 @@ use uuid::Uuid;
 use super::{bytes, text};
 use crate::{
     Record,
-    modern::{Current, Fact, GroupEpoch, Profile, TargetEpoch},
-    share::{Share, StatePartitions, StateTopic},
+    types::{
+        modern::{Current, Fact, GroupEpoch, Profile, TargetEpoch},
+        share::{Share, StatePartitions, StateTopic},
+    },
 };
 
 pub(super) fn encode(group: StrBytes, fact: &Fact<Share>) -> Result<(Bytes, Option<Bytes>), EncodeError> {

@@ -18,10 +18,12 @@ use ottla_codec::{
 use super::{bytes, member_state, text, with_epochs};
 use crate::{
     Record,
-    modern::{Current, Fact, GroupEpoch, Profile, TargetEpoch},
-    streams::{
-        AssignorSettings, CopartitionGroup, Endpoint, Process, Role, Streams, StreamsMetadata, Subtopology,
-        Task, TopicInfo, Topology,
+    types::{
+        modern::{Current, Fact, GroupEpoch, Profile, TargetEpoch},
+        streams::{
+            AssignorSettings, CopartitionGroup, Endpoint, Process, Role, Streams, StreamsMetadata,
+            Subtopology, Task, TopicInfo, Topology,
+        },
     },
 };
 

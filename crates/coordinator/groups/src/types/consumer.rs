@@ -5,10 +5,8 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use bytes::Bytes;
 use ottla_types::TopicPartitionId;
 
-use crate::{
-    Protocol,
-    modern::{Assigned, Described, Kind, MemberAnswer, MemberHeartbeat},
-};
+use super::modern::{Assigned, Described, Kind, MemberAnswer, MemberHeartbeat};
+use crate::Protocol;
 
 /// The type of consumer groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -130,10 +128,10 @@ pub struct DescribedConsumerGroup {
 /// The topics of regular expressions: the result of [`Work`](crate::Work).
 #[derive(Clone, Debug)]
 pub struct Resolved {
-    pub(super) group_id: Arc<str>,
+    pub(crate) group_id: Arc<str>,
     /// Identifies the computation. The group ignores a result that it does not wait for.
-    pub(super) job: u64,
-    pub(super) regexes: Vec<(Arc<str>, Arc<ResolvedRegex>)>,
+    pub(crate) job: u64,
+    pub(crate) regexes: Vec<(Arc<str>, Arc<ResolvedRegex>)>,
 }
 
 /// An assignor of the coordinator.

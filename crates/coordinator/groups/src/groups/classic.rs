@@ -5,11 +5,11 @@ use std::sync::Arc;
 use ottla_state_machine::{Ctx, Decision, Token};
 use ottla_types::{ApiError, ErrorCode};
 
+use super::{Decided, Groups};
 use crate::{
-    Answer, ClassicCommand, DescribedGroup, GroupSnapshot, GroupType, Groups, Heartbeat, JoinAnswer,
-    JoinGroup, LeaveAnswer, LeaveGroup, LeftMember, Record, SyncAnswer, SyncGroup,
+    Answer, ClassicCommand, DescribedGroup, GroupSnapshot, GroupType, Heartbeat, JoinAnswer, JoinGroup,
+    LeaveAnswer, LeaveGroup, LeftMember, Record, SyncAnswer, SyncGroup,
     group::{Group, Members},
-    groups::Decided,
     turn::Turn,
 };
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{EndpointPartitions, Endpoints};
-use crate::{
+use crate::types::{
     modern::Current,
     streams::{
         Endpoint, Role, Streams, Task,

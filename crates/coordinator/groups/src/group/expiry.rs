@@ -5,11 +5,8 @@
 
 use std::sync::Arc;
 
-use crate::{
-    CommittedOffset, OffsetCommit, Record, State, Timer,
-    group::{Group, Members},
-    turn::Turn,
-};
+use super::{Group, Members};
+use crate::{CommittedOffset, Record, State, Timer, turn::Turn};
 
 /// The time from which an offset's age counts.
 enum Base<'a> {
@@ -42,22 +39,6 @@ fn expires_at(base: &Base<'_>, topic: &Arc<str>, offset: &CommittedOffset, reten
         Base::Emptied(since) => since.unwrap_or(offset.commit_timestamp_ms),
     };
     Some(offset.expire_timestamp_ms.unwrap_or_else(|| from.saturating_add(retention_ms)))
-}
-
-/// Schedules an expiry check after a commit. If later commits postpone the expiry, that check schedules the
-/// next one.
-pub(crate) fn schedule_after_commit(turn: &mut Turn<'_, '_>, commit: &OffsetCommit) {
-    let in_ms = commit.retention_time_ms.unwrap_or(turn.config.offsets_retention_ms);
-    check_within(turn, &commit.group_id, in_ms);
-}
-
-/// Schedules the next expiry check in at most `in_ms`, but not before the minimum check interval.
-pub(crate) fn check_within(turn: &mut Turn<'_, '_>, group: &Arc<str>, in_ms: i64) {
-    let at = turn.after(in_ms.max(turn.config.offsets_retention_check_interval_ms));
-    let timer = Timer::Expiry(group.clone());
-    if turn.timers.get(&timer).is_none_or(|set| set > at) {
-        turn.timers.set(timer, at);
-    }
 }
 
 impl Group {

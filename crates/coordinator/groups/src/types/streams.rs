@@ -1,5 +1,8 @@
 //! Records, requests and answers of Streams groups.
 
+mod endpoints;
+mod topology;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -7,8 +10,15 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{ConfiguredTopology, Endpoints, TopicInfo, Topology};
-use crate::modern::{Assigned, Described, Kind, MemberAnswer, MemberHeartbeat};
+use super::modern::{Assigned, Described, Kind, MemberAnswer, MemberHeartbeat};
+
+pub use endpoints::{EndpointPartitions, Endpoints};
+pub use topology::{
+    ConfiguredSubtopology, ConfiguredTopology, CopartitionGroup, Subtopology, TopicInfo, Topology,
+};
+
+/// Longest id of a subtopology in bytes, because each comparison of tasks reads it. A longer id is refused.
+pub const MAX_SUBTOPOLOGY_ID: usize = 255;
 
 /// The type of Streams groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -10,10 +10,7 @@ use std::{
 
 use ottla_types::{ApiError, Offset, TopicId, TopicPartitionId};
 
-use crate::{
-    Command,
-    modern::{Assigned, Described, Kind, MemberAnswer, MemberHeartbeat},
-};
+use super::modern::{Assigned, Described, Kind, MemberAnswer, MemberHeartbeat};
 
 /// The name of the only assignor.
 pub const ASSIGNOR: &str = "simple";
@@ -164,17 +161,9 @@ pub struct StateWork {
     /// The group.
     pub group_id: Arc<str>,
     /// Identifies the work. The group ignores a result that it does not wait for.
-    pub(super) job: u64,
+    pub(crate) job: u64,
     /// The request for each partition; not empty.
     pub changes: BTreeMap<TopicPartitionId, StateChange>,
-}
-
-impl StateWork {
-    /// Returns the command that reports the end of the work. `errors` has the partitions that failed.
-    pub fn done(self, errors: BTreeMap<TopicPartitionId, ApiError>) -> Command {
-        let Self { group_id, job, .. } = self;
-        Command::Share(ShareCommand::StateChanged(StateChanged { group_id, job, errors }))
-    }
 }
 
 /// A request about the state of one share partition.
@@ -194,7 +183,7 @@ pub enum StateChange {
 /// The result of [`StateWork`].
 #[derive(Clone, Debug)]
 pub struct StateChanged {
-    pub(super) group_id: Arc<str>,
-    pub(super) job: u64,
-    pub(super) errors: BTreeMap<TopicPartitionId, ApiError>,
+    pub(crate) group_id: Arc<str>,
+    pub(crate) job: u64,
+    pub(crate) errors: BTreeMap<TopicPartitionId, ApiError>,
 }

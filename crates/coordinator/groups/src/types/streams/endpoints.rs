@@ -5,13 +5,13 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 use ottla_metadata::Image;
 
 use super::{ConfiguredTopology, Endpoint, Role, Streams, Subtopology, Task};
-use crate::modern::Current;
+use crate::types::modern::Current;
 
 /// The members with an endpoint, at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoints {
-    pub(super) topology: Arc<ConfiguredTopology>,
-    pub(super) members: Vec<(Endpoint, Arc<Current<Streams>>)>,
+    pub(crate) topology: Arc<ConfiguredTopology>,
+    pub(crate) members: Vec<(Endpoint, Arc<Current<Streams>>)>,
 }
 
 /// The partitions of one member's tasks, by topic.

@@ -123,7 +123,7 @@ impl Topology {
 
 impl Subtopology {
     /// Returns the topics that the tasks read.
-    pub(super) fn input_topics(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn input_topics(&self) -> impl Iterator<Item = &Arc<str>> {
         self.source_topics.iter().chain(self.repartition_source_topics.iter().map(|it| &it.name))
     }
 

@@ -11,7 +11,7 @@ use super::{
     ConfiguredSubtopology, ConfiguredTopology, Obstacle, Subtopology, TopicInfo, Topology, counts::Counts,
     existing_count, short,
 };
-use crate::streams::{Status, StatusCode};
+use crate::types::streams::{Status, StatusCode};
 
 /// Most tasks of a topology. A larger topology gets a status instead of tasks.
 const MAX_TASKS: i64 = 100_000;

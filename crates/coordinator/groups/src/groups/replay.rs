@@ -4,8 +4,9 @@ use std::{collections::HashMap, mem, sync::Arc};
 
 use ottla_types::ProducerId;
 
+use super::Groups;
 use crate::{
-    CommittedOffset, GroupType, Groups, Record,
+    CommittedOffset, GroupType, Record,
     group::{Group, Members},
 };
 

@@ -12,7 +12,7 @@ use proptest::{collection::vec, prelude::*};
 use uuid::Uuid;
 
 use super::{ConfiguredTopology, CopartitionGroup, Subtopology, TopicInfo, Topology};
-use crate::streams::StatusCode;
+use crate::types::streams::StatusCode;
 
 /// Splits a list such as `a=3 b` into names and partition counts. The default count is 0.
 fn infos(list: &str) -> Vec<TopicInfo> {

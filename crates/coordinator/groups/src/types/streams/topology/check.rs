@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use ottla_types::ApiError;
 
 use super::{Subtopology, Topology, invalid, short};
-use crate::streams::MAX_SUBTOPOLOGY_ID;
+use crate::types::streams::MAX_SUBTOPOLOGY_ID;
 
 /// Checks counts, indexes and duplicates.
 pub(super) fn check_form(topology: &Topology) -> Result<(), ApiError> {

@@ -3,10 +3,12 @@
 use ottla_state_machine::{Ctx, Decision, Token};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
 
-use super::OffsetTable;
+use super::{Decided, Groups};
 use crate::{
-    Answer, EndTransaction, Groups, OffsetCommit, OffsetCommitAnswer, OffsetDelete, OffsetDeleteAnswer,
-    OffsetFetch, OffsetFetchAnswer, OffsetsCommand, Record, expiry, group::Members, groups::Decided,
+    Answer, EndTransaction, OffsetCommit, OffsetCommitAnswer, OffsetDelete, OffsetDeleteAnswer, OffsetFetch,
+    OffsetFetchAnswer, OffsetsCommand, Record,
+    group::Members,
+    offsets::{self, OffsetTable},
 };
 
 impl Groups {
@@ -42,14 +44,16 @@ impl Groups {
             None => Err(ErrorCode::ILLEGAL_GENERATION),
         };
         let mut turn = self.shared.turn(ctx);
-        let (error, topics) = match valid.and_then(|()| super::check_size(commit)) {
+        let (error, topics) = match valid.and_then(|()| offsets::check_size(commit)) {
             Err(error) => (error, Vec::new()),
             Ok(()) => {
                 if let (Some(Members::Classic(group)), None) = (members, producer) {
                     group.restart_session_after_commit(&mut turn, &commit.member_id);
                 }
-                let errors = super::commit(&mut turn, commit);
-                expiry::schedule_after_commit(&mut turn, commit);
+                let errors = offsets::commit(&mut turn, commit);
+                // If later commits postpone the expiry, this check schedules the next one.
+                let in_ms = commit.retention_time_ms.unwrap_or(turn.config.offsets_retention_ms);
+                turn.check_expiry_within(&commit.group_id, in_ms);
                 (ErrorCode::NONE, errors)
             }
         };
@@ -65,7 +69,7 @@ impl Groups {
         let mut turn = self.shared.turn(ctx);
         // Offsets in open transactions do not expire, so these groups may have no expiry check planned.
         for group in self.open.groups(end.producer.0) {
-            expiry::check_within(&mut turn, group, 0);
+            turn.check_expiry_within(group, 0);
         }
         turn.records.push(Record::TransactionEnd { producer: end.producer, marker: end.marker });
         turn.answer(from, Answer::Done(ErrorCode::NONE));

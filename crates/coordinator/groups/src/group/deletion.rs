@@ -7,11 +7,8 @@ use std::{
 
 use ottla_types::{ErrorCode, TopicId};
 
-use crate::{
-    OffsetDeleteTopic, Record, expiry,
-    group::{Group, Members},
-    turn::Turn,
-};
+use super::{Group, Members};
+use crate::{OffsetDeleteTopic, Record, turn::Turn};
 
 impl Group {
     /// Deletes the group and all its offsets. Returns `NON_EMPTY_GROUP` if the group has members.
@@ -90,7 +87,7 @@ impl Group {
     /// Schedules an expiry check if offsets were deleted. The check deletes an empty group without offsets.
     fn check_soon_if_deleted(&self, turn: &mut Turn<'_, '_>, before: usize) {
         if turn.records.len() > before {
-            expiry::check_within(turn, &self.id, 0);
+            turn.check_expiry_within(&self.id, 0);
         }
     }
 }

@@ -1,0 +1,168 @@
+//! Changes the type of a group when members of the classic and the consumer protocol come and go.
+
+use std::sync::Arc;
+
+use ottla_state_machine::Token;
+use ottla_types::{ApiError, ErrorCode};
+
+use super::{Group, Members};
+use crate::{
+    Answer, GroupSnapshot, JoinGroup, LeavingMember, LeftMember,
+    classic::{CONSUMER, ClassicGroup},
+    consumer::{
+        embedded::ClassicSubscription,
+        migration::{downgraded, upgraded},
+    },
+    modern::ModernTimer,
+    turn::Turn,
+};
+
+impl Group {
+    /// Turns a classic group with members into a consumer group. Does nothing for other types.
+    pub(crate) fn upgrade(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), ApiError> {
+        let Members::Classic(classic) = &self.members else { return Ok(()) };
+        let group = upgraded(classic, turn).map_err(|reason| {
+            let message =
+                format!("Cannot upgrade classic group {} to consumer group because {reason}.", self.id);
+            ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
+        })?;
+        turn.notes.push(format!("Upgrading classic group {} to a consumer group", self.id));
+        self.change_type(turn, Members::Consumer(Box::new(group)));
+        Ok(())
+    }
+
+    pub(crate) fn on_consumer_timer(&mut self, turn: &mut Turn<'_, '_>, timer: &ModernTimer) {
+        if let Members::Consumer(group) = &self.members
+            && let Some((id, reason)) = group.overdue(timer)
+        {
+            self.remove_consumers(turn, &[id], reason);
+        }
+    }
+
+    /// Removes members of a consumer group; `ids` are sorted. If only classic members stay, the group becomes
+    /// a classic group.
+    pub(crate) fn remove_consumers(&mut self, turn: &mut Turn<'_, '_>, ids: &[Arc<str>], reason: &str) {
+        let Members::Consumer(group) = &mut self.members else { return };
+        let stayer = group.profiles.iter().find(|(id, _)| ids.binary_search(id).is_err());
+        let classic = stayer.and_then(|(_, profile)| profile.details.classic.as_ref());
+        let protocol = classic
+            .filter(|_| group.may_downgrade_without(turn, ids, 0))
+            .and_then(|classic| group.shared_protocol(&classic.protocols));
+        let Some(protocol) = protocol else {
+            group.own.skips_downgrade = false;
+            return group.remove(turn, ids, reason);
+        };
+        // The record still has the leaving members. After a change of coordinator, their sessions expire and
+        // start the rebalance again.
+        if let Some(classic) = self.downgrade(turn, &protocol) {
+            classic.rebalance_without(turn, ids);
+        }
+    }
+
+    /// Handles a static classic member that replaces the last member of the consumer protocol.
+    fn downgrade_for_static_member(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        from: Token,
+        join: JoinGroup,
+        protocol: &Arc<str>,
+        is_settled: bool,
+    ) {
+        let Some(classic) = self.downgrade(turn, protocol) else { return };
+        classic.join(turn, from, join);
+        // KAFKA-20273: nothing else would bring the assignment up to date.
+        if !is_settled {
+            classic.rebalance_without(turn, &[]);
+        }
+    }
+
+    fn downgrade(&mut self, turn: &mut Turn<'_, '_>, protocol: &Arc<str>) -> Option<&mut ClassicGroup> {
+        let Members::Consumer(group) = &mut self.members else { return None };
+        // An undo restores this flag with the group. So a refused downgrade is not repeated for ever.
+        group.own.skips_downgrade = true;
+        let members = group.members();
+        let session_ms = group.session_timeout_ms(turn);
+        let snapshot = GroupSnapshot {
+            protocol_type: CONSUMER.into(),
+            generation: group.group_epoch(),
+            protocol: Some(protocol.clone()),
+            leader: members.iter().find(|it| it.profile.details.classic.is_some()).map(|it| it.id.clone()),
+            state_since_ms: Some(turn.wall_ms()),
+            members: members
+                .iter()
+                .map(|it| downgraded(it, protocol, session_ms, &turn.catalog.image))
+                .collect(),
+        };
+        turn.notes.push(format!("Downgrading consumer group {} to a classic group", self.id));
+        self.change_type(
+            turn,
+            Members::Classic(Box::new(ClassicGroup::converted(self.id.clone(), &snapshot))),
+        );
+        if let Members::Classic(classic) = &mut self.members { Some(classic) } else { None }
+    }
+
+    /// Handles a JoinGroup for a consumer group with members.
+    pub(crate) fn join_consumer_group(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        from: Token,
+        join: JoinGroup,
+    ) -> Result<(), ApiError> {
+        let inconsistent = || ApiError::from(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+        let Members::Consumer(group) = &mut self.members else { return Err(inconsistent()) };
+        let policy = turn.config.consumer.migration_policy;
+        if !(policy.upgrade || policy.downgrade) || &*join.protocol_type != CONSUMER {
+            return Err(inconsistent());
+        } else if !join.is_encodable() {
+            return Err(ErrorCode::UNKNOWN_SERVER_ERROR.into());
+        }
+        let protocol = group.shared_protocol(&join.protocols).ok_or_else(inconsistent)?;
+        let subscription = ClassicSubscription::read(join.protocols[0].metadata.clone(), &turn.catalog.image);
+        let subscription = subscription.ok_or_else(inconsistent)?;
+        let replaced =
+            group.static_member(join.group_instance_id.as_ref()).filter(|_| join.member_id.is_empty());
+        match replaced.cloned() {
+            Some(old) if group.may_downgrade_without(turn, std::slice::from_ref(&old), 1) => {
+                let is_settled =
+                    group.is_settled() && group.profiles[&old].details.topics == subscription.topics;
+                self.downgrade_for_static_member(turn, from, join, &protocol, is_settled);
+            }
+            _ => {
+                let answer = group.classic_join(turn, join, &subscription)?;
+                turn.answer(from, Answer::Join(answer));
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles a LeaveGroup for a consumer group. Tools remove members of both protocols with it.
+    pub(crate) fn leave_consumer_group(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        all: Vec<LeavingMember>,
+    ) -> Vec<LeftMember> {
+        let Members::Consumer(group) = &self.members else {
+            return all.into_iter().map(LeftMember::unknown).collect();
+        };
+        let mut ids = Vec::new();
+        let mut left = Vec::with_capacity(all.len());
+        for LeavingMember { member_id, group_instance_id } in all {
+            let by_instance =
+                group.static_member(group_instance_id.as_ref()).filter(|_| member_id.is_empty());
+            let id = by_instance.unwrap_or(&member_id);
+            let found = group.check_member(id, group_instance_id.as_ref());
+            ids.extend(found.is_ok().then(|| id.clone()));
+            left.push(LeftMember {
+                member_id,
+                group_instance_id,
+                error: found.err().unwrap_or(ErrorCode::NONE),
+            });
+        }
+        ids.sort();
+        ids.dedup();
+        if !ids.is_empty() {
+            self.remove_consumers(turn, &ids, "it has left");
+        }
+        left
+    }
+}

@@ -1,0 +1,87 @@
+//! Passes commands to consumer groups.
+
+use ottla_state_machine::{Ctx, Decision, Token};
+use ottla_types::ApiError;
+
+use super::{Decided, Groups};
+use crate::{
+    Answer, GroupType,
+    consumer::{ConsumerAnswer, ConsumerCommand, ConsumerHeartbeat, DescribedConsumerGroup},
+    group::{Group, Members},
+    turn::Turn,
+};
+
+impl Groups {
+    pub(crate) fn decide_consumer(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: Token,
+        command: ConsumerCommand,
+    ) -> Decided {
+        match command {
+            ConsumerCommand::Heartbeat(heartbeat) => {
+                if let Err(error) = heartbeat.check(&self.shared.config) {
+                    return Decision::answer(from, Answer::ConsumerHeartbeat(Err(error)));
+                }
+                let id = heartbeat.member.group_id.clone();
+                let is_new = !self.groups.contains_key(&heartbeat.member.group_id);
+                let (mut decision, answer) =
+                    self.change(ctx, &id, |group, turn| group.consumer_heartbeat(turn, heartbeat, is_new));
+                decision.answers.push((from, Answer::ConsumerHeartbeat(answer)));
+                decision
+            }
+            ConsumerCommand::Describe(group) => {
+                Decision::answer(from, Answer::ConsumerDescribe(self.describe_consumers(&group.0)))
+            }
+            ConsumerCommand::Assigned(assigned) => {
+                self.on_group(ctx, &assigned.group_id.clone(), |group, turn| {
+                    if let Members::Consumer(group) = &mut group.members {
+                        group.assigned(turn, assigned);
+                    }
+                })
+            }
+            ConsumerCommand::Resolved(resolved) => {
+                self.on_group(ctx, &resolved.group_id.clone(), |group, turn| {
+                    if let Members::Consumer(group) = &mut group.members {
+                        group.resolved(turn, resolved);
+                    }
+                })
+            }
+        }
+    }
+
+    fn describe_consumers(&self, id: &str) -> Result<DescribedConsumerGroup, ApiError> {
+        let Members::Consumer(group) = self.members_of(id)? else {
+            return Err(GroupType::Consumer.mismatch(id));
+        };
+        Ok(DescribedConsumerGroup {
+            group: group.describe(),
+            assignor: group.own.assignor(&self.shared.config),
+        })
+    }
+}
+
+impl Group {
+    fn consumer_heartbeat(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        heartbeat: ConsumerHeartbeat,
+        is_new: bool,
+    ) -> Result<ConsumerAnswer, ApiError> {
+        let member = &heartbeat.member;
+        if member.joins() && !is_new && !self.members.is_empty() {
+            self.upgrade(turn)?;
+        }
+        self.open_modern(turn, GroupType::Consumer, member, is_new)?;
+        let Members::Consumer(group) = &mut self.members else {
+            return Err(GroupType::Consumer.mismatch(&self.id));
+        };
+        if !member.leaves() {
+            return group.heartbeat(turn, heartbeat);
+        }
+        if group.leave(turn, member)? {
+            self.remove_consumers(turn, std::slice::from_ref(&member.member_id), "it has left");
+        }
+        Ok(member.farewell())
+    }
+}
