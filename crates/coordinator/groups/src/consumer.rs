@@ -17,16 +17,17 @@ use bytes::Bytes;
 use ottla_metadata::{Image, Topic};
 use ottla_types::{TopicId, TopicPartitionId};
 
-pub use crate::types::consumer::*;
-use assignor::Subscriber;
-pub(crate) use heartbeat::is_too_large;
-use regexes::Refresh;
-
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
     modern::{self, Assigned, Fact, Keys, MemberView, ModernGroup, Profile, Rules},
+    order::IntoTree,
     turn::Turn,
 };
+use assignor::Subscriber;
+use regexes::Refresh;
+
+pub use crate::types::consumer::*;
+pub(crate) use heartbeat::is_too_large;
 
 pub(crate) type ConsumerGroup = ModernGroup<Consumer>;
 
@@ -49,7 +50,7 @@ impl Subscriptions {
         let named = existing(&self.topics, image);
         let matched =
             self.resolved.values().flat_map(|regex| &regex.topics).filter_map(|name| image.topic(name));
-        named.into_iter().chain(matched).map(|topic| (topic.name.clone(), topic.clone())).collect()
+        named.into_iter().chain(matched).map(|topic| (topic.name.clone(), topic.clone())).into_tree()
     }
 
     /// Returns the hash of the topics of all members.
@@ -204,7 +205,7 @@ fn assign(
     let mut ids_of = |subscription: &Subscription| {
         let matched = resolved.get(&subscription.regex).into_iter().flat_map(|regex| &regex.topics);
         let topics = subscription.topics.iter().chain(matched).filter_map(|name| image.topic(name));
-        let topics: BTreeMap<_, _> = topics.map(|topic| (topic.id, topic.partition_count())).collect();
+        let topics: BTreeMap<_, _> = topics.map(|topic| (topic.id, topic.partition_count())).into_tree();
         partitions.extend(&topics);
         topics.into_keys().collect()
     };

@@ -28,6 +28,7 @@ use crate::{
     consumer::{ConsumerCommand, ConsumerHeartbeat},
     group::{Group, Members},
     modern::ModernTimer,
+    order::sort_by,
     share::ShareCommand,
     streams::StreamsCommand,
     turn::{Shared, Turn, Undo},
@@ -90,13 +91,29 @@ impl Groups {
         id: &Arc<str>,
         rule: impl FnOnce(&mut Group, &mut Turn<'_, '_>) -> Result<R, ApiError>,
     ) -> (Decided, Result<R, ApiError>) {
+        let mut rule = Some(rule);
+        let mut result = None;
+        let decision = self.run_rule(ctx, id, &mut |group, turn| {
+            result = rule.take().map(|rule| rule(group, turn));
+            matches!(result, Some(Ok(_)))
+        });
+        (decision, result.expect("the rule runs once"))
+    }
+
+    /// Does the work of [`change`](Self::change), and is compiled only once. `rule` is true if it succeeds.
+    fn run_rule(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        id: &Arc<str>,
+        rule: &mut dyn FnMut(&mut Group, &mut Turn<'_, '_>) -> bool,
+    ) -> Decided {
         let mut turn = self.shared.turn(ctx);
         let group = self.groups.entry(id.clone()).or_insert_with(|| {
             turn.will_undo(Undo::Remove);
             Group::new(id.clone())
         });
         let before = group.expiry_inputs();
-        let result = rule(group, &mut turn);
+        let has_succeeded = rule(group, &mut turn);
         if group.expiry_inputs() != before || group.is_new() {
             group.schedule_expiry(&mut turn);
         }
@@ -104,13 +121,13 @@ impl Groups {
         let replaced = mem::take(&mut group.replaced);
         let records = turn.records.len();
         let mut journal = Journal { group: id.clone(), records, undo, replaced, repair: None };
-        if result.is_err() {
+        if !has_succeeded {
             turn.records.clear();
             turn.notes.clear();
             journal.undo_from(0, &mut self.groups, &mut turn);
         }
         self.journal = journal;
-        (turn.finish(), result)
+        turn.finish()
     }
 
     /// Runs `rule` on a group, if it exists.
@@ -135,7 +152,7 @@ impl Groups {
         let mut turn = self.shared.turn(ctx);
         if !change.deleted.is_empty() {
             let mut groups: Vec<&mut Group> = self.groups.values_mut().collect();
-            groups.sort_by(|a, b| a.id.cmp(&b.id));
+            sort_by(&mut groups, |a, b| a.id.cmp(&b.id));
             let ids: HashMap<&str, _> = change.deleted.iter().map(|topic| (&*topic.name, topic.id)).collect();
             for group in groups {
                 group.delete_topics(&mut turn, &ids);
@@ -339,7 +356,7 @@ impl Coordinator for Groups {
         }
         // Sorted, so that a simulation is repeatable.
         let mut groups: Vec<&mut Group> = self.groups.values_mut().collect();
-        groups.sort_by(|a, b| a.id.cmp(&b.id));
+        sort_by(&mut groups, |a, b| a.id.cmp(&b.id));
         for group in groups {
             group.members.start_timers(&mut turn);
             match &mut group.members {
@@ -380,7 +397,7 @@ fn list<'a>(groups: impl Iterator<Item = &'a Group>, filter: &ListGroups) -> Vec
         .map(|group| group.members.listed(&group.id))
         .filter(|group| matches(&filter.states, group.state))
         .collect();
-    listed.sort_by(|a, b| a.group_id.cmp(&b.group_id));
+    sort_by(&mut listed, |a, b| a.group_id.cmp(&b.group_id));
     listed
 }
 

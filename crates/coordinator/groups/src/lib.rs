@@ -25,6 +25,7 @@ mod group;
 mod groups;
 pub mod modern;
 mod offsets;
+mod order;
 mod record;
 pub mod share;
 pub mod streams;

@@ -27,14 +27,15 @@ use ottla_metadata::Image;
 use ottla_types::Millis;
 use smallvec::SmallVec;
 
+use crate::{
+    Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
+    order::IntoTree,
+    turn::{Turn, Undo},
+};
+
 pub use crate::types::modern::*;
 pub(crate) use presence::Admission;
 pub(crate) use target::{Assignor, SMALL};
-
-use crate::{
-    Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
-    turn::{Turn, Undo},
-};
 
 /// Epoch of a new group, and of its empty target assignment.
 const FIRST_EPOCH: i32 = 1;
@@ -225,7 +226,7 @@ impl<K: Rules> ModernGroup<K> {
 
     /// Returns the ids of all members. After damage to the log, a member may lack some of its records.
     fn ids(&self) -> BTreeSet<&Arc<str>> {
-        self.profiles.keys().chain(self.targets.keys()).chain(self.currents.keys()).collect()
+        self.profiles.keys().chain(self.targets.keys()).chain(self.currents.keys()).into_tree()
     }
 
     pub(crate) fn has_records(&self) -> bool {

@@ -22,6 +22,7 @@ use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
     consumer::{count, existing},
     modern::{self, Assigned, Fact, GroupState, Keys, ModernGroup, Profile, Rules},
+    order::sort_by,
     turn::Turn,
 };
 use jobs::{Asked, Job};
@@ -52,7 +53,7 @@ impl Sharing {
     /// Returns the topics of all members, sorted by name, without those that do not exist.
     fn existing_topics<'a>(&self, image: &'a Image) -> Vec<&'a Arc<Topic>> {
         let mut topics = existing(&self.topics, image);
-        topics.sort_by(|a, b| a.name.cmp(&b.name));
+        sort_by(&mut topics, |a, b| a.name.cmp(&b.name));
         topics
     }
 

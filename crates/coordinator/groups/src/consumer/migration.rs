@@ -16,6 +16,7 @@ use crate::{
     Member, MemberSnapshot,
     classic::ClassicGroup,
     modern::{Current, Fact, GroupEpoch, GroupState, MemberState, MemberView, Profile, TargetEpoch},
+    order::IntoTree,
     turn::Turn,
 };
 
@@ -99,7 +100,7 @@ pub(crate) fn upgraded(
     let mut group = ConsumerGroup::new(classic.id.clone());
     let epoch = classic.generation;
     for (id, Upgraded { profile, partitions, .. }) in classic.members.keys().zip(members) {
-        let assigned = partitions.iter().map(|partition| (*partition, epoch)).collect();
+        let assigned = partitions.iter().map(|partition| (*partition, epoch)).into_tree();
         let current = Current { epoch, previous_epoch: epoch, assigned, ..Current::default() };
         group.apply(Fact::Member(id.clone(), Some(Arc::new(profile))));
         group.apply(Fact::Target(id.clone(), Some(Arc::new(partitions))));

@@ -7,7 +7,7 @@ use ottla_metadata::Image;
 use ottla_types::Millis;
 
 use super::{ConsumerCommand, ConsumerFact, ConsumerGroup, Resolved, ResolvedRegex, TopicFilter};
-use crate::{Command, Work, modern::Fact, turn::Turn};
+use crate::{Command, Work, modern::Fact, order::IntoTree, turn::Turn};
 
 /// Shortest and longest pause in milliseconds between two refreshes after changes of topics or ACLs. Between
 /// these, the pause is a millisecond per topic. So a refresh takes a fixed share of the time.
@@ -89,7 +89,7 @@ impl ConsumerGroup {
         // A member that has changed to an expression without topics may still have a target.
         let members = self.members();
         let with_target: BTreeSet<&Arc<str>> =
-            members.iter().filter(|it| !it.target.is_empty()).map(|it| &it.profile.details.regex).collect();
+            members.iter().filter(|it| !it.target.is_empty()).map(|it| &it.profile.details.regex).into_tree();
         let mut needs_epoch = false;
         let mut bytes = 0;
         for (regex, new) in resolved.regexes {

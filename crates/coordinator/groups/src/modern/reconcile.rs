@@ -8,7 +8,7 @@ use std::{
 use ottla_metadata::Image;
 
 use super::{Current, Fact, JOIN_EPOCH, MemberState, ModernGroup, Profile, Rules, SMALL};
-use crate::turn::Turn;
+use crate::{order::IntoTree, turn::Turn};
 
 /// One member with its last report.
 struct Step<'a, K: Rules> {
@@ -105,14 +105,14 @@ impl<K: Rules> Step<'_, K> {
 
     fn next(&self) -> Current<K> {
         let target = self.group.targets.get(self.id).into_iter().flat_map(|target| target.iter());
-        let target: BTreeSet<&K::Unit> = target.filter(|unit| self.wants(unit)).collect();
+        let target: Vec<&K::Unit> = target.filter(|unit| self.wants(unit)).collect();
+        let in_target = |unit: &K::Unit| target.binary_search_by(|it| (*it).cmp(unit)).is_ok();
         let mut assigned = self.current.assigned.clone();
         // A standby copy that will get another role stays until then, so that its state is not lost.
-        let is_bridge = |unit: &K::Unit| {
-            !K::is_exclusive(unit) && K::other_copies(unit).any(|copy| target.contains(&copy))
-        };
+        let is_bridge =
+            |unit: &K::Unit| !K::is_exclusive(unit) && K::other_copies(unit).any(|copy| in_target(&copy));
         let revoking: BTreeMap<_, _> =
-            assigned.extract_if(.., |unit, _| !target.contains(unit) && !is_bridge(unit)).collect();
+            assigned.extract_if(.., |unit, _| !in_target(unit) && !is_bridge(unit)).into_tree();
         let missing = target.iter().copied().filter(|unit| !assigned.contains_key(unit));
         let (blocked, free): (Vec<_>, Vec<_>) =
             missing.partition(|unit| K::must_wait(self.group, self.id, unit));

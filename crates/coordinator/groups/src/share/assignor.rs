@@ -13,7 +13,7 @@ use ottla_metadata::Image;
 use ottla_types::{TopicId, TopicPartitionId};
 
 use super::{Share, StatePartitions};
-use crate::modern::MemberView;
+use crate::{modern::MemberView, order::sort_by_key};
 
 type Units = BTreeSet<TopicPartitionId>;
 
@@ -65,7 +65,7 @@ fn assign(readers: &[Reader<'_>], partitions: &BTreeMap<TopicId, Vec<TopicPartit
     }
     for (mut members, units) in pools {
         // Members with few partitions of other topics get the odd ones of this topic.
-        members.sort_by_key(|member| targets[*member].len());
+        sort_by_key(&mut members, |member| targets[*member].len());
         let previous: Vec<&Units> = members.iter().map(|member| readers[*member].previous).collect();
         for (member, indexes) in members.iter().zip(spread(&units, &previous)) {
             targets[*member].extend(indexes.into_iter().map(|index| units[index]));

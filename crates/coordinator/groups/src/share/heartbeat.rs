@@ -91,7 +91,8 @@ impl ShareGroup {
     fn has_unassigned_partitions(&self, image: &Image) -> bool {
         let members = self.members();
         let state = self.own.state_partitions();
-        let assigned: BTreeSet<&TopicPartitionId> = members.iter().flat_map(|it| it.target.iter()).collect();
+        let assigned: BTreeSet<TopicPartitionId> =
+            members.iter().flat_map(|it| &*it.target).copied().collect();
         let topics = self.own.existing_topics(image);
         self.group_epoch() == self.target_epoch()
             && topics.iter().flat_map(|topic| state.usable(topic)).any(|unit| !assigned.contains(&unit))

@@ -26,6 +26,7 @@ use super::{
 use crate::{
     Answer, DeletedTopic, Record, Work,
     modern::{Fact, GroupEpoch, ModernTimer},
+    order::IntoTree,
     turn::Turn,
 };
 
@@ -154,7 +155,7 @@ impl ShareGroup {
             Request::DeleteOffsets(topics) => {
                 (job.deletes, job.unknown) = topics.iter().copied().partition(|topic| state.has(topic));
             }
-            Request::DeleteGroup => job.deletes = state.topics().collect(),
+            Request::DeleteGroup => job.deletes = state.topics().into_tree(),
         }
         job.deletes.iter().for_each(|topic| state.begin_deleting(*topic));
         job.asked = Some(asked);
@@ -171,7 +172,7 @@ impl ShareGroup {
             return;
         }
         let before = self.own.state_partitions();
-        let mut job = Job { deletes: before.deleting.keys().copied().collect(), ..Job::default() };
+        let mut job = Job { deletes: before.deleting.keys().copied().into_tree(), ..Job::default() };
         let mut state = StatePartitions::clone(&before);
         let topics = self.own.existing_topics(&turn.catalog.image);
         for topic in topics.into_iter().filter(|topic| !before.deleting.contains_key(&topic.id)) {
@@ -200,7 +201,7 @@ impl ShareGroup {
         // The record does not have the partitions of a deleting topic, so all get a request.
         let topics = job.deletes.iter().filter_map(|id| turn.catalog.image.topic_by_id(*id));
         let deletes = topics.flat_map(|topic| units_of(topic)).map(|unit| (unit, StateChange::Delete));
-        let changes: BTreeMap<_, _> = starts.chain(deletes).collect();
+        let changes: BTreeMap<_, _> = starts.chain(deletes).into_tree();
         let group_id = self.id.clone();
         let id = (turn.ctx.rng)();
         self.own.job = Some(Job { id, ..job });
@@ -223,7 +224,7 @@ impl ShareGroup {
         let Some(job) = self.own.job.take_if(|job| job.id == result.job) else { return };
         let errors = result.errors;
         let before = self.own.state_partitions();
-        let failed: BTreeSet<TopicId> = errors.keys().map(|unit| unit.topic).collect();
+        let failed: BTreeSet<TopicId> = errors.keys().map(|unit| unit.topic).into_tree();
         let mut state = StatePartitions::clone(&before);
         state.deleting.retain(|topic, _| failed.contains(topic) || !job.deletes.contains(topic));
         // New partitions of a topic succeed together. Else later ones would count as added, and start at 0.
@@ -268,7 +269,7 @@ impl ShareGroup {
                 let unknown = (job.unknown.into_iter())
                     .map(|topic| (topic, ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text)));
                 let failed = errors.into_iter().map(|(unit, error)| (unit.topic, error));
-                turn.answer(asked.from, Answer::ShareOffsetsDelete(Ok(unknown.chain(failed).collect())));
+                turn.answer(asked.from, Answer::ShareOffsetsDelete(Ok(unknown.chain(failed).into_tree())));
             }
             Request::DeleteGroup => match errors.into_values().next() {
                 Some(error) => asked.refuse(turn, error),

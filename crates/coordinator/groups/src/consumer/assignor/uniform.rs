@@ -13,6 +13,7 @@ use std::{
 use ottla_types::{TopicId, TopicPartitionId};
 
 use super::Subscriber;
+use crate::order::{IntoTree, sort_by_key};
 
 /// The partitions of all topics that have the same subscribers. Members are indexes.
 #[derive(Default)]
@@ -41,7 +42,7 @@ pub(super) fn assign(
         loads[member] += held.len();
     }
     // Partitions with few possible owners go first. The others can then fill the gaps.
-    pools.sort_by_key(|pool| pool.subscribers.len());
+    sort_by_key(&mut pools, |pool| pool.subscribers.len());
     for pool in &mut pools {
         pool.hand_out_free(&mut loads);
     }
@@ -86,7 +87,7 @@ fn make_pools(members: &[Subscriber<'_>], partitions: &BTreeMap<TopicId, i32>) -
     }
     // Topics differ in traffic. With this order, an owner gives up a part of each topic.
     for held in pools.values_mut().flat_map(|pool| pool.held.values_mut()) {
-        held.sort_by_key(|id| id.partition);
+        sort_by_key(held, |id| id.partition);
     }
     pools.into_values().collect()
 }
@@ -99,7 +100,7 @@ fn last_owners(
     let mut owners: BTreeMap<TopicId, Vec<Option<usize>>> = partitions
         .iter()
         .map(|(&topic, &count)| (topic, vec![None; usize::try_from(count).unwrap_or(0)]))
-        .collect();
+        .into_tree();
     for (member, subscriber) in members.iter().enumerate() {
         for id in subscriber.previous {
             if subscriber.topics.binary_search(&id.topic).is_ok()

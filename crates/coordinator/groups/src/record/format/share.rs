@@ -19,6 +19,7 @@ use uuid::Uuid;
 use super::{bytes, text};
 use crate::{
     Record,
+    order::IntoTree,
     types::{
         modern::{Current, Fact, GroupEpoch, Profile, TargetEpoch},
         share::{Share, StatePartitions, StateTopic},
@@ -152,7 +153,7 @@ fn decode_current(value: &ShareGroupCurrentMemberAssignmentValue) -> Current<Sha
     Current {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
-        assigned: assigned.map(|unit| (unit, 0)).collect(),
+        assigned: assigned.map(|unit| (unit, 0)).into_tree(),
         ..Current::default()
     }
 }
@@ -176,16 +177,16 @@ fn encode_partitions(state: &StatePartitions) -> ShareGroupStatePartitionMetadat
 
 fn decode_partitions(value: &ShareGroupStatePartitionMetadataValue) -> StatePartitions {
     let topic = |it: &TopicPartitionsInfo| {
-        let partitions = it.partitions.iter().copied().collect();
+        let partitions = it.partitions.iter().copied().into_tree();
         (TopicId(it.topic_id), StateTopic { name: text(&it.topic_name), partitions })
     };
     StatePartitions {
-        initializing: value.initializing_topics.iter().map(topic).collect(),
-        initialized: value.initialized_topics.iter().map(topic).collect(),
+        initializing: value.initializing_topics.iter().map(topic).into_tree(),
+        initialized: value.initialized_topics.iter().map(topic).into_tree(),
         deleting: value
             .deleting_topics
             .iter()
             .map(|it| (TopicId(it.topic_id), text(&it.topic_name)))
-            .collect(),
+            .into_tree(),
     }
 }

@@ -18,6 +18,7 @@ use ottla_codec::{
 use super::{bytes, member_state, text, with_epochs};
 use crate::{
     Record,
+    order::IntoTree,
     types::{
         modern::{Current, Fact, GroupEpoch, Profile, TargetEpoch},
         streams::{
@@ -163,7 +164,9 @@ fn decode_member(value: &StreamsGroupMemberMetadataValue) -> Profile<Streams> {
             topology_epoch: value.topology_epoch,
             process_id: text(&value.process_id),
             endpoint: value.user_endpoint.as_ref().map(|it| Endpoint { host: text(&it.host), port: it.port }),
-            tags: Arc::new(value.client_tags.iter().map(|tag| (text(&tag.key), text(&tag.value))).collect()),
+            tags: Arc::new(
+                value.client_tags.iter().map(|tag| (text(&tag.key), text(&tag.value))).into_tree(),
+            ),
         },
     }
 }
@@ -308,6 +311,6 @@ fn decode_topology(value: &StreamsGroupTopologyValue) -> Topology {
         copartition_groups: it.copartition_groups.iter().map(group).collect(),
     };
     let subtopologies =
-        value.subtopologies.iter().map(|it| (text(&it.subtopology_id), subtopology(it))).collect();
+        value.subtopologies.iter().map(|it| (text(&it.subtopology_id), subtopology(it))).into_tree();
     Topology { epoch: value.epoch, subtopologies }
 }

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 use ottla_metadata::Image;
 
 use super::{ConfiguredTopology, Endpoint, Role, Streams, Subtopology, Task};
-use crate::types::modern::Current;
+use crate::{order::IntoTree, types::modern::Current};
 
 /// The members with an endpoint, at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ impl Endpoints {
     /// Returns one entry per member. The caller computes this without the shard's lock.
     pub fn partitions(&self, image: &Image) -> Vec<EndpointPartitions> {
         let subtopologies = self.topology.subtopologies.iter();
-        let inputs: Inputs<'_> = subtopologies.map(|(id, it)| (id, inputs_of(&it.topics, image))).collect();
+        let inputs: Inputs<'_> = subtopologies.map(|(id, it)| (id, inputs_of(&it.topics, image))).into_tree();
         let describe = |(endpoint, current): &(Endpoint, Arc<Current<Streams>>)| {
             let tasks = || current.assigned.keys();
             EndpointPartitions {

@@ -14,6 +14,7 @@ use ottla_metadata::Image;
 use ottla_types::{ApiError, ErrorCode, MAX_TOPIC_NAME};
 
 use super::{Status, StatusCode};
+use crate::order::IntoTree;
 
 /// The topology of an application, as its members send it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -101,7 +102,7 @@ impl Topology {
 
     /// Returns the topics that must exist: source topics, repartition source topics and changelog topics.
     pub(crate) fn required_topics(&self) -> BTreeSet<&Arc<str>> {
-        self.subtopologies.values().flat_map(Subtopology::required_topics).collect()
+        self.subtopologies.values().flat_map(Subtopology::required_topics).into_tree()
     }
 
     /// Derives the partition counts from the topics of `image`.
