@@ -12,6 +12,7 @@ use ottla_groups::{
 };
 use ottla_net::peer::{PeerOptions, PeerSecurity};
 use ottla_security_core::quotas::{Quotas, Window};
+use ottla_types::Backoff;
 
 /// Kafka's default of `replica.socket.receive.buffer.bytes`. The kernel's faster choice replaces it.
 const DEFAULT_RECEIVE_BUFFER: usize = 65_536;
@@ -120,7 +121,7 @@ pub(crate) fn peers(config: &BrokerConfig, security: &Arc<PeerSecurity>) -> Peer
         request_timeout: Duration::from_millis(config.sockets.request_timeout_ms.into()),
         setup_timeout: config.sockets.setup_timeout_ms.map_or(Duration::from_secs(2), millis),
         setup_timeout_max: config.sockets.setup_timeout_max_ms.map(millis),
-        backoff: (Duration::from_millis(20), Duration::from_millis(500)),
+        backoff: Backoff::from_millis(20, 500),
         security: security.clone(),
         ..PeerOptions::default()
     }

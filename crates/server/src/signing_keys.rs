@@ -65,14 +65,10 @@ impl Document {
 
     /// Returns the time until the next attempt.
     fn wait(&self) -> Duration {
-        let ms = |ms: i64| Duration::from_millis(u64::try_from(ms).unwrap_or(0).max(100));
         match (self.failures, &self.source.location) {
             (0, Location::File(_)) => FILE_INTERVAL,
-            (0, Location::Web(_)) => ms(self.source.refresh_ms),
-            (failures, _) => {
-                let (first, longest) = self.source.backoff_ms;
-                ms(first).saturating_mul(1 << (failures - 1).min(16)).min(ms(longest))
-            }
+            (0, Location::Web(_)) => Duration::from_millis(self.source.refresh_ms.max(100).unsigned_abs()),
+            (failures, _) => self.source.backoff.wait(failures - 1),
         }
     }
 }
@@ -143,7 +139,7 @@ mod tests {
             location: Location::File(url.into()),
             tls: Default::default(),
             refresh_ms: 3_600_000,
-            backoff_ms: (100, 10_000),
+            backoff: ottla_types::Backoff::from_millis(100, 10_000),
         };
         let bearer = Some(Arc::new(BearerRules { keys: Some(source), ..BearerRules::default() }));
         let mechanism = SaslMechanism::OauthBearer;

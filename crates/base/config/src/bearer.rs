@@ -3,6 +3,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use ottla_types::{Backoff, Millis};
+
 use crate::{
     KeyStoreConfig, TlsConfig,
     jaas::{LoginModule, Secret},
@@ -53,8 +55,8 @@ pub struct KeySource {
     pub tls: TlsConfig,
     /// Interval in milliseconds at which the document is read again.
     pub refresh_ms: i64,
-    /// First and longest wait after a failed attempt, in milliseconds.
-    pub backoff_ms: (i64, i64),
+    /// Wait after a failed attempt.
+    pub backoff: Backoff,
 }
 
 /// Login with a token of an identity provider.
@@ -107,8 +109,8 @@ pub struct TokenProvider {
     pub refresh: TokenRefresh,
     /// Timeouts of the request.
     pub timeouts: WebTimeouts,
-    /// First and longest wait after a failed request: `sasl.login.retry.backoff.*`.
-    pub backoff: (Duration, Duration),
+    /// Wait after a failed request: `sasl.login.retry.backoff.*`.
+    pub backoff: Backoff,
 }
 
 /// Timeouts of a request to an identity provider.
@@ -208,9 +210,10 @@ impl BearerRules {
             url,
             tls: provider_tls(module),
             refresh_ms: number("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
-            backoff_ms: (
-                number("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms"),
-                number("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms"),
+            // Shorter waits would flood the identity provider.
+            backoff: Backoff::from_millis(
+                number("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms").max(100),
+                number("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms").max(100),
             ),
         };
         Ok(Self {
@@ -352,9 +355,9 @@ impl TokenProvider {
                 read: timeout("read.timeout", usual.read),
             },
             // The defaults here are for tools, whose properties have none.
-            backoff: (
-                time("retry.backoff").unwrap_or(Duration::from_millis(100)),
-                time("retry.backoff.max").unwrap_or(Duration::from_secs(10)),
+            backoff: Backoff::from_millis(
+                time("retry.backoff").map_or(100, |first| Millis::from(first).0),
+                time("retry.backoff.max").map_or(10_000, |max| Millis::from(max).0),
             ),
         })
     }

@@ -8,14 +8,14 @@ use ottla_codec::messages::{
 };
 use ottla_controller_core::supported_features;
 use ottla_metadata::{Endpoint, Image, ImageCell};
-use ottla_types::ErrorCode;
+use ottla_types::{Backoff, ErrorCode};
 use tracing::{info, warn};
 use uuid::Uuid;
 
 use crate::{controller::ActiveController, text};
 
-/// First and longest wait before the next attempt. The wait doubles after every attempt.
-const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// Wait before the next attempt to register.
+const BACKOFF: Backoff = Backoff::from_millis(100, 2_000);
 
 /// Registers this controller with the active controller. Returns when the metadata image has the
 /// registration. `incarnation` identifies this start of the process.
@@ -47,7 +47,7 @@ pub async fn register(
     let is_registered = |image: &Image| {
         image.controllers.get(&node_id).is_some_and(|known| known.incarnation_id == incarnation)
     };
-    let mut wait = RETRY.0;
+    let mut backoff = BACKOFF;
     loop {
         match controller.send(request.clone()).await {
             Ok(answer) if answer.error_code == 0 => {
@@ -64,7 +64,6 @@ pub async fn register(
             // There is no active controller yet.
             Err(_) => {}
         }
-        tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(RETRY.1);
+        tokio::time::sleep(backoff.next_wait()).await;
     }
 }

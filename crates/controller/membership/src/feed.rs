@@ -26,6 +26,7 @@ use ottla_raft::{
     SegmentLog,
     observer::{Action, Identity, MAX_WAIT_MS, NextRequest, Observer},
 };
+use ottla_types::Backoff;
 use tokio::sync::watch;
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
@@ -37,7 +38,7 @@ use store::Store;
 const FETCH: std::ops::RangeInclusive<i16> = 16..=18;
 const FETCH_SNAPSHOT: std::ops::RangeInclusive<i16> = 0..=1;
 /// The wait after a failed request doubles up to this time. A longer first wait stays as it is.
-const MAX_RETRY: Duration = Duration::from_millis(500);
+const MAX_RETRY_MS: i64 = 500;
 
 /// Maximum size of the buffers that are kept for later large answers, in bytes. Further buffers are freed.
 const KEPT_BUFFERS: usize = 4 << 20;
@@ -123,7 +124,7 @@ pub fn start(
         client_id: format!("raft-client-{}", config.node_id).into(),
         request_timeout: timeout.max(Duration::from_millis(MAX_WAIT_MS.unsigned_abs().into()) * 2),
         setup_timeout: timeout,
-        backoff: (Duration::from_millis(20), Duration::from_millis(200)),
+        backoff: Backoff::from_millis(20, 200),
         max_response_bytes: 64 << 20,
         metrics: metrics.quorum_channel.clone(),
         security,
@@ -136,7 +137,8 @@ pub fn start(
     let (fault, fault_receiver) = watch::channel(None);
     let logged = None;
     let followed = false;
-    let retry = Duration::from_millis(quorum.retry_backoff_ms.into());
+    let first_ms = i64::from(quorum.retry_backoff_ms);
+    let retry = Backoff::from_millis(first_ms, MAX_RETRY_MS.max(first_ms));
     let runner = Runner { observer, store, publish, connections, retry, leader, version, logged, followed };
     let runtime = tokio::runtime::Handle::current();
     let thread = std::thread::Builder::new().name("metadata-feed".into()).spawn(move || {
@@ -154,8 +156,8 @@ struct Runner {
     store: Store,
     publish: Publish,
     connections: Connections<Address>,
-    /// First wait after a failed request: `controller.quorum.retry.backoff.ms`.
-    retry: Duration,
+    /// Wait after a failed request. It begins with `controller.quorum.retry.backoff.ms`.
+    retry: Backoff,
     leader: watch::Sender<Option<ControllerAddress>>,
     /// The quorum's `kraft.version`.
     version: watch::Sender<i16>,
@@ -170,7 +172,6 @@ impl Runner {
         // Publish the image of the local snapshot before a controller answers. All records of a snapshot are
         // committed.
         self.publish();
-        let mut failures = 0u32;
         loop {
             let target = self.observer.target();
             let answer = tokio::select! {
@@ -188,11 +189,10 @@ impl Runner {
             let succeeded = self.perform(action)?;
             self.publish_leader();
             if succeeded {
-                failures = 0;
+                self.retry.reset();
                 continue;
             }
-            let wait = self.retry.saturating_mul(1 << failures.min(16)).min(MAX_RETRY).max(self.retry);
-            failures = failures.saturating_add(1);
+            let wait = self.retry.next_wait();
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
                 _ = stopping.wait_for(|stop| *stop) => break,

@@ -12,7 +12,7 @@ use ottla_controller_core::supported_features;
 use ottla_metadata::{Endpoint, ImageCell, directory, feature};
 use ottla_replica_manager::{REPORTS_TAG, ReplicaManager, encode_reports};
 use ottla_storage::LogDir;
-use ottla_types::{ErrorCode, NodeId};
+use ottla_types::{Backoff, ErrorCode, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -21,8 +21,8 @@ use crate::{JOIN_REMEDY, controller::ActiveController, failed_dirs::DirWatch, te
 
 /// First `metadata.version` (4.3-IV0) whose controllers know cordoned log dirs.
 const CORDONED: i16 = 30;
-/// First and longest wait before the next attempt to register. The wait doubles after every attempt.
-const RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// Wait before the next attempt to register.
+const BACKOFF: Backoff = Backoff::from_millis(20, 1_000);
 /// Time between heartbeats of a broker that waits for the controller: to be unfenced, or to shut down.
 const WAITING_INTERVAL: Duration = Duration::from_millis(20);
 /// Wait before the next heartbeat after one without an answer.
@@ -64,7 +64,7 @@ pub async fn register(
     let timeout = config.initial_broker_registration_timeout_ms.max(0).unsigned_abs();
     let deadline = Instant::now() + Duration::from_millis(timeout.into());
     let node_id = config.node_id;
-    let mut wait = RETRY.0;
+    let mut backoff = BACKOFF;
     let mut logged = ErrorCode::NONE;
     loop {
         let code = match links.controller.send(request.clone()).await {
@@ -89,8 +89,7 @@ pub async fn register(
         if Instant::now() >= deadline {
             bail!("{why}. initial.broker.registration.timeout.ms is over");
         }
-        sleep(wait).await;
-        wait = (wait * 2).min(RETRY.1);
+        sleep(backoff.next_wait()).await;
     }
 }
 
@@ -232,7 +231,7 @@ impl Registration {
         let request = BrokerRegistrationRequest::clone(&self.request)
             .with_listeners(advertised(listeners))
             .with_log_dirs(replicas.online_dir_ids());
-        let mut wait = RETRY.0;
+        let mut backoff = BACKOFF;
         loop {
             let code = match controller.send(request.clone()).await {
                 Ok(answer) => ErrorCode(answer.error_code),
@@ -246,8 +245,7 @@ impl Registration {
                     "[BrokerLifecycleManager id={id}] The controllers refused new listeners: {code}"
                 );
             }
-            sleep(wait).await;
-            wait = (wait * 2).min(RETRY.1);
+            sleep(backoff.next_wait()).await;
         }
     }
 

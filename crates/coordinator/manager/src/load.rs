@@ -1,18 +1,16 @@
 //! Loads a coordinator's state from its partition.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use ottla_metadata::Image;
 use ottla_records::{Batch, BatchError};
 use ottla_replica_manager::Marker;
-use ottla_types::ErrorCode;
+use ottla_types::{Backoff, ErrorCode};
 
 use crate::{Kind, TopicLog, driver::Driver};
 
-/// Pause before a failed load is retried. The pause doubles with each retry, up to [`LAST_RETRY`].
-const FIRST_RETRY: Duration = Duration::from_secs(1);
-/// Longest pause between two retries.
-const LAST_RETRY: Duration = Duration::from_secs(16);
+/// Pause before a failed load is retried.
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 16_000);
 
 /// Loads a shard, and retries until it succeeds or leadership is lost.
 ///
@@ -20,12 +18,13 @@ const LAST_RETRY: Duration = Duration::from_secs(16);
 /// Meanwhile no other broker can serve this partition. `image` is the metadata that made this broker the
 /// leader.
 pub(crate) async fn load_with_retries<C: Kind>(driver: Arc<Driver<C>>, image: Arc<Image>) {
-    let mut pause = FIRST_RETRY;
+    let mut backoff = BACKOFF;
     let started = driver.world.clock.monotonic();
     while let Err(error) = load_when_settled(&driver, C::new(&driver.world.parts, &image)).await {
         if !driver.with_shard(|shard| shard.load_failed()) {
             return;
         }
+        let pause = backoff.next_wait();
         tracing::warn!(
             partition = driver.partition,
             error = error.name(),
@@ -34,7 +33,6 @@ pub(crate) async fn load_with_retries<C: Kind>(driver: Arc<Driver<C>>, image: Ar
             pause.as_secs()
         );
         tokio::time::sleep(pause).await;
-        pause = LAST_RETRY.min(pause * 2);
     }
     driver.world.load_times.add(driver.world.clock.monotonic().saturating_sub(started));
 }

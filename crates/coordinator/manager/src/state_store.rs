@@ -18,7 +18,7 @@ use ottla_share_core::{
     ShareKey, StateSummary, StateWrite, StoredState,
     state::{Delete, Initialize, Read, ShareStates, Summarize, Write},
 };
-use ottla_types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset, SHARE_STATE_TOPIC};
+use ottla_types::{ApiError, Backoff, ErrorCode, LeaderEpoch, NodeId, Offset, SHARE_STATE_TOPIC};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, sleep_until, timeout},
@@ -29,10 +29,10 @@ use outbox::{Outboxes, Remote};
 
 /// Time after which a question is no longer repeated. The caller then gets `COORDINATOR_NOT_AVAILABLE`.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// First pause before a question is repeated. It doubles up to [`LAST_RETRY`]. New metadata ends a pause.
-const FIRST_RETRY: Duration = Duration::from_millis(2);
-/// Longest pause before a question is repeated, and the pause between two attempts to create the topic.
-const LAST_RETRY: Duration = Duration::from_millis(200);
+/// Pause before a question is repeated. New metadata ends a pause.
+const BACKOFF: Backoff = Backoff::from_millis(2, 200);
+/// Pause between two attempts to create the topic.
+const CREATE_PAUSE: Duration = Duration::from_millis(200);
 
 type CreateTopic = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
@@ -121,7 +121,7 @@ impl StateStore {
 
     async fn ask<Q: Remote>(self: Arc<Self>, question: Q) -> Result<Q::Value, ApiError> {
         let deadline = Instant::now() + PATIENCE;
-        let mut pause = FIRST_RETRY;
+        let mut backoff = BACKOFF;
         let key = question.key().to_string();
         loop {
             let answer = match self.coordinator(&key) {
@@ -143,8 +143,9 @@ impl StateStore {
                 let code = ErrorCode::COORDINATOR_NOT_AVAILABLE;
                 return Err(ApiError::new(code, "The share coordinator is not available."));
             }
-            let has_news = timeout(pause, self.new_image.notified()).await.is_ok();
-            pause = if has_news { FIRST_RETRY } else { LAST_RETRY.min(2 * pause) };
+            if timeout(backoff.next_wait(), self.new_image.notified()).await.is_ok() {
+                backoff.reset();
+            }
         }
     }
 
@@ -204,7 +205,7 @@ impl StateStore {
         let created = create();
         self.shards.world.runtime.spawn(async move {
             created.await;
-            sleep(LAST_RETRY).await;
+            sleep(CREATE_PAUSE).await;
             store.is_creating.store(false, Ordering::Release);
         });
     }

@@ -14,14 +14,14 @@ use ottla_transactions::{
     AddPartitions, Command, ListTransactions, ListedTransaction, Markers, Producer, ProducerIds,
     Transactions, TransactionsConfig, VerifyPartitions,
 };
-use ottla_types::{ErrorCode, TRANSACTIONS_TOPIC, TopicPartition};
+use ottla_types::{Backoff, ErrorCode, TRANSACTIONS_TOPIC, TopicPartition};
 use tokio::time::{Instant, sleep};
 
 use crate::{Brokers, Coordinators, Kind, MarkerSender, driver::Driver};
 
 /// First wait before partitions are added again, while the previous transaction is not complete. The wait
 /// doubles after every attempt, up to `add.partitions.to.txn.retry.backoff.ms`. Kafka always waits that long.
-const RETRY: Duration = Duration::from_millis(1);
+const FIRST_RETRY_MS: i64 = 1;
 
 /// The parts that all transaction coordinators of this broker share.
 pub struct TransactionParts {
@@ -81,16 +81,15 @@ impl Coordinators<Transactions> {
     ) -> Vec<ErrorCode> {
         let wait_ms = self.world.parts.config.next_transaction_wait_ms;
         let until = Instant::now() + Duration::from_millis(wait_ms.max(0).unsigned_abs().into());
-        let longest = Duration::from_millis(self.world.parts.config.retry_backoff_ms.into());
-        let mut retry = RETRY;
+        let mut backoff =
+            Backoff::from_millis(FIRST_RETRY_MS, self.world.parts.config.retry_backoff_ms.into());
         loop {
             let errors = self.join_now(producer.clone(), partitions.clone(), adds).await;
             let left = until.saturating_duration_since(Instant::now());
             if !adds || left.is_zero() || !errors.contains(&ErrorCode::CONCURRENT_TRANSACTIONS) {
                 return errors;
             }
-            sleep(retry.min(left)).await;
-            retry = (2 * retry).min(longest);
+            sleep(backoff.next_wait().min(left)).await;
         }
     }
 

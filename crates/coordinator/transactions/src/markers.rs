@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_types::{ErrorCode, Millis, NO_LEADER, NodeId, TopicPartition};
+use ottla_types::{Backoff, ErrorCode, Millis, NO_LEADER, NodeId, TopicPartition};
 
 use crate::{Command, Markers};
 
@@ -15,8 +15,8 @@ use crate::{Command, Markers};
 /// did not write them. The wait doubles after every attempt. Times are multiples of it, so that transactions
 /// share requests.
 const RETRY_MS: i64 = 50;
-/// Longest wait in milliseconds between two attempts.
-const MAX_RETRY_MS: i64 = 500;
+/// Wait between two attempts.
+const BACKOFF: Backoff = Backoff::from_millis(RETRY_MS, 500);
 /// Time in milliseconds after which a missing marker is reported in the log.
 const WARN_AFTER_MS: i64 = 5_000;
 
@@ -31,15 +31,15 @@ pub struct Unwritten<S> {
     pub partitions: Vec<TopicPartition>,
     /// Time of the first attempt.
     since: Option<Millis>,
-    /// Wait in milliseconds before the last attempt. 0 before the second attempt.
-    wait_ms: i64,
+    /// Number of times that the markers were postponed.
+    retries: u32,
 }
 
 impl<S: Clone> Unwritten<S> {
     /// Returns a transaction of which no partition has a marker.
     pub fn new(shard: S, markers: Markers) -> Self {
         let partitions = markers.partitions.clone();
-        Self { shard, markers: Arc::new(markers), partitions, since: None, wait_ms: 0 }
+        Self { shard, markers: Arc::new(markers), partitions, since: None, retries: 0 }
     }
 
     fn part(&self, partitions: Vec<TopicPartition>) -> Self {
@@ -220,8 +220,8 @@ impl<S: Clone> MarkerQueue<S> {
                 }
             }
         }
-        one.wait_ms = (2 * one.wait_ms).clamp(RETRY_MS, MAX_RETRY_MS);
-        let at = now.plus(one.wait_ms);
+        let at = now.plus(BACKOFF.wait_ms(one.retries));
+        one.retries = one.retries.saturating_add(1);
         self.postponed.entry(Millis(at.0 - at.0.rem_euclid(RETRY_MS))).or_default().push(one);
     }
 

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::{DecodeError, EncodeError, Request, messages::OttlaActAsRequest};
 use ottla_metrics::Channel;
+use ottla_types::Backoff;
 use rustix::net::sockopt;
 use tokio::{
     net::TcpStream,
@@ -54,8 +55,8 @@ pub struct PeerOptions {
     pub setup_timeout_max: Option<Duration>,
     /// Size of the socket's receive buffer in bytes. `None` lets the kernel adapt the size.
     pub receive_buffer: Option<usize>,
-    /// First and longest wait before the next attempt to connect. The wait doubles after every failure.
-    pub backoff: (Duration, Duration),
+    /// Wait before the next attempt to connect.
+    pub backoff: Backoff,
     /// Maximum size of a response in bytes. A longer one closes the connection.
     pub max_response_bytes: usize,
     /// Counts the requests and responses.
@@ -77,7 +78,7 @@ impl Default for PeerOptions {
             setup_timeout: Duration::from_secs(10),
             setup_timeout_max: None,
             receive_buffer: None,
-            backoff: (Duration::from_millis(50), Duration::from_secs(1)),
+            backoff: Backoff::from_millis(50, 1_000),
             max_response_bytes: 100 << 20,
             metrics: Arc::default(),
             security: Arc::default(),
@@ -262,8 +263,7 @@ impl Peer {
                 Ok(link)
             }
             Err(error) => {
-                let (first, most) = self.0.options.backoff;
-                let wait = first.saturating_mul(1 << attempts.failed.min(16)).min(most);
+                let wait = self.0.options.backoff.wait(attempts.failed);
                 attempts.failed = attempts.failed.saturating_add(1);
                 attempts.not_before = Some(Instant::now() + wait);
                 Err(error)

@@ -4,7 +4,7 @@ mod session;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
+use ottla_types::{Backoff, ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use session::Session;
 pub use session::{PartitionFetch, SessionRequest};
@@ -115,7 +115,7 @@ pub struct Core {
     paused: BTreeSet<(Millis, TopicPartitionId)>,
     /// Partitions whose position may not be on disk. `None` if requests may report such positions.
     unsynced: Option<BTreeSet<TopicPartitionId>>,
-    backoff_max_ms: i64,
+    backoff: Backoff,
     /// No request goes to the leader before this time.
     wait_until: Option<Millis>,
     /// Failed requests in a row.
@@ -135,7 +135,7 @@ impl Core {
             out_of_range: BTreeSet::new(),
             paused: BTreeSet::new(),
             unsynced: None,
-            backoff_max_ms: backoff_max_ms.max(1),
+            backoff: Backoff::from_millis(FIRST_BACKOFF_MS, backoff_max_ms.max(1)),
             wait_until: None,
             failures: 0,
             left_out: false,
@@ -310,12 +310,8 @@ impl Core {
     }
 
     fn back_off(&mut self, now: Millis) {
-        self.wait_until = Some(now.plus(self.backoff_ms(self.failures)));
+        self.wait_until = Some(now.plus(self.backoff.wait_ms(self.failures)));
         self.failures = self.failures.saturating_add(1);
-    }
-
-    fn backoff_ms(&self, failures: u32) -> i64 {
-        FIRST_BACKOFF_MS.saturating_mul(1 << failures.min(20)).min(self.backoff_max_ms)
     }
 
     /// Processes the session fields of a response. False if its partitions must be ignored.
@@ -359,7 +355,7 @@ impl Core {
         let Some(partition) = self.partitions.get_mut(key) else { return };
         partition.failures = partition.failures.saturating_add(1);
         let failures = partition.failures - 1;
-        let until = now.plus(self.backoff_ms(failures));
+        let until = now.plus(self.backoff.wait_ms(failures));
         let reason = if out_of_range { Pause::OutOfRange } else { Pause::Error };
         self.enter(*key, Stage::Paused(until, reason));
     }

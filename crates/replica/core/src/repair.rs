@@ -3,7 +3,7 @@
 //! A replica that *withdraws* tells the controller that its log is offline. It then leaves the in-sync set,
 //! and cannot be elected.
 
-use ottla_types::{Millis, NO_LEADER, NodeId};
+use ottla_types::{Backoff, Millis, NO_LEADER, NodeId};
 
 /// Longest wait for the controller, in ms. The repair then goes on without the withdrawal.
 const CONTROLLER_MS: i64 = 5_000;
@@ -11,8 +11,9 @@ const CONTROLLER_MS: i64 = 5_000;
 /// Time between two looks at the metadata, in ms.
 const POLL_MS: i64 = 20;
 
-/// First and longest pause after a failed attempt, in ms. The pause doubles with each failure.
-const RETRY_MS: (i64, i64) = (1_000, 30_000);
+/// Longest pause after a failed attempt, in ms.
+const MAX_PAUSE_MS: i64 = 30_000;
+const BACKOFF: Backoff = Backoff::from_millis(1_000, MAX_PAUSE_MS);
 
 /// State of a damaged replica and its partition.
 #[derive(Clone, Copy, Debug)]
@@ -160,7 +161,7 @@ impl Repair {
                 if facts.is_withdrawn
                     && facts.leader != source
                     && facts.can_spare()
-                    && now.since(since) < 2 * RETRY_MS.1 =>
+                    && now.since(since) < 2 * MAX_PAUSE_MS =>
             {
                 if now < self.reread {
                     poll
@@ -207,7 +208,7 @@ impl Repair {
 
     /// Counts a failure, and returns the time of the next attempt.
     fn after_pause(&mut self, now: Millis) -> Millis {
-        let pause = (RETRY_MS.0 << self.failures.min(10)).min(RETRY_MS.1);
+        let pause = BACKOFF.wait_ms(self.failures);
         self.failures = self.failures.saturating_add(1);
         now.plus(pause)
     }

@@ -6,7 +6,6 @@ use std::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
 
 use ottla_codec::messages::{
@@ -14,7 +13,7 @@ use ottla_codec::messages::{
     assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData},
 };
 use ottla_metadata::{directory, feature};
-use ottla_types::{ErrorCode, NodeId, TopicId, TopicPartitionId};
+use ottla_types::{Backoff, ErrorCode, NodeId, TopicId, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::watch};
 use uuid::Uuid;
@@ -25,8 +24,8 @@ use crate::{
 
 /// Maximum number of replicas in a request, as in Kafka. More replicas wait for the next request.
 const MAX_REPLICAS: usize = 2_250;
-/// First and longest wait before a retry.
-const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(10));
+/// Wait before a retry.
+const BACKOFF: Backoff = Backoff::from_millis(50, 10_000);
 
 /// Ids of replicas' log dirs.
 type Dirs = BTreeMap<TopicPartitionId, Uuid>;
@@ -214,7 +213,7 @@ impl Assignments {
 
 /// Sends requests until stopped. Keeps no strong reference while it waits, so that log dirs can be unlocked.
 async fn run(assignments: Weak<Assignments>, signal: Arc<Signal>, controller: Arc<dyn ControllerLink>) {
-    let mut pause = RETRY.0;
+    let mut backoff = BACKOFF;
     while !signal.is_stopped() {
         let Some(strong) = assignments.upgrade() else { return };
         let node = strong.registry.node;
@@ -230,10 +229,9 @@ async fn run(assignments: Weak<Assignments>, signal: Arc<Signal>, controller: Ar
         let retry = strong.finish(sent, response);
         drop(strong);
         if retry {
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY.1);
+            tokio::time::sleep(backoff.next_wait()).await;
         } else {
-            pause = RETRY.0;
+            backoff.reset();
         }
     }
 }

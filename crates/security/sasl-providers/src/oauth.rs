@@ -1,7 +1,5 @@
 //! Identity providers for OAUTHBEARER (KIP-768): the keys that sign tokens, and this node's own tokens.
 
-use std::time::Duration;
-
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use ottla_config::{KeySource, Location, TokenProvider, TokenSource, WebTimeouts};
 use ottla_net::read_file;
@@ -43,8 +41,8 @@ enum Last {
     None,
     /// A token, and the time from which a new one is needed.
     Token(String, Millis),
-    /// The reason, the time of the failure, and the wait before the next request.
-    Failed(String, Instant, Duration),
+    /// The reason, the time of the failure, and the number of failures in a row before it.
+    Failed(String, Instant, u32),
 }
 
 impl std::fmt::Debug for Last {
@@ -83,12 +81,13 @@ impl Tokens {
             (*known, *last) = (Some(provider.clone()), Last::None);
         }
         let wall = clock.wall();
-        let (first, longest) = provider.backoff;
-        let wait = match last {
+        let retries = match last {
             Last::Token(token, renew) if wall < *renew => return Ok(token.clone()),
-            Last::Failed(why, at, wait) if at.elapsed() < *wait => return Err(why.clone()),
-            Last::Failed(_, _, wait) => wait.saturating_mul(2),
-            _ => first,
+            Last::Failed(why, at, retries) if at.elapsed() < provider.backoff.wait(*retries) => {
+                return Err(why.clone());
+            }
+            Last::Failed(_, _, retries) => retries.saturating_add(1),
+            _ => 0,
         };
         match fetch(provider).await {
             Ok(token) => {
@@ -99,7 +98,7 @@ impl Tokens {
             Err(why) => {
                 let why =
                     format!("the identity provider {} has issued no token: {why}", provider.address.host);
-                *last = Last::Failed(why.clone(), Instant::now(), wait.min(longest));
+                *last = Last::Failed(why.clone(), Instant::now(), retries);
                 Err(why)
             }
         }
@@ -131,8 +130,10 @@ fn encode(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use ottla_config::{Secret, TlsConfig, TokenRefresh, WebAddress};
-    use ottla_types::SystemClock;
+    use ottla_types::{Backoff, SystemClock};
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
         net::TcpListener,
@@ -176,7 +177,7 @@ mod tests {
             encodes_client: true,
             refresh: TokenRefresh { factor: 0.8, ..TokenRefresh::default() },
             timeouts: WebTimeouts::default(),
-            backoff: (Duration::from_secs(3600), Duration::from_secs(3600)),
+            backoff: Backoff::from_millis(3_600_000, 3_600_000),
         }))
     }
 
@@ -220,12 +221,14 @@ mod tests {
     async fn doubles_the_wait_when_the_provider_fails_again() {
         let (address, _requests) = serve(vec![ok("{}"); 3]).await;
         let TokenSource::Provider(mut provider) = source(address) else { panic!("no provider") };
-        provider.backoff = (Duration::from_millis(2), Duration::from_millis(5));
+        let backoff = Backoff::from_millis(2, 5);
+        provider.backoff = backoff;
         let tokens = Tokens::default();
         let source = TokenSource::Provider(provider);
         for expected in [2, 4, 5] {
             tokens.get(&source, &SystemClock::new(), 0).await.expect_err("no token");
-            let Last::Failed(_, _, wait) = tokens.last.lock().await.1 else { panic!("no failure") };
+            let Last::Failed(_, _, retries) = tokens.last.lock().await.1 else { panic!("no failure") };
+            let wait = backoff.wait(retries);
             assert_eq!(wait.as_millis(), expected);
             tokio::time::sleep(wait).await;
         }
@@ -275,7 +278,7 @@ mod tests {
             location: Location::File(path),
             tls: TlsConfig::default(),
             refresh_ms: 1,
-            backoff_ms: (1, 1),
+            backoff: Backoff::from_millis(1, 1),
         };
         assert_ne!(signing_keys(&source).await, Ok(KeySet::default()));
         source.location = Location::File(home.path().to_string_lossy().into_owned());

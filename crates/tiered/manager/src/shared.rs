@@ -8,7 +8,7 @@ use ottla_membership::controller::ActiveController;
 use ottla_metadata::ImageCell;
 use ottla_replica_manager::{LeaderLog, Replica, ReplicaManager};
 use ottla_tiered_core::LocalLog;
-use ottla_types::{Clock, LeaderEpoch, Millis, TopicPartitionId};
+use ottla_types::{Backoff, Clock, LeaderEpoch, Millis, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -54,9 +54,8 @@ impl Shared {
     pub(crate) fn backoff_ms(&self, failures: u32) -> i64 {
         let config = self.replicas.config();
         let RemoteConfig { retry_backoff_ms, retry_backoff_max_ms, retry_jitter, .. } = config.remote;
-        let plain = retry_backoff_ms.saturating_mul(1 << failures.saturating_sub(1).min(30));
-        let spread = self.random() as f64 / u64::MAX as f64 * 2.0 - 1.0;
-        (plain.min(retry_backoff_max_ms) as f64 * (1.0 + retry_jitter * spread)) as i64
+        let backoff = Backoff::from_millis(retry_backoff_ms, retry_backoff_max_ms);
+        backoff.jittered_ms(failures.saturating_sub(1), (retry_jitter * 100.0).round() as u8, self.random())
     }
 }
 

@@ -104,7 +104,8 @@ fn reads_timeouts_and_backoff_of_the_token_endpoint() {
         let TokenSource::Provider(provider) = &login.source else { panic!("no provider") };
         let timeouts = provider.timeouts;
         let backoff = provider.backoff;
-        [timeouts.connect, timeouts.read, backoff.0, backoff.1].map(|time| time.as_millis())
+        [timeouts.connect, timeouts.read, backoff.wait(0), backoff.wait(u32::MAX)]
+            .map(|time| time.as_millis())
     };
     assert_eq!(millis("sasl.login.read.timeout.ms=0"), [10_000, 10_000, 100, 10_000]);
     let all = "sasl.login.connect.timeout.ms=1\nsasl.login.read.timeout.ms=2\n\

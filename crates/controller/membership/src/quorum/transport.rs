@@ -16,7 +16,7 @@ use ottla_controller_core::Controller;
 use ottla_metrics::Channel;
 use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions, PeerSecurity};
 use ottla_raft::{Handle, Message, MessageType, Transport, VoterEndpoint, encode_message, node_of};
-use ottla_types::{ErrorCode, NodeId};
+use ottla_types::{Backoff, ErrorCode, NodeId};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle as Runtime, sync::mpsc};
 use tracing::{debug, warn};
@@ -81,7 +81,7 @@ impl Identity {
             client_id: format!("raft-client-{}", self.node_id).into(),
             request_timeout: TIMEOUT,
             setup_timeout: TIMEOUT,
-            backoff: (Duration::from_millis(10), Duration::from_millis(60)),
+            backoff: Backoff::from_millis(10, 60),
             max_response_bytes: 1 << 20,
             metrics: self.metrics.clone(),
             security: self.security.clone(),

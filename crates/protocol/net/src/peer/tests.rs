@@ -12,6 +12,7 @@ use ottla_codec::{
 };
 use ottla_config::{KerberosLogin, PasswordLogin, SaslLogin, SaslMechanism, TokenSource};
 use ottla_security_core::sasl::SecurityContext;
+use ottla_types::Backoff;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpSocket},
@@ -26,7 +27,7 @@ type Play = Box<dyn FnMut(i16, i16, i32) -> Option<Vec<u8>> + Send>;
 fn options() -> PeerOptions {
     PeerOptions {
         request_timeout: Duration::from_secs(60),
-        backoff: (Duration::from_millis(20), Duration::from_millis(80)),
+        backoff: Backoff::from_millis(20, 80),
         max_response_bytes: 1 << 20,
         ..PeerOptions::default()
     }

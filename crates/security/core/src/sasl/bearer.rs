@@ -123,7 +123,13 @@ mod tests {
     fn reports_a_missing_key_before_the_client_confirms() {
         let url = "file:///keys".into();
         let location = Location::File("/keys".into());
-        let source = KeySource { url, location, tls: Default::default(), refresh_ms: 1, backoff_ms: (1, 1) };
+        let source = KeySource {
+            url,
+            location,
+            tls: Default::default(),
+            refresh_ms: 1,
+            backoff: ottla_types::Backoff::from_millis(1, 1),
+        };
         let rules = BearerRules { keys: Some(source), ..BearerRules::default() };
         let image = Image::new();
         let around = Surroundings::of(&image);

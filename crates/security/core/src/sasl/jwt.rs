@@ -288,7 +288,7 @@ mod tests {
             location: Location::File("/keys".into()),
             tls: Default::default(),
             refresh_ms: 1,
-            backoff_ms: (1, 1),
+            backoff: ottla_types::Backoff::from_millis(1, 1),
         };
         BearerRules {
             keys: Some(source),

@@ -94,9 +94,9 @@ pub(super) fn retry(entry: &Entry, settings: &DeliverySettings, now: Millis, ran
         Backoff::Off => 0,
         Backoff::Fixed(ms) => i64::from(ms),
         Backoff::Exponential { first_ms, max_ms } => {
-            let doubled = i64::from(first_ms) << (entry.count - 1).clamp(0, 30);
-            let percent = 80 + (random % 41) as i64;
-            (doubled.min(max_ms.into()) * percent / 100).min(max_ms.into())
+            let backoff = ottla_types::Backoff::from_millis(first_ms.into(), max_ms.into());
+            let retries = u32::try_from(entry.count - 1).unwrap_or(0);
+            backoff.jittered_ms(retries, 20, random).min(max_ms.into())
         }
     };
     entry.changed(if wait_ms > 0 { State::Waiting(now.plus(wait_ms)) } else { State::Available })

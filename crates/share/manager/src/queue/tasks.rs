@@ -1,18 +1,17 @@
 //! The tasks of a queue. Each runs only while it has work, and at most once at a time.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use ottla_share_core::{StateWrite, delivery::DeadLetter};
-use ottla_types::{ApiError, ErrorCode, Offset};
+use ottla_types::{ApiError, Backoff, ErrorCode, Offset};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::{Queue, State, confirm};
 use crate::load::{error_for_client, is_retriable};
 
-/// The first pause after a failure. It doubles up to [`LONGEST_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// Pause after a failed write.
+const BACKOFF: Backoff = Backoff::from_millis(100, 2_000);
 
 impl Queue {
     pub(super) fn start_tasks(self: &Arc<Self>, state: &mut State) {
@@ -41,7 +40,7 @@ impl Queue {
             state.sent_start = write.as_ref()?.start;
             Some((write?, std::mem::take(&mut state.unwritten)))
         };
-        let mut pause = None;
+        let mut backoff = BACKOFF;
         while let Some((write, confirmations)) = self.change(next).flatten() {
             let has_finished = write.finished > 0;
             let result = self.store(write).await;
@@ -57,21 +56,21 @@ impl Queue {
             }
             let Err(error) = result else {
                 confirm(confirmations, Ok(()));
-                pause = None;
+                backoff.reset();
                 continue;
             };
             self.deliveries.counts.failed_writes.add(1);
             if !is_retriable(error.code) {
                 info!("Share partition {} is loaded again after a refused write: {error}", self.key);
                 self.close(error_for_client(error.code));
-            } else if pause.is_none() {
+            } else if !backoff.has_failed() {
                 warn!(
                     "Cannot store acknowledgements of {}: {error}. Check __share_group_state. Retrying",
                     self.key
                 );
             }
             confirm(confirmations, Err(error_for_client(error.code)));
-            sleep(longer(&mut pause)).await;
+            sleep(backoff.next_wait()).await;
         }
     }
 
@@ -92,7 +91,7 @@ impl Queue {
             state.is_writing_letters = !letters.is_empty();
             state.is_writing_letters.then(|| (letters, state.core.settings().dead_letters.clone()))
         };
-        let mut pause = None;
+        let mut backoff = BACKOFF;
         let mut last_problem = String::new();
         let counts = &self.deliveries.counts;
         while let Some((letters, settings)) = self.change(next).flatten() {
@@ -112,15 +111,15 @@ impl Queue {
                     let written = self.change(|state| state.core.archive(&letters, end));
                     counts.dead_letters.add(written.unwrap_or(0).unsigned_abs());
                     tokio::task::yield_now().await;
-                    pause = None;
+                    backoff.reset();
                 }
                 Err(problem) => {
                     counts.failed_dead_letters.add(1);
-                    if pause.is_none() || problem != last_problem {
+                    if !backoff.has_failed() || problem != last_problem {
                         warn!("{problem}. The records stay open until then");
                     }
                     last_problem = problem;
-                    sleep(longer(&mut pause)).await;
+                    sleep(backoff.next_wait()).await;
                 }
             }
         }
@@ -154,9 +153,4 @@ impl Queue {
             self.release_all(&member);
         }
     }
-}
-
-/// Returns the pause after one more failure.
-fn longer(pause: &mut Option<Duration>) -> Duration {
-    *pause.insert(pause.map_or(FIRST_PAUSE, |pause| (pause * 2).min(LONGEST_PAUSE)))
 }

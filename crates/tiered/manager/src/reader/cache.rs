@@ -10,7 +10,7 @@ use std::{
     task::Poll,
 };
 
-use ottla_types::{Millis, TopicPartitionId};
+use ottla_types::{Backoff, Millis, TopicPartitionId};
 
 /// Time in ms for which a new value is evicted only if it is spent. Demands wait meanwhile.
 pub(super) const PROTECTED_MS: i64 = 5000;
@@ -18,11 +18,8 @@ pub(super) const PROTECTED_MS: i64 = 5000;
 /// Time in ms for which a partly read value stays protected. A reader of a single record never returns.
 const SERVED_MS: i64 = 200;
 
-/// Pause in ms after the first failure of a download. It doubles with each further failure.
-const BACKOFF_MS: i64 = 500;
-
-/// Maximum number of times that the pause doubles. Then it stays at 8 s.
-const MAX_DOUBLINGS: u32 = 4;
+/// Pause after a failed download.
+const BACKOFF: Backoff = Backoff::from_millis(500, 8_000);
 
 /// Time in ms after which a failure is forgotten, unless readers still ask for its download.
 const FAILURE_IDLE_MS: i64 = 30_000;
@@ -214,8 +211,8 @@ impl<K: Copy + Ord + Hash, V: Clone, J: Clone> Cache<K, V, J> {
                 bytes.max(MIN_ENTRY_BYTES),
             ),
             Err(failure) => {
-                let until = now.plus(BACKOFF_MS << entry.failures);
-                entry.failures = MAX_DOUBLINGS.min(entry.failures + 1);
+                let until = now.plus(BACKOFF.wait_ms(entry.failures));
+                entry.failures = entry.failures.saturating_add(1);
                 (State::Failed { failure, until }, 0)
             }
         };
@@ -417,9 +414,9 @@ mod tests {
         assert!(cache.read_ahead(1, (&(), MIB), START));
         cache.finish(1, Err(Failure::Store), START);
         assert!(demand(&mut cache, 1, START).is_pending());
-        cache.upkeep(Millis(BACKOFF_MS - 1));
+        cache.upkeep(Millis(BACKOFF.wait_ms(0) - 1));
         assert_eq!((started(&mut cache), woken(&mut cache)), (vec![1], vec![]));
-        cache.upkeep(Millis(BACKOFF_MS));
+        cache.upkeep(Millis(BACKOFF.wait_ms(0)));
         assert_eq!(woken(&mut cache), [1]);
     }
 
