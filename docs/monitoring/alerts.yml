@@ -7,6 +7,11 @@ groups:
         for: 1m
         annotations:
           summary: "{{ $labels.instance }} does not answer"
+      # A quick restart escapes BrokerDown.
+      - alert: BrokerRestartsOften
+        expr: changes(process_start_time_seconds{job="ottla"}[1h]) >= 3
+        annotations:
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times within an hour. Look for a panic or a fatal error in its log"
       # Only controllers have the metric, so the job must scrape them. The sum is 0 if none of them answers.
       - alert: NoActiveController
         expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount or 0 * up{job="ottla"}) != 1

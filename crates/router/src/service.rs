@@ -17,6 +17,7 @@ use ottla_security_core::{
     quotas::Quotas,
     sasl::Stage,
 };
+use ottla_service::spawn_job;
 use ottla_types::Clock;
 use tracing::{debug, error, warn};
 
@@ -238,7 +239,7 @@ impl FrameService for Router {
             && let Ok((key, ..)) = header::peek(&frame)
             && let Some(warning) = visit.request(key)
         {
-            tokio::spawn(async move {
+            spawn_job(async move {
                 if let Some(warning) = warning.await {
                     warn!("{warning}");
                 }

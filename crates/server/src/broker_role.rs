@@ -4,8 +4,8 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
-use ottla_backup::{BackupParts, Backups};
-use ottla_balancer_manager::{Balancer, BalancerParts};
+use ottla_backup::BackupParts;
+use ottla_balancer_manager::BalancerParts;
 use ottla_client_metrics::Telemetry;
 use ottla_config::{BrokerConfig, Settings};
 use ottla_exporter::{Broker, Exporter, Leaders};
@@ -14,7 +14,7 @@ use ottla_membership::{
     controller::ActiveController,
     endpoints,
     failed_dirs::DirWatch,
-    neighbours::Neighbours,
+    neighbours,
     registration::{self, Links, Registration},
 };
 use ottla_metadata::{Endpoint, ImageCell};
@@ -23,9 +23,10 @@ use ottla_net::{Bound, BufferPool, Server};
 use ottla_replica_manager::{ReplicaManager, ReplicaOptions};
 use ottla_router::{Authenticator, AuthorizerCell, Controllers, DeletedTopics, Router, Services, table};
 use ottla_security_core::quotas::Quotas;
+use ottla_service::Task;
 use ottla_tiered_manager::{Tiering, TieringParts};
 use ottla_types::Clock;
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::sync::watch;
 
 use crate::{
     applier::Applier,
@@ -107,11 +108,10 @@ pub(crate) struct Shared {
 pub(crate) struct Serving {
     role: BrokerRole,
     listeners: OpenListeners<Router>,
-    heartbeats: JoinHandle<String>,
-    neighbours: Neighbours,
-    /// `None` unless tiered storage is on.
-    backups: Option<Backups>,
-    balancer: Balancer,
+    /// Services that stop before the controlled shutdown.
+    services: Vec<Task>,
+    /// Runs during the controlled shutdown, because clients are still served.
+    neighbours: Task,
     _connections: Connections,
 }
 
@@ -177,7 +177,7 @@ impl BrokerRole {
         let losses = Arc::new(Losses::new(image.clone()));
         let between = config.listeners.to_brokers.as_str();
         let neighbours =
-            Neighbours::watch(config.node_id, between, security.brokers.clone(), &image, &losses);
+            neighbours::start(config.node_id, between, security.brokers.clone(), &image, &losses);
         // Without the HTTP server, no page shows the metrics of clients.
         let telemetry = config.http_address.as_ref().filter(|address| !address.is_empty()).map(|_| {
             let max_bytes = usize::try_from(config.telemetry_max_bytes).unwrap_or(0);
@@ -249,23 +249,15 @@ impl BrokerRole {
         };
         let listeners = OpenListeners::serve(server, std::mem::take(&mut self.bound), links);
         let interval = Duration::from_millis(config.broker_heartbeat_interval_ms.unsigned_abs().into());
-        let heartbeats = tokio::spawn(self.registration.clone().keep_alive(interval, dirs));
-        let backups = self.start_backups(shared);
-        let balancer = self.start_balancer(shared, between);
-        Serving {
-            role: self,
-            listeners,
-            heartbeats,
-            neighbours,
-            backups,
-            balancer,
-            _connections: connections,
-        }
+        let heartbeats = self.registration.clone().start_heartbeats(interval, dirs);
+        let mut services = vec![heartbeats, self.start_balancer(shared, between)];
+        services.extend(self.start_backups(shared));
+        Serving { role: self, listeners, services, neighbours, _connections: connections }
     }
 
     /// Starts the balancer, as a client of this listener. It waits for `ottla.balance.enable`.
-    fn start_balancer(&self, shared: &Shared, listener: &str) -> Balancer {
-        Balancer::start(BalancerParts {
+    fn start_balancer(&self, shared: &Shared, listener: &str) -> Task {
+        ottla_balancer_manager::start(BalancerParts {
             node_id: shared.config.node_id,
             configs: self.configs.clone(),
             image: shared.image.clone(),
@@ -277,8 +269,8 @@ impl BrokerRole {
     }
 
     /// Starts the backups of the cluster's state, if tiered storage is on.
-    fn start_backups(&self, shared: &Shared) -> Option<Backups> {
-        Some(Backups::start(BackupParts {
+    fn start_backups(&self, shared: &Shared) -> Option<Task> {
+        Some(ottla_backup::start(BackupParts {
             bucket: self.tiering.as_ref()?.bucket().clone(),
             cluster_id: shared.cluster_id.clone(),
             replicas: self.parts.replicas.clone(),
@@ -316,19 +308,10 @@ fn start_tiering(shared: &Shared, replicas: &Arc<ReplicaManager>) -> Result<Opti
 }
 
 impl Serving {
-    /// Waits until an error forces this broker to stop. Returns the reason.
-    pub(crate) async fn failure(&mut self) -> String {
-        match (&mut self.heartbeats).await {
-            Ok(why) => why,
-            Err(e) => format!("Encountered fatal fault: {e}"),
-        }
-    }
-
     /// Performs a controlled shutdown while clients are served. Then answers the requests in flight, and
     /// closes coordinators and logs.
     pub(crate) async fn stop(self, shared: &Shared) -> Result<()> {
-        self.heartbeats.abort();
-        drop((self.backups, self.balancer));
+        drop(self.services);
         let BrokerRole { parts, registration, tiering, .. } = self.role;
         if shared.config.controlled_shutdown_enable {
             registration.leave().await;

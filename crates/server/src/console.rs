@@ -60,7 +60,7 @@ pub(crate) fn parts(shared: &Shared, applier: &Applier, bound: &[Bound]) -> Opti
 /// Starts the console, and the history that its charts show.
 pub(crate) async fn start(parts: ConsoleParts, exporter: &Arc<Exporter>) -> Option<Console> {
     // The console of another node shows this history, too.
-    tokio::spawn(exporter.clone().keep_history());
+    exporter.start_history().detach();
     Console::start(parts).await
 }
 

@@ -12,7 +12,8 @@ use ottla_config::{
 use ottla_metadata::{Image, ImageCell};
 use ottla_net::{AcceptRates, Admission, Bound, ConnectionLimits, Limits, Listener};
 use ottla_security_core::quotas::Window;
-use tokio::{sync::watch, task::JoinHandle};
+use ottla_service::Task;
+use tokio::sync::watch;
 use tracing::{error, info, warn};
 
 use crate::{open_files, security::Security};
@@ -114,7 +115,7 @@ fn backlog(configured: i32) -> u32 {
 /// change.
 pub(crate) struct Connections {
     pub(crate) admission: Arc<Admission>,
-    following: JoinHandle<()>,
+    _following: Task,
 }
 
 impl Connections {
@@ -153,7 +154,7 @@ impl Connections {
         let first = images.get();
         let mut configured = read(&config, &first);
         let admission = Admission::new(limits(&configured).await);
-        let following = tokio::spawn({
+        let following = Task::start("connection-limits", {
             let admission = admission.clone();
             async move {
                 let mut quotas = first.security.quotas.clone();
@@ -177,13 +178,7 @@ impl Connections {
                 }
             }
         });
-        Self { admission, following }
-    }
-}
-
-impl Drop for Connections {
-    fn drop(&mut self) {
-        self.following.abort();
+        Self { admission, _following: following }
     }
 }
 

@@ -102,7 +102,7 @@ pub(crate) fn start(
     sender.connect(&running.handle);
     if config.quorum.auto_join {
         let pace = auto_join::Pace::new(config.quorum.fetch_timeout_ms, config.quorum.request_timeout_ms);
-        tokio::spawn(auto_join::join(identity, running.handle.clone(), pace));
+        auto_join::start(identity, running.handle.clone(), pace).detach();
     }
     Ok(running)
 }

@@ -10,6 +10,7 @@ use ottla_net::{
 };
 use ottla_router::SigningKeys;
 use ottla_sasl_providers::SystemCredentials;
+use ottla_service::Task;
 use ottla_types::Clock;
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
@@ -165,14 +166,15 @@ impl Security {
     pub(crate) fn follow(&self, mut configs: watch::Receiver<Arc<BrokerConfig>>, metrics: Arc<Metrics>) {
         let security = self.clone();
         security.listeners.measure(&metrics);
-        tokio::spawn(async move {
+        Task::start("certificate-reload", async move {
             // After an error, the sender is gone, because the node has stopped.
             while !matches!(timeout(FILE_CHECK_INTERVAL, configs.changed()).await, Ok(Err(_))) {
                 let config = configs.borrow_and_update().clone();
                 security.update(config).await;
                 security.listeners.measure(&metrics);
             }
-        });
+        })
+        .detach();
     }
 
     /// Uses changed settings and files for new connections. Ends when they are in use.

@@ -21,6 +21,7 @@ use ottla_metadata::{Endpoint, ImageCell};
 use ottla_metrics::Metrics;
 use ottla_net::Bound;
 use ottla_raft::SegmentLog;
+use ottla_service::{abort_on_panic, halt, spawn_job};
 use ottla_types::Clock;
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -62,7 +63,7 @@ enum Metadata {
 pub(crate) type Stop<'a> = Pin<&'a mut dyn Future<Output = ()>>;
 
 impl Server {
-    /// Starts a node and serves until `stop` ends.
+    /// Starts a node and serves until `stop` ends. From now on, every panic ends the process.
     ///
     /// The future is boxed, so that this crate compiles it. Otherwise, each program that awaits it would
     /// compile the whole node again.
@@ -74,6 +75,7 @@ impl Server {
         clock: Arc<dyn Clock>,
         mut stop: Stop<'a>,
     ) -> Pin<Box<dyn Future<Output = Result<()>> + 'a>> {
+        abort_on_panic();
         Box::pin(async move {
             match Self::start(loaded, clock, stop.as_mut()).await? {
                 Some(server) => server.serve(stop).await,
@@ -112,7 +114,7 @@ impl Server {
             exporter.listen(address).await;
         }
         if http_address.is_some() || config.console.is_on {
-            tokio::spawn(exporter.clone().update_rates());
+            exporter.start_rates().detach();
         }
         let cluster_id: Arc<str> = dirs.cluster_id().into();
         info!(
@@ -143,7 +145,7 @@ impl Server {
         let settings = loaded.settings.clone();
         let shared = Shared { config, settings, cluster_id, image, controller, clock, exporter, security };
         if matches!(metadata, Metadata::Quorum(_)) {
-            tokio::spawn(register_controller(shared.clone(), applier.incarnation(), endpoints));
+            spawn_job(register_controller(shared.clone(), applier.incarnation(), endpoints));
         }
         let console = console::parts(&shared, &applier, &bound.broker);
         let mut server = Self { shared, metadata, broker: None, console, dirs };
@@ -177,7 +179,7 @@ impl Server {
     async fn serve(self, stop: Stop<'_>) -> Result<()> {
         let Self { shared, metadata, broker, console, dirs } = self;
         let id = shared.config.node_id;
-        let mut serving = match broker {
+        let serving = match broker {
             Some(broker) => Some(broker.serve(&shared).await),
             None => None,
         };
@@ -191,18 +193,11 @@ impl Server {
             // Test containers for Kafka with ZooKeeper wait for this line.
             info!("[KafkaServer id={id}] started");
         }
-        tokio::spawn(program_pages::free_later());
-        let failure = async {
-            match &mut serving {
-                Some(serving) => serving.failure().await,
-                None => std::future::pending().await,
-            }
-        };
+        spawn_job(program_pages::free_later());
         tokio::select! {
             biased;
             () = stop => {}
-            fault = metadata.fault() => health::halt(&format!("Encountered fatal fault: {fault}")),
-            why = failure => health::halt(&why),
+            fault = metadata.fault() => halt(&format!("Encountered fatal fault: {fault}")),
         }
         shared.exporter.set_state(State::Stopping);
         drop(console);
@@ -229,7 +224,7 @@ async fn register_controller(shared: Shared, incarnation: Uuid, endpoints: Vec<E
     if !config.is_broker
         && let Err(why) = dynamic_values::check(&config, &image.get())
     {
-        health::halt(&why);
+        halt(&why);
     }
 }
 
@@ -311,7 +306,7 @@ impl MetadataStage<'_> {
         let mut status = quorum.handle.status();
         // The active controller has all records. It must not wait for its registration, because a denied
         // broker gives up.
-        tokio::spawn(async move {
+        spawn_job(async move {
             if status.wait_for(|status| status.is_active).await.is_ok() {
                 applier.caught_up();
             }

@@ -7,6 +7,7 @@ use ottla_config::{BrokerConfig, KeySource, Location};
 use ottla_router::SigningKeys;
 use ottla_sasl_providers::signing_keys;
 use ottla_security_core::sasl::KeySets;
+use ottla_service::Task;
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
@@ -78,7 +79,7 @@ pub(crate) async fn follow(mut configs: watch::Receiver<Arc<BrokerConfig>>, keys
     let mut documents = Vec::new();
     update(&mut documents, &configs.borrow_and_update());
     load(&mut documents, &keys).await;
-    tokio::spawn(async move {
+    Task::start("oauth-keys", async move {
         loop {
             let due = documents.iter().map(|document| document.due).min();
             tokio::select! {
@@ -93,7 +94,8 @@ pub(crate) async fn follow(mut configs: watch::Receiver<Arc<BrokerConfig>>, keys
             }
             load(&mut documents, &keys).await;
         }
-    });
+    })
+    .detach();
 }
 
 /// Adds and removes documents, so that they are those of the configuration.

@@ -6,9 +6,9 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    thread::{self, JoinHandle},
 };
 
+use ottla_service::Thread;
 use parking_lot::Mutex;
 
 use crate::free::{self, OpenFiles};
@@ -17,7 +17,7 @@ use crate::free::{self, OpenFiles};
 #[derive(Debug, Default)]
 pub(crate) struct Deleter {
     work: Arc<Work>,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    thread: Mutex<Option<Thread>>,
 }
 
 #[derive(Debug, Default)]
@@ -54,8 +54,7 @@ impl Deleter {
             queue.running = true;
         }
         let work = Arc::clone(&self.work);
-        let spawned = thread::Builder::new().name("log-delete".into()).spawn(move || run(&work));
-        match spawned {
+        match Thread::start("log-delete", move || run(&work)) {
             Ok(thread) => *self.thread.lock() = Some(thread),
             Err(error) => {
                 tracing::warn!(%error, "cannot start a thread to delete removed logs: the next start deletes them");
@@ -80,7 +79,7 @@ impl Deleter {
     pub(crate) fn wait(&self) {
         let thread = self.thread.lock().take();
         if let Some(thread) = thread {
-            thread.join().expect("deleting does not panic");
+            thread.join();
         }
     }
 }

@@ -2,18 +2,18 @@
 
 mod lines;
 
-use std::{sync::Arc, thread, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use ottla_balancer_core::{Continuous, Limits, Policy, Report, Throttled, Traffic};
 use ottla_client::{Client, ClientOptions, Error, PeerOptions};
 use ottla_config::{BalanceConfig, BrokerConfig};
 use ottla_metadata::ImageCell;
 use ottla_metrics::{BalancerCounts, Metrics};
+use ottla_service::{Task, Thread};
 use ottla_types::{Clock, NodeId};
 use tokio::{
     runtime::Handle,
     sync::{oneshot, watch},
-    task::JoinHandle,
     time::{sleep, timeout},
 };
 use tracing::{info, warn};
@@ -43,23 +43,10 @@ pub struct BalancerParts {
     pub clock: Arc<dyn Clock>,
 }
 
-/// Balances the cluster while the setting is on, and this broker has the lowest id of all that run. A drop
-/// ends it. The next broker then adopts the running moves.
-#[derive(Debug)]
-pub struct Balancer(JoinHandle<()>);
-
-impl Balancer {
-    /// Starts to wait for the setting. Must be called in a Tokio runtime.
-    #[must_use]
-    pub fn start(parts: BalancerParts) -> Self {
-        Self(tokio::spawn(wait_for_setting(parts)))
-    }
-}
-
-impl Drop for Balancer {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+/// Starts to balance the cluster while the setting is on, and this broker has the lowest id of all that run.
+/// When the task stops, the next broker adopts the running moves.
+pub fn start(parts: BalancerParts) -> Task {
+    Task::start("balancer-setting", wait_for_setting(parts))
 }
 
 /// Gives the balancer a thread while it is on. A plan or a large response would block a worker for too long.
@@ -73,7 +60,7 @@ async fn wait_for_setting(mut parts: BalancerParts) {
                 tokio::select! { biased; () = runs.closed() => {}, () = run(own) => {} }
             });
         };
-        if let Err(error) = thread::Builder::new().name("ottla-balancer".into()).spawn(work) {
+        if let Err(error) = Thread::start("ottla-balancer", work) {
             warn!("The balancer cannot start its thread: {error}. Raise the limit of threads");
         }
         let _ = ended.await;

@@ -2,7 +2,7 @@
 //!
 //! [`Survey::take`] asks a cluster for its state, and [`act`] sends the requests that the rules want. Both
 //! use only Kafka's admin requests, so ACLs apply. `ottla cluster` and the console call them in a [`Run`],
-//! and so does a broker's [`Balancer`].
+//! and so does a broker's balancer (see [`start`]).
 
 mod act;
 mod continuous;
@@ -13,7 +13,7 @@ mod survey;
 use std::time::Duration;
 
 pub use act::act;
-pub use continuous::{Balancer, BalancerParts};
+pub use continuous::{BalancerParts, start};
 pub use quorum::quorum;
 pub use run::{Operator, Outcome, Run, RunError, Watch, check_drains};
 pub use survey::Survey;

@@ -13,6 +13,7 @@ use ottla_controller_core::Controller;
 use ottla_metadata::{Endpoint, Image, ImageCell};
 use ottla_raft::Handle;
 pub use ottla_raft::observer::ControllerAddress;
+use ottla_service::Task;
 use ottla_types::NodeId;
 use tokio::sync::watch;
 
@@ -30,7 +31,7 @@ pub fn follow_leader(
     let (sender, receiver) = watch::channel(None);
     let mut status = quorum.status();
     let quorum = quorum.clone();
-    tokio::spawn(async move {
+    Task::start("controller-address", async move {
         let mut images = image.watch();
         loop {
             let leader = status.borrow_and_update().leader.filter(|leader| *leader != config.node_id);
@@ -48,7 +49,8 @@ pub fn follow_leader(
                 () = sender.closed() => return,
             }
         }
-    });
+    })
+    .detach();
     receiver
 }
 

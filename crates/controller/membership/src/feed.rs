@@ -13,7 +13,6 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    thread::JoinHandle,
     time::Duration,
 };
 
@@ -26,6 +25,7 @@ use ottla_raft::{
     SegmentLog,
     observer::{Action, Identity, MAX_WAIT_MS, NextRequest, Observer},
 };
+use ottla_service::Thread;
 use ottla_types::Backoff;
 use tokio::sync::watch;
 use tracing::{debug, error, info, warn};
@@ -48,7 +48,7 @@ pub type Publish = Box<dyn FnMut(Arc<Image>) + Send>;
 
 /// A running feed.
 pub struct Feed {
-    thread: JoinHandle<()>,
+    thread: Thread,
     stop: watch::Sender<bool>,
     /// See [`SegmentLog::stopping`](ottla_raft::SegmentLog::stopping).
     log_stopping: Arc<AtomicBool>,
@@ -77,9 +77,7 @@ impl Feed {
     pub fn stop(self) {
         self.log_stopping.store(true, Ordering::Relaxed);
         self.stop.send_replace(true);
-        if self.thread.join().is_err() {
-            error!("The metadata feed's thread panicked");
-        }
+        self.thread.join();
     }
 }
 
@@ -141,7 +139,7 @@ pub fn start(
     let retry = Backoff::from_millis(first_ms, MAX_RETRY_MS.max(first_ms));
     let runner = Runner { observer, store, publish, connections, retry, leader, version, logged, followed };
     let runtime = tokio::runtime::Handle::current();
-    let thread = std::thread::Builder::new().name("metadata-feed".into()).spawn(move || {
+    let thread = Thread::start("metadata-feed", move || {
         if let Err(problem) = runtime.block_on(runner.run(stopping)) {
             error!("The metadata feed stops: {problem:#}");
             fault.send_replace(Some(format!("{problem:#}")));

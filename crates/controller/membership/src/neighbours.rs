@@ -22,11 +22,9 @@ use std::{
 
 use ottla_metadata::{BrokerRegistration, Endpoint, Image, ImageCell};
 use ottla_net::peer::{Contact, PeerError, PeerSecurity, contact};
+use ottla_service::Task;
 use ottla_types::NodeId;
-use tokio::{
-    task::{AbortHandle, JoinHandle},
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use crate::{Losses, ProbedConnection};
@@ -45,36 +43,25 @@ const SLOW_PROBE: Duration = Duration::from_secs(1);
 /// of a limit on connections. After three short connections, the next attempt waits.
 const SHORT: Duration = Duration::from_secs(1);
 
-/// Watches all brokers but this one, until it is dropped.
-pub struct Neighbours(JoinHandle<()>);
-
-impl Neighbours {
-    /// Starts to watch the brokers in the image. `listener` is the name of the inter-broker listener, and
-    /// `security` protects the connections to it.
-    pub fn watch(
-        node_id: NodeId,
-        listener: &str,
-        security: Arc<PeerSecurity>,
-        image: &Arc<ImageCell>,
-        losses: &Arc<Losses>,
-    ) -> Self {
-        let listener = listener.into();
-        let losses = losses.clone();
-        let mut watcher = Watcher { node_id, listener, security, losses, watched: HashMap::new() };
-        let mut watch = image.watch();
-        Self(tokio::spawn(async move {
-            loop {
-                watcher.update(&watch.get());
-                watch.changed().await;
-            }
-        }))
-    }
-}
-
-impl Drop for Neighbours {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+/// Starts to watch the other brokers in the image. `listener` is the name of the inter-broker listener, and
+/// `security` protects the connections to it.
+pub fn start(
+    node_id: NodeId,
+    listener: &str,
+    security: Arc<PeerSecurity>,
+    image: &Arc<ImageCell>,
+    losses: &Arc<Losses>,
+) -> Task {
+    let listener = listener.into();
+    let losses = losses.clone();
+    let mut watcher = Watcher { node_id, listener, security, losses, watched: HashMap::new() };
+    let mut watch = image.watch();
+    Task::start("neighbours", async move {
+        loop {
+            watcher.update(&watch.get());
+            watch.changed().await;
+        }
+    })
 }
 
 /// The watched brokers.
@@ -92,13 +79,7 @@ struct Watched {
     /// True after the broker has started a controlled shutdown.
     stopping: bool,
     connected: Arc<AtomicBool>,
-    task: AbortHandle,
-}
-
-impl Drop for Watched {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+    _task: Task,
 }
 
 impl Watcher {
@@ -135,8 +116,14 @@ impl Watcher {
         let start = (broker.id, broker.epoch);
         let security = self.security.clone();
         let watching = keep_connected(start, at.clone(), security, connected.clone(), self.losses.clone());
-        let task = tokio::spawn(watching).abort_handle();
-        Some(Watched { epoch: broker.epoch, at, stopping: broker.in_controlled_shutdown, connected, task })
+        let task = Task::start("neighbour-connection", watching);
+        Some(Watched {
+            epoch: broker.epoch,
+            at,
+            stopping: broker.in_controlled_shutdown,
+            connected,
+            _task: task,
+        })
     }
 }
 
@@ -277,7 +264,7 @@ mod tests {
     struct Process {
         port: u16,
         probes: Arc<AtomicUsize>,
-        task: JoinHandle<()>,
+        task: tokio::task::JoinHandle<()>,
     }
 
     impl Process {
@@ -318,10 +305,10 @@ mod tests {
         stream.write_all(&answer).await
     }
 
-    fn watch(port: u16) -> (Arc<ImageCell>, Arc<Losses>, Neighbours) {
+    fn watch(port: u16) -> (Arc<ImageCell>, Arc<Losses>, Task) {
         let cell = Arc::new(ImageCell::new(image(port, false)));
         let losses = Arc::new(Losses::new(cell.clone()));
-        let watching = Neighbours::watch(1, "PLAINTEXT", Arc::default(), &cell, &losses);
+        let watching = start(1, "PLAINTEXT", Arc::default(), &cell, &losses);
         (cell, losses, watching)
     }
 

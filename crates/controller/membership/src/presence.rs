@@ -18,6 +18,7 @@ use ottla_net::{
     peer::{Contact, contact},
 };
 use ottla_raft::{Handle, PeerConnections, SubmitError};
+use ottla_service::{Task, spawn_job, spawn_job_on};
 use ottla_types::{Clock, Millis, NodeId};
 use parking_lot::Mutex;
 use tracing::{debug, info};
@@ -75,7 +76,7 @@ impl Presence {
     ) -> Arc<Self> {
         let presence =
             Arc::new(Self { node_id, quorum, image, clock, listener, connections: Mutex::default() });
-        tokio::spawn(presence.clone().check_all_in_new_terms());
+        Task::start("broker-presence", presence.clone().check_all_in_new_terms()).detach();
         presence
     }
 
@@ -88,7 +89,7 @@ impl Presence {
         debug!("The connection of the last heartbeat of broker {broker} was closed");
         // When this process ends, a connection may close after the runtime has stopped.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { presence.check(broker, epoch, since).await });
+            spawn_job_on(&runtime, async move { presence.check(broker, epoch, since).await });
         }
     }
 
@@ -110,7 +111,7 @@ impl Presence {
                 let presence = self.clone();
                 let broker = known.id;
                 let epoch = known.epoch;
-                tokio::spawn(async move { presence.check(broker, epoch, since).await });
+                spawn_job(async move { presence.check(broker, epoch, since).await });
             }
         }
     }

@@ -11,8 +11,9 @@ use ottla_config::BrokerConfig;
 use ottla_controller_core::supported_features;
 use ottla_metadata::{Endpoint, ImageCell, directory, feature};
 use ottla_replica_manager::{REPORTS_TAG, ReplicaManager, encode_reports};
+use ottla_service::{Task, halt};
 use ottla_storage::LogDir;
-use ottla_types::{Backoff, ErrorCode, NodeId};
+use ottla_types::{Backoff, ErrorCode, NodeId, WarnOnce, warn_once};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -65,7 +66,7 @@ pub async fn register(
     let deadline = Instant::now() + Duration::from_millis(timeout.into());
     let node_id = config.node_id;
     let mut backoff = BACKOFF;
-    let mut logged = ErrorCode::NONE;
+    let warnings = WarnOnce::default();
     loop {
         let code = match links.controller.send(request.clone()).await {
             Ok(answer) if answer.error_code == 0 => {
@@ -82,10 +83,7 @@ pub async fn register(
         if is_final(code) {
             bail!(why);
         }
-        if logged != code {
-            warn!("[BrokerLifecycleManager id={node_id}] {why}. Retrying");
-            logged = code;
-        }
+        warn_once!(warnings, "[BrokerLifecycleManager id={node_id}] {why}. Retrying");
         if Instant::now() >= deadline {
             bail!("{why}. initial.broker.registration.timeout.ms is over");
         }
@@ -280,11 +278,16 @@ impl Registration {
         }
     }
 
-    /// Sends heartbeats until the future is dropped. A failed log dir, a changed cordon and a log without a
-    /// leader are reported at once. Returns the reason if this process has to end because of its log dirs.
-    pub async fn keep_alive(self, interval: Duration, mut dirs: DirWatch) -> String {
+    /// Starts to send heartbeats. A failed log dir, a changed cordon and a log without a leader are reported
+    /// at once. Ends the process if it cannot go on with its log dirs.
+    pub fn start_heartbeats(self, interval: Duration, dirs: DirWatch) -> Task {
+        Task::start("heartbeats", async move { halt(&self.keep_alive(interval, dirs).await) })
+    }
+
+    /// Sends heartbeats until the process has to end. Returns the reason.
+    async fn keep_alive(self, interval: Duration, mut dirs: DirWatch) -> String {
         let mut wait = interval;
-        let mut logged = String::new();
+        let warnings = WarnOnce::default();
         loop {
             tokio::select! {
                 () = sleep(wait) => {}
@@ -304,15 +307,11 @@ impl Registration {
             wait = match answer {
                 Ok(answer) => {
                     dirs.reported(failed);
-                    logged.clear();
+                    warnings.ends();
                     if answer.is_fenced { interval.min(WAITING_INTERVAL * 5) } else { interval }
                 }
                 Err(e) => {
-                    let problem = format!("{e:#}");
-                    if logged != problem {
-                        warn!("[BrokerLifecycleManager id={}] {problem}", self.node_id);
-                        logged = problem;
-                    }
+                    warn_once!(warnings, "[BrokerLifecycleManager id={}] {e:#}", self.node_id);
                     interval.min(FAILED_INTERVAL)
                 }
             };

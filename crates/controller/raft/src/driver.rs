@@ -11,11 +11,11 @@ use std::{
         atomic::{AtomicBool, Ordering},
         mpsc::{Receiver, RecvTimeoutError, sync_channel},
     },
-    thread::JoinHandle,
     time::Duration,
 };
 
 use ottla_metrics::{Metrics, report::Decision};
+use ottla_service::Thread;
 use ottla_state_machine::{Ctx, Machine, Token};
 use ottla_types::{Clock, Millis, NodeId};
 use raft::eraftpb::Message;
@@ -78,7 +78,7 @@ pub struct Parts<M: Machine> {
 pub struct Running<M: Machine> {
     /// Sends commands to the thread.
     pub handle: Handle<M>,
-    thread: JoinHandle<()>,
+    thread: Thread,
     /// See [`Disk::stopping`].
     stopping: Arc<AtomicBool>,
 }
@@ -91,9 +91,7 @@ impl<M: Machine> Running<M> {
         // The send fails if the thread has already ended.
         let _ = self.handle.events.send(Event::Stop);
         drop(self.handle);
-        if self.thread.join().is_err() {
-            tracing::error!("The metadata quorum's thread panicked");
-        }
+        self.thread.join();
     }
 }
 
@@ -132,9 +130,7 @@ where
         published_view: None,
         leaderless_since: Some(started),
     };
-    let thread = std::thread::Builder::new()
-        .name("raft-io-thread".into())
-        .spawn(move || driver.run())
+    let thread = Thread::start("raft-io-thread", move || driver.run())
         .map_err(|source| Fault::File { path: PathBuf::from("raft-io-thread"), source })?;
     Ok(Running { handle, thread, stopping })
 }

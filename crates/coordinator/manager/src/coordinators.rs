@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -12,6 +12,7 @@ use ottla_groups::Groups;
 use ottla_metadata::{Image, ImageCell};
 use ottla_metrics::RecentTimes;
 use ottla_replica_manager::DiskState;
+use ottla_service::{Task, spawn_job_on};
 use ottla_state_machine::{Ask, ShardState};
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, TopicId, partition_for_key};
 use parking_lot::{Mutex, RwLock};
@@ -36,6 +37,7 @@ pub struct Coordinators<C: Kind = Groups> {
     /// Held while an image or a change of the parts is applied, so that all shards see one order.
     applying: Mutex<()>,
     closed: AtomicBool,
+    timers: OnceLock<Task>,
 }
 
 struct Shards<C: Kind> {
@@ -85,8 +87,10 @@ impl<C: Kind> Coordinators<C> {
             shards: RwLock::new(shards),
             applying: Mutex::default(),
             closed: AtomicBool::new(false),
+            timers: OnceLock::new(),
         });
-        runtime.spawn(timer::run(Arc::downgrade(&coordinators), alarm));
+        let timers = timer::run(Arc::downgrade(&coordinators), alarm);
+        coordinators.timers.get_or_init(|| Task::start_on(&runtime, "coordinator-timers", timers));
         coordinators
     }
 
@@ -239,7 +243,7 @@ impl<C: Kind> Coordinators<C> {
             shard.lead(C::new(&self.world.parts, image));
             return;
         }
-        self.world.runtime.spawn(load_with_retries(shard, image.clone()));
+        spawn_job_on(&self.world.runtime, load_with_retries(shard, image.clone()));
     }
 
     /// Drops every partition and fails all waiting requests. Later requests get `NOT_COORDINATOR`.
@@ -249,7 +253,7 @@ impl<C: Kind> Coordinators<C> {
         for shard in led.values() {
             shard.close(ErrorCode::NOT_COORDINATOR);
         }
-        self.world.alarm.wake();
+        self.timers.get().inspect(|task| task.stop());
     }
 
     pub(crate) fn is_closed(&self) -> bool {

@@ -11,6 +11,7 @@ use ottla_groups::{
 use ottla_metadata::Image;
 use ottla_metrics::Counter;
 use ottla_net::blocking::block_in_place;
+use ottla_service::spawn_job_on;
 use ottla_types::{ErrorCode, OFFSETS_TOPIC};
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, task::spawn_blocking};
@@ -72,9 +73,9 @@ impl Kind for Groups {
     fn start_work(_: &GroupParts, shard: &Arc<Driver<Self>>, work: Work) {
         let runtime = &shard.world.runtime;
         match work {
-            Work::Compute(work) => runtime.spawn(compute(shard.clone(), work)),
-            Work::State(work) => runtime.spawn(share::change_state(shard.clone(), work)),
-        };
+            Work::Compute(work) => spawn_job_on(runtime, compute(shard.clone(), work)),
+            Work::State(work) => spawn_job_on(runtime, share::change_state(shard.clone(), work)),
+        }
     }
 }
 
@@ -84,7 +85,7 @@ async fn compute(shard: Arc<Driver<Groups>>, work: Computation) {
     let result = spawn_blocking(move || work.run()).await;
     // The shard may wait for a hung disk. The work of other shards must not wait for that.
     drop(permit);
-    // Fails if the runtime stops, or after a panic, which has written its own message.
+    // Fails if the runtime stops.
     if let Ok(command) = result {
         // A large assignment has many records.
         block_in_place(|| shard.notify(command));

@@ -10,10 +10,11 @@ use ottla_codec::{
         write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic},
     },
 };
+use ottla_service::Task;
 use ottla_transactions::{MarkerQueue, Markers, Next, Transactions, Unwritten};
 use ottla_types::{Clock, ErrorCode, Millis, NodeId, TopicPartition};
 use parking_lot::Mutex;
-use tokio::{sync::Notify, task::AbortHandle};
+use tokio::sync::Notify;
 
 use crate::{Brokers, driver::Driver};
 
@@ -23,7 +24,7 @@ type Shard = Arc<Driver<Transactions>>;
 /// Sends the markers of this broker's transaction coordinators, until it is dropped.
 pub struct MarkerSender {
     inbox: Arc<Inbox>,
-    task: AbortHandle,
+    _task: Task,
 }
 
 /// Markers that the task has not taken yet: at most one transaction per transactional id.
@@ -41,19 +42,13 @@ impl MarkerSender {
     #[must_use]
     pub fn start(brokers: Arc<dyn Brokers>, clock: Arc<dyn Clock>, runtime: &tokio::runtime::Handle) -> Self {
         let inbox = Arc::new(Inbox::default());
-        let task = runtime.spawn(run(inbox.clone(), brokers, clock)).abort_handle();
-        Self { inbox, task }
+        let task = Task::start_on(runtime, "transaction-markers", run(inbox.clone(), brokers, clock));
+        Self { inbox, _task: task }
     }
 
     pub(crate) fn send(&self, shard: Shard, markers: Markers) {
         self.inbox.arrived.lock().push(Unwritten::new(shard, markers));
         self.inbox.news.notify_one();
-    }
-}
-
-impl Drop for MarkerSender {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use ottla_metadata::Image;
 use ottla_metrics::{Counter, RecentTimes};
+use ottla_service::spawn_job_on;
 use ottla_share_core::state::{Command, Prune, Question, Record, ShareStates, StateConfig};
 use ottla_types::{ApiError, Offset, SHARE_STATE_TOPIC};
 use tokio::{sync::Semaphore, task::spawn_blocking};
@@ -55,7 +56,7 @@ impl Kind for ShareStates {
     }
 
     fn start_work(_: &StateParts, shard: &Arc<Driver<Self>>, work: Prune) {
-        shard.world.runtime.spawn(prune(shard.clone(), work.before));
+        spawn_job_on(&shard.world.runtime, prune(shard.clone(), work.before));
     }
 }
 
@@ -79,7 +80,7 @@ async fn prune(shard: Arc<Driver<ShareStates>>, before: Offset) {
             );
         }
     };
-    // Fails if the runtime stops, or after a panic, which has written its own message.
+    // Fails if the runtime stops.
     let _ = spawn_blocking(delete).await;
 }
 

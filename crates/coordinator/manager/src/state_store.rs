@@ -14,6 +14,7 @@ use std::{
 use futures::{FutureExt, future::BoxFuture};
 use ottla_metadata::Image;
 use ottla_net::peer::PeerOptions;
+use ottla_service::spawn_job_on;
 use ottla_share_core::{
     ShareKey, StateSummary, StateWrite, StoredState,
     state::{Delete, Initialize, Read, ShareStates, Summarize, Write},
@@ -203,7 +204,7 @@ impl StateStore {
         }
         let store = self.clone();
         let created = create();
-        self.shards.world.runtime.spawn(async move {
+        spawn_job_on(&self.shards.world.runtime, async move {
             created.await;
             sleep(CREATE_PAUSE).await;
             store.is_creating.store(false, Ordering::Release);

@@ -35,11 +35,6 @@ impl Alarm {
             self.sooner.notify_one();
         }
     }
-
-    /// Wakes the task, so that it notices that the coordinators are closed.
-    pub(crate) fn wake(&self) {
-        self.sooner.notify_one();
-    }
 }
 
 /// Runs until the coordinators are dropped or closed.
@@ -48,9 +43,6 @@ pub(crate) async fn run<C: Kind>(coordinators: Weak<Coordinators<C>>, alarm: Arc
     loop {
         let sleep = {
             let Some(coordinators) = coordinators.upgrade() else { return };
-            if coordinators.is_closed() {
-                return;
-            }
             // `planned` is reset before the deadlines are read. So a deadline that is set in between wakes
             // this task.
             alarm.planned.store(i64::MAX, Ordering::Release);

@@ -24,6 +24,7 @@ const LAYERS: &[&[&str]] = &[
         "tiered-core",
         "balancer-core",
     ],
+    &["service"],
     &["storage", "raft", "net", "bucket"],
     &["replica-manager", "sasl-providers", "client", "http"],
     &["membership", "balancer-manager"],
@@ -129,6 +130,42 @@ fn pure_sources_do_no_io() {
         }
     }
     verdict("A pure crate does not touch files, sockets or threads. Let the caller do it:", &wrong);
+}
+
+/// Files that spawn a job for each connection or request. They save the allocation of `spawn_job`.
+const DIRECT_SPAWNS: &[&str] = &[
+    "net/src/listener.rs",
+    "net/src/shared.rs",
+    "coordinator/manager/src/driver.rs",
+    "coordinator/manager/src/state_store/outbox.rs",
+    "share/manager/src/queue/tasks.rs",
+];
+
+#[test]
+fn background_work_uses_the_service_crate() {
+    let marks = [
+        "tokio::spawn(",
+        "task::spawn(",
+        "runtime.spawn(",
+        "thread::spawn(",
+        "Builder::new().name(",
+        "JoinHandle",
+        "AbortHandle",
+        "catch_unwind",
+    ];
+    let mut wrong = Vec::new();
+    for Source { path, krate, text } in sources().into_iter().filter(|s| !s.is_test()) {
+        let is_in_node = layer(&krate).is_some() && krate != "tools";
+        if !is_in_node || krate == "service" || DIRECT_SPAWNS.iter().any(|file| path.ends_with(file)) {
+            continue;
+        }
+        for (number, line) in lines_without_tests(&text) {
+            for mark in marks.iter().filter(|mark| code(line).contains(*mark)) {
+                wrong.push(format!("{}:{number} has {mark}", path.display()));
+            }
+        }
+    }
+    verdict("Use Task, Thread or spawn_job of ottla-service, and catch no panic (ADR 0036):", &wrong);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use ottla_metrics::{
     Flow, Histogram, QUANTILES, Times,
     report::{HISTORY_SECONDS, Report, SAMPLE_SECONDS, Sample},
 };
+use ottla_service::Task;
 
 use crate::{Broker, Exporter};
 
@@ -74,8 +75,12 @@ impl History {
 }
 
 impl Exporter {
-    /// Takes samples until the runtime ends. Has no effect on a node without the broker role.
-    pub async fn keep_history(self: Arc<Self>) {
+    /// Starts to take samples. Has no effect on a node without the broker role.
+    pub fn start_history(self: &Arc<Self>) -> Task {
+        Task::start("metrics-history", self.clone().keep_history())
+    }
+
+    async fn keep_history(self: Arc<Self>) {
         let Some(broker) = self.broker.get() else { return };
         let interval = i64::from(SAMPLE_SECONDS) * 1000;
         let mut before = self.counts(broker);

@@ -90,13 +90,13 @@ mod tests {
     async fn ask(exporter: &Arc<Exporter>, request: &[u8]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
-        let server = tokio::spawn(ottla_http::serve(listener, None, routes(exporter.clone())));
+        let server = ottla_http::start("metrics-server", listener, None, routes(exporter.clone()));
         let mut client = TcpStream::connect(address).await.expect("connects");
         client.write_all(request).await.expect("sends");
         let mut answer = Vec::new();
         // The server may reset the connection.
         let _ = client.read_to_end(&mut answer).await;
-        server.abort();
+        server.stop();
         String::from_utf8(answer).expect("text")
     }
 
@@ -139,7 +139,7 @@ mod tests {
         let _places = exporter.writing.acquire_many(crate::MAX_PAGES as u32).await.expect("not closed");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
-        let server = tokio::spawn(ottla_http::serve(listener, None, routes(exporter.clone())));
+        let server = ottla_http::start("metrics-server", listener, None, routes(exporter.clone()));
         let get = async |page: &str| {
             let mut client = TcpStream::connect(address).await.expect("connects");
             client
@@ -160,6 +160,6 @@ mod tests {
             read = health.read_to_string(&mut answer) => read.expect("an answer"),
         };
         assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
-        server.abort();
+        server.stop();
     }
 }

@@ -65,6 +65,7 @@ use ottla_net::Admission;
 use ottla_raft::{QuorumView, Status};
 use ottla_replica_manager::ReplicaManager;
 use ottla_security_core::quotas::Quotas;
+use ottla_service::Task;
 use ottla_share_core::state::ShareStates;
 use ottla_share_manager::{Deliveries, QueueStatus};
 use ottla_tiered_manager::Tiering;
@@ -206,7 +207,7 @@ impl Exporter {
         match TcpListener::bind(address).await {
             Ok(listener) => {
                 info!("Metrics and health are at http://{address}");
-                tokio::spawn(ottla_http::serve(listener, None, http::routes(self.clone())));
+                ottla_http::start("metrics-server", listener, None, http::routes(self.clone())).detach();
             }
             Err(e) => warn!("There are no metrics: cannot listen on ottla.http.address={address}: {e}"),
         }
@@ -245,8 +246,12 @@ impl Exporter {
         self.state.load(Ordering::Relaxed) == State::Running as u8 && !self.broker.get().is_some_and(hangs)
     }
 
-    /// Updates rates and quantiles until the runtime ends.
-    pub async fn update_rates(self: Arc<Self>) {
+    /// Starts to update rates and quantiles.
+    pub fn start_rates(self: &Arc<Self>) -> Task {
+        Task::start("metrics-rates", self.clone().update_rates())
+    }
+
+    async fn update_rates(self: Arc<Self>) {
         for update in 1_u32.. {
             tokio::time::sleep(Rates::INTERVAL).await;
             self.busy.lock().update(busy_time().as_micros() as u64);

@@ -1,8 +1,8 @@
 //! The process: the names of Prometheus's client libraries, and Kafka's counters of disk access.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, sync::OnceLock};
 
-use ottla_metrics::Text;
+use ottla_metrics::{Labels, Text};
 use ottla_types::Clock;
 
 /// Clock ticks per second in `/proc/self/stat`. Linux has the same value on all its platforms.
@@ -11,7 +11,9 @@ const TICKS: f64 = 100.0;
 pub(crate) fn write(text: &mut Text, clock: &dyn Clock) {
     let process = Path::new("/proc/self");
     let read = |file: &str| fs::read_to_string(process.join(file)).unwrap_or_default();
-    let started = clock.wall().0 as f64 / 1000.0 - clock.monotonic().as_secs_f64();
+    // The two clocks drift apart, and an alert counts each change of this value as a restart.
+    static STARTED: OnceLock<f64> = OnceLock::new();
+    let started = STARTED.get_or_init(|| clock.wall().0 as f64 / 1000.0 - clock.monotonic().as_secs_f64());
     text.gauge("process_start_time_seconds", "Start of the process since 1970").value(started);
     if let Some(seconds) = cpu_seconds(&read("stat")) {
         text.counter("process_cpu_seconds_total", "CPU time of the process").value(seconds);
@@ -24,6 +26,10 @@ pub(crate) fn write(text: &mut Text, clock: &dyn Clock) {
     }
     if let Some(limit) = field(&read("limits"), "Max open files") {
         text.gauge("process_max_fds", "Maximum number of open file descriptors").value(limit);
+    }
+    let mut services = text.gauge("ottla_services_running", "Tasks or threads of a background service");
+    for (name, count) in ottla_service::running() {
+        services.sample(&Labels::new(&[("service", &name)]), count);
     }
     let disk = read("io");
     for (name, help) in [("read_bytes", "Bytes read from disks"), ("write_bytes", "Bytes written to disks")] {

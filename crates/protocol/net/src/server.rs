@@ -4,8 +4,9 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use ottla_metrics::ResponseCounts;
+use ottla_service::Task;
 use parking_lot::Mutex;
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::sync::watch;
 use tracing::debug;
 
 use crate::{
@@ -33,7 +34,7 @@ struct Open<S> {
     shared: Arc<Shared<S>>,
     /// Set to true to close the listener and its connections.
     draining: watch::Sender<bool>,
-    accepting: JoinHandle<()>,
+    accepting: Task,
 }
 
 impl<S: FrameService> Server<S> {
@@ -65,7 +66,7 @@ impl<S: FrameService> Server<S> {
             draining: receiver,
         });
         let name = bound.name().clone();
-        let accepting = tokio::spawn(accept(bound, shared.clone(), self.admission.clone()));
+        let accepting = Task::start("listener", accept(bound, shared.clone(), self.admission.clone()));
         listeners.insert(name, Open { shared, draining, accepting });
     }
 
@@ -93,8 +94,7 @@ impl<S: FrameService> Server<S> {
 impl<S> Open<S> {
     async fn close(self, drain: Duration) {
         self.draining.send_replace(true);
-        // This fails only if the task has panicked, and then it accepts nothing more.
-        let _ = self.accepting.await;
+        self.accepting.join().await;
         wait_for_connections(self.shared, drain).await;
     }
 }

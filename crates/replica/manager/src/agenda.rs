@@ -8,10 +8,9 @@ use std::{
     },
 };
 
+use ottla_service::Alarm;
 use ottla_types::{Millis, TopicPartitionId};
 use parking_lot::Mutex;
-
-use crate::worker::Alarm;
 
 /// Replicas (`T`) to sync, and the amount of data since the last checkpoint.
 pub(crate) struct Agenda<T> {

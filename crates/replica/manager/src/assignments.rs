@@ -2,10 +2,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock, Weak, atomic::Ordering},
 };
 
 use ottla_codec::messages::{
@@ -13,14 +10,16 @@ use ottla_codec::messages::{
     assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData},
 };
 use ottla_metadata::{directory, feature};
+use ottla_service::Task;
 use ottla_types::{Backoff, ErrorCode, NodeId, TopicId, TopicPartitionId};
 use parking_lot::Mutex;
-use tokio::{runtime::Handle, sync::watch};
+use tokio::{
+    runtime::Handle,
+    sync::{Notify, watch},
+};
 use uuid::Uuid;
 
-use crate::{
-    ControllerLink, DiskState, Replica, controller::Signal, registry::Registry, replica::Withdrawal,
-};
+use crate::{ControllerLink, DiskState, Replica, registry::Registry, replica::Withdrawal};
 
 /// Maximum number of replicas in a request, as in Kafka. More replicas wait for the next request.
 const MAX_REPLICAS: usize = 2_250;
@@ -80,36 +79,37 @@ pub(crate) struct Assignments {
     pending: Mutex<Pending>,
     /// Number of dirs that the controller does not know yet.
     left: watch::Sender<usize>,
-    signal: Arc<Signal>,
-    started: AtomicBool,
+    /// Wakes the task when there is something to send.
+    signal: Arc<Notify>,
+    task: OnceLock<Task>,
 }
 
 impl Assignments {
     pub(crate) fn new(registry: Arc<Registry>) -> Self {
         let pending = Mutex::default();
         let left = watch::Sender::new(0);
-        Self { registry, pending, left, signal: Arc::default(), started: AtomicBool::new(false) }
+        Self { registry, pending, left, signal: Arc::default(), task: OnceLock::new() }
     }
 
     /// Starts the task that sends the requests.
     pub(crate) fn start(self: &Arc<Self>, runtime: &Handle, controller: Arc<dyn ControllerLink>) {
-        self.started.store(true, Ordering::Release);
-        runtime.spawn(run(Arc::downgrade(self), Arc::clone(&self.signal), controller));
+        let work = run(Arc::downgrade(self), Arc::clone(&self.signal), controller);
+        self.task.get_or_init(|| Task::start_on(runtime, "dir-assignments", work));
     }
 
     /// Ends the task.
     pub(crate) fn stop(&self) {
-        self.signal.stop();
+        self.task.get().inspect(|task| task.stop());
     }
 
     /// Wakes the task, because the broker has registered.
     pub(crate) fn wake(&self) {
-        self.signal.wake();
+        self.signal.notify_one();
     }
 
     /// True if the controller must know the dir of a replica. Old metadata versions have no dirs.
     pub(crate) fn are_required(&self) -> bool {
-        self.started.load(Ordering::Acquire) && self.has_dirs()
+        self.task.get().is_some() && self.has_dirs()
     }
 
     fn has_dirs(&self) -> bool {
@@ -126,7 +126,7 @@ impl Assignments {
     /// Reports that this broker's replica is in `dir`.
     pub(crate) fn assign(&self, id: TopicPartitionId, dir: Uuid) {
         if self.has_dirs() && self.update(|pending| pending.add(id, dir)) {
-            self.signal.wake();
+            self.signal.notify_one();
         }
     }
 
@@ -136,7 +136,7 @@ impl Assignments {
         let add =
             |pending: &mut Pending| replica.reported_dir().is_some_and(|dir| pending.add(replica.id(), dir));
         if self.has_dirs() && self.update(add) {
-            self.signal.wake();
+            self.signal.notify_one();
         }
     }
 
@@ -212,16 +212,16 @@ impl Assignments {
 }
 
 /// Sends requests until stopped. Keeps no strong reference while it waits, so that log dirs can be unlocked.
-async fn run(assignments: Weak<Assignments>, signal: Arc<Signal>, controller: Arc<dyn ControllerLink>) {
+async fn run(assignments: Weak<Assignments>, signal: Arc<Notify>, controller: Arc<dyn ControllerLink>) {
     let mut backoff = BACKOFF;
-    while !signal.is_stopped() {
+    loop {
         let Some(strong) = assignments.upgrade() else { return };
         let node = strong.registry.node;
         let broker_epoch = strong.registry.broker_epoch();
         let sent = broker_epoch.map(|_| strong.next_request()).unwrap_or_default();
         drop(strong);
         let Some(broker_epoch) = broker_epoch.filter(|_| !sent.is_empty()) else {
-            signal.woken().await;
+            signal.notified().await;
             continue;
         };
         let response = controller.assign_dirs(request(node, broker_epoch, &sent)).await;

@@ -19,6 +19,7 @@ use std::{
 };
 
 use ottla_replica_core::compaction::{Dirtiness, LogFacts, SegmentFacts, assess};
+use ottla_service::{Alarm, Worker};
 use ottla_storage::{Fault, SealedSegment};
 use ottla_types::{Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
@@ -35,7 +36,6 @@ use crate::{
     registry::Registry,
     replica::{Owned, Place},
     settings::cleaning_limits,
-    worker::{Alarm, Worker},
 };
 
 /// Time in ms until a log is tried again after an error that may be temporary, such as a full disk.

@@ -15,6 +15,7 @@ use std::{
 use ottla_config::{AcksAllFsync, BrokerConfig};
 use ottla_metadata::directory;
 use ottla_metrics::Counter;
+use ottla_service::{Alarm, Worker};
 use ottla_storage::{Fault, Log, LogConfig, LogDir};
 use ottla_types::{ErrorCode, Offset, TopicId, TopicPartition, TopicPartitionId};
 use parking_lot::Mutex;
@@ -28,7 +29,6 @@ use crate::{
     hang::{Activity, DiskState},
     settings::is_cordoned,
     sync::Syncer,
-    worker::{Alarm, Worker},
 };
 
 /// A log dir with its threads.

@@ -5,24 +5,22 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
 use ottla_codec::messages::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerId,
     alter_partition_request::{BrokerState, PartitionData, TopicData},
-    alter_partition_response,
 };
 use ottla_metrics::Metrics;
-use ottla_replica_core::{Event, IsrAnswer, IsrProposal};
+use ottla_replica_core::{Event, IsrAnswer, IsrOutcome, IsrProposal};
+use ottla_service::Task;
 use ottla_types::{ErrorCode, FirstFew, Millis, NodeId, TopicId, TopicPartitionId};
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, sync::Notify};
 
-use crate::{
-    ControllerLink, DiskState, Replica, controller::Signal, dirs::Dir, followed::Followed, registry::Registry,
-};
+use crate::{ControllerLink, DiskState, Replica, dirs::Dir, followed::Followed, registry::Registry};
 
 /// Wait before a retry, as in Kafka.
 const RETRY: Duration = Duration::from_millis(50);
@@ -35,28 +33,31 @@ pub(crate) struct InSync {
     metrics: Arc<Metrics>,
     leaders: Followed<Replica>,
     proposals: Mutex<HashSet<TopicPartitionId>>,
-    signal: Arc<Signal>,
+    /// Wakes the task when there is something to send.
+    signal: Arc<Notify>,
+    task: OnceLock<Task>,
 }
 
 impl InSync {
     pub(crate) fn new(registry: Arc<Registry>, metrics: Arc<Metrics>) -> Self {
         let (leaders, proposals, signal) = Default::default();
-        Self { registry, metrics, leaders, proposals, signal }
+        Self { registry, metrics, leaders, proposals, signal, task: OnceLock::new() }
     }
 
     /// Starts the task that sends proposals to the controller.
     pub(crate) fn start(self: &Arc<Self>, runtime: &Handle, controller: Arc<dyn ControllerLink>) {
-        runtime.spawn(run(Arc::downgrade(self), Arc::clone(&self.signal), controller));
+        let work = run(Arc::downgrade(self), Arc::clone(&self.signal), controller);
+        self.task.get_or_init(|| Task::start_on(runtime, "isr-changes", work));
     }
 
     /// Ends the task.
     pub(crate) fn stop(&self) {
-        self.signal.stop();
+        self.task.get().inspect(|task| task.stop());
     }
 
     /// Wakes the task, because the broker has registered.
     pub(crate) fn wake(&self) {
-        self.signal.wake();
+        self.signal.notify_one();
     }
 
     /// Adds a replica that leads and has followers.
@@ -72,14 +73,14 @@ impl InSync {
     /// Reports that a leader has a proposal.
     pub(crate) fn propose(&self, id: TopicPartitionId) {
         self.proposals.lock().insert(id);
-        self.signal.wake();
+        self.signal.notify_one();
     }
 
     /// Lets the leaders in a dir propose smaller in-sync sets if followers lag.
     pub(crate) fn check_lag(&self, dir: &Dir, now: Millis) {
         if !self.proposals.lock().is_empty() {
             // Proposals of a stalled disk were left for later.
-            self.signal.wake();
+            self.signal.notify_one();
         }
         for replica in self.leaders().into_iter().filter(|replica| replica.place().dir.number == dir.number) {
             // The contents of a failed dir are unknown, so the controller decides who is in sync.
@@ -154,16 +155,17 @@ impl InSync {
             let id =
                 TopicPartitionId { topic: TopicId(topic.topic_id), partition: partition.partition_index };
             let Some(asked) = proposals.remove(&id) else { continue };
-            match outcome(partition) {
-                Outcome::Answered(answer) => {
+            let error = ErrorCode(partition.error_code);
+            let isr = partition.isr.iter().map(|broker| broker.0).collect();
+            match IsrOutcome::of(error, partition.leader_epoch, partition.partition_epoch, isr) {
+                IsrOutcome::Answered(answer) => {
                     pause |= answer == IsrAnswer::Refused;
                     answers.push((id, asked, answer));
                 }
-                Outcome::Retry => {
+                IsrOutcome::Retry => {
                     proposals.insert(id, asked);
                 }
-                Outcome::Dropped => {
-                    let error = ErrorCode(partition.error_code);
+                IsrOutcome::Dropped => {
                     tracing::debug!("The in-sync set of {id:?} is not proposed again: {error}");
                 }
             }
@@ -176,8 +178,8 @@ impl InSync {
 }
 
 /// Sends proposals until stopped. Keeps no strong reference while it waits, so that log dirs can be unlocked.
-async fn run(in_sync: Weak<InSync>, signal: Arc<Signal>, controller: Arc<dyn ControllerLink>) {
-    while !signal.is_stopped() {
+async fn run(in_sync: Weak<InSync>, signal: Arc<Notify>, controller: Arc<dyn ControllerLink>) {
+    loop {
         let Some(strong) = in_sync.upgrade() else { return };
         let node = strong.registry.node;
         let broker_epoch = strong.registry.broker_epoch();
@@ -185,7 +187,7 @@ async fn run(in_sync: Weak<InSync>, signal: Arc<Signal>, controller: Arc<dyn Con
             broker_epoch.map(|_| strong.take().into_iter().collect()).unwrap_or_default();
         drop(strong);
         let Some(broker_epoch) = broker_epoch.filter(|_| !proposals.is_empty()) else {
-            signal.woken().await;
+            signal.notified().await;
             continue;
         };
         let response = controller.alter_partition(request(node, broker_epoch, &proposals)).await;
@@ -222,33 +224,4 @@ fn request(node: NodeId, broker_epoch: i64, proposals: &Proposals) -> AlterParti
         .with_broker_id(BrokerId(node))
         .with_broker_epoch(broker_epoch)
         .with_topics(topics.collect())
-}
-
-/// Result of one proposal.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Outcome {
-    Answered(IsrAnswer),
-    Retry,
-    /// The metadata of this broker or of the controller is out of date. The next image has the in-sync set.
-    Dropped,
-}
-
-fn outcome(partition: &alter_partition_response::PartitionData) -> Outcome {
-    match ErrorCode(partition.error_code) {
-        ErrorCode::NONE => Outcome::Answered(IsrAnswer::Decided {
-            leader_epoch: partition.leader_epoch,
-            partition_epoch: partition.partition_epoch,
-            isr: partition.isr.iter().map(|broker| broker.0).collect(),
-        }),
-        ErrorCode::INELIGIBLE_REPLICA | ErrorCode::OPERATION_NOT_ATTEMPTED => {
-            Outcome::Answered(IsrAnswer::Refused)
-        }
-        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-        | ErrorCode::UNKNOWN_TOPIC_ID
-        | ErrorCode::FENCED_LEADER_EPOCH
-        | ErrorCode::INVALID_UPDATE_VERSION
-        | ErrorCode::INVALID_REQUEST
-        | ErrorCode::NEW_LEADER_ELECTED => Outcome::Dropped,
-        _ => Outcome::Retry,
-    }
 }

@@ -69,7 +69,6 @@ mod traffic;
 mod transactions;
 mod upkeep;
 mod watchdog;
-mod worker;
 
 pub use append::{AppendOptions, Appended, FrameRef, ProduceRefusal};
 

@@ -8,11 +8,12 @@ use std::{
 use bytes::Bytes;
 use ottla_records::{Batch, BatchHeader};
 use ottla_replica_core::{BatchInfo, Marker, Partition, ProducerTable, TransactionEnd};
+use ottla_service::Alarm;
 use ottla_storage::{Fault, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader, ReadError};
 use ottla_types::{Clock, Millis, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
-use crate::{ReplicaOptions, dirs::Dir, settings::log_config, worker::Alarm};
+use crate::{ReplicaOptions, dirs::Dir, settings::log_config};
 
 /// A log that the start has found, and its producers.
 pub(crate) struct Found {

@@ -7,6 +7,7 @@ use ottla_config::BrokerConfig;
 use ottla_metadata::{Image, TopicsDelta};
 use ottla_metrics::{Counter, Traffic};
 use ottla_replica_core::{FollowerFetch, IsrAnswer, IsrProposal, recovery::LogReport};
+use ottla_service::{Alarm, Worker};
 use ottla_storage::{Fault, Log, LogDir};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId,
@@ -29,7 +30,6 @@ use crate::{
     settings::is_cordoned,
     upkeep::Upkeep,
     watchdog,
-    worker::{Alarm, Worker},
 };
 
 /// Longest time between two full checks of a fetch session, in ms.

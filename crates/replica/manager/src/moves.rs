@@ -11,6 +11,7 @@ use std::{
 };
 
 use ottla_metadata::directory;
+use ottla_service::Worker;
 use ottla_storage::ReadError;
 use parking_lot::Mutex;
 
@@ -20,7 +21,6 @@ use crate::{
     future::{CHUNK, CopyError, FutureLog},
     registry::Registry,
     replica::Place,
-    worker::Worker,
 };
 
 /// Wait between two attempts if nothing can be copied.

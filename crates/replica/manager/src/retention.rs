@@ -19,6 +19,7 @@ use ottla_replica_core::{
     Effects, Event,
     retention::{Expired, RetentionLimits, StoredLog, StoredSegment},
 };
+use ottla_service::Alarm;
 use ottla_storage::{DetachedHead, LogReader, SegmentInfo};
 use ottla_types::{Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
@@ -29,7 +30,6 @@ use crate::{
     load,
     registry::Registry,
     replica::{Owned, Wakeup},
-    worker::Alarm,
 };
 
 /// The pause after a check is at least this many times as long as the check.

@@ -7,14 +7,14 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    thread::JoinHandle,
 };
 
+use ottla_service::Thread;
 use ottla_storage::{Fault, LogReader};
 use ottla_types::{ErrorCode, Offset};
 use parking_lot::{Condvar, Mutex};
 
-use crate::{ticket::Pending, worker};
+use crate::ticket::Pending;
 
 /// Number of threads per log dir. They sync as many logs at the same time. The file system writes its journal
 /// once for all of them.
@@ -48,7 +48,7 @@ struct Shared {
 /// The queue of the threads. The network limits the requests in flight, and thereby the jobs.
 pub(crate) struct Syncer {
     shared: Arc<Shared>,
-    threads: Mutex<Vec<JoinHandle<()>>>,
+    threads: Mutex<Vec<Thread>>,
 }
 
 impl Syncer {
@@ -61,7 +61,7 @@ impl Syncer {
         let start = |_| {
             let run = Arc::clone(&shared);
             let failed = failed.clone();
-            worker::spawn(name, move || run.work(&failed))
+            Thread::start(name, move || run.work(&failed))
         };
         let threads = (0..THREADS).map(start).collect::<std::io::Result<_>>()?;
         Ok(Self { shared, threads: Mutex::new(threads) })
@@ -96,9 +96,7 @@ impl Syncer {
     pub(crate) fn stop(&self) {
         self.shared.queue.lock().stopped = true;
         self.shared.arrived.notify_all();
-        for thread in self.threads.lock().drain(..) {
-            thread.join().expect("a panic has ended the process");
-        }
+        self.threads.lock().drain(..).for_each(Thread::join);
     }
 }
 

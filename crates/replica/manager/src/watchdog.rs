@@ -3,6 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use ottla_metadata::directory;
+use ottla_service::Worker;
 
 use crate::{
     Replica,
@@ -10,7 +11,6 @@ use crate::{
     hang::{Ages, DiskState},
     parts::Parts,
     replica::Withdrawal,
-    worker::Worker,
 };
 
 /// Time between two looks at disks that are in use, and at idle ones, in ms.

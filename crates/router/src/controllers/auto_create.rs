@@ -14,7 +14,8 @@ use ottla_codec::{
     },
 };
 use ottla_coordinator_manager::{InternalTopic, StateStore};
-use ottla_types::{ErrorCode, SHARE_STATE_TOPIC};
+use ottla_service::spawn_job;
+use ottla_types::{ErrorCode, SHARE_STATE_TOPIC, warn_once};
 use tokio::time::timeout;
 
 use super::Controllers;
@@ -85,7 +86,7 @@ impl Controllers {
         }
         let controllers = self.clone();
         let client = client.clone();
-        tokio::spawn(async move {
+        spawn_job(async move {
             controllers.auto_create(names.clone(), Some(&client), wait).await;
             let mut being_created = controllers.being_created.lock();
             for name in &names {
@@ -122,7 +123,11 @@ impl Controllers {
                 continue;
             }
             let message = topic.error_message.as_ref().map_or("", StrBytes::as_str);
-            self.warnings.warn(explain(&self.internal_topics, topic.name.as_str(), code, message));
+            warn_once!(
+                self.warnings,
+                "{}",
+                explain(&self.internal_topics, topic.name.as_str(), code, message)
+            );
             refused.insert(topic.name.as_str().into(), error_for_client(code));
         }
         refused

@@ -10,7 +10,8 @@ use ottla_codec::messages::{
 };
 use ottla_coordinator_manager::groups::streams::TopicInfo;
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
+use ottla_service::spawn_job;
+use ottla_types::{ErrorCode, warn_once};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -72,11 +73,11 @@ impl StreamsTopics {
         let answer = self.controllers.send_for(client, request);
         let names: Vec<Arc<str>> = topics.iter().map(|topic| topic.name.clone()).collect();
         let this = self.clone();
-        tokio::spawn(async move {
+        spawn_job(async move {
             let answer = timeout(Duration::from_millis(TIMEOUT_MS.into()), answer).await;
             let failed = failed(&names, answer.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT)));
             if let Some((name, reason)) = failed.first() {
-                this.controllers.warnings.warn(format!("Auto topic creation of {name} failed: {reason}"));
+                warn_once!(this.controllers.warnings, "Auto topic creation of {name} failed: {reason}");
             }
             let report = report(&failed);
             drop((names, failed));

@@ -6,6 +6,7 @@ use ottla_codec::messages::{AllocateProducerIdsRequest, BrokerId};
 use ottla_coordinator_manager::transactions::ProducerIds;
 use ottla_membership::controller::ActiveController;
 use ottla_metadata::ImageCell;
+use ottla_service::spawn_job_on;
 use ottla_types::{ErrorCode, NodeId, ProducerId};
 
 /// Requests a new block of producer ids whenever the last one is used up.
@@ -31,7 +32,9 @@ impl ProducerIdBlocks {
         let weak = Arc::downgrade(&blocks);
         blocks.ids.on_empty(move || {
             if let Some(blocks) = weak.upgrade() {
-                runtime.spawn(async move { blocks.refill().await });
+                spawn_job_on(&runtime, async move {
+                    let _ = blocks.refill().await;
+                });
             }
         });
         blocks

@@ -3,14 +3,13 @@
 
 use std::{future::Future, io, time::Duration};
 
+use ottla_service::{Task, halt};
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     sync::oneshot,
     time::Instant,
 };
 use tracing::info;
-
-use crate::health;
 
 /// Time in which further signals are ignored. One Ctrl-C may arrive twice: from the terminal, and from a
 /// script that forwards it.
@@ -24,7 +23,7 @@ const SAME_REQUEST: Duration = Duration::from_millis(500);
 pub fn stop() -> io::Result<impl Future<Output = ()>> {
     let mut signals = Signals::listen()?;
     let (sender, receiver) = oneshot::channel();
-    tokio::spawn(async move {
+    Task::start("signals", async move {
         let name = signals.next().await;
         info!(target: "org.apache.kafka.common.utils.LoggingSignalHandler", "Terminating process due to signal {name}");
         let first = Instant::now();
@@ -34,12 +33,12 @@ pub fn stop() -> io::Result<impl Future<Output = ()>> {
             let name = signals.next().await;
             // SIGHUP only shows that the terminal was closed.
             if name != HANGUP && first.elapsed() >= SAME_REQUEST {
-                health::halt(&format!(
+                halt(&format!(
                     "Ending at once due to another signal {name}. The stop is not finished, so the next start recovers the logs"
                 ));
             }
         }
-    });
+    }).detach();
     Ok(async {
         // An error means that the task has ended. Without this task no signal is noticed, so the process has
         // to stop.

@@ -14,7 +14,8 @@ use ottla_membership::{
 use ottla_metadata::Endpoint;
 use ottla_net::{Bound, FrameService, Server};
 use ottla_router::CheckFiles;
-use tokio::{sync::watch, task::JoinHandle};
+use ottla_service::Task;
+use tokio::sync::watch;
 use tracing::{error, info};
 
 use super::{bind_one, limits};
@@ -23,7 +24,7 @@ use crate::security::Security;
 /// The broker's listeners, which follow the configuration.
 pub(crate) struct OpenListeners<S> {
     server: Arc<Server<S>>,
-    following: JoinHandle<()>,
+    following: Task,
 }
 
 /// The parts that a change of the listeners needs.
@@ -50,12 +51,12 @@ impl<S: FrameService> OpenListeners<S> {
         let open = endpoints::ports(&bound);
         bound.into_iter().for_each(|bound| accept(&server, bound));
         let follower = Follower { server: server.clone(), links, open };
-        Self { server, following: tokio::spawn(follower.run()) }
+        Self { server, following: Task::start("listener-changes", follower.run()) }
     }
 
     /// Closes all listeners, after the requests in flight are answered.
     pub(crate) async fn stop(self) {
-        self.following.abort();
+        self.following.stop();
         self.server.stop().await;
     }
 }

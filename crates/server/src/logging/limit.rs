@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use ottla_service::spawn_job_on;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tracing::{Level, Metadata};
@@ -67,7 +68,7 @@ impl Limits {
         output.left_out += 1;
         if output.left_out == 1 {
             let outputs = Arc::clone(&self.0);
-            runtime.spawn(async move {
+            spawn_job_on(&runtime, async move {
                 tokio::time::sleep(REPORT_AFTER).await;
                 let count = outputs.lock().remove(logger).map_or(0, |output| output.left_out);
                 tracing::warn!("Left out {count} lines of {logger}, because clients cause too many");

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_replica_manager::{Isolation, OffsetQuery, Replica, View};
+use ottla_service::spawn_job_on;
 use ottla_share_core::{DeliverySettings, OffsetReset, ShareKey, UNKNOWN_START, delivery::SharePartition};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, TopicPartitionId};
 use tokio::time::{Instant, sleep};
@@ -43,7 +44,7 @@ impl Deliveries {
         let slot = slots.entry(group.clone()).or_default().entry(partition).or_insert_with(|| {
             let deliveries = self.clone();
             let key = ShareKey { group: group.clone(), partition };
-            self.parts.runtime.spawn(async move {
+            spawn_job_on(&self.parts.runtime, async move {
                 deliveries.fill_slot(key, replica).await;
                 drop(permit);
                 deliveries.loaded.notify_waiters();
@@ -98,10 +99,7 @@ impl Deliveries {
     /// Logs a failed load. Each client can name a group without state, so there is one warning per minute.
     fn report(&self, key: &ShareKey, replica: &Replica, code: ErrorCode) {
         tracing::debug!("Cannot load the share partition {key}: {code}");
-        let now = self.parts.clock.ticks();
-        let mut warned = self.warned.lock();
-        if code == ErrorCode::INVALID_REQUEST && warned.is_none_or(|at| now.since(at) >= 60_000) {
-            *warned = Some(now);
+        if code == ErrorCode::INVALID_REQUEST && self.warned.warns(self.parts.clock.ticks()) {
             let group = &key.group;
             let partition = replica.name();
             tracing::warn!(

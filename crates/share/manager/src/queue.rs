@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use ottla_net::blocking::lock;
 use ottla_replica_manager::{ReadAs, Replica};
+use ottla_service::spawn_job_on;
 use ottla_share_core::{
     DeliverySettings, ShareKey,
     delivery::{Acknowledgement, Outcome, SharePartition},
@@ -200,7 +201,7 @@ impl Queue {
         let Some(expired) = expired else { return };
         self.deliveries.counts.expired_locks.add(expired.records.unsigned_abs());
         for member in expired.extended {
-            self.deliveries.parts.runtime.spawn(self.clone().check_member(member));
+            spawn_job_on(&self.deliveries.parts.runtime, self.clone().check_member(member));
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use ottla_service::Task;
 use ottla_share_core::ShareKey;
 use ottla_state_machine::TimerQueue;
 use ottla_types::Millis;
@@ -32,7 +33,7 @@ impl Deliveries {
         let is_first = state.deadlines.deadline().is_none_or(|first| at < first);
         state.deadlines.set(key.clone(), at);
         if !std::mem::replace(&mut state.is_running, true) {
-            self.parts.runtime.spawn(self.clone().run_timers());
+            Task::start_on(&self.parts.runtime, "share-timers", self.clone().run_timers()).detach();
         } else if is_first {
             self.timer.sooner.notify_one();
         }

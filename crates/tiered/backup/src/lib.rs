@@ -1,6 +1,6 @@
 //! Backups of the cluster's state in the bucket, and the restore of a cluster from it (docs/restore.md).
 //!
-//! Tiered segments alone make no cluster. So [`Backups`] adds the metadata, the committed offsets and the log
+//! Tiered segments alone make no cluster. So a backup adds the metadata, the committed offsets and the log
 //! starts. [`restore`] reads all of this, and prepares the first node of a new cluster.
 //!
 //! Each *life* of a cluster has its own backup. Its id is the topic id of `__remote_log_metadata`, which is
@@ -12,4 +12,4 @@ mod object;
 pub mod restore;
 mod writer;
 
-pub use writer::{BackupParts, Backups};
+pub use writer::{BackupParts, start};

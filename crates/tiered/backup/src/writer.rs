@@ -16,8 +16,9 @@ use ottla_metadata::Image;
 use ottla_metrics::Metrics;
 use ottla_net::blocking::{block_in_place, block_in_place_if};
 use ottla_replica_manager::ReplicaManager;
+use ottla_service::Task;
 use ottla_types::{Clock, LeaderEpoch, Millis, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, TopicId};
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::time::timeout;
 use tracing::warn;
 
 use crate::{
@@ -51,22 +52,9 @@ pub struct BackupParts {
     pub clock: Arc<dyn Clock>,
 }
 
-/// The running backups of a broker. Dropping this value ends them, and does not wait for the bucket.
-#[derive(Debug)]
-pub struct Backups(JoinHandle<()>);
-
-impl Backups {
-    /// Starts a round every `ottla.remote.backup.interval.ms`. The caller must be within the runtime.
-    #[must_use]
-    pub fn start(parts: BackupParts) -> Self {
-        Self(tokio::spawn(run(parts)))
-    }
-}
-
-impl Drop for Backups {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+/// Starts a round every `ottla.remote.backup.interval.ms`. A stop does not wait for the bucket.
+pub fn start(parts: BackupParts) -> Task {
+    Task::start("backups", run(parts))
 }
 
 async fn run(parts: BackupParts) {

@@ -5,6 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 use bytes::{Bytes, BytesMut};
 use futures::TryFutureExt;
 use object_store::MultipartUpload;
+use ottla_service::spawn_job_on;
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, task::JoinSet};
 
@@ -133,7 +134,7 @@ impl Drop for Upload {
         let buffers = Arc::clone(&self.buffers);
         let target = self.target.get_mut().take();
         let mut in_flight = std::mem::take(&mut self.in_flight);
-        runtime.spawn(async move {
+        spawn_job_on(&runtime, async move {
             // A part that arrives after the abort would stay in the store.
             in_flight.shutdown().await;
             // After a failure, only the bucket's lifecycle rule removes the parts.

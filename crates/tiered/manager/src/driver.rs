@@ -7,15 +7,13 @@ mod tracked;
 
 use std::{
     collections::{HashMap, VecDeque},
-    panic::AssertUnwindSafe,
     sync::Arc,
     time::Duration,
 };
 
-use futures::FutureExt;
 use ottla_metadata::Image;
 use ottla_net::blocking::TimeSlice;
-use ottla_types::{Millis, Offset, TopicPartitionId};
+use ottla_types::{Millis, Offset, TopicPartitionId, WarnEachMinute};
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
@@ -28,7 +26,6 @@ use crate::{
     copy, expiry,
     reader::Reader,
     shared::{Shared, Term, duration},
-    trouble::Trouble,
 };
 
 /// Longest time between two passes, in ms. A roll is noticed within it.
@@ -53,7 +50,7 @@ struct Lane {
     /// others.
     queue: VecDeque<TopicPartitionId>,
     running: usize,
-    trouble: Trouble,
+    trouble: WarnEachMinute,
 }
 
 struct Driver {
@@ -64,7 +61,7 @@ struct Driver {
     tracked: HashMap<TopicPartitionId, Tracked>,
     lanes: [Lane; 2],
     jobs: JoinSet<Done>,
-    lagging: Trouble,
+    lagging: WarnEachMinute,
 }
 
 /// Runs until the broker stops. Keeps the reader alive until then.
@@ -76,7 +73,7 @@ pub(crate) async fn run(shared: Arc<Shared>, reader: Arc<Reader>) {
         tracked: HashMap::new(),
         lanes: Default::default(),
         jobs: JoinSet::new(),
-        lagging: Trouble::default(),
+        lagging: WarnEachMinute::default(),
     };
     let mut next_upkeep = Millis(0);
     loop {
@@ -169,11 +166,7 @@ impl Driver {
             let shared = Arc::clone(&self.shared);
             let replica = Arc::clone(&one.replica);
             let term = Term { shared, replica, epoch, needs_copies: kind == Kind::Copy };
-            self.jobs.spawn(async move {
-                // A panic must not keep the job's place for ever.
-                let result = AssertUnwindSafe(perform(&term, work)).catch_unwind().await;
-                (id, kind, result.unwrap_or_else(|_| Err("the job has panicked. Report this bug".to_owned())))
-            });
+            self.jobs.spawn(async move { (id, kind, perform(&term, work).await) });
         }
     }
 

@@ -22,7 +22,6 @@ mod quota;
 mod reader;
 mod shared;
 mod sweep;
-mod trouble;
 
 use std::{
     collections::BTreeMap,
@@ -35,9 +34,10 @@ use ottla_membership::controller::ActiveController;
 use ottla_metadata::ImageCell;
 use ottla_net::peer::PeerOptions;
 use ottla_replica_manager::{RemoteLogs, ReplicaManager};
+use ottla_service::Task;
 use ottla_types::Clock;
 use parking_lot::Mutex;
-use tokio::{sync::watch, task::JoinSet};
+use tokio::sync::watch;
 use tracing::info;
 
 pub use self::counts::{Amount, Counts, Progress, TopicCounts};
@@ -64,7 +64,7 @@ pub struct TieringParts {
 /// Tiered storage on this broker. Dropping it ends its tasks.
 pub struct Tiering {
     shared: Arc<Shared>,
-    tasks: Mutex<JoinSet<()>>,
+    tasks: Mutex<Vec<Task>>,
 }
 
 impl Tiering {
@@ -97,9 +97,10 @@ impl Tiering {
             progress: Mutex::default(),
             stop: watch::Sender::new(false),
         });
-        let mut tasks = JoinSet::new();
-        tasks.spawn(driver::run(shared.clone(), reader));
-        tasks.spawn(run_beside_driver(shared.clone()));
+        let tasks = vec![
+            Task::start("tiered-copies", driver::run(shared.clone(), reader)),
+            Task::start("tiered-metadata", run_beside_driver(shared.clone())),
+        ];
         Ok(Arc::new(Self { shared, tasks: Mutex::new(tasks) }))
     }
 
@@ -130,8 +131,10 @@ impl Tiering {
     /// Gives up all copies and deletions. Call it before the logs close. Never waits for the bucket.
     pub async fn stop(&self) {
         self.shared.stop.send_replace(true);
-        let mut tasks = std::mem::take(&mut *self.tasks.lock());
-        while tasks.join_next().await.is_some() {}
+        let tasks = std::mem::take(&mut *self.tasks.lock());
+        for task in tasks {
+            task.join().await;
+        }
     }
 }
 

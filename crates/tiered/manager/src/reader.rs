@@ -28,6 +28,7 @@ use ottla_bucket::{Bucket, Buffers};
 use ottla_config::RemoteConfig;
 use ottla_replica_core::{LeaderEpochs, Lineage, RemoteHead};
 use ottla_replica_manager::{FoundOffset, RemoteLogs, RemoteRead, RemoteRecords, Replica, ReplicaManager};
+use ottla_service::spawn_job_on;
 use ottla_tiered_core::Segments;
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
@@ -141,10 +142,10 @@ impl Reader {
         self.counts.cache_misses.add(chunks.misses);
         if let Some(this) = self.this.upgrade() {
             for (_, segment) in layouts.started {
-                self.runtime.spawn(Arc::clone(&this).download_layout(segment));
+                spawn_job_on(&self.runtime, Arc::clone(&this).download_layout(segment));
             }
             for ((_, number), layout) in chunks.started {
-                self.runtime.spawn(Arc::clone(&this).download_chunk(layout, number));
+                spawn_job_on(&self.runtime, Arc::clone(&this).download_chunk(layout, number));
             }
         }
         self.wake(layouts.woken.into_iter().chain(chunks.woken).collect());
@@ -155,7 +156,7 @@ impl Reader {
     fn wake(&self, partitions: Vec<TopicPartitionId>) {
         if !partitions.is_empty() {
             let replicas = Arc::clone(&self.replicas);
-            self.runtime.spawn(async move {
+            spawn_job_on(&self.runtime, async move {
                 partitions.into_iter().filter_map(|id| replicas.by_id(id)).for_each(|one| one.downloaded());
             });
         }
@@ -176,7 +177,7 @@ impl Reader {
         let mut throttled = self.throttled.lock();
         if throttled.is_empty() {
             let this = Weak::clone(&self.this);
-            self.runtime.spawn(async move {
+            spawn_job_on(&self.runtime, async move {
                 // The quota may be raised meanwhile.
                 tokio::time::sleep(Duration::from_millis(delay_ms.min(1000).unsigned_abs())).await;
                 if let Some(this) = this.upgrade() {

@@ -31,13 +31,13 @@ use ottla_metadata::ImageCell;
 use ottla_metrics::Metrics;
 use ottla_net::{Tls, peer::PeerOptions};
 use ottla_security_core::{Principal, acl::Authorizer};
+use ottla_service::Task;
 use ottla_types::Clock;
 use parking_lot::Mutex;
 use tokio::{
     net::TcpListener,
     runtime::Handle,
     sync::{Semaphore, watch},
-    task::JoinHandle,
 };
 use tracing::{info, warn};
 
@@ -75,7 +75,7 @@ pub struct ConsoleParts {
 /// A running console. A drop ends its pages and its job. Running moves go on.
 #[derive(Debug)]
 pub struct Console {
-    server: JoinHandle<()>,
+    _server: Task,
     _runs: watch::Sender<()>,
 }
 
@@ -129,14 +129,8 @@ impl Console {
         if !local.ip().is_loopback() && tls.is_none() && shared.needs_login() {
             warn!("Passwords reach the console without encryption. Set ottla.console.ssl.enable=true");
         }
-        let server = tokio::spawn(ottla_http::serve(listener, tls, server::routes(shared)));
-        Some(Self { server, _runs: sender })
-    }
-}
-
-impl Drop for Console {
-    fn drop(&mut self) {
-        self.server.abort();
+        let server = ottla_http::start("console", listener, tls, server::routes(shared));
+        Some(Self { _server: server, _runs: sender })
     }
 }
 

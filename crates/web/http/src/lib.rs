@@ -23,6 +23,7 @@ use hyper_util::{
 };
 use ottla_net::Tls;
 use ottla_security_core::Principal;
+use ottla_service::{Task, spawn_job};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -63,8 +64,12 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Accepts connections until the future is dropped.
-pub async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router) {
+/// Starts a service with this name that accepts connections.
+pub fn start(name: &'static str, listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router) -> Task {
+    Task::start(name, serve(listener, tls, routes))
+}
+
+async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router) {
     let mut open: VecDeque<Weak<Connection>> = VecDeque::new();
     loop {
         let (stream, address) = match listener.accept().await {
@@ -80,7 +85,7 @@ pub async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router)
         let tls = tls.clone();
         let routes = routes.clone();
         open.push_back(Arc::downgrade(&connection));
-        tokio::spawn(async move {
+        spawn_job(async move {
             let served = pin!(converse(stream, address, tls, routes, &connection));
             tokio::select! {
                 biased;

@@ -10,6 +10,7 @@ use ottla_codec::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest, add_raf
 use ottla_controller_core::Controller;
 use ottla_net::peer::{Peer, PeerError};
 use ottla_raft::{Handle, QuorumView};
+use ottla_service::Task;
 use ottla_types::{ErrorCode, NodeId};
 use tracing::{debug, info};
 use uuid::Uuid;
@@ -60,9 +61,12 @@ fn step(quorum: &QuorumView, node_id: NodeId, directory_id: Uuid) -> Option<Step
     }
 }
 
-/// Asks the leader to make this node a voter whenever it is not one. Returns when the quorum's driver has
-/// stopped.
-pub async fn join(identity: Identity, quorum: Handle<Controller>, pace: Pace) {
+/// Starts to ask the leader to make this node a voter whenever it is not one. Ends with the quorum's driver.
+pub fn start(identity: Identity, quorum: Handle<Controller>, pace: Pace) -> Task {
+    Task::start("raft-auto-join", join(identity, quorum, pace))
+}
+
+async fn join(identity: Identity, quorum: Handle<Controller>, pace: Pace) {
     let connections = identity.connections();
     let status = quorum.status();
     loop {

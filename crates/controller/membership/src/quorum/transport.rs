@@ -16,10 +16,11 @@ use ottla_controller_core::Controller;
 use ottla_metrics::Channel;
 use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions, PeerSecurity};
 use ottla_raft::{Handle, Message, MessageType, Transport, VoterEndpoint, encode_message, node_of};
-use ottla_types::{Backoff, ErrorCode, NodeId};
+use ottla_service::Task;
+use ottla_types::{Backoff, ErrorCode, NodeId, WarnOnce, warn_once};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle as Runtime, sync::mpsc};
-use tracing::{debug, warn};
+use tracing::debug;
 use uuid::Uuid;
 
 use self::announce::announce;
@@ -138,7 +139,8 @@ impl Sender {
     /// whenever there is none.
     pub fn connect(&self, quorum: &Handle<Controller>) {
         let _ = self.0.quorum.set(quorum.clone());
-        self.0.runtime.spawn(announce(Arc::downgrade(&self.0), quorum.clone()));
+        Task::start_on(&self.0.runtime, "raft-announcer", announce(Arc::downgrade(&self.0), quorum.clone()))
+            .detach();
     }
 }
 
@@ -152,7 +154,12 @@ impl Transport for QueuedTransport {
             let is_snapshot = is_snapshot(&message);
             let queue = queues.entry(to).or_insert_with(|| {
                 let (queue, waiting) = mpsc::channel(QUEUE);
-                self.0.runtime.spawn(send_queued(Arc::downgrade(&self.0), to, waiting));
+                Task::start_on(
+                    &self.0.runtime,
+                    "raft-sender",
+                    send_queued(Arc::downgrade(&self.0), to, waiting),
+                )
+                .detach();
                 queue
             });
             if queue.try_send(message).is_err()
@@ -180,8 +187,7 @@ fn is_snapshot(message: &Message) -> bool {
 /// Sends the queued messages of one member.
 async fn send_queued(sender: Weak<Inner>, to: u64, mut queue: mpsc::Receiver<Message>) {
     let node = node_of(to).unwrap_or(-1);
-    // The last refusal, which is logged only once.
-    let mut logged = None;
+    let warnings = WarnOnce::default();
     while let Some(first) = queue.recv().await {
         let Some(sender) = sender.upgrade() else { return };
         let (snapshot, messages) = gather(first, &mut queue);
@@ -204,12 +210,10 @@ async fn send_queued(sender: Weak<Inner>, to: u64, mut queue: mpsc::Receiver<Mes
             quorum.snapshot_sent(to, delivered);
         }
         match sent {
-            Ok(0) => logged = None,
+            Ok(0) => _ = warnings.ends(),
             Ok(code) => {
-                if logged.replace(code) != Some(code) {
-                    let why = explain(ErrorCode(code));
-                    warn!("Controller {node} refused messages of the metadata quorum: {why}");
-                }
+                let why = explain(ErrorCode(code));
+                warn_once!(warnings, "Controller {node} refused messages of the metadata quorum: {why}");
                 quorum.unreachable(to);
                 // The next answer would be the same for a while.
                 tokio::time::sleep(TIMEOUT).await;

@@ -16,6 +16,7 @@ use ottla_codec::{
     messages::{ApiVersionsRequest, ApiVersionsResponse},
 };
 use ottla_metrics::Channel;
+use ottla_service::Task;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf},
@@ -114,7 +115,7 @@ impl Link {
         let (read, write) = tokio::io::split(stream);
         let read = BufReader::with_capacity(READ, read);
         let reader = Reader { read, max: options.max_response_bytes, pool };
-        tokio::spawn(run(format!("{host}:{port}"), reader, write, queue, closing));
+        Task::start("peer-connection", run(format!("{host}:{port}"), reader, write, queue, closing)).detach();
         let correlation_ids = AtomicI32::new(0);
         let metrics = options.metrics.clone();
         let versions = HashMap::new();

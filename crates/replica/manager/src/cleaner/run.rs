@@ -6,6 +6,7 @@ use ottla_records::{BatchHeader, DEFAULT_RECORD_LIMIT, write_empty};
 use ottla_replica_core::compaction::{
     BatchOutcome, Cleaning, CleaningFacts, Dirtiness, OffsetMap, SegmentFacts, groups,
 };
+use ottla_service::Alarm;
 use ottla_storage::{Fault, Piece, SealedSegment, SegmentRewrite, Transfers};
 use ottla_types::Offset;
 
@@ -13,7 +14,7 @@ use super::{
     Taken, is_full,
     pace::{Pace, Rest},
 };
-use crate::{Replica, load, registry::Registry, worker::Alarm};
+use crate::{Replica, load, registry::Registry};
 
 /// Minimum number of bytes that are read at once. Smaller steps cost three times as much processor time.
 const MIN_STEP: usize = 512 << 10;

@@ -6,6 +6,7 @@ use std::{
 };
 
 use ottla_metadata::Image;
+use ottla_service::spawn_job_on;
 use ottla_types::{LeaderEpoch, NO_LEADER, NodeId, TopicPartition, TopicPartitionId, java_string_hash};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -194,7 +195,7 @@ impl Replication {
 
     /// Wakes an idle worker of the runtime. The one that has watched the sockets may wait for a disk now.
     pub(crate) fn wake_a_worker(&self) {
-        self.parts.get().inspect(|parts| drop(parts.runtime.spawn(async {})));
+        self.parts.get().inspect(|parts| spawn_job_on(&parts.runtime, async {}));
     }
 
     /// Returns a new connection to a broker, and the runtime for its requests.

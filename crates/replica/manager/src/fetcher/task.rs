@@ -97,7 +97,8 @@ impl Task {
         let task = Arc::clone(self);
         let turn = Arc::new(Turn::new());
         *self.turn.lock() = Arc::clone(&turn);
-        runtime.spawn(async move { task.run(&turn).await });
+        let work = async move { task.run(&turn).await.unwrap_or_default() };
+        ottla_service::Task::start_on(runtime, "replica-fetcher", work).detach();
     }
 
     /// Begins a new run if the present one uses this log dir now.

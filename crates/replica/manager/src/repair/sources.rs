@@ -9,6 +9,7 @@ use ottla_codec::messages::{
     fetch_request::{FetchPartition, FetchTopic},
 };
 use ottla_records::batches_lenient;
+use ottla_service::spawn_job_on;
 use ottla_types::{NodeId, Offset};
 use tokio::runtime::Handle;
 
@@ -92,7 +93,7 @@ impl<'a> Sources<'a> {
         let slot = self.links.entry(node).or_insert_with(|| self.parts.replication.link_to(node));
         let (link, runtime) = slot.clone()?;
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
-        runtime.spawn(async move { drop(sender.send(link.fetch(request).await)) });
+        spawn_job_on(&runtime, async move { drop(sender.send(link.fetch(request).await)) });
         let Ok(Ok(response)) = receiver.recv_timeout(TIMEOUT) else {
             slot.take().inspect(|(link, _)| link.close());
             return None;

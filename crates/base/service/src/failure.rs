@@ -1,0 +1,41 @@
+//! Ends the process after a fatal error or a panic. The next start recovers the logs as after a crash.
+
+use std::{backtrace::Backtrace, panic, process, thread, time::Duration};
+
+use tracing::error;
+
+use crate::task::NAME;
+
+/// Longest time for logging a panic. Afterwards the process ends anyway, because its output may be blocked.
+const LOG_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Logs the reason and exits with code 1, as Kafka does. An orderly stop could hang on a failed disk.
+pub fn halt(why: &str) -> ! {
+    error!("{why}");
+    process::exit(1)
+}
+
+/// Makes every later panic end the process with SIGABRT. Nothing unwinds, so the locks of half-changed state
+/// stay locked.
+pub fn abort_on_panic() {
+    let print_to_stderr = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        // The log lines are worth an attempt even if this thread cannot start.
+        let _ = thread::Builder::new().spawn(|| {
+            thread::sleep(LOG_TIMEOUT);
+            process::abort()
+        });
+        // The logger may be off, or may itself have panicked.
+        print_to_stderr(panic);
+        let thread = thread::current();
+        let name = NAME.try_with(|name| *name).ok().or(thread.name()).unwrap_or("A thread");
+        let problem = panic.to_string().replace('\n', " ");
+        error!(
+            "{name} {problem}. The node ends now. Restart it, and report this bug with the following lines"
+        );
+        for line in Backtrace::force_capture().to_string().lines() {
+            error!("{line}");
+        }
+        process::abort()
+    }));
+}

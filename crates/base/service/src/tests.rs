@@ -1,0 +1,93 @@
+//! Tests of stopping, counting and the rule for panics. Each panic happens in a child process.
+
+use std::{fmt::Debug, os::unix::process::ExitStatusExt, process::Command, time::Duration};
+
+use tokio::{runtime::Runtime, sync::oneshot};
+use tracing::{Event, Subscriber, field::Field};
+use tracing_subscriber::{Layer, layer::Context, prelude::*};
+
+use super::*;
+
+/// Environment variable of the process that must end.
+const CHILD: &str = "OTTLA_PANICKING_CHILD";
+
+/// Prints log lines to standard output.
+struct Print;
+
+impl<S: Subscriber> Layer<S> for Print {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        event.record(&mut |_: &Field, value: &dyn Debug| println!("{value:?}"));
+    }
+}
+
+/// Runs this test again in a child process, which calls `bug` and must abort. Returns the child's log.
+fn log_of_child(test: &str, bug: fn()) -> String {
+    if std::env::var_os(CHILD).is_some() {
+        tracing_subscriber::registry().with(Print).init();
+        abort_on_panic();
+        let runtime = Runtime::new().expect("a runtime");
+        let _within = runtime.enter();
+        bug();
+        std::thread::sleep(Duration::from_secs(60));
+        std::process::exit(0);
+    }
+    let child = Command::new(std::env::current_exe().expect("this test"))
+        .args(["--exact", &format!("tests::{test}"), "--nocapture"])
+        .env(CHILD, "1")
+        .output()
+        .expect("runs");
+    assert_eq!(child.status.signal(), Some(6), "SIGABRT: {child:?}");
+    assert!(String::from_utf8_lossy(&child.stderr).contains("a bug"));
+    String::from_utf8_lossy(&child.stdout).into_owned()
+}
+
+#[test]
+fn aborts_when_a_task_panics() {
+    let log = log_of_child("aborts_when_a_task_panics", || {
+        Task::start("timers", async { panic!("a bug") }).detach()
+    });
+    assert!(log.contains("timers panicked at") && log.contains("a bug"), "{log}");
+    assert!(log.contains("   1: "), "no backtrace: {log}");
+}
+
+#[test]
+fn aborts_when_a_thread_panics() {
+    let log = log_of_child("aborts_when_a_thread_panics", || {
+        Worker::default().start("log-retention", || panic!("a bug")).expect("starts");
+    });
+    assert!(log.contains("log-retention panicked at"), "{log}");
+}
+
+#[test]
+fn aborts_when_a_blocking_job_panics() {
+    let log = log_of_child("aborts_when_a_blocking_job_panics", || {
+        tokio::task::spawn_blocking(|| panic!("a bug"));
+    });
+    assert!(log.contains("panicked at"), "{log}");
+}
+
+#[test]
+fn aborts_when_the_log_is_blocked() {
+    let log = log_of_child("aborts_when_the_log_is_blocked", || {
+        std::mem::forget(std::io::stdout().lock());
+        spawn_job(async { panic!("a bug") });
+    });
+    assert!(!log.contains("panicked at"), "{log}");
+}
+
+#[tokio::test]
+async fn stops_and_uncounts_task_when_dropped() {
+    let (mut sender, receiver) = oneshot::channel::<()>();
+    let task = Task::start("dropped", async move { receiver.await.expect("a sender") });
+    assert_eq!(running()["dropped"], 1);
+    drop(task);
+    sender.closed().await;
+    assert_eq!(running()["dropped"], 0);
+}
+
+#[tokio::test]
+async fn runs_task_when_detached() {
+    let (sender, receiver) = oneshot::channel();
+    Task::start("detached", async move { sender.send(7).expect("a receiver") }).detach();
+    assert_eq!(receiver.await, Ok(7));
+}
