@@ -1,6 +1,6 @@
 //! Rules of Java's library that are visible in the output of Kafka's tools.
 
-use ottla_types::{TopicPartition, java_string_hash};
+use ottla_types::{SharedSort as _, TopicPartition, java_string_hash};
 
 use crate::exception::Exception;
 
@@ -22,7 +22,7 @@ pub(crate) fn hash_order<T>(elements: Vec<T>, capacity: usize, hash: impl Fn(&T)
         (hash ^ (hash >> 16)) as usize & (buckets - 1)
     };
     let mut elements = elements;
-    elements.sort_by_key(bucket);
+    elements.shared_sort_by_key(bucket);
     elements
 }
 

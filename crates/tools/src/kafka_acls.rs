@@ -7,7 +7,7 @@ mod wanted;
 use std::io::{self, IsTerminal as _};
 
 use ottla_security_core::Principal;
-use ottla_types::java_string_hash;
+use ottla_types::{SharedSort as _, java_string_hash};
 
 use self::acl::{Acls, LITERAL, PREFIXED, pattern_type_name, show_entries};
 use crate::{
@@ -173,7 +173,7 @@ async fn list(client: &Client, given: &Given, console: &mut Console) -> Result<(
     if principals.is_empty() {
         print(&acls, None, console);
     }
-    principals.sort_by(|a, b| a.as_str().cmp(b.as_str()));
+    principals.shared_sort_by(|a, b| a.as_str().cmp(b.as_str()));
     principals.dedup();
     let hash = |one: &Principal| {
         java_string_hash(one.kind()).wrapping_mul(31).wrapping_add(java_string_hash(one.name()))

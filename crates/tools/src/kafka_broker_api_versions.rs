@@ -6,6 +6,7 @@ use ottla_codec::{
     api::{self, APIS, Api},
     messages::ApiVersionsRequest,
 };
+use ottla_types::CollectTree as _;
 
 use crate::{
     client::{Client, Node, Settings, To, connect},
@@ -54,7 +55,11 @@ async fn print(client: &Client, servers: &str, console: &mut Console) -> Result<
         };
         let answer = client.call(CALL, To::Node(id), request, |_, answer| {
             Exception::check(answer.error_code, None)?;
-            Ok(answer.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect())
+            Ok(answer
+                .api_keys
+                .iter()
+                .map(|api| (api.api_key, (api.min_version, api.max_version)))
+                .collect_tree())
         });
         let answer = answer
             .await
@@ -75,7 +80,7 @@ fn show(versions: &BTreeMap<i16, (i16, i16)>) -> String {
     let missing =
         APIS.iter().filter(|api| api.broker && !versions.contains_key(&api.key)).map(|api| (api.key, None));
     let all: BTreeMap<i16, _> =
-        versions.iter().map(|(key, versions)| (*key, Some(*versions))).chain(missing).collect();
+        versions.iter().map(|(key, versions)| (*key, Some(*versions))).chain(missing).collect_tree();
     let lines: Vec<_> = all.into_iter().map(|(key, versions)| line(key, versions)).collect();
     format!("(\n\t{}\n)", lines.join(",\n\t"))
 }

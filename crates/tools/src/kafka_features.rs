@@ -6,6 +6,7 @@ use ottla_codec::messages::{
     ApiVersionsRequest, UpdateFeaturesRequest, update_features_request::FeatureUpdateKey,
 };
 use ottla_controller_core::{RELEASES, Release, supported_features};
+use ottla_types::{CollectTree as _, SharedSort as _};
 
 use crate::{
     admin::text,
@@ -111,7 +112,7 @@ async fn describe(client: &Client, call: &Call, console: &mut Console) -> Result
         Exception::check(answer.error_code, None).map(|()| answer)
     });
     let mut answer = answer.await.map_err(Exception::in_execution)?;
-    answer.supported_features.sort_by_key(|feature| feature.name.to_string());
+    answer.supported_features.shared_sort_by_key(|feature| feature.name.to_string());
     let epoch = or_dash(Some(answer.finalized_features_epoch).filter(|epoch| *epoch >= 0));
     for feature in &answer.supported_features {
         let name = feature.name.as_str();
@@ -161,7 +162,7 @@ fn levels(call: &Call, console: &mut Console) -> Result<Levels, String> {
         }
         let release = parse_release(name)?;
         let mut levels: Levels =
-            supported_features().iter().map(|range| (range.name.to_string(), 0)).collect();
+            supported_features().iter().map(|range| (range.name.to_string(), 0)).collect_tree();
         levels.extend(release.features());
         levels.insert(KRAFT_VERSION.into(), i16::from(release.level >= DYNAMIC_VOTERS));
         levels.retain(|_, level| *level > 0 || call.command != "upgrade");
@@ -220,11 +221,11 @@ async fn update(client: &Client, call: &Call, levels: &Levels) -> BTreeMap<Strin
             let error = Exception::check(result.error_code, result.error_message.as_deref()).err()?;
             Some((result.feature.to_string(), error))
         });
-        Ok(failed.collect::<BTreeMap<_, _>>())
+        Ok(failed.collect_tree::<BTreeMap<_, _>>())
     });
-    answer
-        .await
-        .unwrap_or_else(|error: Exception| levels.keys().map(|name| (name.clone(), error.clone())).collect())
+    answer.await.unwrap_or_else(|error: Exception| {
+        levels.keys().map(|name| (name.clone(), error.clone())).collect_tree()
+    })
 }
 
 /// Returns the line that tells the outcome for a feature.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs};
 
-use ottla_types::{NodeId, TopicPartition};
+use ottla_types::{NodeId, SharedSort as _, TopicPartition};
 use serde_json::{Map, Value};
 
 use crate::{exception::Exception, java};
@@ -76,7 +76,7 @@ fn parse_elections(text: &str) -> Result<Vec<TopicPartition>, Exception> {
         .get("partitions")
         .ok_or_else(|| wrong("Replica election data is missing \"partitions\" field"))?;
     let mut found: Vec<_> = partitions(list)?.into_iter().map(|(at, _)| at).collect();
-    found.sort();
+    found.shared_sort_by(Ord::cmp);
     let twice: Vec<_> = found.windows(2).filter(|two| two[0] == two[1]).map(|two| two[0].clone()).collect();
     if twice.is_empty() {
         return Ok(found);

@@ -7,6 +7,8 @@
 
 use std::fmt::Write as _;
 
+use ottla_types::SharedSort as _;
+
 use crate::{exception::Exit, hints};
 
 /// A tool with subcommands.
@@ -287,7 +289,7 @@ impl<'a> Parser<'a> {
             _ => {
                 let mut names: Vec<_> =
                     candidates.iter().map(|option| format!("--{}", option.name)).collect();
-                names.sort();
+                names.shared_sort_by(Ord::cmp);
                 let names = names.join(", ");
                 Err(self.wrong(format_args!("ambiguous option: {name} could match {names}")))
             }

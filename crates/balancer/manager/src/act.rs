@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_balancer_core::{Actions, Resource as Owner, Setting};
 use ottla_client::{Client, Election, Error, Kind, Outcomes, Refuse, Resource};
-use ottla_types::ErrorCode;
+use ottla_types::{CollectTree as _, ErrorCode};
 
 /// Codes that need no second attempt. The next survey shows the result.
 const HARMLESS: &[ErrorCode] = &[
@@ -33,7 +33,7 @@ pub async fn act(client: &Client, actions: &Actions) -> Result<(), Error> {
     if !actions.reassignments.is_empty() {
         let wanted =
             actions.reassignments.iter().map(|(at, to)| (at.clone(), to.clone().unwrap_or_default()));
-        let wanted: BTreeMap<_, _> = wanted.collect();
+        let wanted: BTreeMap<_, _> = wanted.collect_tree();
         // A survey that is out of date must neither change the replication factor nor cost in-sync replicas.
         let mut outcomes = client.reassign(&wanted, Refuse::UnsafeCancel).await?;
         // The next survey shows why a cancellation was refused.

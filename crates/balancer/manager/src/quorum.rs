@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ottla_balancer_core::{Quorum, Voter};
 use ottla_client::{Client, Error, Failure as _};
+use ottla_types::SharedSort as _;
 use tokio::time::sleep;
 
 /// Time between two requests.
@@ -48,6 +49,6 @@ fn compare(first: &ottla_client::Quorum, now: &ottla_client::Quorum) -> Quorum {
         }
     });
     let mut voters: Vec<_> = voters.collect();
-    voters.sort_by_key(|voter| voter.id);
+    voters.shared_sort_by_key(|voter| voter.id);
     Quorum { leader: leader.0, voters }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::{join_all, try_join_all};
 use ottla_balancer_core::{Broker, Cluster, Partition, Replica, Throttled, Topic};
 use ottla_client::{Client, Error, Kind, Node, Reassignment, Resource};
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_types::{CollectTree as _, ErrorCode, TopicPartition};
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 /// Number of topics in one request for their configurations.
@@ -83,7 +83,7 @@ impl Survey {
     /// Takes the in-sync sets from newer metadata. They may have changed during the wait for a silent broker,
     /// and decide whether a move may be cancelled.
     fn renew_in_sync(&mut self, newer: &[ottla_client::Topic]) {
-        let newer: BTreeMap<_, _> = newer.iter().map(|topic| (topic.id, &topic.partitions)).collect();
+        let newer: BTreeMap<_, _> = newer.iter().map(|topic| (topic.id, &topic.partitions)).collect_tree();
         for topic in &mut self.cluster.topics {
             let Some(newer) = newer.get(&topic.id) else { continue };
             for (partition, newer) in topic.partitions.iter_mut().zip(*newer) {

@@ -8,7 +8,9 @@ mod error;
 mod first_few;
 mod ids;
 mod internal_topics;
+mod shared_sort;
 mod tls;
+mod warning_limit;
 mod write_mode;
 
 pub use backoff::Backoff;
@@ -22,7 +24,9 @@ pub use internal_topics::{
     METADATA_TOPIC, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
     is_internal_topic,
 };
+pub use shared_sort::{CollectTree, SharedSort};
 pub use tls::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
+pub use warning_limit::{WarnEachMinute, WarnOnce, WarningLimit};
 pub use write_mode::WriteMode;
 
 /// Node id of a broker or controller (`node.id`).

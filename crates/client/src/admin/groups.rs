@@ -13,7 +13,7 @@ use ottla_codec::{
         offset_fetch_request::OffsetFetchRequestGroup,
     },
 };
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_types::{CollectTree as _, ErrorCode, TopicPartition};
 
 use super::{by_topic, text, topic_name};
 use crate::{Action, Client, Error, Node, To};
@@ -289,7 +289,7 @@ impl Client {
                     (at, ErrorCode(partition.error_code))
                 })
             });
-            Ok(results.collect())
+            Ok(results.collect_tree())
         })
         .await
     }

@@ -12,7 +12,7 @@ use ottla_codec::messages::{
     describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup,
     share_group_describe_response::DescribedGroup,
 };
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_types::{CollectTree as _, ErrorCode, TopicPartition};
 
 use super::{by_topic, groups::missing, text, topic_name};
 use crate::{Action, Client, Error, To};
@@ -100,7 +100,7 @@ impl Client {
         };
         self.call("alterShareGroupOffsets", To::Group(id), request, |_, answer| {
             let mut codes: BTreeMap<TopicPartition, i16> =
-                offsets.keys().map(|at| (at.clone(), answer.error_code)).collect();
+                offsets.keys().map(|at| (at.clone(), answer.error_code)).collect_tree();
             for topic in answer.responses.iter().filter(|_| answer.error_code == 0) {
                 for partition in &topic.partitions {
                     let at = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
@@ -139,7 +139,7 @@ impl Client {
                 let error = Error::check(topic.error_code, topic.error_message.as_deref()).err()?;
                 Some((topic.topic_name.to_string(), error))
             });
-            Ok(failed.collect())
+            Ok(failed.collect_tree())
         })
         .await
     }

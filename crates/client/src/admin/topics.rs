@@ -11,7 +11,7 @@ use ottla_codec::messages::{
     describe_topic_partitions_request::{Cursor, TopicRequest},
     metadata_request::MetadataRequestTopic,
 };
-use ottla_types::{ErrorCode, NodeId, TopicId};
+use ottla_types::{ErrorCode, NodeId, SharedSort as _, TopicId};
 
 use super::{ids, topic_name};
 use crate::{Action, Client, Error, Failure, To};
@@ -61,7 +61,7 @@ impl Client {
                 Ok::<_, Error>(from_metadata(answer).into_iter().map(|(_, topic)| topic).collect())
             })
             .await?;
-        topics.sort_by(|a, b| a.name.cmp(&b.name));
+        topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
         Ok(topics)
     }
 
@@ -242,7 +242,7 @@ fn from_metadata(answer: MetadataResponse) -> Vec<(i16, Topic)> {
                 last_known_elr: None,
             })
             .collect();
-        partitions.sort_by_key(|partition| partition.index);
+        partitions.shared_sort_by_key(|partition| partition.index);
         let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
         (
             topic.error_code,

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, net::ToSocketAddrs, str::FromStr, time::Duratio
 use ottla_client::ClientOptions;
 use ottla_config::properties;
 use ottla_net::peer::{Address, PeerOptions};
+use ottla_types::CollectTree as _;
 
 use crate::{console, exception::Exception, options::Given};
 
@@ -39,7 +40,7 @@ impl Settings {
         })?;
         let parsed = properties::parse(&properties::decode(&bytes))
             .map_err(|fault| Exception::illegal_argument(format!("{file}, {fault}")))?;
-        Ok(Self(parsed.into_iter().map(|property| (property.key, property.value)).collect()))
+        Ok(Self(parsed.into_iter().map(|property| (property.key, property.value)).collect_tree()))
     }
 
     /// Sets a value, in place of the one in the file.

@@ -1,6 +1,6 @@
 //! `--delete-offsets`, and the outcome of `--delete`.
 
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_types::{ErrorCode, SharedSort as _, TopicPartition};
 
 use super::{print_error, reset::partitions_of};
 use crate::{
@@ -46,7 +46,7 @@ pub(crate) async fn delete_offsets(
             Err(error) => return Err(error),
         }
     }
-    partitions.sort();
+    partitions.shared_sort_by(Ord::cmp);
     partitions.dedup();
     let outcome = client.delete_offsets(group, &partitions).await.map_err(Exception::from);
     let first = match &outcome {
@@ -63,7 +63,7 @@ pub(crate) async fn delete_offsets(
         results.push((at, error));
     }
     // Kafka's tool compares texts, so partition 10 comes before partition 2.
-    results.sort_by_key(|(at, _)| format!("{}{}", at.topic, at.partition));
+    results.shared_sort_by_key(|(at, _)| format!("{}{}", at.topic, at.partition));
     headline(group, first, console);
     let mut table = Table::new([
         ("TOPIC", Width::AtLeast(15)),

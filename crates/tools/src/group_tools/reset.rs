@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_types::{Clock as _, ErrorCode, SystemClock, TopicPartition};
+use ottla_types::{Clock as _, CollectTree as _, ErrorCode, SystemClock, TopicPartition};
 
 use super::{SCENARIOS, plan, print_error, time};
 use crate::{
@@ -163,7 +163,7 @@ impl Reset<'_> {
         let offsets = match scenario {
             "to-offset" => {
                 let offset: i64 = given.number("to-offset")?.unwrap_or(0);
-                self.within_range(self.partitions.iter().map(|at| (at.clone(), offset)).collect()).await
+                self.within_range(self.partitions.iter().map(|at| (at.clone(), offset)).collect_tree()).await
             }
             "shift-by" => self.shifted().await,
             "to-datetime" => {
@@ -204,7 +204,7 @@ impl Reset<'_> {
     async fn committed(&self) -> Result<Offsets, Exception> {
         let committed = self.client.committed(self.id).await;
         let committed = committed.map_err(|error| Exception::from_future(error).in_runtime())?;
-        Ok(committed.into_iter().filter_map(|(at, committed)| Some((at, committed?.offset))).collect())
+        Ok(committed.into_iter().filter_map(|(at, committed)| Some((at, committed?.offset))).collect_tree())
     }
 
     async fn shifted(&self) -> Result<Offsets, Exception> {
@@ -261,7 +261,7 @@ impl Reset<'_> {
             ));
             (at, limit)
         };
-        Ok(wanted.into_iter().map(clamp).collect())
+        Ok(wanted.into_iter().map(clamp).collect_tree())
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ottla_config::{Scope, table};
 use ottla_controller_core::check_topic_name;
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, SharedSort as _};
 
 use super::entities::singular;
 use crate::{
@@ -56,7 +56,7 @@ pub(super) async fn describe(
             client.configs(&[Resource::new(found, name)], true).await.map_err(Exception::from_future)?;
         let mut entries: Vec<_> = configs.iter().flat_map(|config| &config.0).collect();
         entries.retain(|entry| all || source.is_none_or(|source| entry.config_source == source));
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        entries.shared_sort_by(|a, b| a.name.cmp(&b.name));
         for entry in entries {
             let synonyms: Vec<String> = entry.synonyms.iter().map(show_synonym).collect();
             console.line(format_args!(

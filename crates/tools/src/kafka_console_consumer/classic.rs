@@ -13,7 +13,7 @@ use ottla_codec::{
         sync_group_request::SyncGroupRequestAssignment,
     },
 };
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_types::{CollectTree as _, ErrorCode, SharedSort as _, TopicPartition};
 
 use super::REBALANCE_TIMEOUT;
 use crate::{
@@ -120,7 +120,7 @@ impl<'a> Member<'a> {
             Subscriber { instance, id: member.member_id.to_string(), topics }
         });
         let topics = self.client.topics().await?;
-        let counts = topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len())).collect();
+        let counts = topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len())).collect_tree();
         let mut assignments = Vec::new();
         for (id, partitions) in range(members.collect(), &counts) {
             let topics = by_topic(&partitions).into_iter().map(|(topic, partitions)| {
@@ -213,7 +213,7 @@ struct Subscriber {
 /// Assigns the partitions of each topic in ranges, as Kafka's `RangeAssignor`. Static members come first.
 /// Then the order is that of the ids. The first members get one partition more if the numbers are not even.
 fn range(mut members: Vec<Subscriber>, counts: &BTreeMap<&str, usize>) -> Vec<(String, Vec<TopicPartition>)> {
-    members.sort_by(|a, b| {
+    members.shared_sort_by(|a, b| {
         let key = |one: &Subscriber| (one.instance.is_none(), one.instance.clone(), one.id.clone());
         key(a).cmp(&key(b))
     });

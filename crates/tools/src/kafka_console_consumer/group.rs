@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ottla_types::TopicPartition;
+use ottla_types::{CollectTree as _, TopicPartition};
 use tokio::time::{Instant, timeout};
 
 use super::{
@@ -88,7 +88,7 @@ impl Run<'_> {
                 position.or_else(|| committed.get(at).copied().flatten().map(|found| found.offset))?;
             Some((at.clone(), offset))
         };
-        let mut offsets: BTreeMap<_, _> = partitions.iter().filter_map(known).collect();
+        let mut offsets: BTreeMap<_, _> = partitions.iter().filter_map(known).collect_tree();
         let without: Vec<_> = partitions.into_iter().filter(|at| !offsets.contains_key(at)).collect();
         offsets.extend(self.fetcher.reset(&without).await?);
         self.fetcher.clear();

@@ -9,7 +9,7 @@ use ottla_codec::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
     consumer_group_heartbeat_request::TopicPartitions,
 };
-use ottla_types::{TopicId, TopicPartition};
+use ottla_types::{CollectTree as _, TopicId, TopicPartition};
 
 use super::REBALANCE_TIMEOUT;
 use crate::{
@@ -107,7 +107,7 @@ impl<'a> Member<'a> {
     async fn assigned(&mut self) -> Result<BTreeSet<TopicPartition>, Exception> {
         if self.assignment.iter().any(|(id, _)| !self.names.contains_key(id)) {
             self.names =
-                self.client.topics().await?.into_iter().map(|topic| (topic.id, topic.name)).collect();
+                self.client.topics().await?.into_iter().map(|topic| (topic.id, topic.name)).collect_tree();
         }
         let mut partitions = BTreeSet::new();
         for (id, indexes) in &self.assignment {

@@ -7,7 +7,7 @@ use ottla_codec::messages::{
     share_fetch_response::{AcquiredRecords, PartitionData},
 };
 use ottla_records::{BatchError, batches_lenient};
-use ottla_types::TopicPartition;
+use ottla_types::{SharedSort as _, TopicPartition};
 
 use crate::{
     console_consumers::{Consumed, corrupt},
@@ -53,7 +53,7 @@ impl Outcomes {
         for (at, partition) in partitions {
             let corrupt = |fault: BatchError| corrupt(at, &fault);
             let mut open = partition.acquired_records.clone();
-            open.sort_by_key(|range| std::cmp::Reverse(range.first_offset));
+            open.shared_sort_by_key(|range| std::cmp::Reverse(range.first_offset));
             for batch in batches_lenient(partition.records.clone()) {
                 let batch = batch.map_err(corrupt)?;
                 batch.verify_crc().map_err(corrupt)?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_codec::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use ottla_types::TopicId;
+use ottla_types::{CollectTree as _, TopicId};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -50,7 +50,9 @@ impl<'a> Member<'a> {
                     epoch = answer.member_epoch;
                     if let Some(assignment) = answer.assignment {
                         let topics = assignment.topic_partitions.into_iter();
-                        publish(topics.map(|topic| (TopicId(topic.topic_id), topic.partitions)).collect());
+                        publish(
+                            topics.map(|topic| (TopicId(topic.topic_id), topic.partitions)).collect_tree(),
+                        );
                     }
                     heartbeat_interval(answer.heartbeat_interval_ms)
                 }

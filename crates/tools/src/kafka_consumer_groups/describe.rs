@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_types::TopicPartition;
+use ottla_types::{SharedSort as _, TopicPartition};
 
 use super::group_ids;
 use crate::{
@@ -72,7 +72,7 @@ async fn offset_rows<'a>(client: &Client, group: &'a Group) -> Result<Vec<Row<'a
     let committed = client.committed(&group.id).await.map_err(|error| wrapped(error.into()))?;
     let mut members: Vec<&Member> =
         group.members.iter().filter(|member| !member.assignment.is_empty()).collect();
-    members.sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
+    members.shared_sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
     let mut parts: Vec<(Option<&Member>, Vec<TopicPartition>)> =
         members.into_iter().map(|member| (Some(member), member.assignment.clone())).collect();
     let assigned = |at: &&TopicPartition| parts.iter().any(|(_, partitions)| partitions.contains(at));
@@ -82,7 +82,7 @@ async fn offset_rows<'a>(client: &Client, group: &'a Group) -> Result<Vec<Row<'a
     let ends = ends(client, &all).await.map_err(wrapped)?;
     let mut rows = Vec::new();
     for (member, mut partitions) in parts {
-        partitions.sort();
+        partitions.shared_sort_by(Ord::cmp);
         rows.extend(partitions.into_iter().map(|at| Row {
             committed: committed.get(&at).copied().flatten(),
             end: ends.get(&at).copied(),

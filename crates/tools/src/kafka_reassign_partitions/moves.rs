@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use ottla_types::CollectTree as _;
+
 use super::{
     commas, failed,
     log_dirs::{self, Places},
@@ -136,7 +138,7 @@ pub(super) async fn cancel(client: &Client, given: &Given, console: &mut Console
     if running.is_empty() {
         console.line("None of the specified partition reassignments are active.");
     } else {
-        let cancelled: Assignment = running.into_keys().map(|at| (at, Vec::new())).collect();
+        let cancelled: Assignment = running.into_keys().map(|at| (at, Vec::new())).collect_tree();
         let errors = requests::reassign(client, &cancelled, false).await;
         if !errors.is_empty() {
             let s = plural(errors.len());
@@ -152,7 +154,7 @@ pub(super) async fn cancel(client: &Client, given: &Given, console: &mut Console
     console.flush();
     // A move to the current log dir ends the copy.
     let Places { current, future } = Places::of(client, plan.dirs.keys()).await?;
-    let back: Dirs = current.into_iter().filter(|(replica, _)| future.contains_key(replica)).collect();
+    let back: Dirs = current.into_iter().filter(|(replica, _)| future.contains_key(replica)).collect_tree();
     if back.is_empty() {
         // Kafka's tool does not end this line.
         console.bytes(b"None of the specified partition moves are active.");

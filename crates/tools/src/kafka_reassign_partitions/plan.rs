@@ -7,7 +7,7 @@ use std::{
 
 use ottla_client::text;
 use ottla_codec::persisted::json::Json;
-use ottla_types::{NodeId, TopicPartition};
+use ottla_types::{CollectTree as _, NodeId, TopicPartition};
 
 use super::{PLAN, commas, failed};
 use crate::{
@@ -74,7 +74,7 @@ impl Plan {
 
     /// Returns the wanted replicas. The last entry of a partition counts.
     pub(super) fn assignment(&self) -> Assignment {
-        self.targets.iter().map(|target| (target.at.clone(), target.replicas.clone())).collect()
+        self.targets.iter().map(|target| (target.at.clone(), target.replicas.clone())).collect_tree()
     }
 
     /// Checks that the plan can be started.
@@ -111,7 +111,7 @@ impl Plan {
 /// Returns the elements that occur more than once, in the order of a Java `HashSet`.
 pub(super) fn repeated<T: Ord + Copy>(all: impl IntoIterator<Item = T>, hash: impl Fn(&T) -> i32) -> Vec<T> {
     let mut seen = BTreeSet::new();
-    let twice: BTreeSet<T> = all.into_iter().filter(|one| !seen.insert(*one)).collect();
+    let twice: BTreeSet<T> = all.into_iter().filter(|one| !seen.insert(*one)).collect_tree();
     java::hash_order(twice.into_iter().collect(), java::DEFAULT_CAPACITY, hash)
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
 use ottla_client::{Error, Reassignment, Refuse};
-use ottla_types::{ErrorCode, NodeId, TopicPartition};
+use ottla_types::{CollectTree as _, ErrorCode, NodeId, TopicPartition};
 
 use super::plan::Assignment;
 use crate::{client::Client, exception::Exception};
@@ -76,6 +76,7 @@ pub(super) async fn reassign(client: &Client, wanted: &Assignment, same_factor: 
     let for_all = |error: Error| wanted.keys().map(|at| (at.clone(), Err(error.clone()))).collect();
     let refuse = if same_factor { Refuse::OtherFactor } else { Refuse::Invalid };
     let outcomes = client.reassign(wanted, refuse).await.unwrap_or_else(for_all);
-    let errors: BTreeMap<_, _> = outcomes.into_iter().filter_map(|(at, it)| Some((at, it.err()?))).collect();
+    let errors: BTreeMap<_, _> =
+        outcomes.into_iter().filter_map(|(at, it)| Some((at, it.err()?))).collect_tree();
     errors.into_iter().map(|(at, error)| format!("{at}: {}", Exception::from(error))).collect()
 }

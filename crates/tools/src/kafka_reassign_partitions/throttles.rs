@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::{ConfigChange, Kind, Resource};
-use ottla_types::{NodeId, TopicPartition, java_string_hash};
+use ottla_types::{CollectTree as _, NodeId, TopicPartition, java_string_hash};
 
 use super::{
     commas,
@@ -52,7 +52,7 @@ fn lists<'a>(sides: &BTreeMap<&'a TopicPartition, Sides>) -> BTreeMap<&'a str, [
             list.extend(brokers.iter().map(|broker| format!("{}:{broker}", at.partition)));
         }
     }
-    topics.into_iter().map(|(topic, lists)| (topic, lists.map(commas))).collect()
+    topics.into_iter().map(|(topic, lists)| (topic, lists.map(commas))).collect_tree()
 }
 
 /// Limits running and wanted moves between brokers to `rate` bytes per second. `now` has today's replicas.
@@ -72,7 +72,7 @@ pub(super) async fn limit_brokers(
         (Resource::new(Kind::Topic, topic), values.collect())
     });
     apply(client, topics.collect()).await?;
-    let brokers: BTreeSet<_> = sides.values().flatten().flatten().collect();
+    let brokers: BTreeSet<_> = sides.values().flatten().flatten().collect_tree();
     apply(client, changes(Kind::Broker, brokers, &RATES, Some(rate))).await
 }
 

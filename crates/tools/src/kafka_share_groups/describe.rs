@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_codec::messages::share_group_describe_response::Member;
-use ottla_types::TopicPartition;
+use ottla_types::{SharedSort as _, TopicPartition};
 
 use super::SHARE;
 use crate::{
@@ -104,7 +104,7 @@ fn members(id: &str, group: &ShareGroup, verbose: bool) -> Table {
     columns.push(("ASSIGNMENT", Width::Open));
     let mut table = Table::new(columns);
     let mut members: Vec<&Member> = group.members.iter().collect();
-    members.sort_by_key(|member| member.member_id.to_string());
+    members.shared_sort_by_key(|member| member.member_id.to_string());
     for member in members {
         let count: usize =
             member.assignment.topic_partitions.iter().map(|topic| topic.partitions.len()).sum();
@@ -130,6 +130,6 @@ fn assignment(member: &Member) -> String {
         partitions.sort_unstable();
         texts.push(format!("{}:{}", topic.topic_name.as_str(), java::join(&partitions, ",")));
     }
-    texts.sort();
+    texts.shared_sort_by(Ord::cmp);
     texts.join(";")
 }

@@ -10,7 +10,7 @@ use ottla_codec::{
     messages::{OttlaConsoleResponse, OttlaReportRequest},
 };
 use ottla_metrics::report::Report;
-use ottla_types::{ErrorCode, NodeId, TopicPartition};
+use ottla_types::{CollectTree as _, ErrorCode, NodeId, SharedSort as _, TopicPartition};
 
 use crate::{
     html::{self, Tone},
@@ -56,13 +56,13 @@ pub(crate) async fn ask_all<R: Request, T>(
     read: impl Fn(R::Response) -> Option<T>,
 ) -> Result<Answers<T>> {
     let mut nodes = client.cluster_with_fenced().await?.nodes;
-    nodes.sort_by_key(|node| node.id);
+    nodes.shared_sort_by_key(|node| node.id);
     let asked = nodes.iter().filter(|node| !node.fenced).map(async |node| {
         let answer =
             client.once("console", To::Node(node.id), ottla_balancer_manager::CALL_TIMEOUT, &request).await;
         Some((node.id, read(answer.ok()?.1)?))
     });
-    let by_node = join_all(asked).await.into_iter().flatten().collect();
+    let by_node = join_all(asked).await.into_iter().flatten().collect_tree();
     Ok(Answers { nodes, by_node })
 }
 
@@ -105,14 +105,14 @@ pub(crate) fn leaders<'a>(topics: impl IntoIterator<Item = &'a Topic>) -> Leader
     let of_topic = |topic: &'a Topic| {
         topic.partitions.iter().map(|one| (TopicPartition::new(topic.name.as_str(), one.index), one.leader))
     };
-    topics.into_iter().flat_map(of_topic).collect()
+    topics.into_iter().flat_map(of_topic).collect_tree()
 }
 
 /// Returns the leaders of these partitions. Omits partitions that are deleted or hidden.
 pub(crate) async fn leaders_of(client: &Client, partitions: &[TopicPartition]) -> Result<Leaders> {
     let names: Vec<&str> = ottla_client::by_topic(partitions).into_keys().collect();
     let all = leaders(client.named_topics(&names).await?.iter().flatten());
-    Ok(partitions.iter().filter_map(|at| Some((at.clone(), *all.get(at)?))).collect())
+    Ok(partitions.iter().filter_map(|at| Some((at.clone(), *all.get(at)?))).collect_tree())
 }
 
 /// Asks the leaders for offsets. Omits partitions without an answer.
@@ -122,7 +122,7 @@ pub(crate) async fn offsets(client: &Client, leaders: &Leaders, spec: Spec) -> B
         by_leader.entry(*leader).or_default().push(at.clone());
     }
     let asked = by_leader.iter().map(|(leader, partitions)| client.offsets_at(*leader, partitions, spec));
-    join_all(asked).await.into_iter().flatten().flatten().collect()
+    join_all(asked).await.into_iter().flatten().flatten().collect_tree()
 }
 
 /// Returns the offsets that each partition has. Omits partitions without an answer.
@@ -135,5 +135,5 @@ pub(crate) async fn ranges(
     starts
         .into_iter()
         .filter_map(|(at, start)| ends.get(&at).map(|end| (at, start..start.max(*end))))
-        .collect()
+        .collect_tree()
 }

@@ -9,6 +9,7 @@ pub(crate) use fetch::{Fate, Source};
 use futures::{StreamExt as _, stream};
 use memchr::memmem::Finder;
 use ottla_records::RecordView;
+use ottla_types::SharedSort as _;
 
 use crate::{
     html::ROWS,
@@ -197,7 +198,7 @@ pub(crate) async fn search(
         rows.extend(readers[turn].rows.drain(..));
         readers.rotate_left(turn + 1);
     }
-    rows.sort_by_key(|row| (row.timestamp, row.offset));
+    rows.shared_sort_by_key(|row| (row.timestamp, row.offset));
     if readers.first().is_some_and(|reader| reader.is_backward) {
         rows.reverse();
     }

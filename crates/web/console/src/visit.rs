@@ -12,7 +12,7 @@ use maud::Markup;
 use ottla_client::{Client, ClientOptions, Error, Failure, PeerOptions, text};
 use ottla_codec::messages::OttlaActAsRequest;
 use ottla_security_core::Principal;
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, SharedSort as _};
 
 use crate::{Shared, html};
 
@@ -216,7 +216,7 @@ impl Visit {
         let own_id = self.shared.config().node_id;
         let image = parts.image.get();
         let mut brokers: Vec<_> = image.brokers.values().collect();
-        brokers.sort_by_key(|broker| (broker.id != own_id, broker.fenced));
+        brokers.shared_sort_by_key(|broker| (broker.id != own_id, broker.fenced));
         // A controller's file may name another protocol, and send a password without TLS.
         let own = self.shared.config().listeners.protocol(&parts.listener);
         let own =

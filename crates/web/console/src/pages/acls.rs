@@ -7,6 +7,7 @@ use ottla_security_core::{
     Principal,
     acl::{Operation, Resource, ResourceKind, Rule},
 };
+use ottla_types::SharedSort as _;
 
 use crate::{
     change::Change,
@@ -153,7 +154,7 @@ async fn describe(client: &Client) -> Result<Vec<Acl>> {
             host: it.host.to_string(),
         }));
     }
-    acls.sort();
+    acls.shared_sort_by(Ord::cmp);
     Ok(acls)
 }
 

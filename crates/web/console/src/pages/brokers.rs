@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use ottla_balancer_core::Load;
 use ottla_client::{Client, Error, Quorum};
 use ottla_metrics::report::{Report, part};
-use ottla_types::NodeId;
+use ottla_types::{CollectTree as _, NodeId, SharedSort as _};
 
 use super::{balance, problems};
 use crate::{
@@ -55,7 +55,7 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
 fn loads(any: &Report, reports: &Answers<Report>) -> BTreeMap<NodeId, Load> {
     let shares =
         any.shares.iter().map(|&(id, replicas, leaders)| (id, Load { replicas, leaders, ..Load::default() }));
-    let mut loads: BTreeMap<NodeId, Load> = shares.collect();
+    let mut loads: BTreeMap<NodeId, Load> = shares.collect_tree();
     for (id, report) in &reports.by_node {
         let load = loads.entry(*id).or_default();
         load.bytes = report.topics.iter().map(|topic| topic.bytes).sum();
@@ -126,7 +126,7 @@ fn disks(reports: &Answers<Report>) -> Markup {
 fn voters(quorum: &Quorum) -> Markup {
     let late: Vec<_> = problems::late_voters(quorum).collect();
     let mut voters: Vec<_> = quorum.state.current_voters.iter().collect();
-    voters.sort_by_key(|voter| voter.replica_id.0);
+    voters.shared_sort_by_key(|voter| voter.replica_id.0);
     let rows = html! {
         @for voter in voters {
             tr {

@@ -4,6 +4,7 @@ use maud::{Markup, html};
 use ottla_client::{Kind, Resource};
 use ottla_codec::messages::describe_configs_response::DescribeConfigsResourceResult as Entry;
 use ottla_config::{Key, Scope, Update, table};
+use ottla_types::SharedSort as _;
 
 use super::{group, topics};
 use crate::{
@@ -74,7 +75,7 @@ async fn show(visit: &Visit, owner: &Owner<'_>, head: Markup) -> Result<Reply> {
     }
     let matches = html::matcher(visit);
     entries.retain(|entry| matches(&entry.name) || owner.key(entry).is_some_and(|key| matches(key.doc)));
-    entries.sort_by_key(|entry| {
+    entries.shared_sort_by_key(|entry| {
         (entry.config_source != owner.source, entry.config_source == 5, entry.name.to_string())
     });
     let (shown, pages) = html::pages(visit, entries.len());

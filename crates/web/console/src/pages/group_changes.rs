@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 use ottla_client::{Spec, by_topic};
-use ottla_types::TopicPartition;
+use ottla_types::{CollectTree as _, TopicPartition};
 
 use super::group::{Facts, Position};
 use crate::{
@@ -82,8 +82,8 @@ async fn plan(visit: &Visit, facts: &Facts) -> Result<BTreeMap<TopicPartition, i
     if chosen.is_empty() {
         return Err(Fault::invalid("The group has no offset in such a partition. Choose another one."));
     }
-    let leaders = chosen.iter().map(|it| (it.at.clone(), it.leader)).collect();
-    let everywhere = |offset: i64| chosen.iter().map(|it| (it.at.clone(), offset)).collect();
+    let leaders = chosen.iter().map(|it| (it.at.clone(), it.leader)).collect_tree();
+    let everywhere = |offset: i64| chosen.iter().map(|it| (it.at.clone(), offset)).collect_tree();
     let wanted: BTreeMap<TopicPartition, i64> = match visit.or("to", "earliest") {
         "earliest" | "latest" if !visit.text("at").trim().is_empty() => {
             return Err(Fault::invalid(

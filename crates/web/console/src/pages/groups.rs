@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 use ottla_metrics::report::{GroupLag, Report, part};
+use ottla_types::{CollectTree as _, SharedSort as _};
 
 use crate::{
     cluster::{self, Answers},
@@ -26,7 +27,8 @@ pub(crate) fn all<'a>(reports: &'a Answers<Report>) -> Vec<Listed<'a>> {
             group.topics.iter().map(|(topic, lag)| (topic.as_str(), *lag)).unzip();
         (group.id.as_str(), Listed { group, topics, lag: lags.into_iter().fold(0, i64::saturating_add) })
     };
-    let mut groups: BTreeMap<_, _> = reports.all().flat_map(|report| &report.groups).map(listed).collect();
+    let mut groups: BTreeMap<_, _> =
+        reports.all().flat_map(|report| &report.groups).map(listed).collect_tree();
     for queue in reports.all().flat_map(|report| &report.queues) {
         if let Some(listed) = groups.get_mut(queue.group.as_str()) {
             listed.topics.insert(&queue.topic);
@@ -34,7 +36,7 @@ pub(crate) fn all<'a>(reports: &'a Answers<Report>) -> Vec<Listed<'a>> {
         }
     }
     let mut groups: Vec<_> = groups.into_values().collect();
-    groups.sort_by_key(|listed| std::cmp::Reverse(listed.lag));
+    groups.shared_sort_by_key(|listed| std::cmp::Reverse(listed.lag));
     groups
 }
 

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use ottla_client::{Error, Failure as _, Quorum};
 use ottla_metrics::report::{Disk, Report, TopicState};
-use ottla_types::NodeId;
+use ottla_types::{NodeId, SharedSort as _};
 
 use crate::{
     cluster::Answers,
@@ -63,7 +63,7 @@ pub(crate) fn find(
         }));
         found.extend(report.disks.iter().filter_map(|disk| of_disk(*id, disk)));
     }
-    found.sort_by_key(|problem| problem.tone);
+    found.shared_sort_by_key(|problem| problem.tone);
     found
 }
 

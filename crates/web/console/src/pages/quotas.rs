@@ -3,6 +3,7 @@
 use maud::html;
 use ottla_client::text;
 use ottla_codec::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use ottla_types::SharedSort as _;
 
 use super::acls::head;
 use crate::{
@@ -35,7 +36,7 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
             .collect();
         quotas.extend(entry.values.iter().map(|it| (entity.clone(), it.key.as_str(), it.value.to_string())));
     }
-    quotas.sort();
+    quotas.shared_sort_by(Ord::cmp);
     let (shown, pages) = html::pages(visit, quotas.len());
     let rows = html! {
         @for (entity, key, value) in &quotas[shown] {

@@ -8,6 +8,7 @@ use std::{
 use maud::{Markup, html};
 use memchr::memmem::Finder;
 use ottla_client::Spec;
+use ottla_types::{CollectTree as _, SharedSort as _};
 
 use super::topics;
 use crate::{
@@ -50,7 +51,7 @@ async fn choose(visit: &Visit) -> Result<Chosen<'_>> {
             (Source { client, topic, partition: at.partition, leader: *leaders.get(&at)? }, range),
         ))
     });
-    Ok(Chosen { spans: spans.collect(), leaders })
+    Ok(Chosen { spans: spans.collect_tree(), leaders })
 }
 
 /// Writes the offsets that are left of each partition, as `partition.start.end`, for the link to the next
@@ -158,7 +159,7 @@ async fn results(visit: &Visit) -> Result<Markup> {
     let faults = faults(&chosen, &readers)?;
     // Partitions that cannot be read now stay in the cursor, behind the others.
     readers.retain(|reader| !reader.left().is_empty());
-    readers.sort_by_key(|reader| reader.fault.is_some());
+    readers.shared_sort_by_key(|reader| reader.fault.is_some());
     let cursor =
         write_cursor(readers.iter().map(|reader| (reader.source.partition, reader.left())).chain(silent));
     let next =
@@ -208,7 +209,7 @@ fn faults(chosen: &Chosen<'_>, readers: &[Reader<'_>]) -> Result<Markup> {
 }
 
 fn tail_url(visit: &Visit, chosen: &Chosen<'_>) -> String {
-    let mut seen: BTreeMap<i32, Range<i64>> = read_cursor(visit.text("cursor")).collect();
+    let mut seen: BTreeMap<i32, Range<i64>> = read_cursor(visit.text("cursor")).collect_tree();
     seen.extend(chosen.spans.iter().map(|(partition, (_, has))| (*partition, has.end..has.end)));
     let cursor = write_cursor(seen.into_iter());
     html::url(

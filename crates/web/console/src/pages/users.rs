@@ -7,6 +7,7 @@ use ottla_codec::messages::{
     alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion},
 };
 use ottla_security_core::sasl::scram::{Hash, MIN_ITERATIONS};
+use ottla_types::SharedSort as _;
 
 use super::acls::head;
 use crate::{
@@ -30,7 +31,7 @@ async fn describe(client: &Client) -> Result<Vec<(String, &'static str)>> {
             .filter(|(_, hash)| user.credential_infos.iter().any(|it| it.mechanism == hash.id()));
         users.extend(own.map(|(name, _)| (user.user.to_string(), *name)));
     }
-    users.sort();
+    users.shared_sort_by(Ord::cmp);
     Ok(users)
 }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use ottla_client::{Client, Error};
 use ottla_metrics::report::{GroupLag, Report, part};
-use ottla_types::{NodeId, TopicPartition};
+use ottla_types::{CollectTree as _, NodeId, SharedSort as _, TopicPartition};
 
 use crate::{
     cluster::{self, Answers},
@@ -61,13 +61,13 @@ impl Facts {
                 .await?
                 .into_iter()
                 .map(|(at, it)| (at, (it.start_offset, it.lag)))
-                .collect(),
+                .collect_tree(),
             _ => client
                 .committed(id)
                 .await?
                 .into_iter()
                 .map(|(at, it)| (at, (it.map(|it| it.offset), None)))
-                .collect(),
+                .collect_tree(),
         };
         members
             .iter()
@@ -82,7 +82,7 @@ impl Facts {
             Position { at, leader, next, offsets, lag }
         };
         let mut positions: Vec<_> = leaders.into_iter().map(position).collect();
-        positions.sort_by_key(|position| std::cmp::Reverse(position.lag));
+        positions.shared_sort_by_key(|position| std::cmp::Reverse(position.lag));
         Ok(Self { listed, reports, members, positions })
     }
 
