@@ -4,8 +4,8 @@
 //! fetches and acknowledgements.
 
 use ottla_replica_core::{
-    Admitted, Effects, EpochEnd, Event, FetchPosition, FollowerFetch, IsrProposal, Origin, Partition, Role,
-    Rules, View, WaitingAcks, recovery::Epochs,
+    Admitted, Effects, EpochEnd, Event, FetchPosition, FollowerFetch, IsrProposal, Origin, Partition,
+    ProducerTable, RemoteHead, ReplicaLog, Role, Rules, View, WaitingAcks, recovery::Epochs,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, TopicPartitionId};
 
@@ -110,11 +110,7 @@ impl Replica {
         let mut effects = Effects::default();
         let is_repair = matches!(event, Event::StartOver);
         self.partition.on(env.now, event, &mut effects);
-        if let Some(at) = effects.start_over_at.take_if(|_| is_repair) {
-            env.note(Note::StartedOver { tp: self.tp });
-            self.start_over(log, at, &mut effects);
-        }
-        self.perform(env, log, &mut effects);
+        self.perform(env, log, &mut effects, is_repair);
         if let Some(epoch) = self.leads()
             && before != Some(epoch)
         {
@@ -128,41 +124,22 @@ impl Replica {
         effects.propose_isr
     }
 
-    fn perform(&mut self, env: &mut Env<'_>, log: &mut Log, effects: &mut Effects) {
-        if let Some(end) = effects.truncate_to {
-            env.note(Note::Truncated { tp: self.tp, epoch: self.epoch(), removed: log.entries_from(end) });
-            log.truncate_to(end);
-            let producers = Box::new(log.producers());
-            self.partition.on(Millis(0), Event::Truncated { end, producers }, effects);
+    /// Tells the oracles of the records that go, and lets the core change the log.
+    fn perform(&mut self, env: &mut Env<'_>, log: &mut Log, effects: &mut Effects, is_repair: bool) {
+        let cuts = effects.truncate_to.is_some() || effects.start_over_at.is_some();
+        if cuts && is_repair {
+            env.note(Note::StartedOver { tp: self.tp });
+        } else if cuts {
+            let removed = log.entries_from(effects.truncate_to.unwrap_or(0));
+            env.note(Note::Truncated { tp: self.tp, epoch: self.epoch(), removed });
+        }
+        if let Some(history) = &effects.store_history {
+            self.history.clone_from(history);
+        }
+        self.partition.perform(log, effects);
+        if cuts {
             self.seen_high_watermark = self.seen_high_watermark.min(self.partition.high_watermark());
         }
-        if let Some(at) = effects.start_over_at {
-            env.note(Note::Truncated { tp: self.tp, epoch: self.epoch(), removed: log.entries_from(0) });
-            self.start_over(log, at, effects);
-        }
-        if let Some(head) = effects.start_from.take() {
-            log.start_from(&head);
-            self.partition.on(Millis(0), Event::StartedFrom(head), effects);
-        }
-        if let Some((epoch, start)) = effects.assign_epoch {
-            log.assign_epoch(epoch, start);
-        }
-        if let Some(to) = effects.advance_log_start {
-            log.advance_start(to);
-            self.partition.on(Millis(0), Event::LogStartMoved { to }, effects);
-        }
-        if let Some(history) = effects.store_history.take() {
-            (self.history, log.history) = (history.clone(), history);
-        }
-        if effects.store_loss {
-            log.loss = self.partition.loss();
-        }
-    }
-
-    fn start_over(&mut self, log: &mut Log, at: Offset, effects: &mut Effects) {
-        log.start_over_at(at);
-        self.partition.on(Millis(0), Event::StartedOver { at }, effects);
-        self.seen_high_watermark = self.seen_high_watermark.min(at);
     }
 
     /// Deletes the records before `to`, like `Replica::advance_log_start` of `ottla-replica-manager`.
@@ -175,7 +152,7 @@ impl Replica {
     ) {
         env.note(Note::Deletes { tp: self.tp, epoch: self.epoch(), to });
         let mut effects = Effects { advance_log_start: Some(to), ..Effects::default() };
-        self.perform(env, log, &mut effects);
+        self.perform(env, log, &mut effects, false);
         self.publish(env, log, &effects, done);
     }
 
@@ -415,7 +392,7 @@ impl Replica {
                 let is_taken = self.partition.may_start_over(facts.last_offset, leader_start);
                 assert!(is_taken, "node {} refuses the batch {facts:?} of {:?}", env.node, self.tp);
                 effects.start_over_at = Some(facts.base_offset);
-                self.perform(env, log, &mut effects);
+                self.perform(env, log, &mut effects, false);
             }
             let transaction_end = batch.end();
             log.append(batch);
@@ -423,5 +400,40 @@ impl Replica {
             self.partition.replicated(env.wall, &facts, leader_epoch, transaction_end, &mut effects);
             self.publish(env, log, &effects, done);
         }
+    }
+}
+
+impl ReplicaLog for Log {
+    fn truncate_to(&mut self, _: &Partition, end: Offset) -> Option<ProducerTable> {
+        self.truncate_to(end);
+        Some(self.producers())
+    }
+
+    fn start_over_at(&mut self, partition: &Partition, at: Offset) -> Option<()> {
+        self.store_loss(partition);
+        self.start_over_at(at);
+        Some(())
+    }
+
+    fn start_from(&mut self, head: &RemoteHead) -> Option<()> {
+        self.start_from(head);
+        Some(())
+    }
+
+    fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
+        self.assign_epoch(epoch, start);
+    }
+
+    fn advance_start(&mut self, _: &Partition, to: Offset) -> Option<()> {
+        self.advance_start(to);
+        Some(())
+    }
+
+    fn store_history(&mut self, history: Epochs) {
+        self.history = history;
+    }
+
+    fn store_loss(&mut self, partition: &Partition) {
+        self.loss = partition.loss();
     }
 }

@@ -9,6 +9,7 @@ mod epochs;
 pub mod fetcher;
 mod machine;
 mod on_demand;
+mod perform;
 mod producers;
 pub mod recovery;
 pub mod repair;
@@ -21,13 +22,14 @@ mod view;
 pub use acks::WaitingAcks;
 pub use epochs::{EpochEnd, LeaderEpochs};
 pub use machine::{Admitted, AppendRefusal, Effects, Event, Partition, Role, Rules};
+pub use perform::ReplicaLog;
 pub use producers::{
     AbortedTransaction, BatchInfo, Marker, Origin, ProducerRefusal, ProducerState, ProducerTable,
     SnapshotError, TransactionEnd, Verdict, next_sequence,
 };
 pub use replication::{
-    BrokerRegistration, Brokers, FollowerFetch, IsrAnswer, IsrProposal, LeaderTerm, NO_BROKER_EPOCH,
-    RemoteReplica,
+    BrokerRegistration, Brokers, FollowerFetch, IsrAnswer, IsrOutcome, IsrProposal, LeaderTerm,
+    NO_BROKER_EPOCH, RemoteReplica,
 };
 pub use tiers::{Lineage, RemoteHead};
 pub use verifications::Verifications;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset};
 
 use crate::Rules;
 
@@ -112,6 +112,36 @@ pub enum IsrAnswer {
     /// The controller has refused the proposal, and the previous in-sync set is still valid
     /// (`INELIGIBLE_REPLICA`, `OPERATION_NOT_ATTEMPTED`). The leader may propose the set again later.
     Refused,
+}
+
+/// The meaning of one partition of an AlterPartition response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum IsrOutcome {
+    /// The leader gets this answer.
+    Answered(IsrAnswer),
+    /// The proposal must be sent again.
+    Retry,
+    /// The metadata of this broker or of the controller is out of date. The next image has the in-sync set.
+    Dropped,
+}
+
+impl IsrOutcome {
+    /// Interprets the fields of the response.
+    pub fn of(error: ErrorCode, leader_epoch: LeaderEpoch, partition_epoch: i32, isr: Vec<NodeId>) -> Self {
+        match error {
+            ErrorCode::NONE => Self::Answered(IsrAnswer::Decided { leader_epoch, partition_epoch, isr }),
+            ErrorCode::INELIGIBLE_REPLICA | ErrorCode::OPERATION_NOT_ATTEMPTED => {
+                Self::Answered(IsrAnswer::Refused)
+            }
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+            | ErrorCode::UNKNOWN_TOPIC_ID
+            | ErrorCode::FENCED_LEADER_EPOCH
+            | ErrorCode::INVALID_UPDATE_VERSION
+            | ErrorCode::INVALID_REQUEST
+            | ErrorCode::NEW_LEADER_ELECTED => Self::Dropped,
+            _ => Self::Retry,
+        }
+    }
 }
 
 /// The fields of a follower's Fetch request that the leader needs.

@@ -153,7 +153,6 @@ impl Replica {
             owned.partition.on(now, Event::LeaderAnswered, &mut effects);
             if effects.truncate_to.is_some() || effects.start_over_at.is_some() {
                 self.perform(owned, &mut effects);
-                (effects.truncate_to, effects.start_over_at) = (None, None);
                 if owned.partition.log_end() != sent.offset {
                     return Ok((Err(FollowError::OutOfDate), self.publish(owned, &effects), 0));
                 }
@@ -227,7 +226,6 @@ impl Replica {
             }
             effects.start_over_at = Some(base);
             self.perform(owned, effects);
-            effects.start_over_at = None;
             if owned.partition.log_end() != base {
                 // The log could not be cleared, probably because file descriptors ran out. The fetcher
                 // retries.

@@ -8,7 +8,7 @@ use ottla_codec::messages::{
     alter_partition_response,
 };
 use ottla_controller_core::{Answer, Command};
-use ottla_replica_core::{Event, IsrAnswer, IsrProposal};
+use ottla_replica_core::{Event, IsrAnswer, IsrOutcome, IsrProposal};
 use ottla_types::{ErrorCode, Millis, NodeId, TopicId, TopicPartitionId};
 
 use super::{Broker, Life, REQUEST_TIMEOUT_MS};
@@ -131,20 +131,16 @@ impl Broker {
             let Some(asked) = asked.get(&tp).cloned() else { continue };
             let code = ErrorCode(reported.error_code);
             let forget = env.has(Fault::ForgetProposal) && code != ErrorCode::NONE;
-            let answer = match code {
-                ErrorCode::NONE => IsrAnswer::Decided {
-                    leader_epoch: reported.leader_epoch,
-                    partition_epoch: reported.partition_epoch,
-                    isr: reported.isr.iter().map(|id| id.0).collect(),
-                },
-                ErrorCode::INELIGIBLE_REPLICA | ErrorCode::OPERATION_NOT_ATTEMPTED => IsrAnswer::Refused,
+            let isr = reported.isr.iter().map(|id| id.0).collect();
+            let answer = match IsrOutcome::of(code, reported.leader_epoch, reported.partition_epoch, isr) {
+                IsrOutcome::Answered(answer) => answer,
                 _ if forget => IsrAnswer::Refused,
-                ErrorCode::NOT_CONTROLLER => {
+                IsrOutcome::Retry => {
                     self.proposals.entry(tp).or_insert(asked);
                     self.alter_retry = env.now.plus(50);
                     continue;
                 }
-                _ => continue,
+                IsrOutcome::Dropped => continue,
             };
             let event = Event::IsrAnswered { asked, answer };
             self.with_replica(env, disk, tp, |replica, env, log, done| replica.on(env, log, event, done));

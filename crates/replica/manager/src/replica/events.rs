@@ -3,13 +3,16 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use ottla_config::AcksAllFsync;
-use ottla_replica_core::{Effects, Event, FollowerFetch, Partition, Role, View};
+use ottla_replica_core::{
+    Effects, Event, FollowerFetch, Partition, ProducerTable, RemoteHead, ReplicaLog, Role, View,
+    recovery::Epochs,
+};
 use ottla_storage::Log;
-use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, SHARE_STATE_TOPIC};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, Offset, SHARE_STATE_TOPIC};
 use parking_lot::MutexGuard;
 
 use super::{Owned, Replica, waiting::Wakeup};
-use crate::load;
+use crate::{future::FutureLog, load};
 
 impl Replica {
     /// Applies an event. True if the leader proposes another in-sync set.
@@ -85,87 +88,8 @@ impl Replica {
     pub(crate) fn perform(&self, owned: &mut Owned, effects: &mut Effects) {
         let Some(log) = &mut owned.log else { return };
         let future = owned.future.as_deref();
-        if let Some(end) = effects.truncate_to {
-            let before = owned.partition.log_end();
-            let high_watermark = owned.partition.high_watermark();
-            let has_hole = owned.partition.loss().is_some_and(|loss| loss.hole.is_some());
-            let why = if has_hole { "later records follow a hole" } else { "the leader's history differs" };
-            // The histories may differ only in an epoch without records.
-            if end < before {
-                tracing::info!("{}: truncated from {before} to {end}: {why}", self.name);
-            }
-            if end < high_watermark && !has_hole {
-                tracing::warn!("{}: truncated below the high watermark {high_watermark}", self.name);
-            }
-            if self.on_disk(|| log.truncate_to(end)).is_some() {
-                let known = owned.partition.producers();
-                let is_same = end >= before || (known.is_blank() && !owned.lacks_producers);
-                let producers =
-                    if is_same { known.clone() } else { self.replay(log, &mut owned.lacks_producers) };
-                let event = Event::Truncated { end, producers: Box::new(producers) };
-                owned.partition.on(Millis(0), event, effects);
-            }
-            if let Some(future) = future {
-                future.truncate_to(end);
-            }
-        }
-        if let Some(at) = effects.start_over_at {
-            tracing::info!("{}: deletes all records and continues at offset {at}", self.name);
-            if let Some(future) = future {
-                future.truncate_to(0);
-            }
-            let loss = owned.partition.loss();
-            if self
-                .on_disk(|| log.set_loss(loss).and_then(|()| log.truncate_fully_and_start_at(at)))
-                .is_some()
-            {
-                owned.partition.on(Millis(0), Event::StartedOver { at }, effects);
-            }
-        }
-        if let Some(head) = effects.start_from.take() {
-            tracing::info!(
-                "{}: continues at offset {}, after the records in remote storage",
-                self.name,
-                head.local_start
-            );
-            if let Some(future) = future {
-                future.truncate_to(0);
-            }
-            if self.on_disk(|| log.start_from(&head)).is_some() {
-                owned.partition.on(Millis(0), Event::StartedFrom(head), effects);
-            }
-        }
-        if let Some((epoch, start)) = effects.assign_epoch {
-            log.assign_epoch(epoch, start);
-        }
-        if let Some(to) = effects.advance_log_start {
-            let producers = load::snapshot_before(&owned.partition, to);
-            // Later snapshots replace the deleted records of this topic. A power cut must not keep the new
-            // log start and lose these snapshots.
-            let is_ready = &*self.name.topic != SHARE_STATE_TOPIC || self.on_disk(|| log.flush()).is_some();
-            if is_ready && self.on_disk(|| log.advance_log_start(to, &producers)).is_some() {
-                owned.partition.on(Millis(0), Event::LogStartMoved { to }, effects);
-            }
-        }
-        if let Some(history) = effects.store_history.take() {
-            let _ = self.on_disk(|| log.set_history(&history));
-        }
-        if std::mem::take(&mut effects.store_loss) {
-            let _ = self.on_disk(|| log.set_loss(owned.partition.loss()));
-            self.report_end_of_loss(&owned.partition);
-        }
-    }
-
-    fn report_end_of_loss(&self, partition: &Partition) {
-        match (partition.loss(), partition.role()) {
-            (Some(_), _) => {}
-            (None, Role::Leader(_)) => tracing::warn!(
-                "{} leads without its lost records, because no available replica has more. Its log ends at offset {}",
-                self.name,
-                partition.log_end()
-            ),
-            (None, Role::Follower { .. }) => tracing::info!("{} has fetched its lost records", self.name),
-        }
+        let mut log = DiskLog { replica: self, log, future, lacks_producers: &mut owned.lacks_producers };
+        owned.partition.perform(&mut log, effects);
     }
 
     /// Publishes a new view and completes acknowledgements. The caller passes the result to
@@ -213,6 +137,85 @@ impl Replica {
             } else {
                 pending.step();
             }
+        }
+    }
+}
+
+/// The log of a locked replica, with its copy in another log dir.
+struct DiskLog<'a> {
+    replica: &'a Replica,
+    log: &'a mut Log,
+    future: Option<&'a FutureLog>,
+    lacks_producers: &'a mut bool,
+}
+
+impl ReplicaLog for DiskLog<'_> {
+    fn truncate_to(&mut self, partition: &Partition, end: Offset) -> Option<ProducerTable> {
+        let name = &self.replica.name;
+        let before = partition.log_end();
+        let high_watermark = partition.high_watermark();
+        let has_hole = partition.loss().is_some_and(|loss| loss.hole.is_some());
+        let why = if has_hole { "later records follow a hole" } else { "the leader's history differs" };
+        // The histories may differ only in an epoch without records.
+        if end < before {
+            tracing::info!("{name}: truncated from {before} to {end}: {why}");
+        }
+        if end < high_watermark && !has_hole {
+            tracing::warn!("{name}: truncated below the high watermark {high_watermark}");
+        }
+        let truncated = self.replica.on_disk(|| self.log.truncate_to(end));
+        self.future.iter().for_each(|future| future.truncate_to(end));
+        truncated?;
+        let known = partition.producers();
+        let is_same = end >= before || (known.is_blank() && !*self.lacks_producers);
+        Some(if is_same { known.clone() } else { self.replica.replay(self.log, self.lacks_producers) })
+    }
+
+    fn start_over_at(&mut self, partition: &Partition, at: Offset) -> Option<()> {
+        tracing::info!("{}: deletes all records and continues at offset {at}", self.replica.name);
+        self.future.iter().for_each(|future| future.truncate_to(0));
+        self.replica.on_disk(|| self.log.set_loss(partition.loss()))?;
+        self.replica.on_disk(|| self.log.truncate_fully_and_start_at(at))
+    }
+
+    fn start_from(&mut self, head: &RemoteHead) -> Option<()> {
+        let at = head.local_start;
+        tracing::info!(
+            "{}: continues at offset {at}, after the records in remote storage",
+            self.replica.name
+        );
+        self.future.iter().for_each(|future| future.truncate_to(0));
+        self.replica.on_disk(|| self.log.start_from(head))
+    }
+
+    fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
+        self.log.assign_epoch(epoch, start);
+    }
+
+    fn advance_start(&mut self, partition: &Partition, to: Offset) -> Option<()> {
+        let producers = load::snapshot_before(partition, to);
+        // Later snapshots replace the deleted records of this topic. A power cut must not keep the new log
+        // start and lose these snapshots.
+        if &*self.replica.name.topic == SHARE_STATE_TOPIC {
+            self.replica.on_disk(|| self.log.flush())?;
+        }
+        self.replica.on_disk(|| self.log.advance_log_start(to, &producers))
+    }
+
+    fn store_history(&mut self, history: Epochs) {
+        let _ = self.replica.on_disk(|| self.log.set_history(&history));
+    }
+
+    fn store_loss(&mut self, partition: &Partition) {
+        let _ = self.replica.on_disk(|| self.log.set_loss(partition.loss()));
+        let name = &self.replica.name;
+        match (partition.loss(), partition.role()) {
+            (Some(_), _) => {}
+            (None, Role::Leader(_)) => tracing::warn!(
+                "{name} leads without its lost records, because no available replica has more. Its log ends at offset {}",
+                partition.log_end()
+            ),
+            (None, Role::Follower { .. }) => tracing::info!("{name} has fetched its lost records"),
         }
     }
 }

@@ -1,0 +1,60 @@
+//! Carries out the effects that change a log. The broker and the simulation both run this code.
+
+use ottla_types::{LeaderEpoch, Millis, Offset};
+
+use crate::{Effects, Event, Partition, ProducerTable, RemoteHead, recovery::Epochs};
+
+/// The log of a replica. `partition` is the state before the change. `None` means that the change has failed.
+pub trait ReplicaLog {
+    /// Truncates the log, and returns the producers of the remaining records.
+    fn truncate_to(&mut self, partition: &Partition, end: Offset) -> Option<ProducerTable>;
+    /// Stores the partition's loss, removes all records, and continues at the offset `at`.
+    fn start_over_at(&mut self, partition: &Partition, at: Offset) -> Option<()>;
+    /// Removes all records, and continues after the remote ones.
+    fn start_from(&mut self, head: &RemoteHead) -> Option<()>;
+    /// Notes that a leader epoch begins at `start`.
+    fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset);
+    /// Deletes the records before `to`.
+    fn advance_start(&mut self, partition: &Partition, to: Offset) -> Option<()>;
+    /// Stores the history for later elections.
+    fn store_history(&mut self, history: Epochs);
+    /// Stores [`Partition::loss`].
+    fn store_loss(&mut self, partition: &Partition);
+}
+
+impl Partition {
+    /// Takes the changes of the log out of `effects`, and makes them. The partition follows only the changes
+    /// that succeed.
+    pub fn perform(&mut self, log: &mut impl ReplicaLog, effects: &mut Effects) {
+        if let Some(end) = effects.truncate_to.take()
+            && let Some(producers) = log.truncate_to(self, end)
+        {
+            self.on(Millis(0), Event::Truncated { end, producers: Box::new(producers) }, effects);
+        }
+        if let Some(at) = effects.start_over_at.take()
+            && log.start_over_at(self, at).is_some()
+        {
+            self.on(Millis(0), Event::StartedOver { at }, effects);
+        }
+        if let Some(head) = effects.start_from.take()
+            && log.start_from(&head).is_some()
+        {
+            self.on(Millis(0), Event::StartedFrom(head), effects);
+        }
+        if let Some((epoch, start)) = effects.assign_epoch.take() {
+            log.assign_epoch(epoch, start);
+        }
+        if let Some(to) = effects.advance_log_start.take()
+            && log.advance_start(self, to).is_some()
+        {
+            self.on(Millis(0), Event::LogStartMoved { to }, effects);
+        }
+        if let Some(history) = effects.store_history.take() {
+            log.store_history(history);
+        }
+        // The earlier changes may have ended the loss.
+        if std::mem::take(&mut effects.store_loss) {
+            log.store_loss(self);
+        }
+    }
+}
