@@ -1,5 +1,6 @@
 //! Lists the workspace's crates and sources for the tests.
 
+mod circles;
 mod pages;
 mod subjects;
 mod words;
