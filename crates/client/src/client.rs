@@ -3,14 +3,13 @@
 use std::{
     io,
     ops::RangeInclusive,
-    pin::pin,
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     time::Duration,
 };
 
 use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::{Request, api};
-use ottla_net::peer::{Address, Connections, Peer, PeerError, PeerOptions};
+use ottla_net::peer::{Address, AnyRequest, AnyResponse, Connections, Peer, PeerError, PeerOptions};
 use ottla_types::NodeId;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -25,6 +24,9 @@ const LONG_POLLS: [i16; 4] = [api::FETCH, api::SHARE_FETCH, api::JOIN_GROUP, api
 
 /// Bytes of buffers for large responses that are kept for reuse.
 const KEPT_BUFFERS: usize = 64 << 20;
+
+/// A response with its sender.
+type Response = (Peer, AnyResponse);
 
 /// Settings of a [`Client`].
 #[derive(Clone, Debug)]
@@ -120,21 +122,35 @@ impl Client {
         &self,
         name: &str,
         to: To<'_>,
-        request: impl Fn(i16) -> R,
+        request: impl Fn(i16) -> R + Sync,
         mut answer: impl FnMut(i16, R::Response) -> Result<T, E>,
     ) -> Result<T, E> {
-        // This loop does not use `retry`, because the compiler cannot prove that an async closure is `Send`.
         let mut retries = Retries::new(name, self.timeout, self.notice);
         loop {
-            let pause = match self.once(name, to, retries.left(), &request).await {
-                Ok((version, response)) => match answer(version, response) {
+            if let Some(response) = self.attempt(&mut retries, to, AnyRequest::new(&request)).await? {
+                let (version, response) = self.decode::<R>(name, response)?;
+                match answer(version, response) {
                     Ok(value) => return Ok(value),
                     Err(error) => retries.after(error)?,
-                },
-                Err(error) => retries.after(error)?,
-            };
-            pause.await;
+                }
+            }
         }
+    }
+
+    /// Sends a request when its next attempt is due. Returns `None` if the caller must try again.
+    fn attempt<'a>(
+        &'a self,
+        retries: &'a mut Retries<'_>,
+        to: To<'a>,
+        request: AnyRequest<'a>,
+    ) -> BoxFuture<'a, Result<Option<Response>, Error>> {
+        Box::pin(async move {
+            retries.pause().await;
+            match self.exchange(versions(request.key), retries.name, to, retries.left(), request).await {
+                Ok(response) => Ok(Some(response)),
+                Err(error) => retries.after(error).map(|()| None),
+            }
+        })
     }
 
     /// Repeats an attempt until it succeeds or fails for good. The attempt gets the remaining time.
@@ -149,8 +165,9 @@ impl Client {
         loop {
             match attempt(retries.left()).await {
                 Ok(value) => return Ok(value),
-                Err(error) => retries.after(error)?.await,
+                Err(error) => retries.after(error)?,
             }
+            retries.pause().await;
         }
     }
 
@@ -163,24 +180,50 @@ impl Client {
         name: &str,
         to: To<'_>,
         left: Duration,
-        request: impl Fn(i16) -> R,
+        request: impl FnOnce(i16) -> R + Send,
     ) -> Result<(i16, R::Response), Error> {
-        let turn = self.turn.load(Ordering::Relaxed);
-        let peer = self.peer(to).await?;
-        let peer = peer.ok_or_else(|| Error::UnknownNode { call: name.to_owned(), id: to.id() })?;
-        let mut asked = pin!(peer.ask_within(left.min(self.request_timeout), versions(R::KEY), request));
-        let answer = if self.notice.is_none() || LONG_POLLS.contains(&R::KEY) {
-            asked.await
-        } else if let Ok(answer) = timeout(NOTICE_AFTER, &mut asked).await {
-            answer
-        } else {
-            self.report_slow(name, &peer, left.saturating_sub(NOTICE_AFTER));
-            asked.await
-        };
-        answer.map_err(|error| self.unanswered(name, &peer, error)).inspect_err(|error| {
-            if matches!(error, Error::Unreachable { .. }) && matches!(to, To::Any | To::Controller) {
-                self.turn.fetch_max(turn + 1, Ordering::Relaxed);
-            }
+        let response = self.exchange(versions(R::KEY), name, to, left, AnyRequest::new(request)).await?;
+        self.decode::<R>(name, response)
+    }
+
+    pub(crate) fn decode<R: Request>(
+        &self,
+        name: &str,
+        (peer, response): Response,
+    ) -> Result<(i16, R::Response), Error> {
+        response.decode::<R>().map_err(|error| self.unanswered(name, &peer, error))
+    }
+
+    /// Sends a request once, in one of these versions.
+    pub(crate) fn exchange<'a>(
+        &'a self,
+        versions: RangeInclusive<i16>,
+        name: &'a str,
+        to: To<'a>,
+        left: Duration,
+        request: AnyRequest<'a>,
+    ) -> BoxFuture<'a, Result<Response, Error>> {
+        Box::pin(async move {
+            let key = request.key;
+            let turn = self.turn.load(Ordering::Relaxed);
+            let peer = self.peer(to).await?;
+            let peer = peer.ok_or_else(|| Error::UnknownNode { call: name.to_owned(), id: to.id() })?;
+            let mut asked = peer.exchange(left.min(self.request_timeout), versions, request);
+            let answer = if self.notice.is_none() || LONG_POLLS.contains(&key) {
+                asked.await
+            } else if let Ok(answer) = timeout(NOTICE_AFTER, &mut asked).await {
+                answer
+            } else {
+                self.report_slow(name, &peer, left.saturating_sub(NOTICE_AFTER));
+                asked.await
+            };
+            let response =
+                answer.map_err(|error| self.unanswered(name, &peer, error)).inspect_err(|error| {
+                    if matches!(error, Error::Unreachable { .. }) && matches!(to, To::Any | To::Controller) {
+                        self.turn.fetch_max(turn + 1, Ordering::Relaxed);
+                    }
+                })?;
+            Ok((peer.clone(), response))
         })
     }
 

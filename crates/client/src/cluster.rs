@@ -1,5 +1,6 @@
 //! Nodes of a cluster and their addresses.
 
+use futures::future::BoxFuture;
 use ottla_codec::messages::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, UnregisterBrokerRequest,
     describe_cluster_response::DescribeClusterBroker,
@@ -85,23 +86,25 @@ impl Client {
     ///
     /// # Errors
     /// The cluster's error.
-    pub async fn quorum(&self) -> Result<Quorum, Error> {
-        let request = |_| {
-            let topic = TopicData::default().with_topic_name(topic_name(METADATA_TOPIC));
-            DescribeQuorumRequest::default()
-                .with_topics(vec![topic.with_partitions(vec![PartitionData::default()])])
-        };
-        self.call("describeMetadataQuorum", To::Controller, request, |_, mut answer| {
-            Error::check(answer.error_code, answer.error_message.as_deref())?;
-            let missing =
-                || Error::from_code(ErrorCode::LEADER_NOT_AVAILABLE, Some("The quorum has no leader."));
-            let state =
-                answer.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or_else(missing)?;
-            Error::check(state.error_code, state.error_message.as_deref())?;
-            let leader = state.current_voters.iter().find(|voter| voter.replica_id == state.leader_id);
-            Ok(Quorum { leader: leader.cloned().ok_or_else(missing)?, state, nodes: answer.nodes })
+    pub fn quorum(&self) -> BoxFuture<'_, Result<Quorum, Error>> {
+        Box::pin(async move {
+            let request = |_| {
+                let topic = TopicData::default().with_topic_name(topic_name(METADATA_TOPIC));
+                DescribeQuorumRequest::default()
+                    .with_topics(vec![topic.with_partitions(vec![PartitionData::default()])])
+            };
+            self.call("describeMetadataQuorum", To::Controller, request, |_, mut answer| {
+                Error::check(answer.error_code, answer.error_message.as_deref())?;
+                let missing =
+                    || Error::from_code(ErrorCode::LEADER_NOT_AVAILABLE, Some("The quorum has no leader."));
+                let state =
+                    answer.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or_else(missing)?;
+                Error::check(state.error_code, state.error_message.as_deref())?;
+                let leader = state.current_voters.iter().find(|voter| voter.replica_id == state.leader_id);
+                Ok(Quorum { leader: leader.cloned().ok_or_else(missing)?, state, nodes: answer.nodes })
+            })
+            .await
         })
-        .await
     }
 
     /// Removes the registration of a broker.

@@ -2,24 +2,25 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, Sleep, sleep};
+use ottla_types::Backoff;
+use tokio::time::{Instant, sleep};
 
 use crate::Failure;
 
-/// First wait before a request is sent again. The wait doubles each time, up to [`MAX_BACKOFF`].
-const BACKOFF: Duration = Duration::from_millis(100);
-/// Longest wait before a request is sent again.
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// Wait before a request is sent again.
+const BACKOFF: Backoff = Backoff::from_millis(100, 1_000);
 /// Time after which the user learns why a call waits.
 pub(crate) const NOTICE_AFTER: Duration = Duration::from_secs(3);
 
 /// The attempts of one call.
 pub(crate) struct Retries<'a> {
     /// The thing that the call waits for.
-    name: &'a str,
+    pub(crate) name: &'a str,
     start: Instant,
     timeout: Duration,
-    backoff: Duration,
+    backoff: Backoff,
+    /// Wait before the next attempt. Zero before the first one.
+    pause: Duration,
     /// `None` after the notice was given.
     notice: Option<fn(&str)>,
 }
@@ -27,7 +28,7 @@ pub(crate) struct Retries<'a> {
 impl<'a> Retries<'a> {
     /// Begins a call that may take `timeout` with all its attempts.
     pub(crate) fn new(name: &'a str, timeout: Duration, notice: Option<fn(&str)>) -> Self {
-        Self { name, start: Instant::now(), timeout, backoff: BACKOFF, notice }
+        Self { name, start: Instant::now(), timeout, backoff: BACKOFF, pause: Duration::ZERO, notice }
     }
 
     /// Returns the remaining time.
@@ -35,21 +36,27 @@ impl<'a> Retries<'a> {
         self.timeout.saturating_sub(self.start.elapsed())
     }
 
-    /// Returns the pause before the next attempt.
+    /// Waits until the next attempt is due.
+    pub(crate) async fn pause(&self) {
+        if !self.pause.is_zero() {
+            sleep(self.pause).await;
+        }
+    }
+
+    /// Plans the next attempt after an error.
     ///
     /// # Errors
     /// The given error, if it is not retriable or no time is left.
-    pub(crate) fn after<E: Failure>(&mut self, error: E) -> Result<Sleep, E> {
-        let pause = self.backoff;
+    pub(crate) fn after<E: Failure>(&mut self, error: E) -> Result<(), E> {
+        self.pause = self.backoff.next_wait();
         let left = self.left();
-        if !error.is_retriable() || pause >= left {
+        if !error.is_retriable() || self.pause >= left {
             return Err(error);
         }
         if let Some(notice) = self.notice.take_if(|_| self.start.elapsed() >= NOTICE_AFTER) {
             notice(&waiting(self.name, left, error.reason()));
         }
-        self.backoff = (pause * 2).min(MAX_BACKOFF);
-        Ok(sleep(pause))
+        Ok(())
     }
 }
 

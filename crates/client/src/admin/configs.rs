@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, future::BoxFuture, stream};
 use ottla_codec::messages::{
     DescribeConfigsRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     ListConfigResourcesRequest,
@@ -142,9 +142,14 @@ impl Client {
 
     /// Changes values of many resources, and returns a result for each, in their order. Topics that follow
     /// each other share requests, and thus decisions of the controller. No resource may appear twice.
-    pub async fn alter_all_configs(&self, changes: &[ConfigChange]) -> Vec<Result<(), Error>> {
-        let requests: Vec<_> = batches(changes).map(|batch| self.alter_batch(batch)).collect();
-        stream::iter(requests).buffered(AT_ONCE).concat().await
+    pub fn alter_all_configs<'a>(
+        &'a self,
+        changes: &'a [ConfigChange],
+    ) -> BoxFuture<'a, Vec<Result<(), Error>>> {
+        Box::pin(async move {
+            let requests: Vec<_> = batches(changes).map(|batch| self.alter_batch(batch)).collect();
+            stream::iter(requests).buffered(AT_ONCE).concat().await
+        })
     }
 
     /// Sends one request for resources of one kind and one node. Returns a result for each resource.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::BoxFuture;
 use ottla_codec::{
     Decodable, StrBytes,
     messages::{
@@ -144,112 +145,123 @@ impl Client {
     ///
     /// # Errors
     /// The group does not exist, has members that are no consumers, or the cluster's error.
-    pub async fn consumer_group(&self, id: &str) -> Result<Group, Error> {
-        let coordinator = self.coordinator(id).await?;
-        let request = |_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
-        let found =
-            self.call::<_, _, Error>("describeConsumerGroups", To::Group(id), request, |_, answer| {
+    pub fn consumer_group<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Group, Error>> {
+        Box::pin(async move {
+            let coordinator = self.coordinator(id).await?;
+            let request = |_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
+            let found =
+                self.call::<_, _, Error>("describeConsumerGroups", To::Group(id), request, |_, answer| {
+                    let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
+                    Error::check(group.error_code, group.error_message.as_deref())?;
+                    Ok(modern_group(group, coordinator.clone()))
+                });
+            let refusal = match found.await {
+                Err(error)
+                    if [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::UNSUPPORTED_VERSION]
+                        .contains(&error.code()) =>
+                {
+                    error
+                }
+                found => return found,
+            };
+            let request = |_| DescribeGroupsRequest::default().with_groups(vec![text(id).into()]);
+            let found = self.call("describeConsumerGroups", To::Group(id), request, |_, answer| {
                 let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
                 Error::check(group.error_code, group.error_message.as_deref())?;
-                Ok(modern_group(group, coordinator.clone()))
+                if !["", "consumer"].contains(&group.protocol_type.as_str()) {
+                    let protocol = group.protocol_type.to_string();
+                    return Err(Error::NoConsumerGroup { group: id.to_owned(), protocol });
+                }
+                Ok(classic_group(group, coordinator.clone()))
             });
-        let refusal = match found.await {
-            Err(error)
-                if [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::UNSUPPORTED_VERSION]
-                    .contains(&error.code()) =>
-            {
-                error
-            }
-            found => return found,
-        };
-        let request = |_| DescribeGroupsRequest::default().with_groups(vec![text(id).into()]);
-        let found = self.call("describeConsumerGroups", To::Group(id), request, |_, answer| {
-            let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
-            Error::check(group.error_code, group.error_message.as_deref())?;
-            if !["", "consumer"].contains(&group.protocol_type.as_str()) {
-                let protocol = group.protocol_type.to_string();
-                return Err(Error::NoConsumerGroup { group: id.to_owned(), protocol });
-            }
-            Ok(classic_group(group, coordinator.clone()))
-        });
-        // The first response has the better message.
-        found.await.map_err(|error| if error.code() == refusal.code() { refusal } else { error })
+            // The first response has the better message.
+            found.await.map_err(|error| if error.code() == refusal.code() { refusal } else { error })
+        })
     }
 
     /// Returns the committed offsets of a group. `None` stands for a partition without one.
     ///
     /// # Errors
     /// The coordinator's error.
-    pub async fn committed(&self, group: &str) -> Result<BTreeMap<TopicPartition, Option<Committed>>, Error> {
-        let request = |_| {
-            let wanted =
-                OffsetFetchRequestGroup::default().with_group_id(text(group).into()).with_topics(None);
-            OffsetFetchRequest::default().with_groups(vec![wanted])
-        };
-        self.call("offsetFetch", To::Group(group), request, |_, answer| {
-            let mut offsets = BTreeMap::new();
-            for group in answer.groups {
-                Error::check(group.error_code, None)?;
-                for topic in group.topics {
-                    for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0) {
-                        let committed = Committed {
-                            offset: partition.committed_offset,
-                            leader_epoch: Some(partition.committed_leader_epoch).filter(|epoch| *epoch >= 0),
-                        };
-                        offsets.insert(
-                            TopicPartition::new(topic.name.as_str(), partition.partition_index),
-                            Some(committed).filter(|committed| committed.offset >= 0),
-                        );
+    pub fn committed<'a>(
+        &'a self,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, Option<Committed>>, Error>> {
+        Box::pin(async move {
+            let request = |_| {
+                let wanted =
+                    OffsetFetchRequestGroup::default().with_group_id(text(group).into()).with_topics(None);
+                OffsetFetchRequest::default().with_groups(vec![wanted])
+            };
+            self.call("offsetFetch", To::Group(group), request, |_, answer| {
+                let mut offsets = BTreeMap::new();
+                for group in answer.groups {
+                    Error::check(group.error_code, None)?;
+                    for topic in group.topics {
+                        for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0)
+                        {
+                            let committed = Committed {
+                                offset: partition.committed_offset,
+                                leader_epoch: Some(partition.committed_leader_epoch)
+                                    .filter(|epoch| *epoch >= 0),
+                            };
+                            offsets.insert(
+                                TopicPartition::new(topic.name.as_str(), partition.partition_index),
+                                Some(committed).filter(|committed| committed.offset >= 0),
+                            );
+                        }
                     }
                 }
-            }
-            Ok(offsets)
+                Ok(offsets)
+            })
+            .await
         })
-        .await
     }
 
     /// Commits offsets. `member` has the id and generation of a member. Without it, the group must be empty.
     ///
     /// # Errors
     /// The first error of a partition, with a list of all partitions that failed.
-    pub async fn commit(
-        &self,
-        group: &str,
-        member: Option<(&str, i32)>,
-        offsets: &BTreeMap<TopicPartition, i64>,
-    ) -> Result<(), Error> {
-        let (member, generation) = member.unwrap_or(("", -1));
-        let request = |_| {
-            let topics = by_topic(offsets.keys()).into_iter().map(|(topic, partitions)| {
-                let partitions = partitions.into_iter().map(|partition| {
-                    let offset = offsets[&TopicPartition::new(topic, partition)];
-                    let commit = OffsetCommitRequestPartition::default().with_partition_index(partition);
-                    commit.with_committed_offset(offset)
+    pub fn commit<'a>(
+        &'a self,
+        group: &'a str,
+        member: Option<(&'a str, i32)>,
+        offsets: &'a BTreeMap<TopicPartition, i64>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let (member, generation) = member.unwrap_or(("", -1));
+            let request = |_| {
+                let topics = by_topic(offsets.keys()).into_iter().map(|(topic, partitions)| {
+                    let partitions = partitions.into_iter().map(|partition| {
+                        let offset = offsets[&TopicPartition::new(topic, partition)];
+                        let commit = OffsetCommitRequestPartition::default().with_partition_index(partition);
+                        commit.with_committed_offset(offset)
+                    });
+                    let commits = OffsetCommitRequestTopic::default().with_name(topic_name(topic));
+                    commits.with_partitions(partitions.collect())
                 });
-                let commits = OffsetCommitRequestTopic::default().with_name(topic_name(topic));
-                commits.with_partitions(partitions.collect())
-            });
-            OffsetCommitRequest::default()
-                .with_group_id(text(group).into())
-                .with_member_id(text(member))
-                .with_generation_id_or_member_epoch(generation)
-                .with_topics(topics.collect())
-        };
-        self.call("offsetCommit", To::Group(group), request, |_, answer| {
-            let results = answer.topics.iter().flat_map(|topic| {
-                let partitions = topic.partitions.iter().filter(|partition| partition.error_code != 0);
-                partitions.map(|partition| {
-                    (
-                        TopicPartition::new(topic.name.as_str(), partition.partition_index),
-                        ErrorCode(partition.error_code),
-                    )
-                })
-            });
-            let failed: Vec<_> = results.collect();
-            let Some(&(_, code)) = failed.first() else { return Ok(()) };
-            Err(Action::Commit(failed).failed(code))
+                OffsetCommitRequest::default()
+                    .with_group_id(text(group).into())
+                    .with_member_id(text(member))
+                    .with_generation_id_or_member_epoch(generation)
+                    .with_topics(topics.collect())
+            };
+            self.call("offsetCommit", To::Group(group), request, |_, answer| {
+                let results = answer.topics.iter().flat_map(|topic| {
+                    let partitions = topic.partitions.iter().filter(|partition| partition.error_code != 0);
+                    partitions.map(|partition| {
+                        (
+                            TopicPartition::new(topic.name.as_str(), partition.partition_index),
+                            ErrorCode(partition.error_code),
+                        )
+                    })
+                });
+                let failed: Vec<_> = results.collect();
+                let Some(&(_, code)) = failed.first() else { return Ok(()) };
+                Err(Action::Commit(failed).failed(code))
+            })
+            .await
         })
-        .await
     }
 
     /// Deletes a group.

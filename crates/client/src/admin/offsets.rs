@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::LocalBoxFuture;
 use ottla_codec::messages::{
     ListOffsetsRequest,
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
@@ -27,30 +28,33 @@ impl Client {
     ///
     /// # Errors
     /// The first error of a partition.
-    pub async fn offsets(
-        &self,
-        partitions: &[TopicPartition],
+    pub fn offsets<'a>(
+        &'a self,
+        partitions: &'a [TopicPartition],
         spec: Spec,
-    ) -> Result<BTreeMap<TopicPartition, i64>, Error> {
-        if partitions.is_empty() {
-            return Ok(BTreeMap::new());
-        }
-        self.retry(async |left| {
-            let mut offsets = BTreeMap::new();
-            for (leader, partitions) in self.leaders(partitions).await? {
-                let request = |_| request(&partitions, spec, left.as_millis());
-                let (_, answer) = self.once("listOffsets", To::Node(leader), left, request).await?;
-                for topic in answer.topics {
-                    for partition in topic.partitions {
-                        Error::check(partition.error_code, None).map_err(Error::retriable_if_temporary)?;
-                        let at = TopicPartition::new(topic.name.as_str(), partition.partition_index);
-                        offsets.insert(at, partition.offset);
+    ) -> LocalBoxFuture<'a, Result<BTreeMap<TopicPartition, i64>, Error>> {
+        Box::pin(async move {
+            if partitions.is_empty() {
+                return Ok(BTreeMap::new());
+            }
+            self.retry(async |left| {
+                let mut offsets = BTreeMap::new();
+                for (leader, partitions) in self.leaders(partitions).await? {
+                    let request = |_| request(&partitions, spec, left.as_millis());
+                    let (_, answer) = self.once("listOffsets", To::Node(leader), left, request).await?;
+                    for topic in answer.topics {
+                        for partition in topic.partitions {
+                            Error::check(partition.error_code, None)
+                                .map_err(Error::retriable_if_temporary)?;
+                            let at = TopicPartition::new(topic.name.as_str(), partition.partition_index);
+                            offsets.insert(at, partition.offset);
+                        }
                     }
                 }
-            }
-            Ok(offsets)
+                Ok(offsets)
+            })
+            .await
         })
-        .await
     }
 
     /// Asks one leader once for offsets, as [`offsets`](Self::offsets) does. Omits partitions with an error.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use ottla_codec::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponse, MetadataRequest, MetadataResponse,
@@ -54,15 +55,18 @@ impl Client {
     ///
     /// # Errors
     /// The cluster's error.
-    pub async fn topics(&self) -> Result<Vec<Topic>, Error> {
-        let request = |_| MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
-        let mut topics: Vec<Topic> = self
-            .call("listTopics", To::Any, request, |_, answer| {
-                Ok::<_, Error>(from_metadata(answer).into_iter().map(|(_, topic)| topic).collect())
-            })
-            .await?;
-        topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(topics)
+    pub fn topics(&self) -> BoxFuture<'_, Result<Vec<Topic>, Error>> {
+        Box::pin(async move {
+            let request =
+                |_| MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
+            let mut topics: Vec<Topic> = self
+                .call("listTopics", To::Any, request, |_, answer| {
+                    Ok::<_, Error>(from_metadata(answer).into_iter().map(|(_, topic)| topic).collect())
+                })
+                .await?;
+            topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
+            Ok(topics)
+        })
     }
 
     /// Returns a result for each of these topics, in any order. Creates none.
@@ -197,33 +201,41 @@ impl Client {
     ///
     /// # Errors
     /// One of the topics does not exist, or the cluster's error.
-    pub async fn describe_topics(&self, names: &[String], limit: i32) -> Result<Vec<Topic>, Error> {
-        let mut topics: Vec<Topic> = Vec::new();
-        let mut cursor: Option<Cursor> = None;
-        loop {
-            // Topics before the cursor are complete.
-            let from = cursor.as_ref().map_or("", |cursor| cursor.topic_name.as_str());
-            let wanted: Vec<_> = names.iter().filter(|name| name.as_str() >= from).collect();
-            let request = |_| {
-                let topics = wanted.iter().map(|name| TopicRequest::default().with_name(topic_name(name)));
-                DescribeTopicPartitionsRequest::default()
-                    .with_topics(topics.collect())
-                    .with_response_partition_limit(limit)
-                    .with_cursor(cursor.clone())
-            };
-            let (part, next) =
-                self.call("describeTopicPartitions", To::Any, request, |_, answer| described(answer)).await?;
-            for topic in part {
-                match topics.last_mut().filter(|last| last.name == topic.name) {
-                    Some(last) => last.partitions.extend(topic.partitions),
-                    None => topics.push(topic),
+    pub fn describe_topics<'a>(
+        &'a self,
+        names: &'a [String],
+        limit: i32,
+    ) -> BoxFuture<'a, Result<Vec<Topic>, Error>> {
+        Box::pin(async move {
+            let mut topics: Vec<Topic> = Vec::new();
+            let mut cursor: Option<Cursor> = None;
+            loop {
+                // Topics before the cursor are complete.
+                let from = cursor.as_ref().map_or("", |cursor| cursor.topic_name.as_str());
+                let wanted: Vec<_> = names.iter().filter(|name| name.as_str() >= from).collect();
+                let request = |_| {
+                    let topics =
+                        wanted.iter().map(|name| TopicRequest::default().with_name(topic_name(name)));
+                    DescribeTopicPartitionsRequest::default()
+                        .with_topics(topics.collect())
+                        .with_response_partition_limit(limit)
+                        .with_cursor(cursor.clone())
+                };
+                let (part, next) = self
+                    .call("describeTopicPartitions", To::Any, request, |_, answer| described(answer))
+                    .await?;
+                for topic in part {
+                    match topics.last_mut().filter(|last| last.name == topic.name) {
+                        Some(last) => last.partitions.extend(topic.partitions),
+                        None => topics.push(topic),
+                    }
+                }
+                match next {
+                    Some(next) => cursor = Some(next),
+                    None => return Ok(topics),
                 }
             }
-            match next {
-                Some(next) => cursor = Some(next),
-                None => return Ok(topics),
-            }
-        }
+        })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::LocalBoxFuture;
 use ottla_codec::messages::{
     DescribeProducersRequest, DescribeTransactionsRequest, FindCoordinatorRequest, InitProducerIdRequest,
     ListTransactionsRequest, WriteTxnMarkersRequest,
@@ -70,8 +71,11 @@ impl Client {
     ///
     /// # Errors
     /// The id does not exist, or the cluster's error.
-    pub async fn transaction(&self, id: &str) -> Result<(NodeId, TransactionState), Error> {
-        self.retry(async |left| {
+    pub fn transaction<'a>(
+        &'a self,
+        id: &'a str,
+    ) -> LocalBoxFuture<'a, Result<(NodeId, TransactionState), Error>> {
+        Box::pin(self.retry(async move |left| {
             let coordinator = self.transaction_coordinator(id).await?;
             let request =
                 |_| DescribeTransactionsRequest::default().with_transactional_ids(vec![text(id).into()]);
@@ -80,8 +84,7 @@ impl Client {
             let state = state.ok_or_else(|| Error::from_code(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND, None))?;
             Action::DescribeTransaction(id.to_owned()).check(state.error_code, &[])?;
             Ok((coordinator, state))
-        })
-        .await
+        }))
     }
 
     async fn transaction_coordinator(&self, id: &str) -> Result<NodeId, Error> {
@@ -103,12 +106,12 @@ impl Client {
     ///
     /// # Errors
     /// The first error of a partition.
-    pub async fn producers(
-        &self,
-        partitions: &[TopicPartition],
+    pub fn producers<'a>(
+        &'a self,
+        partitions: &'a [TopicPartition],
         broker: Option<NodeId>,
-    ) -> Result<Vec<(TopicPartition, Vec<ProducerState>)>, Error> {
-        self.retry(async |left| {
+    ) -> LocalBoxFuture<'a, Result<Vec<(TopicPartition, Vec<ProducerState>)>, Error>> {
+        Box::pin(self.retry(async move |left| {
             let receivers = match broker {
                 Some(id) => BTreeMap::from([(id, partitions.to_vec())]),
                 None => self.leaders(partitions).await?,
@@ -130,16 +133,15 @@ impl Client {
                 }
             }
             Ok(found)
-        })
-        .await
+        }))
     }
 
     /// Writes a marker that aborts a transaction on one partition.
     ///
     /// # Errors
     /// The leader's error.
-    pub async fn abort(&self, abort: &Abort) -> Result<(), Error> {
-        self.retry(async |left| {
+    pub fn abort<'a>(&'a self, abort: &'a Abort) -> LocalBoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.retry(async move |left| {
             let leaders = self.leaders(std::slice::from_ref(&abort.at)).await?;
             let leader = leaders.into_keys().next().unwrap_or(-1);
             let request = |_| {
@@ -156,16 +158,15 @@ impl Client {
             let code = topics.flat_map(|topic| &topic.partitions).next().map_or(-1, |one| one.error_code);
             let moved = [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION];
             Action::Abort(abort.clone()).check(code, &moved)
-        })
-        .await
+        }))
     }
 
     /// Ends the open transaction of a transactional id, by taking its producer id away.
     ///
     /// # Errors
     /// The coordinator's error.
-    pub async fn fence(&self, id: &str) -> Result<(), Error> {
-        self.retry(async |left| {
+    pub fn fence<'a>(&'a self, id: &'a str) -> LocalBoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.retry(async move |left| {
             let coordinator = self.transaction_coordinator(id).await?;
             let timeout = i32::try_from(left.as_millis()).unwrap_or(i32::MAX).min(30_000);
             let request = |_| {
@@ -174,8 +175,7 @@ impl Client {
             };
             let (_, answer) = self.once("fenceProducer", To::Node(coordinator), left, request).await?;
             Action::Fence(id.to_owned()).check(answer.error_code, &[ErrorCode::CONCURRENT_TRANSACTIONS])
-        })
-        .await
+        }))
     }
 }
 

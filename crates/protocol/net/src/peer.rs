@@ -6,13 +6,13 @@
 
 mod connections;
 mod contact;
+mod erased;
 mod link;
 mod login;
 mod security;
 
 use std::{io, net::SocketAddr, ops::RangeInclusive, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::{DecodeError, EncodeError, Request, messages::OttlaActAsRequest};
 use ottla_metrics::Channel;
@@ -27,11 +27,12 @@ use tracing::debug;
 
 pub use connections::{Address, Connections};
 pub use contact::{Contact, contact};
+pub use erased::{AnyRequest, AnyResponse};
 pub use login::{Credentials, Login};
 pub use security::PeerSecurity;
 
 use crate::BufferPool;
-use link::{Encoded, Link};
+use link::Link;
 
 /// First API key of Ottla's own APIs. ApiVersions does not list them.
 const PRIVATE_KEYS: i16 = 30_000;
@@ -177,9 +178,9 @@ impl Peer {
     pub async fn ask<R: Request>(
         &self,
         versions: RangeInclusive<i16>,
-        request: impl FnOnce(i16) -> R,
+        request: impl FnOnce(i16) -> R + Send,
     ) -> Result<(i16, R::Response), PeerError> {
-        self.ask_within(self.0.options.request_timeout, versions, request).await
+        self.exchange(self.0.options.request_timeout, versions, AnyRequest::new(request)).await?.decode::<R>()
     }
 
     /// Same as [`ask`](Self::ask) with another timeout, for large requests.
@@ -190,46 +191,38 @@ impl Peer {
         &self,
         limit: Duration,
         versions: RangeInclusive<i16>,
-        request: impl FnOnce(i16) -> R,
+        request: impl FnOnce(i16) -> R + Send,
     ) -> Result<(i16, R::Response), PeerError> {
-        let deadline = Instant::now() + limit;
-        let link = self.link_until(deadline).await?;
-        let version = link.version(R::KEY, &versions).ok_or(PeerError::Unsupported { api: R::KEY })?;
-        let encoded = link.encode(version, &self.0.options.client_id, &request(version))?;
-        let body = self.answer_until(deadline, &link, encoded).await?;
-        Ok((version, link.decode::<R>(version, body)?))
+        self.exchange(limit, versions, AnyRequest::new(request)).await?.decode::<R>()
     }
 
-    // The next two futures are boxed. Otherwise the compiler would repeat their code for each request type
-    // and crate.
-
-    fn link_until(&self, deadline: Instant) -> BoxFuture<'_, Result<Arc<Link>, PeerError>> {
-        async move {
-            match self.open_link() {
-                Some(link) => Ok(link),
-                // The state of a handshake is large, so only a new connection allocates it.
-                None => timeout_at(deadline, self.link().boxed()).await.unwrap_or(Err(PeerError::TimedOut)),
-            }
-        }
-        .boxed()
-    }
-
-    fn answer_until<'a>(
+    /// Same as [`ask_within`](Self::ask_within), for callers that are not generic.
+    pub fn exchange<'a>(
         &'a self,
-        deadline: Instant,
-        link: &'a Link,
-        request: Encoded,
-    ) -> BoxFuture<'a, Result<Bytes, PeerError>> {
-        async move {
-            let key = request.key;
-            timeout_at(deadline, link.exchange(request)).await.unwrap_or_else(|_| {
+        limit: Duration,
+        versions: RangeInclusive<i16>,
+        request: AnyRequest<'a>,
+    ) -> BoxFuture<'a, Result<AnyResponse, PeerError>> {
+        let AnyRequest { key, encode } = request;
+        Box::pin(async move {
+            let deadline = Instant::now() + limit;
+            let link = match self.open_link() {
+                Some(link) => link,
+                // The state of a handshake is large, so only a new connection allocates it.
+                None => {
+                    timeout_at(deadline, self.link().boxed()).await.unwrap_or(Err(PeerError::TimedOut))?
+                }
+            };
+            let version = link.version(key, &versions).ok_or(PeerError::Unsupported { api: key })?;
+            let encoded = encode(&link, version, &self.0.options.client_id)?;
+            let body = timeout_at(deadline, link.exchange(encoded)).await.unwrap_or_else(|_| {
                 // Responses come in order, so the responses to later requests would not come either.
                 debug!("{self:?}: no answer to API key {key} in time");
                 link.close();
                 Err(PeerError::TimedOut)
-            })
-        }
-        .boxed()
+            })?;
+            Ok(AnyResponse { link, version, body })
+        })
     }
 
     /// Closes the connection. Requests in flight fail with [`PeerError::Disconnected`], and the next request

@@ -52,7 +52,7 @@ impl Answers<Report> {
 /// Sends a request once to each broker that runs. `read` returns `None` for a useless response.
 pub(crate) async fn ask_all<R: Request, T>(
     client: &Client,
-    request: impl Fn(i16) -> R,
+    request: impl Fn(i16) -> R + Sync,
     read: impl Fn(R::Response) -> Option<T>,
 ) -> Result<Answers<T>> {
     let mut nodes = client.cluster_with_fenced().await?.nodes;

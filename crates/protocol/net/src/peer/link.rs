@@ -45,7 +45,6 @@ type Answer = Result<Bytes, PeerError>;
 
 /// A request of any API, as bytes.
 pub(super) struct Encoded {
-    pub(super) key: i16,
     frame: Bytes,
     correlation_id: i32,
     /// True if the header of the response has tagged fields (KIP-482).
@@ -209,7 +208,7 @@ impl Link {
         let correlation_id = self.correlation_ids.fetch_add(1, Ordering::Relaxed);
         let frame = encode_request(version, correlation_id, Some(client_id), request)?;
         let answer_has_tags = R::Response::header_version(version) >= 1;
-        Ok(Encoded { key: R::KEY, frame, correlation_id, answer_has_tags })
+        Ok(Encoded { frame, correlation_id, answer_has_tags })
     }
 
     /// Decodes the body of a response. Closes the connection if the body is malformed.
@@ -220,7 +219,7 @@ impl Link {
 
     /// Sends a request and returns the body of its response.
     pub(super) async fn exchange(&self, request: Encoded) -> Result<Bytes, PeerError> {
-        let Encoded { frame, correlation_id, answer_has_tags, .. } = request;
+        let Encoded { frame, correlation_id, answer_has_tags } = request;
         let (reply, answer) = oneshot::channel();
         self.metrics.requests.add(1);
         self.metrics.bytes_out.add(frame.len() as u64);

@@ -1,0 +1,46 @@
+//! Requests and responses without their types, so that the code that waits is compiled only once.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_codec::Request;
+
+use super::{
+    PeerError,
+    link::{Encoded, Link},
+};
+
+/// Encodes a request for a connection, with a version and a client id.
+type Encode<'a> = Box<dyn FnOnce(&Link, i16, &str) -> Result<Encoded, PeerError> + Send + 'a>;
+
+/// A request of any API.
+pub struct AnyRequest<'a> {
+    /// Key of the API.
+    pub key: i16,
+    pub(super) encode: Encode<'a>,
+}
+
+impl<'a> AnyRequest<'a> {
+    /// Wraps a function that builds the request for a version.
+    pub fn new<R: Request>(request: impl FnOnce(i16) -> R + Send + 'a) -> Self {
+        let encode: Encode<'a> = Box::new(|link, version, id| link.encode(version, id, &request(version)));
+        Self { key: R::KEY, encode }
+    }
+}
+
+/// A response that is not decoded yet.
+pub struct AnyResponse {
+    pub(super) link: Arc<Link>,
+    pub(super) version: i16,
+    pub(super) body: Bytes,
+}
+
+impl AnyResponse {
+    /// Returns the version and the response. `R` is the type of the request.
+    ///
+    /// # Errors
+    /// The response is malformed. The connection is closed then.
+    pub fn decode<R: Request>(self) -> Result<(i16, R::Response), PeerError> {
+        Ok((self.version, self.link.decode::<R>(self.version, self.body)?))
+    }
+}
