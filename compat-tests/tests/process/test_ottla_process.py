@@ -151,11 +151,16 @@ def test_takes_help_and_version_as_commands(word):
 
 
 @pytest.mark.parametrize(
-    "typed, meant", [("clsuter", "cluster"), ("kafka-topcis", "kafka-topics"), ("--auto-fromat", "--auto-format")]
+    "typed, hint",
+    [
+        ("clsuter", "Did you mean 'cluster'?"),
+        ("kafka-topcis", "Did you mean 'kafka-topics'?"),
+        ("--auto-fromat", "a similar argument exists: '--auto-format'"),
+    ],
 )
-def test_suggests_a_word_when_it_is_mistyped(typed, meant):
+def test_suggests_a_word_when_it_is_mistyped(typed, hint):
     done = ottla(typed)
-    assert done.returncode == 1 and f"Did you mean '{meant}'?" in done.stderr
+    assert done.returncode == 1 and hint in done.stderr
 
 
 def test_sigterm_while_no_controller_is_active(new_broker):

@@ -2,7 +2,11 @@
 
 use std::{process::ExitCode, sync::Arc};
 
-use ottla_server::{Server, cli, logging, open_files, scheduling, storage_tool};
+use ottla_server::{
+    Server,
+    cli::{self, Command, Storage},
+    logging, open_files, scheduling, storage_tool,
+};
 use ottla_tools::{TOOLS, Tool, print};
 use ottla_types::{Clock, SystemClock};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
@@ -15,27 +19,31 @@ fn main() -> ExitCode {
     if let Some((tool, args)) = Tool::called(std::env::args_os()) {
         return tool.run(&args, &environment);
     }
-    if std::env::args_os().nth(1).is_some_and(|word| word == "cluster") {
-        return ottla_tools::cluster::run(std::env::args_os(), &environment);
-    }
-    match cli::parse(std::env::args_os()) {
-        Ok(cli::Cli::Serve(args)) => serve(&args, &environment),
-        Ok(cli::Cli::Storage(command)) => {
+    let cli = match cli::parse(std::env::args_os().collect()) {
+        Ok(cli) => cli,
+        // Kafka's scripts exit with 1 after wrong arguments, too.
+        Err(usage) if usage.use_stderr() => return print("", &usage.to_string(), 1),
+        Err(help) => return print(&help.to_string(), "", 0),
+    };
+    let Some(command) = cli.command else { return serve(&cli.serve, &environment) };
+    match command {
+        Command::Cluster { .. } => ottla_tools::cluster::run(std::env::args_os(), &environment),
+        Command::Storage(Storage::Kafka(command)) => {
             let outcome = storage_tool::run(&command, &environment, &mut StdRng::from_os_rng());
             print(&outcome.out, &outcome.err, outcome.code)
         }
-        Ok(cli::Cli::Check(args)) => storage_tool::check::run(&args, Arc::new(SystemClock::new())),
-        Ok(cli::Cli::Restore(args)) => {
+        Command::Storage(Storage::Check(args)) => {
+            storage_tool::check::run(&args, Arc::new(SystemClock::new()))
+        }
+        Command::Storage(Storage::Restore(args)) => {
             let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
             storage_tool::restore::run(&args, &environment, &clock, &mut StdRng::from_os_rng())
         }
-        Ok(cli::Cli::Help(usage, text)) => show(&format!("usage: {usage}\n\n{text}")),
-        Ok(cli::Cli::Tools) => {
+        Command::Tools => {
             let names: Vec<_> = TOOLS.iter().map(|tool| tool.name).chain(["kafka-storage"]).collect();
             show(&names.join("\n"))
         }
-        Ok(cli::Cli::Version) => show(concat!("ottla ", env!("CARGO_PKG_VERSION"))),
-        Err(error) => print("", &format!("{error}\n"), cli::CliError::EXIT_CODE),
+        Command::Version => show(concat!("ottla ", env!("CARGO_PKG_VERSION"))),
     }
 }
 

@@ -3,12 +3,31 @@
 use super::*;
 
 fn cli(line: &str) -> Result<Cli, String> {
-    parse(line.split(' ').map(OsString::from)).map_err(|error| error.message)
+    parse(line.split(' ').map(OsString::from).collect()).map_err(|error| error.to_string())
+}
+
+fn command(line: &str) -> Command {
+    cli(line).expect(line).command.expect(line)
+}
+
+/// Returns the text that a request for help or for the version prints.
+fn printed(line: &str) -> String {
+    let text = parse(line.split(' ').map(OsString::from).collect()).expect_err(line);
+    assert!(!text.use_stderr(), "{line}");
+    text.to_string()
+}
+
+#[test]
+fn passes_all_arguments_on_when_command_is_cluster() {
+    for line in ["ottla cluster", "ottla cluster --help", "ottla cluster -h", "ottla cluster --json drain 1"]
+    {
+        assert!(matches!(command(line), Command::Cluster { .. }), "{line}");
+    }
 }
 
 #[test]
 fn accepts_the_arguments_of_kafka_server_start() {
-    assert_eq!(cli("ottla"), Ok(Cli::Serve(ServeArgs::default())));
+    assert_eq!(cli("ottla"), Ok(Cli { command: None, serve: ServeArgs::default() }));
     let full = cli(
         "ottla --override a=b server.properties --override c=d=e --auto-format --check-config --print-config",
     );
@@ -20,12 +39,13 @@ fn accepts_the_arguments_of_kafka_server_start() {
         try_bucket: false,
         print_config: true,
     };
-    assert_eq!(full, Ok(Cli::Serve(expected)));
+    assert_eq!(full, Ok(Cli { command: None, serve: expected }));
     assert_eq!(cli("ottla --try-bucket"), cli("ottla --check-config --try-bucket"));
     assert_eq!(cli("ottla --override=a=b"), cli("ottla --override a=b"));
-    assert_eq!(cli("ottla x --version"), Ok(Cli::Version));
-    assert!(matches!(cli("ottla -h"), Ok(Cli::Help(..))));
-    assert_eq!(cli("ottla tools"), Ok(Cli::Tools));
+    assert_eq!(printed("ottla x --version").trim(), concat!("ottla ", env!("CARGO_PKG_VERSION")));
+    assert!(printed("ottla -h").starts_with("A broker"));
+    assert_eq!(command("ottla tools"), Command::Tools);
+    assert_eq!(cli("ottla --auto-format --auto-format"), cli("ottla --auto-format"));
 }
 
 #[test]
@@ -39,72 +59,74 @@ fn does_not_format_when_a_file_is_given() {
 #[test]
 fn names_wrong_arguments() {
     let cases = [
-        ("ottla --overide a=b", "unrecognized arguments: '--overide'. Did you mean '--override'?"),
-        ("ottla --other", "unrecognized arguments: '--other'"),
+        ("ottla --overide a=b", "a similar argument exists: '--override'"),
+        ("ottla --other", "unexpected argument '--other'"),
         ("ottla clsuter status", "'clsuter' is no command and no file. Did you mean 'cluster'?"),
-        ("ottla --override", "argument --override: expected KEY=VALUE"),
-        ("ottla --override a", "argument --override: expected KEY=VALUE, but read 'a'"),
-        ("ottla a b", "unrecognized arguments: 'b'"),
-        ("ottla -x", "unrecognized arguments: '-x'"),
-        ("ottla tools x", "unrecognized arguments: 'x'"),
+        ("ottla --override", "a value is required for '--override <KEY=VALUE>'"),
+        ("ottla --override a", "'a' for '--override <KEY=VALUE>': expected KEY=VALUE"),
+        ("ottla a b", "'b'"),
+        ("ottla -x", "unexpected argument '-x'"),
+        ("ottla tools x", "unexpected argument 'x'"),
         (
             "ottla kafka-jmx --help",
             "kafka-jmx is not included. `ottla tools` lists the tools that are. Kafka's own work, too",
         ),
-        ("ottla storage", "too few arguments"),
-        (
-            "ottla storage foo",
-            "invalid choice: 'foo' (choose from 'info', 'format', 'random-uuid', 'check', 'restore')",
-        ),
-        ("ottla storage restore --from x", "argument --from: 'x' is not the id of a backup"),
-        ("ottla storage restore --brokers 1,-2", "argument --brokers: expected node ids, such as 1,2,3"),
-        ("ottla storage format", "argument --cluster-id/-t is required"),
-        ("ottla storage format -t x", "argument --config/-c is required"),
-        ("ottla storage format -c", "argument --config/-c: expected one argument"),
+        ("ottla storage", "Usage: ottla storage <COMMAND>"),
+        ("ottla storage foo", "unrecognized subcommand 'foo'"),
+        ("ottla storage restore --from x", "invalid value 'x' for '--from <ID>'"),
+        ("ottla storage restore --brokers 1,-2", "expected node ids, such as 1,2,3"),
+        ("ottla storage format -c f", "not provided:\n  --cluster-id"),
+        ("ottla storage format -t x", "not provided:\n  --config"),
+        ("ottla storage format -c", "a value is required for '--config"),
         (
             "ottla storage format -t a -c b -s -N",
-            "argument --no-initial-controllers/-N: not allowed with argument --standalone/-s",
+            "'--standalone' cannot be used with '--no-initial-controllers'",
         ),
-        ("ottla storage format -t a -c b -x", "unrecognized arguments: '-x'"),
-        ("ottla storage restore --dry-rn", "unrecognized arguments: '--dry-rn'. Did you mean '--dry-run'?"),
-        ("ottla storage random-uuid x", "unrecognized arguments: 'x'"),
-        ("ottla storage info", "argument --config/-c is required"),
+        ("ottla storage format -t a -c b -x", "unexpected argument '-x'"),
+        ("ottla storage restore --dry-rn", "a similar argument exists: '--dry-run'"),
+        ("ottla storage random-uuid x", "unexpected argument 'x'"),
+        ("ottla storage check d -y", "not provided:\n  --cut"),
+        ("ottla storage info", "not provided:\n  --config"),
     ];
     for (line, message) in cases {
-        assert_eq!(cli(line), Err(message.into()), "{line}");
+        let error = cli(line).expect_err(line);
+        assert!(error.contains(message), "{line}: {error}");
     }
 }
 
 #[test]
 fn accepts_the_arguments_of_kafka_storage() {
-    let format = |line: &str| match cli(line) {
-        Ok(Cli::Storage(StorageCommand::Format(args))) => args,
+    let format = |line: &str| match command(line) {
+        Command::Storage(Storage::Kafka(StorageCommand::Format(args))) => args,
         other => panic!("{line}: {other:?}"),
     };
     let args = format("kafka-storage.sh format -t=-abc -c f -g -s -r 4.4 -f a=1 --feature b=2 -S x");
     assert_eq!(args.cluster_id, "-abc");
     assert_eq!(args.config, PathBuf::from("f"));
     assert!(args.ignore_formatted);
-    assert_eq!(args.quorum, Quorum::Standalone);
+    assert_eq!(args.quorum(), Quorum::Standalone);
     assert_eq!(args.release_version.as_deref(), Some("4.4"));
     assert_eq!(args.features, ["a=1", "b=2"]);
     assert_eq!(args.scram, ["x"]);
     assert_eq!(format("ottla storage format --config f --cluster-id -x").cluster_id, "-x");
-    assert_eq!(format("ottla storage format -c f -t x").quorum, Quorum::Unspecified);
-    assert_eq!(format("ottla storage format -c f -t x -N").quorum, Quorum::NoInitialControllers);
+    assert_eq!(format("ottla storage format -c f -t x").quorum(), Quorum::Unspecified);
+    assert_eq!(format("ottla storage format -c f -t x -N").quorum(), Quorum::NoInitialControllers);
     assert_eq!(
-        format("ottla storage format -c f -t x -I 1@h:2:d").quorum,
+        format("ottla storage format -c f -t x -I 1@h:2:d").quorum(),
         Quorum::InitialControllers("1@h:2:d".into())
     );
-    assert_eq!(cli("kafka-storage random-uuid"), Ok(Cli::Storage(StorageCommand::RandomUuid)));
+    assert_eq!(
+        command("kafka-storage random-uuid"),
+        Command::Storage(Storage::Kafka(StorageCommand::RandomUuid))
+    );
     let info = StorageCommand::Info { config: "f".into() };
-    assert_eq!(cli("ottla storage info -c f"), Ok(Cli::Storage(info)));
+    assert_eq!(command("ottla storage info -c f"), Command::Storage(Storage::Kafka(info)));
     for line in [
         "ottla storage -h",
         "ottla storage format --help",
         "ottla storage info -h",
         "ottla storage random-uuid -h",
     ] {
-        assert!(matches!(cli(line), Ok(Cli::Help(..))), "{line}");
+        assert!(printed(line).contains("Usage: ottla storage"), "{line}");
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn run(args: &FormatArgs, config: &BrokerConfig, rng: &mut dyn RngCor
         let features = features(args, release)?;
         kraft_version(args)?;
         let users = users(args, release, rng)?;
-        let (metadata_directory_id, quorum) = quorum(&args.quorum, config, rng)?;
+        let (metadata_directory_id, quorum) = quorum(&args.quorum(), config, rng)?;
         Ok(Plan { metadata_directory_id, quorum, release, features, users })
     });
     match planned {
@@ -119,7 +119,7 @@ fn format(args: &FormatArgs, config: &BrokerConfig, plan: &Plan, rng: &mut dyn R
         outcome.say("All of the log directories are already formatted.");
         return outcome;
     }
-    let dynamic = matches!(args.quorum, Quorum::Standalone | Quorum::InitialControllers(_));
+    let dynamic = matches!(args.quorum(), Quorum::Standalone | Quorum::InitialControllers(_));
     for (dir, _) in dirs.iter().zip(&found).filter(|(_, meta)| meta.is_none()) {
         let is_metadata = *dir == config.dirs.metadata_log_dir;
         let kind = match (is_metadata, dynamic && config.is_controller) {
@@ -197,7 +197,7 @@ fn kraft_version(args: &FormatArgs) -> Result<(), String> {
     const FLAGS: &str = "--standalone, --initial-controllers, or --no-initial-controllers";
     let mut levels = args.features.iter().filter_map(|asked| parse_feature(asked).ok());
     let level = levels.find(|(name, _)| *name == feature::KRAFT_VERSION).map(|(_, level)| level);
-    match (level, args.quorum != Quorum::Unspecified) {
+    match (level, args.quorum() != Quorum::Unspecified) {
         (Some(0), true) => Err(format!(
             "Cannot set kraft.version to 0 if controller.quorum.voters is empty and one of the flags {FLAGS} is used. \
              For dynamic controllers support, try removing the --feature flag for kraft.version."

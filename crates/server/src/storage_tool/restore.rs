@@ -2,7 +2,7 @@
 
 mod dirs;
 
-use std::{path::Path, process::ExitCode, sync::Arc};
+use std::{collections::BTreeSet, path::Path, process::ExitCode, sync::Arc};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_backup::restore::{BROKER_EPOCH, Plan, Target};
@@ -61,7 +61,11 @@ fn restore(
     let log_dirs = paths.iter().zip(&ids).filter(|(path, _)| config.dirs.log_dirs.contains(path));
     let target = Target {
         node: config.node_id,
-        others: args.brokers.iter().copied().filter(|id| *id != config.node_id).collect(),
+        others: BTreeSet::from_iter(&args.brokers)
+            .into_iter()
+            .copied()
+            .filter(|id| *id != config.node_id)
+            .collect(),
         dirs: log_dirs.map(|(_, id)| *id).collect(),
         life: TopicId(random_id(rng)),
         now: clock.wall(),

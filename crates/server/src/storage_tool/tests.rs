@@ -1,10 +1,7 @@
 //! Tests of the storage tool with real directories: format, info, and starts of the broker.
 
 use super::*;
-use crate::{
-    cli::{FormatArgs, Quorum},
-    quorum::initial_voters,
-};
+use crate::{cli::FormatArgs, quorum::initial_voters};
 use rand::{SeedableRng as _, rngs::StdRng};
 use tempfile::TempDir;
 
@@ -41,7 +38,7 @@ impl Node {
             release_version: None,
             features: Vec::new(),
             scram: Vec::new(),
-            quorum: Quorum::Unspecified,
+            ..FormatArgs::default()
         };
         change(&mut args);
         self.run(&StorageCommand::Format(args))
@@ -136,11 +133,11 @@ fn requires_the_first_controllers_of_a_quorum() {
         "{}",
         unspecified.err
     );
-    let standalone = node.format(&dynamic, |args| args.quorum = Quorum::Standalone);
+    let standalone = node.format(&dynamic, |args| args.standalone = true);
     let words = "Formatting dynamic metadata voter directory @/a with metadata.version 4.4-IV2.";
     assert_eq!(standalone, printed(words));
     let fixed = node.write("q", &["b"], VOTERS);
-    let refused = node.format(&fixed, |args| args.quorum = Quorum::Standalone);
+    let refused = node.format(&fixed, |args| args.standalone = true);
     assert!(
         refused.err.starts_with("You cannot specify controller.quorum.voters and format"),
         "{}",
@@ -151,7 +148,7 @@ fn requires_the_first_controllers_of_a_quorum() {
     let named = node.write("s", &["d"], SERVERS);
     let initial = |text: &str| {
         let text = text.to_owned();
-        move |args: &mut FormatArgs| args.quorum = Quorum::InitialControllers(text)
+        move |args: &mut FormatArgs| args.initial_controllers = Some(text)
     };
     assert_eq!(node.format(&named, initial("bad")), Outcome::failed("No @ found in dynamic voter string."));
     let formatted = node.format(&named, initial("1@127.0.0.1:9093:3Db5QLSqSZieL3rJBUUegA"));
@@ -206,7 +203,7 @@ fn checks_features_and_credentials() {
     let dynamic = node.write("q", &["b"], SERVERS);
     for (level, code) in [("kraft.version=0", 1), ("kraft.version=1", 0)] {
         let formatted = node.format(&dynamic, |args| {
-            args.quorum = Quorum::Standalone;
+            args.standalone = true;
             args.features = vec![level.into()];
         });
         assert_eq!(formatted.code, code, "{level}: {}", formatted.err);
@@ -292,7 +289,7 @@ fn writes_the_first_controllers_to_the_snapshot() {
     };
     let config = node.write("p", &["a"], SERVERS);
     let several = "2@[::1]:9094:4Db5QLSqSZieL3rJBUUegB,1@127.0.0.1:9093:3Db5QLSqSZieL3rJBUUegA";
-    let formatted = node.format(&config, |args| args.quorum = Quorum::InitialControllers(several.into()));
+    let formatted = node.format(&config, |args| args.initial_controllers = Some(several.into()));
     assert_eq!(formatted.code, 0, "{}", formatted.err);
     let found = quorum(&node, "a").expect("it names voters");
     let voter = |id: i32, directory: &str, host: &str, port| ottla_raft::Voter {
@@ -307,18 +304,18 @@ fn writes_the_first_controllers_to_the_snapshot() {
     assert_eq!((found.kraft_version, found.voters), (1, expected.to_vec()));
 
     let alone = node.write("q", &["b"], SERVERS);
-    assert_eq!(node.format(&alone, |args| args.quorum = Quorum::Standalone).code, 0);
+    assert_eq!(node.format(&alone, |args| args.standalone = true).code, 0);
     let found = quorum(&node, "b").expect("it names one");
     assert!(
         node.info(&alone).out.contains(&format!("directory.id={}", show_id(found.voters[0].directory_id)))
     );
     let joining = node.write("r", &["c"], SERVERS);
-    assert_eq!(node.format(&joining, |args| args.quorum = Quorum::NoInitialControllers).code, 0);
+    assert_eq!(node.format(&joining, |args| args.no_initial_controllers = true).code, 0);
     assert_eq!(quorum(&node, "c"), None);
 
     let fails = |node: &mut Node, text: &str| {
         let config = node.write("s", &["d"], SERVERS);
-        let outcome = node.format(&config, |args| args.quorum = Quorum::InitialControllers(text.into()));
+        let outcome = node.format(&config, |args| args.initial_controllers = Some(text.into()));
         assert_eq!(outcome.code, 1, "{text}");
         outcome.err
     };
