@@ -14,9 +14,9 @@ use std::{collections::HashSet, sync::Arc};
 use ottla_config::BrokerConfig;
 use ottla_coordinator_manager::InternalTopic;
 use ottla_membership::controller::ActiveController;
+use ottla_types::WarnOnce;
 use parking_lot::Mutex;
 
-use crate::log_once::LogOnce;
 pub(crate) use forward::Forwarded;
 pub(crate) use streams_topics::StreamsTopics;
 
@@ -34,7 +34,7 @@ pub struct Controllers {
     /// Names of topics that are being created in the background.
     being_created: Mutex<HashSet<Arc<str>>>,
     /// Warnings about topics that cannot be created. Clients retry many times per second.
-    warnings: LogOnce,
+    warnings: WarnOnce,
 }
 
 impl Controllers {
@@ -50,7 +50,7 @@ impl Controllers {
             replication_factor: i16::try_from(factor).unwrap_or(i16::MAX),
             internal_topics,
             being_created: Mutex::default(),
-            warnings: LogOnce::default(),
+            warnings: WarnOnce::default(),
         }
     }
 }

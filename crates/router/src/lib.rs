@@ -22,7 +22,6 @@
 //! - `signing_keys`: the keys that sign OAuth tokens;
 //! - `loopback`: warns if clients elsewhere are told to connect to localhost;
 //! - `topics`, `coordinators`, `configs`, `tokens`: the steps that the APIs of each of these have in common;
-//! - `log_once`: drops repeated warnings;
 //! - `text`: converts the strings of messages.
 
 mod access;
@@ -40,7 +39,6 @@ mod erased;
 mod fetch_session;
 mod gather;
 mod handler;
-mod log_once;
 mod loopback;
 mod metadata_log;
 mod quorum;

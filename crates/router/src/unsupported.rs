@@ -3,40 +3,32 @@
 //!
 //! The rate limit of the log exempts this module by its name. [`MAX_CLIENTS`] limits the warnings instead.
 
-use std::{collections::HashSet, net::IpAddr, sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_codec::header;
 use ottla_metrics::Counter;
-use parking_lot::Mutex;
+use ottla_types::WarningLimit;
 use tracing::warn;
 
 use crate::{table::Served, text::cut};
 
-/// Most clients that are remembered. Further ones are only counted, until [`QUIET`] is over.
+/// Most clients that are remembered. Further ones are only counted, until [`QUIET_MS`] is over.
 const MAX_CLIENTS: usize = 1000;
 /// Time without warnings after [`MAX_CLIENTS`]. Then all clients are forgotten.
-const QUIET: Duration = Duration::from_secs(3600);
+const QUIET_MS: i64 = 3_600_000;
 /// Most bytes of a client id in a warning. The rest is cut off.
 const MAX_CLIENT_ID: usize = 100;
 
 /// Counts requests with unsupported versions, and warns once about each client.
 pub(crate) struct UnsupportedVersions {
     requests: Arc<Counter>,
-    warned: Mutex<Warned>,
-}
-
-/// The clients that the log names, by address and client id.
-#[derive(Default)]
-struct Warned {
-    clients: HashSet<(IpAddr, String)>,
-    /// Monotonic time of the last warning.
-    last: Duration,
+    warned: WarningLimit<MAX_CLIENTS, QUIET_MS>,
 }
 
 impl UnsupportedVersions {
     pub(crate) fn new(requests: Arc<Counter>) -> Self {
-        Self { requests, warned: Mutex::default() }
+        Self { requests, warned: WarningLimit::default() }
     }
 
     /// Reports a request. `frame` begins with its header, and `now` is the monotonic time.
@@ -44,7 +36,7 @@ impl UnsupportedVersions {
         self.requests.add(1);
         let client_id = header::peek_client_id(frame).unwrap_or_default();
         let client_id = cut(&client_id, MAX_CLIENT_ID);
-        if !self.warned.lock().is_new(host, client_id, now) {
+        if !self.warned.admits((host, client_id), now.into()) {
             return;
         }
         let oldest = *api.versions.start();
@@ -56,38 +48,5 @@ impl UnsupportedVersions {
              {version}. This node serves versions {oldest} to {newest}. {remedy}",
             api.name
         );
-    }
-}
-
-impl Warned {
-    /// True if the client needs a warning. Remembers the client then.
-    fn is_new(&mut self, host: IpAddr, client_id: &str, now: Duration) -> bool {
-        if self.clients.len() >= MAX_CLIENTS {
-            if now.saturating_sub(self.last) < QUIET {
-                return false;
-            }
-            self.clients.clear();
-        }
-        let is_new = self.clients.insert((host, client_id.to_owned()));
-        if is_new {
-            self.last = now;
-        }
-        is_new
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stays_quiet_when_clients_are_too_many() {
-        let mut warned = Warned::default();
-        let mut is_new = |n: usize, now| warned.is_new(IpAddr::from([10, 0, 0, 1]), &n.to_string(), now);
-        assert!(is_new(0, Duration::ZERO) && !is_new(0, QUIET));
-        assert!((1..MAX_CLIENTS).all(|n| is_new(n, QUIET)));
-        assert!(!is_new(MAX_CLIENTS, QUIET) && !is_new(0, QUIET));
-        assert!(is_new(MAX_CLIENTS, 2 * QUIET));
-        assert_eq!(warned.clients.len(), 1);
     }
 }

@@ -8,18 +8,17 @@ use std::{ops::RangeInclusive, sync::Arc};
 use ottla_codec::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ottla_membership::controller::OwnRequest;
 use ottla_security_core::acl::Operation;
-use ottla_types::{ApiError, ErrorCode};
+use ottla_types::{ApiError, ErrorCode, WarnOnce, warn_once};
 
 use crate::{
     Authorization, BrokerConnections, Handler, Quorum, Reply, RequestContext,
     controller_request::{CommandRequest, ControllerRequest, submit},
-    log_once::LogOnce,
 };
 
 pub(crate) struct BrokerHeartbeat {
     quorum: Arc<dyn Quorum>,
     connections: Arc<dyn BrokerConnections>,
-    warnings: Arc<LogOnce>,
+    warnings: Arc<WarnOnce>,
 }
 
 impl BrokerHeartbeat {
@@ -57,9 +56,10 @@ impl Handler for BrokerHeartbeat {
                 && is_unknown_broker(ErrorCode(response.error_code))
             {
                 let code = ErrorCode(response.error_code);
-                warnings.warn(format!(
+                warn_once!(
+                    warnings,
                     "A heartbeat of broker {id} with epoch {epoch} from {from} was refused: {code}"
-                ));
+                );
             }
         });
         answer.reply_to(request, ctx.api_version)

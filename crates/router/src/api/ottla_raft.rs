@@ -5,10 +5,9 @@ use std::{ops::RangeInclusive, sync::Arc};
 use ottla_codec::messages::{OttlaRaftRequest, OttlaRaftResponse};
 use ottla_raft::{PeerInfo, RejectedSender, VoterEndpoint};
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, NodeId};
+use ottla_types::{ErrorCode, NodeId, WarnOnce, warn_once};
 use tracing::debug;
 
-use crate::log_once::LogOnce;
 use crate::{Authorization, Handler, Quorum, Reply, RequestContext};
 
 /// Maximum number of endpoints that are kept per node. Further ones are ignored.
@@ -19,23 +18,24 @@ pub(crate) struct OttlaRaft {
     cluster_id: Arc<str>,
     node_id: NodeId,
     /// Suppresses repeated warnings. A refused controller retries several times a second.
-    warnings: LogOnce,
+    warnings: WarnOnce,
 }
 
 impl OttlaRaft {
     pub(crate) fn new(quorum: Arc<dyn Quorum>, cluster_id: Arc<str>, node_id: NodeId) -> Self {
-        Self { quorum, cluster_id, node_id, warnings: LogOnce::default() }
+        Self { quorum, cluster_id, node_id, warnings: WarnOnce::default() }
     }
 
     fn check(&self, request: &OttlaRaftRequest, ctx: &RequestContext) -> ErrorCode {
         if *request.cluster_id != *self.cluster_id {
-            self.warnings.warn(format!(
+            warn_once!(
+                self.warnings,
                 "Controller {} at {} was refused: its cluster id is {}, that of this node is {}",
                 request.from,
                 ctx.peer.ip(),
                 request.cluster_id.as_str(),
                 self.cluster_id
-            ));
+            );
             return ErrorCode::INCONSISTENT_CLUSTER_ID;
         }
         if request.from == self.node_id && request.to == -1 {
@@ -43,20 +43,22 @@ impl OttlaRaft {
             return ErrorCode::INVALID_REQUEST;
         }
         if request.from == self.node_id || request.from < 0 {
-            self.warnings.warn(format!(
+            warn_once!(
+                self.warnings,
                 "A controller at {} was refused: its node id {} is negative or that of this node",
                 ctx.peer.ip(),
                 request.from
-            ));
+            );
             return ErrorCode::INVALID_REQUEST;
         }
         if request.to != self.node_id && request.to != -1 {
-            self.warnings.warn(format!(
+            warn_once!(
+                self.warnings,
                 "Controller {} at {} was refused: its message was for node {}",
                 request.from,
                 ctx.peer.ip(),
                 request.to
-            ));
+            );
             return ErrorCode::INVALID_REQUEST;
         }
         ErrorCode::NONE
@@ -100,12 +102,13 @@ impl Handler for OttlaRaft {
             let sender_raft_id = Some(request.sender_raft_id).filter(|id| *id != 0);
             let delivered = self.quorum.deliver(ctx.connection, sender, sender_raft_id, messages);
             if delivered == Err(RejectedSender::DuplicateNodeId) {
-                self.warnings.warn(format!(
+                warn_once!(
+                    self.warnings,
                     "Controller {} at {} was refused: another process with this node.id is a member of the quorum \
                      (its directory id is not {directory})",
                     request.from,
                     ctx.peer.ip()
-                ));
+                );
                 code = ErrorCode::INVALID_VOTER_KEY;
             }
         }

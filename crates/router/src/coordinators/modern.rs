@@ -16,11 +16,9 @@ use ottla_coordinator_manager::{
 use ottla_metadata::{Image, ImageCell, feature};
 use ottla_net::blocking::Computations;
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode};
+use ottla_types::{ApiError, ErrorCode, WarnOnce, warn_once};
 
-use crate::{
-    Reply, RequestContext, Services, coordinators::groups::ask_all, log_once::LogOnce, text::shared,
-};
+use crate::{Reply, RequestContext, Services, coordinators::groups::ask_all, text::shared};
 
 /// Maximum number of partitions or tasks in a response that a worker builds itself.
 pub(crate) const FEW_UNITS: usize = 4096;
@@ -36,7 +34,7 @@ pub(crate) struct ModernGroups {
     feature: &'static str,
     /// True if `group.coordinator.rebalance.protocols` has the type.
     is_configured: bool,
-    warnings: LogOnce,
+    warnings: WarnOnce,
 }
 
 /// A group id of a request, with the group or the error.
@@ -61,7 +59,7 @@ impl ModernGroups {
     fn new(services: &Services, feature: &'static str, is_configured: bool) -> Self {
         let coordinators = services.coordinators.clone();
         let image = services.image.clone();
-        Self { coordinators, image, feature, is_configured, warnings: LogOnce::default() }
+        Self { coordinators, image, feature, is_configured, warnings: WarnOnce::default() }
     }
 
     /// Checks that the type is on, and then the client's permission. Kafka has the same order.
@@ -78,8 +76,10 @@ impl ModernGroups {
                     true => format!("Run: kafka-features.sh upgrade --feature {}", highest(self.feature)),
                     false => "Add it to group.coordinator.rebalance.protocols".to_owned(),
                 };
-                self.warnings
-                    .warn(format!("A client asks for a group protocol that is switched off. {remedy}"));
+                warn_once!(
+                    self.warnings,
+                    "A client asks for a group protocol that is switched off. {remedy}"
+                );
             }
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }

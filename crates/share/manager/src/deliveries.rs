@@ -11,7 +11,7 @@ use ottla_share_core::{
     sessions::{Member, Selection, SessionCounts, SessionFetch, Sessions},
 };
 use ottla_state_machine::Ctx;
-use ottla_types::{ApiError, Clock, ErrorCode, Millis, TopicPartitionId};
+use ottla_types::{ApiError, Clock, ErrorCode, TopicPartitionId, WarnEachMinute};
 use parking_lot::{Mutex, RwLock};
 use tokio::{
     runtime::Handle,
@@ -54,8 +54,8 @@ pub struct Deliveries {
     /// Signals the end of each load.
     pub(crate) loaded: Notify,
     pub(crate) timer: Timer,
-    /// The time of the last warning about a share partition without state.
-    pub(crate) warned: Mutex<Option<Millis>>,
+    /// Limits the warnings about groups that fetch without a state.
+    pub(crate) warned: WarnEachMinute,
     pub(crate) counts: DeliveryCounts,
 }
 
@@ -70,7 +70,7 @@ impl Deliveries {
             loads: Arc::new(Semaphore::new(LOADS)),
             loaded: Notify::new(),
             timer: Timer::default(),
-            warned: Mutex::default(),
+            warned: WarnEachMinute::default(),
             counts: DeliveryCounts::default(),
         })
     }

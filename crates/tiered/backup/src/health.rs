@@ -1,6 +1,6 @@
 //! Decides which rounds of the backup count as failures, and logs their beginning and end.
 
-use ottla_types::Millis;
+use ottla_types::{Millis, WarnOnce};
 use tracing::{info, warn};
 
 /// Time in ms for which rounds may be incomplete. Elections and the loading of groups take a while.
@@ -20,7 +20,7 @@ pub(crate) enum Outcome {
 pub(crate) struct Health {
     /// Monotonic time of the first incomplete round after the last complete one.
     incomplete_since: Option<Millis>,
-    is_failing: bool,
+    warning: WarnOnce,
 }
 
 impl Health {
@@ -28,7 +28,7 @@ impl Health {
     pub(crate) fn note(&mut self, outcome: Outcome, now: Millis) -> bool {
         let why = match outcome {
             Outcome::Complete => {
-                if std::mem::take(self).is_failing {
+                if std::mem::take(self).warning.ends() {
                     info!("Backups of the cluster's state work again");
                 }
                 return false;
@@ -41,7 +41,7 @@ impl Health {
             }
             Outcome::Failed(why) => why,
         };
-        if !std::mem::replace(&mut self.is_failing, true) {
+        if self.warning.admits((), now) {
             warn!("Cannot back up the cluster's state, so a restore would get an older one: {why}");
         }
         true

@@ -23,15 +23,13 @@ use ottla_replica_manager::ReplicaManager;
 use ottla_tiered_core::{Catalog, Record, SegmentId, SegmentState, Segments, metadata_partition};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, NO_LEADER, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId,
-    TopicPartitionId,
+    TopicPartitionId, WarnEachMinute,
 };
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep, timeout},
 };
-
-use crate::trouble::Trouble;
 
 /// Longest wait in ms for the in-sync replicas, for retries, or for the catalog. Afterwards a write fails.
 const TIMEOUT_MS: u16 = 15_000;
@@ -56,7 +54,7 @@ pub(crate) struct MetadataLog {
     /// Number of times that facts were dropped.
     resets: AtomicU64,
     wants_topic: Notify,
-    skipped: Mutex<Trouble>,
+    skipped: WarnEachMinute,
 }
 
 /// One incarnation of the topic. It has no partitions while the topic is missing.
@@ -147,7 +145,7 @@ impl MetadataLog {
             applied: watch::Sender::new(()),
             resets: AtomicU64::new(0),
             wants_topic: Notify::new(),
-            skipped: Mutex::default(),
+            skipped: WarnEachMinute::default(),
         }
     }
 

@@ -10,14 +10,13 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use ottla_metadata::Image;
 use ottla_net::blocking::{TimeSlice, block_in_place};
 use ottla_tiered_core::{RemoteSegment, SegmentState};
-use ottla_types::{TopicId, TopicPartitionId};
+use ottla_types::{TopicId, TopicPartitionId, WarnEachMinute};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::{
     expiry::{self, MAX_SEGMENTS},
     shared::{NO_DISK, Shared, duration},
-    trouble::Trouble,
 };
 
 /// Shortest time between two searches of the catalog.
@@ -57,7 +56,7 @@ pub(crate) async fn run(shared: &Shared) {
     let mut images = shared.image.watch();
     let mut changes = shared.metadata.changes();
     let mut failures = 0_u32;
-    let mut trouble = Trouble::default();
+    let trouble = WarnEachMinute::default();
     let mut memory = Memory { image: shared.image.get(), not_newer: HashSet::new(), awaits_copy: false };
     loop {
         if let Err(reason) = sweep(shared, &mut memory).await {

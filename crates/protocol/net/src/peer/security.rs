@@ -1,22 +1,18 @@
 //! Protection of connections to other nodes.
 
-use std::{collections::HashSet, io, sync::Arc};
+use std::{io, sync::Arc};
 
 use ottla_config::SaslLogin;
-use parking_lot::Mutex;
+use ottla_types::{WarnOnce, warn_once};
 use rustls::pki_types::ServerName;
 use tokio::{
     io::{AsyncRead, AsyncWrite, BufReader},
     net::TcpStream,
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
-use tracing::warn;
 
 use super::Login;
 use crate::Tls;
-
-/// Maximum number of different problems that are logged until a connection succeeds.
-const LOGGED: usize = 100;
 
 /// Number of bytes that one system call can read. rustls alone reads only 4 KiB, which is slow for followers.
 /// Each connection keeps this buffer, also while it is idle. So a larger one would cost more than it saves.
@@ -31,13 +27,13 @@ pub struct PeerSecurity {
     /// Login of this node. `None` if the listener does not use SASL.
     pub(super) login: Option<Login>,
     /// Problems that were logged since the last success. They are not logged again.
-    pub(super) logged: Mutex<HashSet<String>>,
+    pub(super) logged: WarnOnce,
 }
 
 impl PeerSecurity {
     /// Creates the settings for a listener.
     pub fn new(tls: Option<Arc<Tls>>, login: Option<Login>) -> Self {
-        Self { tls, login, logged: Mutex::default() }
+        Self { tls, login, logged: WarnOnce::default() }
     }
 
     /// Uses another login for new connections. Has no effect if the listener does not use SASL.
@@ -67,16 +63,12 @@ impl PeerSecurity {
 
     /// Forgets the logged problems, because a connection is ready for requests.
     pub(super) fn succeeded(&self) {
-        self.logged.lock().clear();
+        self.logged.ends();
     }
 
     /// Logs a problem once, until a connection succeeds.
     pub(super) fn log(&self, problem: String) {
-        let mut logged = self.logged.lock();
-        if logged.len() < LOGGED && !logged.contains(&problem) {
-            warn!("{problem}");
-            logged.insert(problem);
-        }
+        warn_once!(self.logged, "{problem}");
     }
 }
 

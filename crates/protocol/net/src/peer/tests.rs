@@ -282,8 +282,8 @@ async fn logs_a_refused_login() {
     let (peer, _) =
         peer(options.clone(), || Box::new(|key, version, id| authenticated(key, version, id, 58))).await;
     assert!(matches!(heartbeat(&peer).await, Err(PeerError::Refused(_))));
-    let logged = options.security.logged.lock();
-    assert!(logged.iter().any(|line| line.ends_with("failed authentication due to: wrong")), "{logged:?}");
+    let line = format!("Connection to 127.0.0.1:{} failed authentication due to: wrong", peer.0.port);
+    assert!(!options.security.logged.admits(line, ottla_types::Millis(0)), "the line is logged");
 }
 
 fn framed(body: &[u8]) -> Vec<u8> {

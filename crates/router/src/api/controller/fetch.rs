@@ -27,13 +27,12 @@ use ottla_metadata::ImageCell;
 use ottla_raft::SnapshotId;
 use ottla_replica_core::{EpochEnd, LeaderEpochs};
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{Clock, ErrorCode, LeaderEpoch, METADATA_TOPIC, Offset, TopicId};
+use ottla_types::{Clock, ErrorCode, LeaderEpoch, METADATA_TOPIC, Offset, TopicId, WarnOnce, warn_once};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
     Authorization, Handler, MetadataLogView, Quorum, Reply, RequestContext,
     api::fetch::{FetchReply, PartitionReply, TopicReply},
-    log_once::LogOnce,
     quorum::quorum_leader::{QuorumLeader, check_leader},
 };
 
@@ -50,7 +49,7 @@ struct Served {
     log: Arc<dyn MetadataLogView>,
     cluster_id: Arc<str>,
     clock: Arc<dyn Clock>,
-    warnings: LogOnce,
+    warnings: WarnOnce,
 }
 
 /// A valid request.
@@ -85,7 +84,7 @@ impl Fetch {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let leader = QuorumLeader { quorum, image };
-        Self { served: Arc::new(Served { leader, log, cluster_id, clock, warnings: LogOnce::default() }) }
+        Self { served: Arc::new(Served { leader, log, cluster_id, clock, warnings: WarnOnce::default() }) }
     }
 }
 
@@ -106,11 +105,12 @@ impl Handler for Fetch {
         let served = &self.served;
         if request.cluster_id.as_ref().is_some_and(|id| id.as_str() != &*served.cluster_id) {
             let theirs = request.cluster_id.as_deref().unwrap_or_default();
-            served.warnings.warn(format!(
+            warn_once!(
+                served.warnings,
                 "A node at {} was refused: its cluster id is {theirs}, that of this node is {}",
                 ctx.peer.ip(),
                 served.cluster_id
-            ));
+            );
             return Reply::Now(FetchReply::refused(ErrorCode::INCONSISTENT_CLUSTER_ID));
         }
         let Some(partition) = metadata_partition(&request) else {
@@ -180,8 +180,10 @@ impl Served {
             Place::Valid if wanted.from < end => match self.log.read(wanted.from, wanted.max_bytes) {
                 Ok(records) => partition.records = records,
                 Err(e) => {
-                    self.warnings
-                        .warn(format!("The metadata log cannot be read, so brokers get a snapshot: {e}"));
+                    warn_once!(
+                        self.warnings,
+                        "The metadata log cannot be read, so brokers get a snapshot: {e}"
+                    );
                     let Some(id) = self.log.latest_snapshot().filter(|id| id.end_offset > wanted.from) else {
                         self.leader.quorum.request_snapshot();
                         return (self.refused(wanted, ErrorCode::UNKNOWN_SERVER_ERROR), true);

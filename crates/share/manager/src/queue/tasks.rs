@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_share_core::{StateWrite, delivery::DeadLetter};
-use ottla_types::{ApiError, Backoff, ErrorCode, Offset};
+use ottla_types::{ApiError, Backoff, ErrorCode, Offset, WarnOnce, warn_once};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -92,7 +92,7 @@ impl Queue {
             state.is_writing_letters.then(|| (letters, state.core.settings().dead_letters.clone()))
         };
         let mut backoff = BACKOFF;
-        let mut last_problem = String::new();
+        let warnings = WarnOnce::default();
         let counts = &self.deliveries.counts;
         while let Some((letters, settings)) = self.change(next).flatten() {
             let Some(settings) = settings else {
@@ -112,13 +112,11 @@ impl Queue {
                     counts.dead_letters.add(written.unwrap_or(0).unsigned_abs());
                     tokio::task::yield_now().await;
                     backoff.reset();
+                    warnings.ends();
                 }
                 Err(problem) => {
                     counts.failed_dead_letters.add(1);
-                    if !backoff.has_failed() || problem != last_problem {
-                        warn!("{problem}. The records stay open until then");
-                    }
-                    last_problem = problem;
+                    warn_once!(warnings, "{problem}. The records stay open until then");
                     sleep(backoff.next_wait()).await;
                 }
             }

@@ -10,7 +10,7 @@ use ottla_metadata::{Image, ImageCell};
 use ottla_net::blocking::block_in_place_if;
 use ottla_records::Batch;
 use ottla_tiered_core::{Record, metadata_partition};
-use ottla_types::{NO_LEADER, NodeId, REMOTE_METADATA_TOPIC, TopicId};
+use ottla_types::{NO_LEADER, NodeId, REMOTE_METADATA_TOPIC, TopicId, WarnEachMinute};
 use parking_lot::RwLock;
 use tokio::{task::JoinSet, time::sleep};
 use tracing::{error, info, warn};
@@ -19,7 +19,6 @@ use super::{
     Followed, MetadataLog, Part, Position,
     sources::{Read, Source, Wanted},
 };
-use crate::trouble::Trouble;
 
 /// Pause after the first failed read. It grows with each failure.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -86,7 +85,7 @@ impl MetadataLog {
     async fn follow_leader(self: Arc<Self>, followed: Arc<Followed>, leader: NodeId, indexes: Vec<i32>) {
         let source = Source::new(&self, followed.topic, leader);
         let mut failures = 0;
-        let mut trouble = Trouble::default();
+        let trouble = WarnEachMinute::default();
         let positions = || -> Vec<Wanted> {
             indexes
                 .iter()
@@ -167,7 +166,7 @@ impl MetadataLog {
             }
             Read::Batches { batches, high_watermark } => {
                 let Decoded { records, end, skipped } = decode(&batches, from, index, followed.count())?;
-                if let Some(fault) = skipped.filter(|_| self.skipped.lock().warns(self.clock.ticks())) {
+                if let Some(fault) = skipped.filter(|_| self.skipped.warns(self.clock.ticks())) {
                     warn!("Skipping unusable records of {REMOTE_METADATA_TOPIC}-{index}, first at {fault}");
                 }
                 let mut part = followed.part(index).write();

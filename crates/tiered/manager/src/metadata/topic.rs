@@ -11,12 +11,11 @@ use ottla_codec::{
 };
 use ottla_config::BrokerConfig;
 use ottla_membership::controller::ActiveController;
-use ottla_types::{ErrorCode, REMOTE_METADATA_TOPIC};
+use ottla_types::{ErrorCode, REMOTE_METADATA_TOPIC, WarnEachMinute};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::{MetadataLog, TIMEOUT_MS};
-use crate::trouble::Trouble;
 
 /// Pause after a request to create the topic.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -29,7 +28,7 @@ impl MetadataLog {
 
     /// Creates the topic whenever it is wanted and missing. Never returns.
     pub(crate) async fn create_topic(&self, controller: &ActiveController) {
-        let mut trouble = Trouble::default();
+        let trouble = WarnEachMinute::default();
         loop {
             self.wants_topic.notified().await;
             let image = self.replicas.image();

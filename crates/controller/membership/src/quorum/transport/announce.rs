@@ -5,7 +5,7 @@ use std::{sync::Weak, time::Duration};
 use ottla_codec::messages::OttlaRaftRequest;
 use ottla_controller_core::Controller;
 use ottla_raft::Handle;
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, WarnOnce, warn_once};
 use tokio::{task::JoinSet, time::Instant};
 use tracing::warn;
 
@@ -58,7 +58,7 @@ pub(super) async fn announce(sender: Weak<Inner>, quorum: Handle<Controller>) {
         Some(sender) => sender.identity.connections(),
         None => return,
     };
-    let mut logged = String::new();
+    let warnings = WarnOnce::default();
     let mut warning = LeaderlessWarning::new();
     loop {
         if status.borrow().leader.is_some() {
@@ -97,10 +97,11 @@ pub(super) async fn announce(sender: Weak<Inner>, quorum: Handle<Controller>) {
             .filter_map(|(address, code)| Some((address, code.filter(|code| is_refusal(*code))?)))
             .map(|(address, code)| format!("{}: {}", name(address), explain(code)));
         let refusals = refusals.collect::<Vec<_>>().join("; ");
-        if !refusals.is_empty() && refusals != logged {
-            warn!("Other controllers refused this one: {refusals}");
+        if refusals.is_empty() {
+            warnings.ends();
+        } else {
+            warn_once!(warnings, "Other controllers refused this one: {refusals}");
         }
-        logged = refusals;
         tokio::time::sleep(ANNOUNCE_INTERVAL).await;
     }
 }

@@ -1,0 +1,113 @@
+//! Limits repeated warnings, for example about a misconfigured node that retries forever.
+
+use std::{
+    collections::BTreeSet,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash},
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use crate::Millis;
+
+/// Admits one warning about each subject. After `SUBJECTS` warnings, the limit admits none for `QUIET_MS`,
+/// and then forgets all subjects.
+#[derive(Debug, Default)]
+pub struct WarningLimit<const SUBJECTS: usize, const QUIET_MS: i64>(Mutex<Warned>);
+
+/// Admits each text once, and needs no clock. Use it with [`warn_once!`](crate::warn_once).
+pub type WarnOnce = WarningLimit<100, 0>;
+
+/// Admits one warning per minute about a lasting problem, even if the problem comes and goes.
+pub type WarnEachMinute = WarningLimit<1, 60_000>;
+
+#[derive(Debug, Default)]
+struct Warned {
+    /// Hashes of the subjects, so that a client's long names take no memory.
+    subjects: BTreeSet<u64>,
+    last_warning: Millis,
+    /// True from a warning until the end of the problem.
+    is_reported: bool,
+}
+
+impl<const SUBJECTS: usize, const QUIET_MS: i64> WarningLimit<SUBJECTS, QUIET_MS> {
+    /// True if the caller must log its warning about `subject`. `now` is monotonic.
+    pub fn admits(&self, subject: impl Hash, now: Millis) -> bool {
+        let mut warned = self.lock();
+        if warned.subjects.len() >= SUBJECTS {
+            if now.since(warned.last_warning) < QUIET_MS {
+                return false;
+            }
+            warned.subjects.clear();
+        }
+        let is_new = warned.subjects.insert(BuildHasherDefault::<DefaultHasher>::new().hash_one(subject));
+        if is_new {
+            warned.last_warning = now;
+            warned.is_reported = true;
+        }
+        is_new
+    }
+
+    /// Notes that the problem is gone. True if there was a warning, so that the caller can log the recovery.
+    /// A limit without a quiet time admits all subjects again.
+    pub fn ends(&self) -> bool {
+        let mut warned = self.lock();
+        if QUIET_MS == 0 {
+            warned.subjects.clear();
+        }
+        std::mem::take(&mut warned.is_reported)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Warned> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl WarnEachMinute {
+    /// True if the caller must log the problem. `now` is monotonic.
+    pub fn warns(&self, now: Millis) -> bool {
+        self.admits((), now)
+    }
+}
+
+/// Logs a warning with the caller's logger, unless the given [`WarnOnce`] has seen the same text.
+#[macro_export]
+macro_rules! warn_once {
+    ($limit:expr, $($format:tt)+) => {{
+        let text = format!($($format)+);
+        if $crate::WarnOnce::admits(&$limit, &text, $crate::Millis(0)) {
+            ::tracing::warn!("{text}");
+        }
+    }};
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn admits_each_subject_once_when_they_alternate() {
+        let limit = WarnOnce::default();
+        let admits = |subject: u8| limit.admits(subject, Millis(0));
+        assert!((0..16).all(admits));
+        assert!(!(0..16).any(admits));
+        assert!(limit.ends() && admits(0));
+    }
+
+    #[test]
+    fn stays_quiet_when_subjects_are_too_many() {
+        let limit = WarningLimit::<3, 10>::default();
+        let admits = |subject: u8, now| limit.admits(subject, Millis(now));
+        assert!(admits(0, 0) && !admits(0, 10));
+        assert!(admits(1, 10) && admits(2, 10));
+        assert!(!admits(3, 19) && !admits(0, 19));
+        assert!(admits(3, 20));
+        assert_eq!(limit.lock().subjects.len(), 1);
+    }
+
+    #[test]
+    fn stays_quiet_when_problem_comes_and_goes() {
+        let limit = WarnEachMinute::default();
+        assert!(!limit.ends() && limit.warns(Millis(0)) && limit.ends());
+        assert!(!limit.warns(Millis(1)) && !limit.ends());
+        assert!(limit.warns(Millis(60_000)));
+    }
+}
