@@ -9,6 +9,7 @@ use rustix::io::Errno;
 use crate::{
     fault::Fault,
     files::SealedIndex,
+    free::remove_if_there,
     index,
     log::Log,
     pin::Pin,
@@ -146,13 +147,7 @@ impl Log {
         if handle.base > first {
             // The segment was created for a later batch whose write failed. Remove its file, or the next
             // start loads it as a later segment.
-            let path = self.reader.segment_path(handle.base);
-            match std::fs::remove_file(&path) {
-                Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
-                    return Err(Fault::io("remove", path)(e));
-                }
-                _ => {}
-            }
+            remove_if_there(&self.reader.segment_path(handle.base))?;
         }
         let mut state = self.reader.state.write();
         // A start would take a gap before the segment for lost records.

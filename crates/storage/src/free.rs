@@ -87,5 +87,12 @@ pub(crate) fn remove_if_there(path: &Path) -> Result<(), Fault> {
     }
 }
 
+pub(crate) fn rename_if_there(path: &Path) -> Result<(), Fault> {
+    match fs::rename(path, deleted(path)) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Fault::io("rename", path)(e)),
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests;

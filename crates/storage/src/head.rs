@@ -1,17 +1,14 @@
 //! Deletes old segments at the head of a log.
 
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{fs, path::PathBuf, sync::Arc};
 
 use ottla_types::{Millis, Offset};
 
 use crate::{
     checkpoint,
     fault::Fault,
-    free::{deleted, remove_if_there},
+    free::{deleted, remove_if_there, rename_if_there},
+    leftovers::kafka_files,
     log::Log,
     names,
     old_segment::OldSegment,
@@ -186,26 +183,5 @@ impl LogReader {
         changes.commit()?;
         checkpoint::write_one(self, false, false)?;
         Ok(dropped.last().map(|segment| segment.base))
-    }
-}
-
-/// Returns Kafka's indexes and producer snapshots of segments up to the one at `last`.
-fn kafka_files(dir: &Path, last: Offset) -> Result<Vec<PathBuf>, Fault> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(dir).map_err(Fault::io("list", dir))? {
-        let entry = entry.map_err(Fault::io("list", dir))?;
-        let name = entry.file_name();
-        let Some((offset, kind)) = name.to_str().and_then(names::parse_segment) else { continue };
-        if offset <= last && matches!(kind, "index" | "timeindex" | "txnindex" | "snapshot") {
-            found.push(entry.path());
-        }
-    }
-    Ok(found)
-}
-
-fn rename_if_there(path: &Path) -> Result<(), Fault> {
-    match fs::rename(path, deleted(path)) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Fault::io("rename", path)(e)),
-        _ => Ok(()),
     }
 }

@@ -57,9 +57,7 @@ pub(crate) fn list(dir: &Path) -> Result<Listing, Fault> {
             _ => {}
         }
     }
-    for path in unfinished {
-        fs::remove_file(&path).map_err(Fault::io("remove", &path))?;
-    }
+    remove_all(unfinished)?;
     swaps.sort_unstable();
     for base in swaps {
         swap(dir, base, base < cleaned, &mut listing)?;
@@ -91,20 +89,13 @@ fn swap(dir: &Path, base: Offset, complete: bool, listing: &mut Listing) -> Resu
         return fs::remove_file(&path).map_err(Fault::io("remove", &path));
     }
     let (end, size) = end_of(&path)?;
+    let offsets = base..end.max(base + 1);
     // The index files describe the old segments. Kafka rebuilds missing index files.
-    remove_kafka_indexes(dir, base..end.max(base + 1))?;
-    let mut kept = Vec::new();
-    for &(old, old_size) in &listing.segments {
-        if (base..end.max(base + 1)).contains(&old) {
-            let replaced = dir.join(names::segment(old));
-            fs::remove_file(&replaced).map_err(Fault::io("remove", &replaced))?;
-        } else {
-            kept.push((old, old_size));
-        }
-    }
+    remove_kafka_indexes(dir, offsets.clone())?;
+    let replaced = listing.segments.extract_if(.., |(old, _)| offsets.contains(old));
+    remove_all(replaced.map(|(old, _)| dir.join(names::segment(old))).collect())?;
     fs::rename(&path, dir.join(names::segment(base))).map_err(Fault::io("rename", &path))?;
-    kept.push((base, size));
-    listing.segments = kept;
+    listing.segments.push((base, size));
     Ok(())
 }
 
@@ -172,6 +163,13 @@ pub(crate) fn remove_kafka_indexes(dir: &Path, range: Range<Offset>) -> Result<(
 /// True if a partition's directory holds a producer snapshot of Kafka's.
 pub(crate) fn has_snapshot(dir: &Path) -> Result<bool, Fault> {
     Ok(numbered_files(dir)?.iter().any(|(_, kind, _)| kind == "snapshot"))
+}
+
+/// Returns Kafka's indexes and producer snapshots of segments up to the one at `last`.
+pub(crate) fn kafka_files(dir: &Path, last: Offset) -> Result<Vec<PathBuf>, Fault> {
+    let mut files = numbered_files(dir)?;
+    files.retain(|(offset, kind, _)| *offset <= last && (is_kafka_index(kind) || kind == "snapshot"));
+    Ok(files.into_iter().map(|(.., path)| path).collect())
 }
 
 #[cfg(test)]

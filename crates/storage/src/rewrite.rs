@@ -12,7 +12,6 @@
 
 use std::{
     fs::{self, File},
-    io,
     path::Path,
     sync::Arc,
 };
@@ -25,6 +24,7 @@ use crate::{
     checkpoint,
     fault::Fault,
     files::{Handle, SealedIndex},
+    free::rename_if_there,
     index::Index,
     leftovers,
     old_segment::OldSegment,
@@ -186,8 +186,7 @@ impl SegmentRewrite {
                 .expect("segments change only under the lock that `replace` holds");
             // Newest first: if this stops halfway, the log still has its first segment.
             for old in self.old.iter().rev() {
-                let path = reader.segment_path(old.base_offset());
-                fs::rename(&path, path.with_extension("log.deleted")).or_else(ignore_missing(&path))?;
+                rename_if_there(&reader.segment_path(old.base_offset()))?;
             }
             let path = reader.segment_path(self.segment.base);
             fs::rename(swap, &path).map_err(Fault::io("rename", swap))?;
@@ -241,10 +240,6 @@ fn sync_all(file: &File, path: &Path) -> Result<(), Fault> {
     #[cfg(test)]
     crate::power_cuts::before_sync(file, true);
     file.sync_all().map_err(Fault::io("sync", path))
-}
-
-fn ignore_missing(path: &Path) -> impl FnOnce(io::Error) -> Result<(), Fault> {
-    move |e| if e.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(Fault::io("remove", path)(e)) }
 }
 
 #[cfg(test)]

@@ -28,6 +28,9 @@ use rocksdb::{
 
 use crate::{fault::Fault, space::is_cramped};
 
+/// Marker file in the directory of a store with unreadable data. The next start replaces the store.
+pub(crate) const MARK: &str = "DAMAGED";
+
 /// Size of the block cache that a store's column families share, in bytes.
 const BLOCK_CACHE: usize = 512 << 10;
 /// Size of a memtable, in bytes.
@@ -411,9 +414,6 @@ fn family_options(cache: &Cache) -> Options {
     options.set_max_bytes_for_level_base(16 << 20);
     options
 }
-
-/// Marker file in the directory of a store with unreadable data. The next start replaces the store.
-pub(crate) const MARK: &str = "DAMAGED";
 
 /// True if the error means damaged files. Errors of the system, such as missing memory or permissions, are
 /// temporary.

@@ -11,6 +11,7 @@ use ottla_types::Offset;
 use crate::{
     checkpoint, epochs,
     fault::Fault,
+    free::remove_if_there,
     index::{self, Index},
     leftovers,
     log::Log,
@@ -202,17 +203,9 @@ impl Log {
     }
 
     fn remove_segments(&self, dropped: &[Segment], whole_log: bool) -> Result<(), Fault> {
-        let mut last_one_first: Vec<&Segment> = dropped.iter().collect();
-        last_one_first.reverse();
-        for segment in last_one_first {
+        for segment in dropped.iter().rev() {
             segment.handle.close();
-            let path = self.reader.segment_path(segment.base);
-            match std::fs::remove_file(&path) {
-                Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
-                    return Err(Fault::io("remove", path)(e));
-                }
-                _ => {}
-            }
+            remove_if_there(&self.reader.segment_path(segment.base))?;
         }
         if whole_log || !dropped.is_empty() {
             self.reader.state.write().names_unsynced = true;
