@@ -71,6 +71,18 @@ def test_fires_when_leaders_die_with_the_quorum(cluster):
     prometheus.until_silent("OfflinePartitions")
 
 
+def test_fires_when_a_broker_restarts_three_times(tmp_path, watch):
+    with Rotting(tmp_path, "1", {}) as machines:
+        prometheus = watch(*machines.brokers)
+        for _ in range(3):
+            prometheus.until_silent("BrokerRestartsOften")
+            machines.kill(*machines.brokers)
+            machines.boot()
+        prometheus.until_firing("BrokerRestartsOften")
+        prometheus.until_silent("BrokerDown")
+        assert prometheus.query('ottla_services_running{service="heartbeats"} == 1')
+
+
 def test_fires_when_only_brokers_are_left(tmp_path, watch):
     """No node has the metrics of a controller then."""
     with Rotting(tmp_path, "1+1", {}) as machines:
