@@ -45,8 +45,28 @@ fn unknown(name: &str) -> Cause {
     Cause::Settings(format!("this kind of store has no option `{name}`"))
 }
 
-fn is_http(endpoint: Option<String>) -> bool {
-    endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("http://"))
+/// True if an endpoint has no TLS. Fails if it is no URL, because object_store would panic at a request.
+fn is_http(endpoint: Option<String>) -> Result<bool, Cause> {
+    let Some(endpoint) = endpoint else { return Ok(false) };
+    // The parser accepts more texts than the HTTP client does.
+    let is_plain = endpoint.contains("://") && has_only(&endpoint, "-._~:/[]%@+=");
+    match reqwest::Url::parse(&endpoint) {
+        Ok(url) if is_plain && matches!(url.scheme(), "http" | "https") => Ok(url.scheme() == "http"),
+        _ => Err(Cause::Settings("the endpoint is no URL like https://host:9000".to_owned())),
+    }
+}
+
+/// True if a text has only ASCII letters, digits and these signs.
+fn has_only(text: &str, signs: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c))
+}
+
+/// Refuses a value for a URL or a header that would make object_store panic. The value may be a secret.
+fn check_word(name: &str, value: Option<String>) -> Result<(), Cause> {
+    if value.is_none_or(|value| has_only(&value, "-._~:/%@+=$!*,;&")) {
+        return Ok(());
+    }
+    Err(Cause::Settings(format!("`{name}` has an invalid character, such as a space or a line break")))
 }
 
 /// The settings that all clouds have.
@@ -112,9 +132,12 @@ impl Cloud<'_> {
             builder = builder.with_checksum_algorithm(Checksum::CRC64NVME);
         }
         let builder = with_shared_credentials(builder).with_bucket_name(bucket).with_retry(self.retry());
+        for key in [S3Key::AccessKeyId, S3Key::Token, S3Key::Region, S3Key::Bucket] {
+            check_word(key.as_ref(), builder.get_config_value(&key))?;
+        }
         let endpoint =
             [S3Key::S3Endpoint, S3Key::Endpoint].iter().find_map(|key| builder.get_config_value(key));
-        self.build(is_http(endpoint), |keys| {
+        self.build(is_http(endpoint)?, |keys| {
             keys.iter().fold(builder.clone(), |all, key| all.with_config(S3Key::Client(*key), "true")).build()
         })
     }
@@ -125,7 +148,7 @@ impl Cloud<'_> {
             builder = builder.with_config(key, value);
         }
         let builder = builder.with_bucket_name(bucket).with_retry(self.retry());
-        self.build(is_http(builder.get_config_value(&GoogleConfigKey::BaseUrl)), |keys| {
+        self.build(is_http(builder.get_config_value(&GoogleConfigKey::BaseUrl))?, |keys| {
             let keys = keys.iter().copied().map(GoogleConfigKey::Client);
             keys.fold(builder.clone(), |all, key| all.with_config(key, "true")).build()
         })
@@ -137,9 +160,12 @@ impl Cloud<'_> {
             builder = builder.with_config(key, value);
         }
         let builder = builder.with_container_name(container).with_retry(self.retry());
+        for key in [AzureConfigKey::AccountName, AzureConfigKey::Token] {
+            check_word(key.as_ref(), builder.get_config_value(&key))?;
+        }
         let is_emulator =
             builder.get_config_value(&AzureConfigKey::UseEmulator).is_some_and(|on| on == "true");
-        self.build(is_emulator || is_http(builder.get_config_value(&AzureConfigKey::Endpoint)), |keys| {
+        self.build(is_emulator || is_http(builder.get_config_value(&AzureConfigKey::Endpoint))?, |keys| {
             let keys = keys.iter().copied().map(AzureConfigKey::Client);
             keys.fold(builder.clone(), |all, key| all.with_config(key, "true")).build()
         })

@@ -183,3 +183,20 @@ async fn gives_up_when_store_never_answers() {
     let error = bucket.get("a", 1).await.expect_err("no answer").to_string();
     assert!(error.starts_with("cannot read s3://logs/a: no answer within 50 ms"), "{error}");
 }
+
+#[test]
+fn refuses_settings_when_a_request_would_panic() {
+    for (name, value) in [
+        ("endpoint", "host:9000"),
+        ("endpoint", "http://host:9000\n"),
+        ("endpoint", "http://host:port"),
+        ("access_key_id", "hunter2\n"),
+        ("session_token", "hunter2\n"),
+        ("region", "eu west"),
+    ] {
+        let options = [("access_key_id", "a"), ("secret_access_key", "b"), (name, value)];
+        let config = config(StorePlace::S3 { bucket: "logs".to_owned() }, &options);
+        let error = Bucket::open(&config).expect_err(name).to_string();
+        assert!(error.contains(name) && !error.contains("hunter2"), "{error}");
+    }
+}
