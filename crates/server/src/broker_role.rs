@@ -25,7 +25,7 @@ use ottla_router::{Authenticator, AuthorizerCell, Controllers, DeletedTopics, Ro
 use ottla_security_core::quotas::Quotas;
 use ottla_service::Task;
 use ottla_tiered_manager::{Tiering, TieringParts};
-use ottla_types::Clock;
+use ottla_types::{Clock, millis};
 use tokio::sync::watch;
 
 use crate::{
@@ -107,7 +107,7 @@ pub(crate) struct Shared {
 /// A broker that serves clients.
 pub(crate) struct Serving {
     role: BrokerRole,
-    listeners: OpenListeners<Router>,
+    listeners: OpenListeners,
     /// Services that stop before the controlled shutdown.
     services: Vec<Task>,
     /// Runs during the controlled shutdown, because clients are still served.
@@ -248,7 +248,7 @@ impl BrokerRole {
             advertised: std::mem::take(&mut self.advertised),
         };
         let listeners = OpenListeners::serve(server, std::mem::take(&mut self.bound), links);
-        let interval = Duration::from_millis(config.broker_heartbeat_interval_ms.unsigned_abs().into());
+        let interval = millis(config.broker_heartbeat_interval_ms);
         let heartbeats = self.registration.clone().start_heartbeats(interval, dirs);
         let mut services = vec![heartbeats, self.start_balancer(shared, between)];
         services.extend(self.start_backups(shared));

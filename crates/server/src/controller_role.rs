@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use ottla_config::{BrokerConfig, Settings};
 use ottla_controller_core::Controller;
 use ottla_exporter::Exporter;
-use ottla_membership::presence::{Presence, Watched};
+use ottla_membership::presence::Presence;
 use ottla_metadata::ImageCell;
 use ottla_net::{Bound, BufferPool, Server};
 use ottla_raft::Running;
@@ -32,7 +32,7 @@ const KEPT_BUFFERS: usize = 4 << 20;
 /// The running controller of a node.
 pub(crate) struct ControllerRole {
     pub(crate) quorum: Running<Controller>,
-    server: Server<Watched<Router>>,
+    server: Server,
     _connections: Connections,
 }
 
@@ -105,7 +105,6 @@ impl ControllerRole {
             Authenticator::new(configs.clone(), credentials.clone(), keys, clock.clone(), random());
         let table = controller_table(&services);
         let router = Router::new(table, authenticator, clock, exporter.metrics(), authorizer, quotas);
-        let service = Arc::new(Watched { service: router, presence });
         let connections = Connections::follow(configs, &credentials, true).await;
         let admission = connections.admission.clone();
         let handle = quorum.handle.clone();
@@ -116,12 +115,13 @@ impl ControllerRole {
         });
         let pool = BufferPool::new(KEPT_BUFFERS);
         let server = Server::new(
-            service,
+            Arc::new(router),
             listeners::limits(&config),
             admission,
             pool,
             exporter.metrics().responses.clone(),
         );
+        let server = server.on_close(Arc::new(move |connection| presence.closed(connection)));
         bound.into_iter().for_each(|bound| server.open(bound));
         Self { quorum, server, _connections: connections }
     }

@@ -10,15 +10,11 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use ottla_controller_core::{Command, Controller};
 use ottla_metadata::{Endpoint, ImageCell};
-use ottla_net::{
-    ConnectionInfo, FrameService, Outcome,
-    peer::{Contact, contact},
-};
+use ottla_net::peer::{Contact, contact};
 use ottla_raft::{Handle, PeerConnections, SubmitError};
-use ottla_service::{Task, spawn_job, spawn_job_on};
+use ottla_service::{Task, spawn_job};
 use ottla_types::{Clock, Millis, NodeId};
 use parking_lot::Mutex;
 use tracing::{debug, info};
@@ -80,17 +76,15 @@ impl Presence {
         presence
     }
 
-    fn closed(self: &Arc<Self>, connection: u64) {
+    /// Reports that a connection of the controller listener has ended.
+    pub fn closed(self: &Arc<Self>, connection: u64) {
         // If the quorum's leader used this connection, the voters start an election.
         self.quorum.connection_closed(connection);
         let Some((broker, epoch)) = self.connections.lock().closed(connection) else { return };
         let since = self.clock.ticks();
         let presence = self.clone();
         debug!("The connection of the last heartbeat of broker {broker} was closed");
-        // When this process ends, a connection may close after the runtime has stopped.
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            spawn_job_on(&runtime, async move { presence.check(broker, epoch, since).await });
-        }
+        spawn_job(async move { presence.check(broker, epoch, since).await });
     }
 
     /// Checks every broker whenever this controller becomes the active one. Connections of an earlier term
@@ -191,56 +185,5 @@ impl BrokerConnections for Presence {
 
     fn is_connected(&self, broker: NodeId) -> bool {
         self.connections.lock().get(broker).is_some()
-    }
-}
-
-/// Serves the controller listener, and notices when a connection ends.
-pub struct Watched<S> {
-    /// Serves the frames.
-    pub service: S,
-    /// Learns which connections close.
-    pub presence: Arc<Presence>,
-}
-
-/// One connection of the controller listener.
-pub struct WatchedSession<S> {
-    session: S,
-    connection: u64,
-    presence: Arc<Presence>,
-}
-
-impl<S> Drop for WatchedSession<S> {
-    fn drop(&mut self) {
-        self.presence.closed(self.connection);
-    }
-}
-
-impl<S: FrameService> FrameService for Watched<S> {
-    type Session = WatchedSession<S::Session>;
-
-    fn open(&self, connection: ConnectionInfo) -> Self::Session {
-        let id = connection.id;
-        let presence = self.presence.clone();
-        WatchedSession { session: self.service.open(connection), connection: id, presence }
-    }
-
-    fn is_authenticated(&self, session: &Self::Session) -> bool {
-        self.service.is_authenticated(&session.session)
-    }
-
-    fn frame_max_bytes(&self, session: &Self::Session) -> Option<usize> {
-        self.service.frame_max_bytes(&session.session)
-    }
-
-    fn pause(&self, session: &Self::Session) -> Option<Duration> {
-        self.service.pause(&session.session)
-    }
-
-    fn work(&self, session: &Self::Session, frame: &Bytes) -> ottla_net::Work {
-        self.service.work(&session.session, frame)
-    }
-
-    fn call(&self, session: &mut Self::Session, frame: Bytes) -> Outcome {
-        self.service.call(&mut session.session, frame)
     }
 }

@@ -18,7 +18,8 @@ use tokio::{
 };
 
 use crate::{
-    Frame, FrameService, Next, Outcome, Work,
+    Frame, Next, Outcome, Work,
+    any_session::AnySession,
     blocking::TimeSlice,
     end::End,
     frame_reader::{Arrived, FrameReader, SLOW_AFTER},
@@ -37,25 +38,21 @@ const HELD_MIN: usize = 1 << 10;
 pub(crate) const LEFT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Serves one connection until it ends.
-pub(crate) async fn serve<S: FrameService>(
-    shared: Arc<Shared<S>>,
-    transport: Transport,
-    mut session: S::Session,
-) -> End {
+pub(crate) async fn serve(shared: &Shared, transport: Transport, mut session: Box<dyn AnySession>) -> End {
     let mut draining = shared.draining.clone();
     let login_ends = Instant::now() + shared.limits.login;
     loop {
-        if let Err(end) = pause(&shared, &transport, &mut session, &mut draining).await {
+        if let Err(end) = pause(shared, &transport, &mut *session, &mut draining).await {
             return end;
         }
-        let login = (!shared.service.is_authenticated(&session))
+        let login = (!session.is_authenticated())
             .then(|| login_ends.saturating_duration_since(Instant::now()))
             .filter(|left| *left < shared.limits.idle);
         tokio::select! {
             biased;
             idle = timeout(login.unwrap_or(shared.limits.idle), transport.readable(1)) => match idle {
                 Err(_) if login.is_some() => return End::Unauthenticated,
-                Err(_) if shared.service.stays_open(&session) => continue,
+                Err(_) if session.stays_open() => continue,
                 Err(_) => return End::Idle,
                 Ok(Err(e)) => return e.into(),
                 Ok(Ok(())) => {}
@@ -63,8 +60,8 @@ pub(crate) async fn serve<S: FrameService>(
             () = drain_begins(&mut draining) => return End::Drained,
         }
         // Boxed, so that an idle connection does not reserve the space that an active one needs.
-        let active = ActiveConnection::new(&shared, &transport, login_ends);
-        let active = active.run(&mut session, &mut draining).boxed();
+        let active = ActiveConnection::new(shared, &transport, login_ends);
+        let active = active.run(&mut *session, &mut draining).boxed();
         if let Err(end) = active.await {
             return end;
         }
@@ -73,14 +70,14 @@ pub(crate) async fn serve<S: FrameService>(
 
 /// Waits as long as the client must wait because of its quota, at most until the idle limit. Holds no buffer
 /// meanwhile.
-async fn pause<S: FrameService>(
-    shared: &Shared<S>,
+async fn pause(
+    shared: &Shared,
     transport: &Transport,
-    session: &mut S::Session,
+    session: &mut dyn AnySession,
     draining: &mut watch::Receiver<bool>,
 ) -> Result<(), End> {
     let since = Instant::now();
-    while let Some(left) = shared.service.pause(session) {
+    while let Some(left) = session.pause() {
         let idle = shared.limits.idle.saturating_sub(since.elapsed());
         if idle.is_zero() {
             return Err(End::Idle);
@@ -97,8 +94,8 @@ async fn pause<S: FrameService>(
 }
 
 /// A connection with requests in flight or partly read.
-struct ActiveConnection<'a, S> {
-    shared: &'a Shared<S>,
+struct ActiveConnection<'a> {
+    shared: &'a Shared,
     transport: &'a Transport,
     reader: FrameReader,
     arrived: VecDeque<Arrived>,
@@ -122,8 +119,8 @@ struct ActiveConnection<'a, S> {
     paused: Option<Instant>,
 }
 
-impl<'a, S: FrameService> ActiveConnection<'a, S> {
-    fn new(shared: &'a Shared<S>, transport: &'a Transport, login_ends: Instant) -> Self {
+impl<'a> ActiveConnection<'a> {
+    fn new(shared: &'a Shared, transport: &'a Transport, login_ends: Instant) -> Self {
         Self {
             shared,
             transport,
@@ -143,7 +140,7 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
 
     async fn run(
         mut self,
-        session: &mut S::Session,
+        session: &mut dyn AnySession,
         draining: &mut watch::Receiver<bool>,
     ) -> Result<(), End> {
         let mut read_now = true;
@@ -166,14 +163,14 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
     }
 
     /// Returns the time at which the connection ends. `None` once the client has authenticated.
-    fn time_limit(&self, session: &S::Session) -> Option<Instant> {
-        (!self.shared.service.is_authenticated(session)).then_some(self.login_ends)
+    fn time_limit(&self, session: &dyn AnySession) -> Option<Instant> {
+        (!session.is_authenticated()).then_some(self.login_ends)
     }
 
     /// Returns the maximum size of the next frame in bytes.
-    fn frame_max(&self, session: &S::Session) -> usize {
+    fn frame_max(&self, session: &dyn AnySession) -> usize {
         let all = self.shared.limits.request_max_bytes;
-        self.shared.service.frame_max_bytes(session).map_or(all, |own| own.min(all))
+        session.frame_max_bytes().map_or(all, |own| own.min(all))
     }
 
     async fn read(&mut self, max: usize) -> Result<(), End> {
@@ -195,10 +192,9 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
 
     /// True if one more request may be served. If no response is pending, always true, except for a client
     /// above its quota.
-    fn has_room(&mut self, session: &S::Session) -> bool {
+    fn has_room(&mut self, session: &dyn AnySession) -> bool {
         // Requests that arrived before a shutdown are served without a pause.
-        self.paused = if self.closing { None } else { self.shared.service.pause(session) }
-            .map(|left| Instant::now() + left);
+        self.paused = if self.closing { None } else { session.pause() }.map(|left| Instant::now() + left);
         if self.paused.is_some() || (self.held && !self.answers.is_empty()) {
             return false;
         }
@@ -213,11 +209,11 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
     }
 
     /// Serves the requests that have arrived, as long as there is room for their responses.
-    async fn dispatch(&mut self, session: &mut S::Session) -> Result<(), End> {
+    async fn dispatch(&mut self, session: &mut dyn AnySession) -> Result<(), End> {
         let mut outbox = Outbox::default();
         while self.has_room(session) {
             let Some(Arrived { frame, permit }) = self.arrived.pop_front() else { break };
-            let work = self.shared.service.work(session, &frame);
+            let work = session.work(&frame);
             if work == Work::Long && !self.answers.is_empty() {
                 self.arrived.push_front(Arrived { frame, permit });
                 self.held = true;
@@ -330,7 +326,7 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
     /// Waits for a response or for more requests. Returns true if there is something to read.
     async fn wait(
         &mut self,
-        session: &mut S::Session,
+        session: &mut dyn AnySession,
         draining: &mut watch::Receiver<bool>,
     ) -> Result<bool, End> {
         let idle = self.shared.limits.idle;
@@ -357,7 +353,7 @@ impl<'a, S: FrameService> ActiveConnection<'a, S> {
             true => 1,
             false => self.reader.missing(self.shared.limits.receive_buffer),
         };
-        let ends_at_once = !may_read && self.shared.service.ends_with_peer(session);
+        let ends_at_once = !may_read && session.ends_with_peer();
         let readable = tokio::select! {
             biased;
             () = self.transport.left(), if ends_at_once => return Err(End::Peer),

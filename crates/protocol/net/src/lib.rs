@@ -10,6 +10,7 @@
 
 mod accept_rate;
 mod admission;
+mod any_session;
 pub mod blocking;
 mod connection;
 mod end;

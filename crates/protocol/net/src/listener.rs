@@ -13,7 +13,7 @@ use tokio::{
 use tracing::{debug, error};
 
 use crate::{
-    ConnectionInfo, FrameService, Limits, SecurityProtocol, Tls,
+    ConnectionInfo, Limits, SecurityProtocol, Tls,
     admission::{Admission, Admitted},
     connection,
     end::End,
@@ -163,7 +163,7 @@ fn open(addr: SocketAddr, limits: &Limits) -> io::Result<(TcpListener, Remote)> 
 }
 
 /// Accepts the connections of a listener until it closes.
-pub(crate) async fn accept<S: FrameService>(bound: Bound, shared: Arc<Shared<S>>, admission: Arc<Admission>) {
+pub(crate) async fn accept(bound: Bound, shared: Arc<Shared>, admission: Arc<Admission>) {
     let mut draining = shared.draining.clone();
     let refused = Arc::new(Semaphore::new(MAX_REFUSED));
     loop {
@@ -214,13 +214,7 @@ pub(crate) async fn accept<S: FrameService>(bound: Bound, shared: Arc<Shared<S>>
     }
 }
 
-fn start<S: FrameService>(
-    stream: TcpStream,
-    peer: SocketAddr,
-    bound: &Bound,
-    shared: Arc<Shared<S>>,
-    admitted: Admitted,
-) {
+fn start(stream: TcpStream, peer: SocketAddr, bound: &Bound, shared: Arc<Shared>, admitted: Admitted) {
     if let Err(e) = stream.set_nodelay(true) {
         debug!("Connection from {peer} lost: {e}");
         return;
@@ -237,29 +231,30 @@ fn start<S: FrameService>(
     tokio::spawn(async move {
         let end = match tls {
             None => {
-                let session = shared.service.open(info);
-                connection::serve(shared, Transport::plaintext(stream), session).await
+                let session = (shared.open_session)(info);
+                connection::serve(&shared, Transport::plaintext(stream), session).await
             }
             // Boxed, because the state of a handshake is large.
             Some(tls) => match handshake(&tls, stream, info, &shared).boxed().await {
                 Ok((transport, info)) => {
-                    let session = shared.service.open(info);
-                    connection::serve(shared, transport, session).await
+                    let session = (shared.open_session)(info);
+                    connection::serve(&shared, transport, session).await
                 }
                 Err(end) => end,
             },
         };
+        (shared.on_close)(admitted.id);
         end.log(peer);
         drop(admitted);
     });
 }
 
 /// Performs the TLS handshake, and adds the client's identity to `info`.
-async fn handshake<S>(
+async fn handshake(
     tls: &Tls,
     stream: TcpStream,
     mut info: ConnectionInfo,
-    shared: &Shared<S>,
+    shared: &Shared,
 ) -> Result<(Transport, ConnectionInfo), End> {
     let config = tls.server().ok_or_else(|| End::Handshake("the listener has no certificate".into()))?;
     let mut draining = shared.draining.clone();

@@ -69,7 +69,7 @@ impl Outbox {
         self.last || self.bytes >= GATHERED
     }
 
-    pub(crate) async fn send<S>(self, shared: &Shared<S>, transport: &Transport) -> Result<(), End> {
+    pub(crate) async fn send(self, shared: &Shared, transport: &Transport) -> Result<(), End> {
         if !self.frame.is_empty() {
             let limits =
                 WriteLimits { idle: shared.limits.idle, scarce: UNREAD_SCARCE, memory: &shared.memory };
@@ -92,8 +92,8 @@ impl Outbox {
 pub(crate) type Answers = FuturesOrdered<BoxFuture<'static, Answer>>;
 
 /// Sends a response, and all following ones that are ready.
-pub(crate) async fn send_ready<S>(
-    shared: &Shared<S>,
+pub(crate) async fn send_ready(
+    shared: &Shared,
     transport: &Transport,
     answers: &mut Answers,
     first: Answer,

@@ -11,37 +11,39 @@ use tracing::debug;
 
 use crate::{
     Admission, Bound, BufferPool, FrameService, Limits,
+    any_session::{OpenSession, opener},
     listener::accept,
     memory::Memory,
     response_memory::ResponseMemory,
-    shared::{Shared, Turns},
+    shared::{OnClose, Shared, Turns},
 };
 
 /// Serves the connections of several listeners with one service. All connections share the limits and the
 /// memory for requests and responses.
-pub struct Server<S> {
-    service: Arc<S>,
+pub struct Server {
+    open_session: OpenSession,
+    on_close: OnClose,
     limits: Limits,
     memory: Memory,
     responses: Arc<ResponseMemory>,
     admission: Arc<Admission>,
     /// The open listeners by name. `None` after [`stop`](Self::stop).
-    open: Mutex<Option<HashMap<Arc<str>, Open<S>>>>,
+    open: Mutex<Option<HashMap<Arc<str>, Open>>>,
 }
 
 /// A listener that accepts connections.
-struct Open<S> {
-    shared: Arc<Shared<S>>,
+struct Open {
+    shared: Arc<Shared>,
     /// Set to true to close the listener and its connections.
     draining: watch::Sender<bool>,
     accepting: Task,
 }
 
-impl<S: FrameService> Server<S> {
+impl Server {
     /// Creates a server without listeners.
     #[must_use]
     pub fn new(
-        service: Arc<S>,
+        service: Arc<impl FrameService>,
         limits: Limits,
         admission: Arc<Admission>,
         pool: Arc<BufferPool>,
@@ -49,7 +51,21 @@ impl<S: FrameService> Server<S> {
     ) -> Self {
         let responses = ResponseMemory::new(limits.queued_max_bytes.max(1 << 20), counts);
         let memory = Memory::new(pool, limits.queued_max_bytes);
-        Self { service, limits, memory, responses, admission, open: Mutex::new(Some(HashMap::new())) }
+        Self {
+            open_session: opener(service),
+            on_close: Arc::new(drop),
+            limits,
+            memory,
+            responses,
+            admission,
+            open: Mutex::new(Some(HashMap::new())),
+        }
+    }
+
+    /// Sets a function that gets the id of each connection that has ended.
+    #[must_use]
+    pub fn on_close(self, on_close: Arc<dyn Fn(u64) + Send + Sync>) -> Self {
+        Self { on_close, ..self }
     }
 
     /// Accepts connections on a listener. Has no effect after [`stop`](Self::stop).
@@ -58,7 +74,8 @@ impl<S: FrameService> Server<S> {
         let Some(listeners) = listeners.as_mut() else { return };
         let (draining, receiver) = watch::channel(false);
         let shared = Arc::new(Shared {
-            service: self.service.clone(),
+            open_session: self.open_session.clone(),
+            on_close: self.on_close.clone(),
             limits: self.limits.clone(),
             memory: self.memory.clone(),
             responses: self.responses.clone(),
@@ -91,7 +108,7 @@ impl<S: FrameService> Server<S> {
     }
 }
 
-impl<S> Open<S> {
+impl Open {
     async fn close(self, drain: Duration) {
         self.draining.send_replace(true);
         self.accepting.join().await;
@@ -100,7 +117,7 @@ impl<S> Open<S> {
 }
 
 /// Waits until the last connection has released the shared state, but at most `bound`.
-async fn wait_for_connections<S>(shared: Arc<Shared<S>>, bound: Duration) {
+async fn wait_for_connections(shared: Arc<Shared>, bound: Duration) {
     let until_last = async {
         while Arc::strong_count(&shared) > 1 {
             tokio::time::sleep(Duration::from_millis(2)).await;

@@ -11,7 +11,8 @@ use tokio::{
 };
 
 use crate::{
-    Frame, FrameService, Limits, Outcome, Work,
+    Frame, Limits, Outcome, Work,
+    any_session::{AnySession, OpenSession},
     blocking::{block_in_place, block_in_place_if},
     memory::Memory,
     response_memory::ResponseMemory,
@@ -23,8 +24,12 @@ pub(crate) const BLOCKING_MAX: usize = 4;
 /// Time after which a large or long call no longer counts against that maximum. It may wait for a hung disk.
 const TURN: Duration = Duration::from_secs(1);
 
-pub(crate) struct Shared<S> {
-    pub(crate) service: Arc<S>,
+/// Gets the id of each connection that has ended.
+pub(crate) type OnClose = Arc<dyn Fn(u64) + Send + Sync>;
+
+pub(crate) struct Shared {
+    pub(crate) open_session: OpenSession,
+    pub(crate) on_close: OnClose,
     pub(crate) limits: Limits,
     pub(crate) memory: Memory,
     pub(crate) responses: Arc<ResponseMemory>,
@@ -58,7 +63,7 @@ impl Turns {
     }
 }
 
-impl<S: FrameService> Shared<S> {
+impl Shared {
     /// Waits until a call may begin. The call keeps the result until it ends.
     pub(crate) async fn turn(&self, work: Work) -> Turn {
         match work {
@@ -71,8 +76,8 @@ impl<S: FrameService> Shared<S> {
     }
 
     /// Calls the service. Unless the work is quick, other connections move to another thread.
-    pub(crate) fn call(&self, session: &mut S::Session, frame: Bytes, work: Work) -> Outcome {
-        let outcome = block_in_place_if(work != Work::Quick, || self.service.call(session, frame));
+    pub(crate) fn call(&self, session: &mut dyn AnySession, frame: Bytes, work: Work) -> Outcome {
+        let outcome = block_in_place_if(work != Work::Quick, || session.call(frame));
         match work {
             Work::Quick | Work::Login => outcome,
             Work::Large | Work::Cluster => outcome.map_later(|mut answer| {

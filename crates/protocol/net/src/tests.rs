@@ -176,7 +176,7 @@ fn framed(body: &[u8]) -> Frame {
 pub(crate) struct World {
     pub(crate) addr: SocketAddr,
     pub(crate) service: Arc<Echo>,
-    pub(crate) server: Arc<Server<Echo>>,
+    pub(crate) server: Arc<Server>,
     pub(crate) counts: Arc<ResponseCounts>,
 }
 

@@ -12,7 +12,7 @@ use ottla_membership::{
     registration::Registration,
 };
 use ottla_metadata::Endpoint;
-use ottla_net::{Bound, FrameService, Server};
+use ottla_net::{Bound, Server};
 use ottla_router::CheckFiles;
 use ottla_service::Task;
 use tokio::sync::watch;
@@ -22,8 +22,8 @@ use super::{bind_one, limits};
 use crate::security::Security;
 
 /// The broker's listeners, which follow the configuration.
-pub(crate) struct OpenListeners<S> {
-    server: Arc<Server<S>>,
+pub(crate) struct OpenListeners {
+    server: Arc<Server>,
     following: Task,
 }
 
@@ -37,16 +37,16 @@ pub(crate) struct Links {
     pub(crate) advertised: Vec<Endpoint>,
 }
 
-struct Follower<S> {
-    server: Arc<Server<S>>,
+struct Follower {
+    server: Arc<Server>,
     links: Links,
     /// Ports of the open listeners.
     open: Ports,
 }
 
-impl<S: FrameService> OpenListeners<S> {
+impl OpenListeners {
     /// Serves clients on the bound listeners, and then on those of the newest configuration.
-    pub(crate) fn serve(server: Server<S>, bound: Vec<Bound>, links: Links) -> Self {
+    pub(crate) fn serve(server: Server, bound: Vec<Bound>, links: Links) -> Self {
         let server = Arc::new(server);
         let open = endpoints::ports(&bound);
         bound.into_iter().for_each(|bound| accept(&server, bound));
@@ -61,14 +61,14 @@ impl<S: FrameService> OpenListeners<S> {
     }
 }
 
-fn accept<S: FrameService>(server: &Server<S>, bound: Bound) {
+fn accept(server: &Server, bound: Bound) {
     if let Ok(address) = bound.local_addr() {
         info!("Awaiting socket connections on {address} (listener {})", bound.name());
     }
     server.open(bound);
 }
 
-impl<S: FrameService> Follower<S> {
+impl Follower {
     async fn run(mut self) {
         let mut applied = None;
         loop {

@@ -1,0 +1,63 @@
+//! Hides the type of a [`FrameService`], so that this crate compiles the code of connections once.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+
+use crate::{ConnectionInfo, FrameService, Outcome, Work};
+
+/// Opens the session of a new connection.
+pub(crate) type OpenSession = Arc<dyn Fn(ConnectionInfo) -> Box<dyn AnySession> + Send + Sync>;
+
+/// A session together with its service. [`FrameService`] describes the methods.
+pub(crate) trait AnySession: Send {
+    fn is_authenticated(&self) -> bool;
+    fn frame_max_bytes(&self) -> Option<usize>;
+    fn pause(&self) -> Option<Duration>;
+    fn stays_open(&self) -> bool;
+    fn ends_with_peer(&self) -> bool;
+    fn work(&self, frame: &Bytes) -> Work;
+    fn call(&mut self, frame: Bytes) -> Outcome;
+}
+
+/// Returns the function that opens sessions of `service`.
+pub(crate) fn opener<S: FrameService>(service: Arc<S>) -> OpenSession {
+    Arc::new(move |connection| {
+        Box::new(Opened { session: service.open(connection), service: service.clone() })
+    })
+}
+
+struct Opened<S: FrameService> {
+    session: S::Session,
+    service: Arc<S>,
+}
+
+impl<S: FrameService> AnySession for Opened<S> {
+    fn is_authenticated(&self) -> bool {
+        self.service.is_authenticated(&self.session)
+    }
+
+    fn frame_max_bytes(&self) -> Option<usize> {
+        self.service.frame_max_bytes(&self.session)
+    }
+
+    fn pause(&self) -> Option<Duration> {
+        self.service.pause(&self.session)
+    }
+
+    fn stays_open(&self) -> bool {
+        self.service.stays_open(&self.session)
+    }
+
+    fn ends_with_peer(&self) -> bool {
+        self.service.ends_with_peer(&self.session)
+    }
+
+    fn work(&self, frame: &Bytes) -> Work {
+        self.service.work(&self.session, frame)
+    }
+
+    fn call(&mut self, frame: Bytes) -> Outcome {
+        self.service.call(&mut self.session, frame)
+    }
+}
