@@ -186,7 +186,7 @@ impl BrokerRole {
         self.parts.coordinators.dead_letters.create_topics_with(controller.clone());
         let controllers = Controllers::new(controller, &config, settings::internal_topics(&config));
         let controllers = Arc::new(controllers);
-        controllers.create_topic_for(&self.parts.coordinators.state_store);
+        controllers.create_topic_for(&self.parts.coordinators.all.state_store);
         let services = Services {
             node_id: config.node_id,
             cluster_id,
@@ -195,12 +195,12 @@ impl BrokerRole {
             seed: random()(),
             image: image.clone(),
             replicas: self.parts.replicas.clone(),
-            coordinators: self.parts.coordinators.groups.clone(),
-            transactions: self.parts.coordinators.transactions.clone(),
-            share_states: self.parts.coordinators.share_states.clone(),
-            state_store: self.parts.coordinators.state_store.clone(),
+            coordinators: self.parts.coordinators.all.groups.clone(),
+            transactions: self.parts.coordinators.all.transactions.clone(),
+            share_states: self.parts.coordinators.all.share_states.clone(),
+            state_store: self.parts.coordinators.all.state_store.clone(),
             deliveries: self.parts.coordinators.deliveries.clone(),
-            producer_ids: self.parts.coordinators.producer_ids.clone(),
+            producer_ids: self.parts.coordinators.all.producer_ids.clone(),
             controllers,
             peers: settings::peers(&config, &security.brokers),
             losses,
@@ -228,9 +228,9 @@ impl BrokerRole {
         let admission = connections.admission.clone();
         exporter.show_broker(Broker {
             replicas: self.parts.replicas.clone(),
-            groups: self.parts.coordinators.groups.clone(),
-            transactions: self.parts.coordinators.transactions.clone(),
-            share_states: self.parts.coordinators.share_states.clone(),
+            groups: self.parts.coordinators.all.groups.clone(),
+            transactions: self.parts.coordinators.all.transactions.clone(),
+            share_states: self.parts.coordinators.all.share_states.clone(),
             deliveries: self.parts.coordinators.deliveries.clone(),
             leaders: Leaders::new(settings::peers(&config, &security.brokers), between),
             connections: admission.clone(),
@@ -274,7 +274,7 @@ impl BrokerRole {
             bucket: self.tiering.as_ref()?.bucket().clone(),
             cluster_id: shared.cluster_id.clone(),
             replicas: self.parts.replicas.clone(),
-            groups: self.parts.coordinators.groups.clone(),
+            groups: self.parts.coordinators.all.groups.clone(),
             metrics: shared.exporter.metrics().clone(),
             clock: shared.clock.clone(),
         }))

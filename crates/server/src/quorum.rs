@@ -8,7 +8,7 @@ use ottla_controller_core::{Controller, Settings, State};
 use ottla_membership::{
     endpoints::{self, Ports},
     quorum::{
-        auto_join,
+        auto_join, start_member,
         transport::{Identity, Sender},
     },
 };
@@ -98,7 +98,7 @@ pub(crate) fn start(
         publish,
         transport: Box::new(sender.transport()),
     };
-    let running = ottla_raft::start(options, parts).context("Starting the metadata quorum")?;
+    let running = start_member(options, parts).context("Starting the metadata quorum")?;
     sender.connect(&running.handle);
     if config.quorum.auto_join {
         let pace = auto_join::Pace::new(config.quorum.fetch_timeout_ms, config.quorum.request_timeout_ms);

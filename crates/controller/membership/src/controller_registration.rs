@@ -2,9 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_codec::messages::{
-    ControllerRegistrationRequest,
-    controller_registration_request::{Feature, Listener},
+use futures::future::BoxFuture;
+use ottla_codec::{
+    messages::{
+        ControllerRegistrationRequest,
+        controller_registration_request::{Feature, Listener},
+    },
+    text::wire,
 };
 use ottla_controller_core::supported_features;
 use ottla_metadata::{Endpoint, Image, ImageCell};
@@ -12,58 +16,61 @@ use ottla_types::{Backoff, ErrorCode};
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use crate::{controller::ActiveController, text};
+use crate::controller::ActiveController;
 
 /// Wait before the next attempt to register.
 const BACKOFF: Backoff = Backoff::from_millis(100, 2_000);
 
 /// Registers this controller with the active controller. Returns when the metadata image has the
 /// registration. `incarnation` identifies this start of the process.
-pub async fn register(
+pub fn register(
     node_id: i32,
     incarnation: Uuid,
     endpoints: Vec<Endpoint>,
     controller: ActiveController,
     image: Arc<ImageCell>,
-) {
-    let listeners = endpoints.iter().map(|at| {
-        Listener::default()
-            .with_name(text(&at.name))
-            .with_host(text(&at.host))
-            .with_port(at.port)
-            .with_security_protocol(at.security_protocol)
-    });
-    let features = supported_features().into_iter().map(|feature| {
-        Feature::default()
-            .with_name(text(&feature.name))
-            .with_min_supported_version(feature.min)
-            .with_max_supported_version(feature.max)
-    });
-    let request = ControllerRegistrationRequest::default()
-        .with_controller_id(node_id)
-        .with_incarnation_id(incarnation)
-        .with_listeners(listeners.collect())
-        .with_features(features.collect());
-    let is_registered = |image: &Image| {
-        image.controllers.get(&node_id).is_some_and(|known| known.incarnation_id == incarnation)
-    };
-    let mut backoff = BACKOFF;
-    loop {
-        match controller.send(request.clone()).await {
-            Ok(answer) if answer.error_code == 0 => {
-                let mut watch = image.watch();
-                if tokio::time::timeout(Duration::from_secs(5), watch.until(is_registered)).await.is_ok() {
-                    info!("[ControllerRegistrationManager id={node_id}] Controller registered");
-                    return;
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let listeners = endpoints.iter().map(|at| {
+            Listener::default()
+                .with_name(wire(&at.name))
+                .with_host(wire(&at.host))
+                .with_port(at.port)
+                .with_security_protocol(at.security_protocol)
+        });
+        let features = supported_features().into_iter().map(|feature| {
+            Feature::default()
+                .with_name(wire(&feature.name))
+                .with_min_supported_version(feature.min)
+                .with_max_supported_version(feature.max)
+        });
+        let request = ControllerRegistrationRequest::default()
+            .with_controller_id(node_id)
+            .with_incarnation_id(incarnation)
+            .with_listeners(listeners.collect())
+            .with_features(features.collect());
+        let is_registered = |image: &Image| {
+            image.controllers.get(&node_id).is_some_and(|known| known.incarnation_id == incarnation)
+        };
+        let mut backoff = BACKOFF;
+        loop {
+            match controller.send(request.clone()).await {
+                Ok(answer) if answer.error_code == 0 => {
+                    let mut watch = image.watch();
+                    if tokio::time::timeout(Duration::from_secs(5), watch.until(is_registered)).await.is_ok()
+                    {
+                        info!("[ControllerRegistrationManager id={node_id}] Controller registered");
+                        return;
+                    }
                 }
+                Ok(answer) => warn!(
+                    "[ControllerRegistrationManager id={node_id}] The active controller refused to register this controller: {}",
+                    ErrorCode(answer.error_code)
+                ),
+                // There is no active controller yet.
+                Err(_) => {}
             }
-            Ok(answer) => warn!(
-                "[ControllerRegistrationManager id={node_id}] The active controller refused to register this controller: {}",
-                ErrorCode(answer.error_code)
-            ),
-            // There is no active controller yet.
-            Err(_) => {}
+            tokio::time::sleep(backoff.next_wait()).await;
         }
-        tokio::time::sleep(backoff.next_wait()).await;
-    }
+    })
 }

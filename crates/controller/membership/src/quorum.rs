@@ -5,4 +5,4 @@ pub mod auto_join;
 mod member;
 pub mod transport;
 
-pub use member::{Quorum, submit};
+pub use member::{Quorum, start_member, submit};

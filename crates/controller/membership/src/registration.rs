@@ -3,9 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Result, bail};
-use ottla_codec::messages::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerId, BrokerRegistrationRequest,
-    broker_registration_request::{Feature, Listener},
+use futures::future::BoxFuture;
+use ottla_codec::{
+    messages::{
+        BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerId, BrokerRegistrationRequest,
+        broker_registration_request::{Feature, Listener},
+    },
+    text::wire,
 };
 use ottla_config::BrokerConfig;
 use ottla_controller_core::supported_features;
@@ -18,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use crate::{JOIN_REMEDY, controller::ActiveController, failed_dirs::DirWatch, text};
+use crate::{JOIN_REMEDY, controller::ActiveController, failed_dirs::DirWatch};
 
 /// First `metadata.version` (4.3-IV0) whose controllers know cordoned log dirs.
 const CORDONED: i16 = 30;
@@ -57,38 +61,40 @@ pub struct Registration {
 ///
 /// # Errors
 /// The controllers refuse this broker, or the time is over.
-pub async fn register(
+pub fn register(
     config: &BrokerConfig,
     request: BrokerRegistrationRequest,
     links: Links,
-) -> Result<Registration> {
-    let timeout = config.initial_broker_registration_timeout_ms.max(0).unsigned_abs();
-    let deadline = Instant::now() + Duration::from_millis(timeout.into());
-    let node_id = config.node_id;
-    let mut backoff = BACKOFF;
-    let warnings = WarnOnce::default();
-    loop {
-        let code = match links.controller.send(request.clone()).await {
-            Ok(answer) if answer.error_code == 0 => {
-                let epoch = answer.broker_epoch;
-                info!(
-                    "[BrokerLifecycleManager id={node_id}] Successfully registered broker {node_id} with broker epoch {epoch}"
-                );
-                return Ok(Registration { node_id, epoch, request: Arc::new(request), links });
+) -> BoxFuture<'_, Result<Registration>> {
+    Box::pin(async move {
+        let timeout = config.initial_broker_registration_timeout_ms.max(0).unsigned_abs();
+        let deadline = Instant::now() + Duration::from_millis(timeout.into());
+        let node_id = config.node_id;
+        let mut backoff = BACKOFF;
+        let warnings = WarnOnce::default();
+        loop {
+            let code = match links.controller.send(request.clone()).await {
+                Ok(answer) if answer.error_code == 0 => {
+                    let epoch = answer.broker_epoch;
+                    info!(
+                        "[BrokerLifecycleManager id={node_id}] Successfully registered broker {node_id} with broker epoch {epoch}"
+                    );
+                    return Ok(Registration { node_id, epoch, request: Arc::new(request), links });
+                }
+                Ok(answer) => ErrorCode(answer.error_code),
+                Err(code) => code,
+            };
+            let why = explain(config, &request.cluster_id, code);
+            if is_final(code) {
+                bail!(why);
             }
-            Ok(answer) => ErrorCode(answer.error_code),
-            Err(code) => code,
-        };
-        let why = explain(config, &request.cluster_id, code);
-        if is_final(code) {
-            bail!(why);
+            warn_once!(warnings, "[BrokerLifecycleManager id={node_id}] {why}. Retrying");
+            if Instant::now() >= deadline {
+                bail!("{why}. initial.broker.registration.timeout.ms is over");
+            }
+            sleep(backoff.next_wait()).await;
         }
-        warn_once!(warnings, "[BrokerLifecycleManager id={node_id}] {why}. Retrying");
-        if Instant::now() >= deadline {
-            bail!("{why}. initial.broker.registration.timeout.ms is over");
-        }
-        sleep(backoff.next_wait()).await;
-    }
+    })
 }
 
 /// True if a retry would get the same answer.
@@ -153,7 +159,7 @@ pub fn request(
 ) -> BrokerRegistrationRequest {
     let features = supported_features().into_iter().map(|feature| {
         Feature::default()
-            .with_name(text(&feature.name))
+            .with_name(wire(&feature.name))
             .with_min_supported_version(feature.min)
             .with_max_supported_version(feature.max)
     });
@@ -165,11 +171,11 @@ pub fn request(
     let previous = first.filter(|first| epochs.all(|epoch| epoch == Some(*first)) && is_whole);
     BrokerRegistrationRequest::default()
         .with_broker_id(BrokerId(config.node_id))
-        .with_cluster_id(text(cluster_id))
+        .with_cluster_id(wire(cluster_id))
         .with_incarnation_id(incarnation)
         .with_listeners(advertised(listeners))
         .with_features(features.collect())
-        .with_rack(config.rack.as_deref().map(text))
+        .with_rack(config.rack.as_deref().map(wire))
         .with_log_dirs(replicas.online_dir_ids())
         .with_previous_broker_epoch(previous.unwrap_or(-1))
 }
@@ -177,8 +183,8 @@ pub fn request(
 fn advertised(listeners: Vec<Endpoint>) -> Vec<Listener> {
     let listener = |at: Endpoint| {
         Listener::default()
-            .with_name(text(&at.name))
-            .with_host(text(&at.host))
+            .with_name(wire(&at.name))
+            .with_host(wire(&at.host))
             .with_port(at.port)
             .with_security_protocol(at.security_protocol)
     };
@@ -194,24 +200,26 @@ impl Registration {
 
     /// Sends heartbeats until the controller unfences this broker. Returns when this node's image shows the
     /// broker as unfenced.
-    pub async fn unfence(&self) {
-        loop {
-            match self.heartbeat(false).await {
-                Ok(answer) if !answer.is_fenced => break,
-                Ok(_) => sleep(WAITING_INTERVAL).await,
-                Err(e) => {
-                    warn!("[BrokerLifecycleManager id={}] {e:#}", self.node_id);
-                    sleep(FAILED_INTERVAL).await;
+    pub fn unfence(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            loop {
+                match self.heartbeat(false).await {
+                    Ok(answer) if !answer.is_fenced => break,
+                    Ok(_) => sleep(WAITING_INTERVAL).await,
+                    Err(e) => {
+                        warn!("[BrokerLifecycleManager id={}] {e:#}", self.node_id);
+                        sleep(FAILED_INTERVAL).await;
+                    }
                 }
             }
-        }
-        let mut watch = self.links.image.watch();
-        watch.until(|image| image.broker(self.node_id).is_some_and(|broker| !broker.fenced)).await;
-        // Test containers wait for this line.
-        info!(
-            "[BrokerLifecycleManager id={}] The broker has been unfenced. Transitioning from RECOVERY to RUNNING.",
-            self.node_id
-        );
+            let mut watch = self.links.image.watch();
+            watch.until(|image| image.broker(self.node_id).is_some_and(|broker| !broker.fenced)).await;
+            // Test containers wait for this line.
+            info!(
+                "[BrokerLifecycleManager id={}] The broker has been unfenced. Transitioning from RECOVERY to RUNNING.",
+                self.node_id
+            );
+        })
     }
 
     /// Replaces the addresses that other nodes and clients see. Returns when the controller has recorded
@@ -220,31 +228,35 @@ impl Registration {
     /// The process registers once more with the same incarnation id, and keeps its epoch and its state.
     /// Kafka's controllers before 3.7 would treat this as a restart. With them, the addresses change at the
     /// next start.
-    pub async fn advertise(&self, listeners: Vec<Endpoint>) {
-        let Links { controller, image, replicas } = &self.links;
-        let id = self.node_id;
-        if image.load().feature_level(feature::METADATA_VERSION) < directory::LEVEL {
-            return warn!("[BrokerLifecycleManager id={id}] New listeners are advertised after a restart");
-        }
-        let request = BrokerRegistrationRequest::clone(&self.request)
-            .with_listeners(advertised(listeners))
-            .with_log_dirs(replicas.online_dir_ids());
-        let mut backoff = BACKOFF;
-        loop {
-            let code = match controller.send(request.clone()).await {
-                Ok(answer) => ErrorCode(answer.error_code),
-                Err(code) => code,
-            };
-            if code == ErrorCode::NONE {
-                return info!("[BrokerLifecycleManager id={id}] Advertised the changed listeners");
-            }
-            if is_final(code) {
+    pub fn advertise(&self, listeners: Vec<Endpoint>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Links { controller, image, replicas } = &self.links;
+            let id = self.node_id;
+            if image.load().feature_level(feature::METADATA_VERSION) < directory::LEVEL {
                 return warn!(
-                    "[BrokerLifecycleManager id={id}] The controllers refused new listeners: {code}"
+                    "[BrokerLifecycleManager id={id}] New listeners are advertised after a restart"
                 );
             }
-            sleep(backoff.next_wait()).await;
-        }
+            let request = BrokerRegistrationRequest::clone(&self.request)
+                .with_listeners(advertised(listeners))
+                .with_log_dirs(replicas.online_dir_ids());
+            let mut backoff = BACKOFF;
+            loop {
+                let code = match controller.send(request.clone()).await {
+                    Ok(answer) => ErrorCode(answer.error_code),
+                    Err(code) => code,
+                };
+                if code == ErrorCode::NONE {
+                    return info!("[BrokerLifecycleManager id={id}] Advertised the changed listeners");
+                }
+                if is_final(code) {
+                    return warn!(
+                        "[BrokerLifecycleManager id={id}] The controllers refused new listeners: {code}"
+                    );
+                }
+                sleep(backoff.next_wait()).await;
+            }
+        })
     }
 
     async fn heartbeat(&self, shut_down: bool) -> Result<BrokerHeartbeatResponse> {
@@ -320,31 +332,33 @@ impl Registration {
 
     /// Controlled shutdown: waits until the controller has moved this broker's leaders to other brokers,
     /// where possible. The broker goes on serving clients meanwhile.
-    pub async fn leave(&self) {
-        let began = Instant::now();
-        let mut answered = began;
-        loop {
-            // A controller whose disk is full may not answer.
-            let answer = timeout(UNANSWERED_SHUTDOWN, self.heartbeat(true)).await;
-            let problem = match answer.unwrap_or_else(|_| bail!("The controller does not answer")) {
-                Ok(answer) if answer.should_shut_down => {
-                    info!("[BrokerLifecycleManager id={}] Controlled shutdown completed", self.node_id);
+    pub fn leave(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let began = Instant::now();
+            let mut answered = began;
+            loop {
+                // A controller whose disk is full may not answer.
+                let answer = timeout(UNANSWERED_SHUTDOWN, self.heartbeat(true)).await;
+                let problem = match answer.unwrap_or_else(|_| bail!("The controller does not answer")) {
+                    Ok(answer) if answer.should_shut_down => {
+                        info!("[BrokerLifecycleManager id={}] Controlled shutdown completed", self.node_id);
+                        return;
+                    }
+                    Ok(_) => {
+                        answered = Instant::now();
+                        "this broker still leads partitions".to_owned()
+                    }
+                    Err(e) => format!("{e:#}"),
+                };
+                if answered.elapsed() > UNANSWERED_SHUTDOWN || began.elapsed() > SHUTDOWN {
+                    warn!(
+                        "[BrokerLifecycleManager id={}] Stopping without a controlled shutdown: {problem}",
+                        self.node_id
+                    );
                     return;
                 }
-                Ok(_) => {
-                    answered = Instant::now();
-                    "this broker still leads partitions".to_owned()
-                }
-                Err(e) => format!("{e:#}"),
-            };
-            if answered.elapsed() > UNANSWERED_SHUTDOWN || began.elapsed() > SHUTDOWN {
-                warn!(
-                    "[BrokerLifecycleManager id={}] Stopping without a controlled shutdown: {problem}",
-                    self.node_id
-                );
-                return;
+                sleep(WAITING_INTERVAL).await;
             }
-            sleep(WAITING_INTERVAL).await;
-        }
+        })
     }
 }

@@ -247,6 +247,7 @@ impl<C: Kind> Coordinators<C> {
     }
 
     /// Drops every partition and fails all waiting requests. Later requests get `NOT_COORDINATOR`.
+    #[inline(never)] // Otherwise each crate that drops coordinators compiles a copy.
     pub fn close(&self) {
         self.closed.store(true, Ordering::Release);
         let led = std::mem::take(&mut self.shards.write().led);

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, TryFutureExt, future::BoxFuture};
+use futures::{FutureExt, future::BoxFuture};
 use ottla_metadata::ImageCell;
 use ottla_metrics::RecentTimes;
 use ottla_net::blocking::{self, TimeSlice};
@@ -42,6 +42,12 @@ impl<A> Pending<A> {
             Self::Later(outcome) => outcome.await,
         }
     }
+}
+
+/// A command that a shard has accepted.
+enum Submitted<A> {
+    Answered(A),
+    Waiting(oneshot::Receiver<Outcome<A>>),
 }
 
 /// Log, clock and other parts that all shards of a topic share.
@@ -144,20 +150,23 @@ impl<C: Kind> Driver<C> {
     /// Decides on a question. Questions take effect in the order of the calls.
     pub(crate) fn submit<Q: Ask<C>>(self: &Arc<Self>, question: Q) -> Pending<Q::Answer> {
         let typed = |answer: C::Answer| Q::answer(answer).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR);
-        let Some(mut state) = self.lock_unless(DiskState::Hangs) else {
-            return Pending::Now(Err(ErrorCode::NOT_COORDINATOR));
-        };
-        let state = &mut *state;
-        let token = state.new_token();
-        match self.decide(state, token, question.command()) {
-            Ok(Some(answer)) => Pending::Now(typed(answer)),
-            Ok(None) => {
+        match self.submit_command(question.command()) {
+            Ok(Submitted::Answered(answer)) => Pending::Now(typed(answer)),
+            Ok(Submitted::Waiting(receiver)) => Pending::Later(Box::pin(async move {
                 // A dropped sender means that this broker is no longer the coordinator.
-                let answer = state.wait_for(token).unwrap_or_else(|_| Err(ErrorCode::NOT_COORDINATOR));
-                Pending::Later(answer.map(move |outcome| outcome.and_then(typed)).boxed())
-            }
+                receiver.await.unwrap_or(Err(ErrorCode::NOT_COORDINATOR)).and_then(typed)
+            })),
             Err(error) => Pending::Now(Err(error)),
         }
+    }
+
+    /// Does the part of [`submit`](Self::submit) that is the same for all questions.
+    #[inline(never)] // Other crates then call this crate's copy of the driver, and compile none of their own.
+    fn submit_command(self: &Arc<Self>, command: C::Command) -> Outcome<Submitted<C::Answer>> {
+        let mut state = self.lock_unless(DiskState::Hangs).ok_or(ErrorCode::NOT_COORDINATOR)?;
+        let token = state.new_token();
+        let answer = self.decide(&mut state, token, command)?;
+        Ok(answer.map_or_else(|| Submitted::Waiting(state.wait_for(token)), Submitted::Answered))
     }
 
     /// Decides on a client's command. Returns the answer if it is due at once.

@@ -21,6 +21,7 @@
 //! Other crates have the rules (`groups`, `transactions`, `share-core`), the order of decisions and answers
 //! (`state-machine`), the wire versions (`router`) and the logs (`replica-manager`).
 
+mod all;
 mod brokers;
 mod coordinators;
 mod driver;
@@ -37,6 +38,7 @@ mod state_store;
 mod timer;
 mod transaction;
 
+pub use all::AllCoordinators;
 pub use brokers::{Brokers, ClusterBrokers};
 pub use coordinators::Coordinators;
 pub use driver::{Outcome, Pending};

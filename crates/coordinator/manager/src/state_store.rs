@@ -11,7 +11,10 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, future::BoxFuture};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Either, select},
+};
 use ottla_metadata::Image;
 use ottla_net::peer::PeerOptions;
 use ottla_service::spawn_job_on;
@@ -22,7 +25,7 @@ use ottla_share_core::{
 use ottla_types::{ApiError, Backoff, ErrorCode, LeaderEpoch, NodeId, Offset, SHARE_STATE_TOPIC};
 use tokio::{
     sync::Notify,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use crate::Coordinators;
@@ -130,8 +133,14 @@ impl StateStore {
                     let outcome = self.shards.ask(question.clone()).outcome().await;
                     outcome.unwrap_or_else(|code| Err(code.into()))
                 }
-                // The box keeps the future of local questions small.
-                Some(broker) => Box::pin(self.ask_broker(broker, question.clone(), deadline)).await,
+                Some(broker) => {
+                    let answer = Q::outbox(&self.outboxes).send(broker, question.clone());
+                    // The box keeps the future of local questions small.
+                    match select(answer, self.moved_or_late(&key, broker, deadline).boxed()).await {
+                        Either::Left((Ok(answer), _)) => answer,
+                        _ => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into()),
+                    }
+                }
                 None => {
                     self.create_missing_topic();
                     Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into())
@@ -140,40 +149,29 @@ impl StateStore {
             if !answer.as_ref().is_err_and(|error| self.may_pass(error.code, question.key())) {
                 return answer;
             }
-            if Instant::now() >= deadline || self.shards.is_closed() {
-                let code = ErrorCode::COORDINATOR_NOT_AVAILABLE;
-                return Err(ApiError::new(code, "The share coordinator is not available."));
-            }
-            if timeout(backoff.next_wait(), self.new_image.notified()).await.is_ok() {
-                backoff.reset();
-            }
+            self.pause(&mut backoff, deadline).await?;
         }
     }
 
-    /// Asks another broker. Stops waiting for it when the coordinator moves.
-    async fn ask_broker<Q: Remote>(
-        &self,
-        broker: NodeId,
-        question: Q,
-        deadline: Instant,
-    ) -> Result<Q::Value, ApiError> {
-        let key = question.key().clone();
-        let mut answer = Q::outbox(&self.outboxes).send(broker, question);
-        loop {
-            tokio::select! {
-                answer = &mut answer => match answer {
-                    Ok(answer) => return answer,
-                    Err(_) => break,
-                },
-                () = self.new_image.notified() => {
-                    if self.coordinator(&key.to_string()) != Some(broker) {
-                        break;
-                    }
-                }
-                () = sleep_until(deadline) => break,
+    /// Waits before the next attempt. Fails if there is no time for one.
+    async fn pause(&self, backoff: &mut Backoff, deadline: Instant) -> Result<(), ApiError> {
+        if Instant::now() >= deadline || self.shards.is_closed() {
+            let code = ErrorCode::COORDINATOR_NOT_AVAILABLE;
+            return Err(ApiError::new(code, "The share coordinator is not available."));
+        }
+        if timeout(backoff.next_wait(), self.new_image.notified()).await.is_ok() {
+            backoff.reset();
+        }
+        Ok(())
+    }
+
+    /// Waits until the coordinator of a key has left `broker`, at most until the deadline.
+    async fn moved_or_late(&self, key: &str, broker: NodeId, deadline: Instant) {
+        while timeout_at(deadline, self.new_image.notified()).await.is_ok() {
+            if self.coordinator(key) != Some(broker) {
+                return;
             }
         }
-        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into())
     }
 
     fn coordinator(&self, key: &str) -> Option<NodeId> {

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures::future::BoxFuture;
 use ottla_metrics::report::{Disk, Queue, Report, TopicState, TopicUse, part};
 use ottla_replica_manager::{HostedTopic, ReplicaManager};
 
@@ -10,45 +11,47 @@ use crate::{Broker, Exporter, groups::KnownGroups, running::Running, shares};
 impl Exporter {
     /// Returns the wanted parts of the report. `name` limits its topics and groups. The decisions are those
     /// of this node.
-    pub async fn report(self: Arc<Self>, parts: i32, name: Option<String>) -> Report {
-        let mut report = Report::default();
-        let wants = move |part| parts & part != 0;
-        if wants(part::DECISIONS) {
-            report.decisions = self.node.metrics.decisions.all();
-        }
-        let Some(broker) = self.broker.get() else { return report };
-        let _place = self.reporting.acquire().await;
-        if wants(part::GROUPS) {
-            self.add_groups(&mut report, broker, name.as_deref()).await;
-            let history = self.history.lock();
-            report.groups.iter_mut().for_each(|group| group.grows_since = history.grows_since(&group.id));
-            report
-                .lag_history
-                .extend(name.as_ref().and_then(|id| history.lags.get(id)).into_iter().flatten());
-        }
-        if wants(part::SAMPLES) {
-            report.samples.extend(&self.history.lock().samples);
-        }
-        if wants(part::DISKS) {
-            report.disks = disks(&broker.replicas);
-        }
-        let running = if wants(part::STATES) { Some(self.running(broker).await) } else { None };
-        // A look at each of many partitions would block a worker.
-        let exporter = self.clone();
-        let completed = tokio::task::spawn_blocking(move || {
-            let broker = exporter.broker.get()?;
-            if let Some(running) = running {
-                add_states(&mut report, &broker.replicas, &running);
+    pub fn report(self: Arc<Self>, parts: i32, name: Option<String>) -> BoxFuture<'static, Report> {
+        Box::pin(async move {
+            let mut report = Report::default();
+            let wants = move |part| parts & part != 0;
+            if wants(part::DECISIONS) {
+                report.decisions = self.node.metrics.decisions.all();
             }
-            if wants(part::TOPICS) {
-                report.topics = exporter.topics(broker, name.as_deref());
+            let Some(broker) = self.broker.get() else { return report };
+            let _place = self.reporting.acquire().await;
+            if wants(part::GROUPS) {
+                self.add_groups(&mut report, broker, name.as_deref()).await;
+                let history = self.history.lock();
+                report.groups.iter_mut().for_each(|group| group.grows_since = history.grows_since(&group.id));
+                report
+                    .lag_history
+                    .extend(name.as_ref().and_then(|id| history.lags.get(id)).into_iter().flatten());
             }
-            if wants(part::UNDECIDED) {
-                report.undecided = undecided(&broker.replicas);
+            if wants(part::SAMPLES) {
+                report.samples.extend(&self.history.lock().samples);
             }
-            Some(report)
-        });
-        completed.await.ok().flatten().unwrap_or_default()
+            if wants(part::DISKS) {
+                report.disks = disks(&broker.replicas);
+            }
+            let running = if wants(part::STATES) { Some(self.running(broker).await) } else { None };
+            // A look at each of many partitions would block a worker.
+            let exporter = self.clone();
+            let completed = tokio::task::spawn_blocking(move || {
+                let broker = exporter.broker.get()?;
+                if let Some(running) = running {
+                    add_states(&mut report, &broker.replicas, &running);
+                }
+                if wants(part::TOPICS) {
+                    report.topics = exporter.topics(broker, name.as_deref());
+                }
+                if wants(part::UNDECIDED) {
+                    report.undecided = undecided(&broker.replicas);
+                }
+                Some(report)
+            });
+            completed.await.ok().flatten().unwrap_or_default()
+        })
     }
 
     /// Adds the groups that this broker coordinates, and the share partitions that it leads.

@@ -1,6 +1,7 @@
 //! Identity providers for OAUTHBEARER (KIP-768): the keys that sign tokens, and this node's own tokens.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use futures::future::BoxFuture;
 use ottla_config::{KeySource, Location, TokenProvider, TokenSource, WebTimeouts};
 use ottla_net::read_file;
 use ottla_security_core::sasl::{KeySet, token_expiry, token_in_response, unsigned_token};
@@ -13,12 +14,16 @@ use crate::http::{self, Form};
 ///
 /// # Errors
 /// A message for the log.
-pub async fn signing_keys(source: &KeySource) -> Result<KeySet, String> {
-    let text = match &source.location {
-        Location::File(path) => file(path).await?,
-        Location::Web(address) => http::request(address, &source.tls, WebTimeouts::default(), None).await?,
-    };
-    KeySet::parse(&text)
+pub fn signing_keys(source: &KeySource) -> BoxFuture<'_, Result<KeySet, String>> {
+    Box::pin(async move {
+        let text = match &source.location {
+            Location::File(path) => file(path).await?,
+            Location::Web(address) => {
+                http::request(address, &source.tls, WebTimeouts::default(), None).await?
+            }
+        };
+        KeySet::parse(&text)
+    })
 }
 
 async fn file(path: &str) -> Result<Vec<u8>, String> {

@@ -11,6 +11,7 @@ mod summary;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
 use ottla_config::{Layers, TopicConfig};
 use ottla_groups::Record;
@@ -54,42 +55,45 @@ impl Plan {
     /// # Errors
     /// A text with the remedy: the bucket fails, has no usable backup, or has those of several clusters.
     /// Other damage is no error, see [`damage`](Self::damage).
-    pub async fn read(
-        bucket: &Bucket,
-        layers: &Layers,
+    pub fn read<'a>(
+        bucket: &'a Bucket,
+        layers: &'a Layers,
         from: Option<TopicId>,
-        progress: Progress<'_>,
-    ) -> Result<Self, String> {
-        let prefix = bucket.prefix();
-        let objects = bucket.list(prefix).await.map_err(|error| error.to_string())?;
-        let listing: Listing = objects.into_iter().map(|object| (object.name, object.size)).collect();
+        progress: Progress<'a>,
+    ) -> LocalBoxFuture<'a, Result<Self, String>> {
+        Box::pin(async move {
+            let prefix = bucket.prefix();
+            let objects = bucket.list(prefix).await.map_err(|error| error.to_string())?;
+            let listing: Listing = objects.into_iter().map(|object| (object.name, object.size)).collect();
 
-        let mut damage = Vec::new();
-        let backup = Backup::read(bucket, &listing, from, &mut damage).await?;
-        let image = &backup.image;
-        let tiered = image
-            .topics
-            .iter()
-            .filter(|topic| TopicConfig::resolve(image.topic_config(&topic.name), layers).tiering.is_some());
-        let tiered: BTreeMap<String, &Topic> =
-            tiered.map(|topic| (topic_prefix(prefix, &topic.name, topic.id), &**topic)).collect();
-        let (manifests, unknown) = segments::find_manifests(prefix, &listing, &tiered);
-        let mut found = segments::read_all(bucket, &listing, &manifests, progress, &mut damage).await?;
-        for topic in tiered.values() {
-            // Partitions may have been added after the backup.
-            let last = found.range(partitions_of(topic.id)).next_back().map_or(0, |(id, _)| id.partition + 1);
-            for partition in 0..topic.partition_count().max(last) {
-                found.entry(TopicPartitionId { topic: topic.id, partition }).or_default();
+            let mut damage = Vec::new();
+            let backup = Backup::read(bucket, &listing, from, &mut damage).await?;
+            let image = &backup.image;
+            let tiered = image.topics.iter().filter(|topic| {
+                TopicConfig::resolve(image.topic_config(&topic.name), layers).tiering.is_some()
+            });
+            let tiered: BTreeMap<String, &Topic> =
+                tiered.map(|topic| (topic_prefix(prefix, &topic.name, topic.id), &**topic)).collect();
+            let (manifests, unknown) = segments::find_manifests(prefix, &listing, &tiered);
+            let mut found = segments::read_all(bucket, &listing, &manifests, progress, &mut damage).await?;
+            for topic in tiered.values() {
+                // Partitions may have been added after the backup.
+                let last =
+                    found.range(partitions_of(topic.id)).next_back().map_or(0, |(id, _)| id.partition + 1);
+                for partition in 0..topic.partition_count().max(last) {
+                    found.entry(TopicPartitionId { topic: topic.id, partition }).or_default();
+                }
             }
-        }
-        let chains = segments::read_chains(bucket, found, &backup.starts, &mut damage).await?;
-        let mut plan = Self { backup, chains, unknown, damage, expired: Vec::new(), lowered: 0, dropped: 0 };
-        plan.report_absent(|image, topic| {
-            let config = TopicConfig::resolve(image.topic_config(topic), layers);
-            config.cleanup_delete && (config.retention_ms >= 0 || config.retention_bytes >= 0)
-        });
-        plan.fit_offsets();
-        Ok(plan)
+            let chains = segments::read_chains(bucket, found, &backup.starts, &mut damage).await?;
+            let mut plan =
+                Self { backup, chains, unknown, damage, expired: Vec::new(), lowered: 0, dropped: 0 };
+            plan.report_absent(|image, topic| {
+                let config = TopicConfig::resolve(image.topic_config(topic), layers);
+                config.cleanup_delete && (config.retention_ms >= 0 || config.retention_bytes >= 0)
+            });
+            plan.fit_offsets();
+            Ok(plan)
+        })
     }
 
     /// Returns the id of the old cluster, which the new one keeps.

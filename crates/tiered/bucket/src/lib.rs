@@ -21,7 +21,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use futures::TryStreamExt;
+use futures::{TryStreamExt, future::BoxFuture};
 use ottla_config::{StoreConfig, StorePlace};
 use parking_lot::Mutex;
 
@@ -170,8 +170,8 @@ impl Bucket {
     ///
     /// # Errors
     /// If the store fails or is too slow. The object may exist all the same.
-    pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), BucketError> {
-        self.store.change("write", name, self.store.client.put(name, bytes)).await
+    pub fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BucketError>> {
+        Box::pin(async move { self.store.change("write", name, self.store.client.put(name, bytes)).await })
     }
 
     /// Begins a large object. Makes no request yet.
@@ -187,19 +187,28 @@ impl Bucket {
     ///
     /// # Errors
     /// If the object is missing or the store fails. Fails before the download if it exceeds `max_bytes`.
-    pub async fn get(&self, name: &str, max_bytes: u64) -> Result<Bytes, BucketError> {
-        self.store.request("read", name, self.store.client.get(name, max_bytes)).await
+    pub fn get<'a>(&'a self, name: &'a str, max_bytes: u64) -> BoxFuture<'a, Result<Bytes, BucketError>> {
+        Box::pin(
+            async move { self.store.request("read", name, self.store.client.get(name, max_bytes)).await },
+        )
     }
 
     /// Appends a range of an object to `out`. An empty range needs no request.
     ///
     /// # Errors
     /// If the object is missing or the store fails. Also if the store sends more or fewer bytes.
-    pub async fn read(&self, name: &str, range: Range<u64>, out: BytesMut) -> Result<BytesMut, BucketError> {
-        if range.is_empty() {
-            return Ok(out);
-        }
-        self.store.request("read", name, self.store.client.read(name, range, out)).await
+    pub fn read<'a>(
+        &'a self,
+        name: &'a str,
+        range: Range<u64>,
+        out: BytesMut,
+    ) -> BoxFuture<'a, Result<BytesMut, BucketError>> {
+        Box::pin(async move {
+            if range.is_empty() {
+                return Ok(out);
+            }
+            self.store.request("read", name, self.store.client.read(name, range, out)).await
+        })
     }
 
     /// Deletes objects in the given order. Missing ones are no error. In a directory, the files of their
@@ -207,19 +216,21 @@ impl Bucket {
     ///
     /// # Errors
     /// The first failure of the store. Later objects stay.
-    pub async fn delete(&self, names: &[&str]) -> Result<(), BucketError> {
-        for name in names {
-            let deleted = self.store.change("delete", name, self.store.client.delete(name)).await;
-            deleted.or_else(|error| if error.is_missing { Ok(()) } else { Err(error) })?;
-            if let Some(root) = self.store.root.clone() {
-                let own = (*name).to_owned();
-                let tidy = tokio::task::spawn_blocking(move || directory::tidy(&root, &own));
-                self.store
-                    .request("delete", name, async { Ok(tidy.await.map_err(io::Error::other)??) })
-                    .await?;
+    pub fn delete<'a>(&'a self, names: &'a [&'a str]) -> BoxFuture<'a, Result<(), BucketError>> {
+        Box::pin(async move {
+            for name in names {
+                let deleted = self.store.change("delete", name, self.store.client.delete(name)).await;
+                deleted.or_else(|error| if error.is_missing { Ok(()) } else { Err(error) })?;
+                if let Some(root) = self.store.root.clone() {
+                    let own = (*name).to_owned();
+                    let tidy = tokio::task::spawn_blocking(move || directory::tidy(&root, &own));
+                    self.store
+                        .request("delete", name, async { Ok(tidy.await.map_err(io::Error::other)??) })
+                        .await?;
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Lists all objects whose names begin with `prefix`. The order is arbitrary. A prefix without a final
@@ -227,37 +238,41 @@ impl Bucket {
     ///
     /// # Errors
     /// If the store fails, or has more than ten million such objects.
-    pub async fn list(&self, prefix: &str) -> Result<Vec<Listed>, BucketError> {
-        let directory = prefix.rsplit_once('/').map_or("", |(directory, _)| directory);
-        let listed = self.store.list(directory).await;
-        let mut listed = listed.map_err(|cause| self.store.error("list", prefix, &cause))?;
-        listed.retain(|object| object.name.starts_with(prefix));
-        Ok(listed)
+    pub fn list<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BucketError>> {
+        Box::pin(async move {
+            let directory = prefix.rsplit_once('/').map_or("", |(directory, _)| directory);
+            let listed = self.store.list(directory).await;
+            let mut listed = listed.map_err(|cause| self.store.error("list", prefix, &cause))?;
+            listed.retain(|object| object.name.starts_with(prefix));
+            Ok(listed)
+        })
     }
 
     /// Writes, reads, lists and deletes an object with this unique name below the prefix.
     ///
     /// # Errors
     /// The first step that fails, or whose answer is wrong.
-    pub async fn probe(&self, unique: &str) -> Result<(), BucketError> {
-        const TEXT: &[u8] = b"Ottla has tried this store. The object can be deleted.\n";
-        let directory = format!("{}{unique}/", self.prefix);
-        let name = format!("{directory}probe");
-        let size = TEXT.len() as u64;
-        self.put(&name, Bytes::from_static(TEXT)).await?;
-        let checked = async {
-            let wrong =
-                |verb: &str, text: &str| self.store.error(verb, &name, &Cause::Wrong(text.to_owned()));
-            if self.read(&name, 1..size, BytesMut::new()).await?[..] != TEXT[1..] {
-                return Err(wrong("read", "the store has changed the bytes"));
-            }
-            if !self.list(&directory).await?.iter().any(|object| object.name == name) {
-                return Err(wrong("list", "the listing lacks the new object"));
-            }
-            Ok::<(), BucketError>(())
-        };
-        let checked = checked.await;
-        checked.and(self.delete(&[name.as_str()]).await)
+    pub fn probe<'a>(&'a self, unique: &'a str) -> BoxFuture<'a, Result<(), BucketError>> {
+        Box::pin(async move {
+            const TEXT: &[u8] = b"Ottla has tried this store. The object can be deleted.\n";
+            let directory = format!("{}{unique}/", self.prefix);
+            let name = format!("{directory}probe");
+            let size = TEXT.len() as u64;
+            self.put(&name, Bytes::from_static(TEXT)).await?;
+            let checked = async {
+                let wrong =
+                    |verb: &str, text: &str| self.store.error(verb, &name, &Cause::Wrong(text.to_owned()));
+                if self.read(&name, 1..size, BytesMut::new()).await?[..] != TEXT[1..] {
+                    return Err(wrong("read", "the store has changed the bytes"));
+                }
+                if !self.list(&directory).await?.iter().any(|object| object.name == name) {
+                    return Err(wrong("list", "the listing lacks the new object"));
+                }
+                Ok::<(), BucketError>(())
+            };
+            let checked = checked.await;
+            checked.and(self.delete(&[name.as_str()]).await)
+        })
     }
 }
 

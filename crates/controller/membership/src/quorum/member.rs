@@ -5,12 +5,19 @@ use std::borrow::Cow;
 use futures::{FutureExt, future::BoxFuture};
 use ottla_controller_core::{Answer, Command, Controller};
 use ottla_raft::{
-    Handle, MAX_BATCH_BYTES, Message, PeerInfo, QuorumView, RejectedSender, Status, SubmitError, VoterChange,
+    Fault, Handle, MAX_BATCH_BYTES, Message, Options, Parts, PeerInfo, QuorumView, RejectedSender, Running,
+    Status, SubmitError, VoterChange,
 };
 use ottla_state_machine::Ask;
 use ottla_types::{ApiError, ErrorCode, Millis, NodeId, Offset};
 use tokio::sync::watch;
 use uuid::Uuid;
+
+/// Calls [`ottla_raft::start`] for the controller. So this crate compiles raft's generic code, and the server
+/// crate, which every edit rebuilds, does not.
+pub fn start_member(options: Options, parts: Parts<Controller>) -> Result<Running<Controller>, Fault> {
+    ottla_raft::start(options, parts)
+}
 
 /// The metadata quorum, to which this node belongs as a controller.
 pub trait Quorum: Send + Sync + 'static {
