@@ -263,19 +263,20 @@ impl BrokerRole {
             image: shared.image.clone(),
             listener: listener.to_owned(),
             peers: settings::peers(&shared.config, &shared.security.brokers),
-            metrics: shared.exporter.metrics().clone(),
+            counts: shared.exporter.add_source(),
             clock: shared.clock.clone(),
         })
     }
 
     /// Starts the backups of the cluster's state, if tiered storage is on.
     fn start_backups(&self, shared: &Shared) -> Option<Task> {
+        let counts = shared.exporter.add_source();
         Some(ottla_backup::start(BackupParts {
             bucket: self.tiering.as_ref()?.bucket().clone(),
             cluster_id: shared.cluster_id.clone(),
             replicas: self.parts.replicas.clone(),
             groups: self.parts.coordinators.all.groups.clone(),
-            metrics: shared.exporter.metrics().clone(),
+            counts,
             clock: shared.clock.clone(),
         }))
     }

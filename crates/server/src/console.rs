@@ -32,6 +32,7 @@ const DECISIONS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Returns the parts of the console, unless it is off. `bound` are the listeners of the broker.
 pub(crate) fn parts(shared: &Shared, applier: &Applier, bound: &[Bound]) -> Option<ConsoleParts> {
     let Shared { config, image, clock, security, exporter, cluster_id, .. } = shared;
+    let counts = exporter.add_source();
     if !config.console.is_on {
         return None;
     }
@@ -51,7 +52,7 @@ pub(crate) fn parts(shared: &Shared, applier: &Applier, bound: &[Bound]) -> Opti
         peers: settings::peers(config, &security.brokers),
         tls: config.console.has_tls.then(|| security.tls(ottla_config::ConsoleConfig::LISTENER)).flatten(),
         log_in: Box::new(move |user, password| logins.log_in(user, password)),
-        metrics: exporter.metrics().clone(),
+        counts,
         clock: clock.clone(),
         random: Box::new(move || random.lock()()),
     })

@@ -8,7 +8,6 @@ use ottla_balancer_core::{Continuous, Limits, Policy, Report, Throttled, Traffic
 use ottla_client::{Client, ClientOptions, Error, PeerOptions};
 use ottla_config::{BalanceConfig, BrokerConfig};
 use ottla_metadata::ImageCell;
-use ottla_metrics::{BalancerCounts, Metrics};
 use ottla_service::{Task, Thread};
 use ottla_types::{Clock, NodeId};
 use tokio::{
@@ -18,7 +17,7 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use crate::{CALL_TIMEOUT, Survey, act, rest_after};
+use crate::{BalancerCounts, CALL_TIMEOUT, Survey, act, rest_after};
 use lines::Lines;
 
 /// Time between two checks whether this broker must run the balancer. Also the pause after an error.
@@ -37,8 +36,8 @@ pub struct BalancerParts {
     pub listener: String,
     /// Settings of connections to this listener.
     pub peers: PeerOptions,
-    /// Counters of the node.
-    pub metrics: Arc<Metrics>,
+    /// Counters for the page of metrics.
+    pub counts: Arc<BalancerCounts>,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
 }
@@ -73,7 +72,7 @@ async fn run(mut parts: BalancerParts) {
     let mut active: Option<Active> = None;
     loop {
         let config = parts.configs.borrow().balance.clone();
-        let counts = &parts.metrics.balancer;
+        let counts = &parts.counts;
         counts.enabled.set(config.enable.into());
         // The broker that must remove the throttles may fail before it does.
         let has_work = config.enable || (active.is_none() && parts.sees_throttle());
@@ -161,13 +160,13 @@ impl Active {
         let soon = rest_after(Duration::from_millis((parts.clock.ticks().0 - begin.0).unsigned_abs()));
         match outcome {
             Ok(report) => {
-                show(&parts.metrics.balancer, &report);
+                show(&parts.counts, &report);
                 self.lines.succeeded();
                 let rest = if report.is_busy { soon } else { interval.max(soon) };
                 (policy.enabled || report.progress.end.is_none()).then_some(rest)
             }
             Err(error) => {
-                parts.metrics.balancer.stuck.set(1);
+                parts.counts.stuck.set(1);
                 self.lines.failed(&error);
                 Some(soon.max(RETRY))
             }
@@ -182,7 +181,7 @@ impl Active {
         drop(cluster);
         self.lines.report(&report);
         let counted = std::mem::replace(&mut self.counted, report.progress.finished);
-        parts.metrics.balancer.moves.add(self.counted.saturating_sub(counted) as u64);
+        parts.counts.moves.add(self.counted.saturating_sub(counted) as u64);
         act(&self.client, &report.actions).await.inspect_err(|_| self.rules.failed())?;
         Ok(report)
     }

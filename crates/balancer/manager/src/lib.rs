@@ -6,6 +6,7 @@
 
 mod act;
 mod continuous;
+mod counts;
 mod quorum;
 mod run;
 mod survey;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 pub use act::act;
 pub use continuous::{BalancerParts, start};
+pub use counts::BalancerCounts;
 pub use quorum::quorum;
 pub use run::{Operator, Outcome, Run, RunError, Watch, check_drains};
 pub use survey::Survey;

@@ -15,18 +15,14 @@
 //! | `shares` | deliveries to share groups |
 //! | `coordinators` | partitions of group and transaction coordinators |
 //! | `logs` | syncs and compaction of logs |
-//! | `backups` | backups of the cluster's state in the bucket |
-//! | `balancer` | the continuous balancer |
 //! | `tiered` | copies to the bucket, remote reads |
 //! | `quotas` | what clients with quotas use |
 //! | `clients` | metrics that clients push, on a page of their own |
 //! | `cluster` | the controller, the metadata quorum |
-//! | `process` | CPU, memory, files, disk, the console |
+//! | `process` | CPU, memory, files, disk, background services |
 //!
 //! `history` and `report` give similar facts to the console.
 
-mod backups;
-mod balancer;
 mod clients;
 mod cluster;
 mod coordinators;
@@ -60,7 +56,7 @@ use ottla_client_metrics::Telemetry;
 use ottla_coordinator_manager::{Coordinators, transactions::Transactions};
 use ottla_membership::controller::ControllerAddress;
 use ottla_metadata::ImageCell;
-use ottla_metrics::{Metrics, Rates, Text};
+use ottla_metrics::{Metrics, Rates, Source, Text};
 use ottla_net::Admission;
 use ottla_raft::{QuorumView, Status};
 use ottla_replica_manager::ReplicaManager;
@@ -110,6 +106,7 @@ pub struct Exporter {
     /// Limits the reports that are collected at a time.
     reporting: Semaphore,
     history: Mutex<history::History>,
+    sources: Mutex<Vec<Arc<dyn Source>>>,
 }
 
 /// The parts that every node has.
@@ -198,6 +195,7 @@ impl Exporter {
             scrapes: Arc::new(Semaphore::new(http::MAX_SCRAPES)),
             reporting: Semaphore::new(MAX_PAGES),
             history: Mutex::default(),
+            sources: Mutex::default(),
         })
     }
 
@@ -211,6 +209,13 @@ impl Exporter {
             }
             Err(e) => warn!("There are no metrics: cannot listen on ottla.http.address={address}: {e}"),
         }
+    }
+
+    /// Returns new counters of a feature, which all later pages show.
+    pub fn add_source<S: Source + Default + 'static>(&self) -> Arc<S> {
+        let source = Arc::<S>::default();
+        self.sources.lock().push(source.clone());
+        source
     }
 
     /// Adds the metrics of a broker.
@@ -348,7 +353,8 @@ impl Exporter {
         let Node { id, metrics, image, clock } = &self.node;
         let image = image.get();
         process::write(&mut text, &**clock);
-        process::write_console(&mut text, &metrics.console);
+        let sources = self.sources.lock().clone();
+        sources.iter().for_each(|source| source.write(&mut text));
         requests::write(&mut text, &metrics.requests);
         let admissions = [
             self.broker.get().map(|broker| &broker.connections),
@@ -394,8 +400,6 @@ impl Exporter {
             if detail >= Detail::Topic {
                 quotas::write(&mut text, &broker.quotas, clock.ticks());
             }
-            backups::write(&mut text, &metrics.backups);
-            balancer::write(&mut text, &metrics.balancer);
             logs::write_dirs(&mut text, &broker.replicas);
             logs::write_cleaner(&mut text, &broker.replicas.cleaner_status());
             coordinators::write(&mut text, &broker.groups, &broker.transactions);

@@ -53,21 +53,6 @@ fn cpu_seconds(stat: &str) -> Option<f64> {
     Some(times.iter().sum::<f64>() / TICKS)
 }
 
-pub(crate) fn write_console(text: &mut Text, counts: &ottla_metrics::ConsoleCounts) {
-    for (name, help, counter) in [
-        ("pages", "Pages that the console has served", &counts.pages),
-        ("changes", "Changes that were made in the console", &counts.changes),
-        ("failed_logins", "Logins to the console with a wrong name or password", &counts.failed_logins),
-        (
-            "refused_requests",
-            "Requests that the console has refused for their origin, or by a limit",
-            &counts.refused,
-        ),
-    ] {
-        text.counter(&format!("ottla_console_{name}_total"), help).value(counter.get());
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -66,53 +66,14 @@ pub struct Metrics {
     pub revocation_lists: RevocationState,
     /// Connections to other controllers.
     pub quorum_channel: Arc<Channel>,
-    /// Backups of the cluster's state in the bucket.
-    pub backups: BackupCounts,
-    /// The continuous balancer.
-    pub balancer: BalancerCounts,
     /// The latest decisions of this controller.
     pub decisions: report::Decisions,
-    /// The console of this node.
-    pub console: ConsoleCounts,
 }
 
-/// Counters of the console.
-#[derive(Debug, Default)]
-pub struct ConsoleCounts {
-    /// Pages that were served.
-    pub pages: Counter,
-    /// Changes that were made.
-    pub changes: Counter,
-    /// Logins with a wrong name or password.
-    pub failed_logins: Counter,
-    /// Requests that were refused for their host name or origin, or by a limit.
-    pub refused: Counter,
-}
-
-/// State of the continuous balancer on this broker.
-#[derive(Debug, Default)]
-pub struct BalancerCounts {
-    /// 1 while `ottla.balance.enable` is on.
-    pub enabled: Gauge,
-    /// 1 while this broker runs the balancer.
-    pub active: Gauge,
-    /// Moves that run or wait.
-    pub moves_left: Gauge,
-    /// Bytes that these moves must still copy.
-    pub bytes_left: Gauge,
-    /// Moves that have finished.
-    pub moves: Counter,
-    /// 1 while moves pause, requests fail, or a goal cannot be reached.
-    pub stuck: Gauge,
-}
-
-/// State of this broker's backups.
-#[derive(Debug, Default)]
-pub struct BackupCounts {
-    /// Begin of the last complete round, in milliseconds since 1970. 0 before the first one.
-    pub complete_at: Gauge,
-    /// Rounds that have failed.
-    pub errors: Counter,
+/// The counters of a feature. They live in its own crate, so that a new counter rebuilds few crates.
+pub trait Source: Send + Sync {
+    /// Writes the metrics. A slow client can block `text`, so hold no lock meanwhile.
+    fn write(&self, text: &mut Text);
 }
 
 /// Counters of connections to other nodes.

@@ -7,9 +7,11 @@
 //! new after each format and each restore. So an empty cluster never overwrites the backup of a lost one.
 
 mod contents;
+mod counts;
 mod health;
 mod object;
 pub mod restore;
 mod writer;
 
+pub use counts::BackupCounts;
 pub use writer::{BackupParts, start};

@@ -13,7 +13,6 @@ use ottla_bucket::Bucket;
 use ottla_coordinator_manager::Coordinators;
 use ottla_groups::{CommittedOffset, ListGroups, OffsetFetch, Record};
 use ottla_metadata::Image;
-use ottla_metrics::Metrics;
 use ottla_net::blocking::{block_in_place, block_in_place_if};
 use ottla_replica_manager::ReplicaManager;
 use ottla_service::Task;
@@ -22,6 +21,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::{
+    BackupCounts,
     contents::{self, Starts},
     health::{Health, Outcome},
     object::{MAX_OBJECT_BYTES, Name, Part, one_backup},
@@ -46,8 +46,8 @@ pub struct BackupParts {
     pub replicas: Arc<ReplicaManager>,
     /// This broker's group coordinators.
     pub groups: Arc<Coordinators>,
-    /// Counters of the node.
-    pub metrics: Arc<Metrics>,
+    /// Counters for the page of metrics.
+    pub counts: Arc<BackupCounts>,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
 }
@@ -60,7 +60,7 @@ pub fn start(parts: BackupParts) -> Task {
 async fn run(parts: BackupParts) {
     let Ok(interval_ms) = u64::try_from(parts.replicas.config().remote.backup_interval_ms) else { return };
     let interval = Duration::from_millis(interval_ms);
-    let counts = &parts.metrics.backups;
+    let counts = &parts.counts;
     let mut memory = Memory::default();
     let mut health = Health::default();
     loop {

@@ -116,7 +116,7 @@ impl Change {
     }
 
     fn finish(self, visit: &Visit) -> Reply {
-        visit.shared.parts.metrics.console.changes.add(1);
+        visit.shared.parts.counts.changes.add(1);
         audit(visit, "console_change", "Changed in the console", &self.done);
         let notice = html! {
             p { (self.done) }

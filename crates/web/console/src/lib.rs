@@ -15,6 +15,7 @@
 
 mod change;
 mod cluster;
+mod counts;
 mod guard;
 mod html;
 mod pages;
@@ -26,9 +27,9 @@ mod visit;
 use std::{hash::RandomState, net::SocketAddr, sync::Arc};
 
 use arc_swap::ArcSwap;
+pub use counts::ConsoleCounts;
 use ottla_config::BrokerConfig;
 use ottla_metadata::ImageCell;
-use ottla_metrics::Metrics;
 use ottla_net::{Tls, peer::PeerOptions};
 use ottla_security_core::{Principal, acl::Authorizer};
 use ottla_service::Task;
@@ -64,8 +65,8 @@ pub struct ConsoleParts {
     pub tls: Option<Arc<Tls>>,
     /// Checks logins.
     pub log_in: LogIn,
-    /// Counters of the node.
-    pub metrics: Arc<Metrics>,
+    /// Counters for the page of metrics.
+    pub counts: Arc<ConsoleCounts>,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
     /// Returns random numbers that nobody can predict.

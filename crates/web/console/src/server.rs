@@ -112,13 +112,13 @@ async fn answer(shared: Arc<Shared>, page: Page, request: Request) -> Response {
     let (visit, upload) = match admit(&shared, request).await {
         Ok(admitted) => admitted,
         Err(refusal) => {
-            shared.parts.metrics.console.refused.add(1);
+            shared.parts.counts.refused.add(1);
             return refusal.into_response();
         }
     };
     // A waiting request ends with its connection. A running one keeps its place until it is done.
     let place = shared.pages.clone().acquire_owned().await;
-    shared.parts.metrics.console.pages.add(1);
+    shared.parts.counts.pages.add(1);
     // Large pages and searches would block a worker.
     let rendered = tokio::task::spawn_blocking(move || {
         let _places = (place, upload);

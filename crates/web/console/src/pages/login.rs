@@ -58,11 +58,11 @@ fn begin(visit: &Visit) -> Result<String> {
     let sessions = &visit.shared.sessions;
     let from = visit.address.ip();
     if !sessions.lock().attempt(from, parts.clock.ticks()) {
-        parts.metrics.console.refused.add(1);
+        parts.counts.refused.add(1);
         return Err(Fault::busy("Too many logins have failed. Wait a minute."));
     }
     let Some(login) = (parts.log_in)(visit.text("user"), visit.text("password")) else {
-        parts.metrics.console.failed_logins.add(1);
+        parts.counts.failed_logins.add(1);
         // The name is not logged, because users type passwords into its field.
         info!("Failed login to the console from {from}");
         return Err(Fault {

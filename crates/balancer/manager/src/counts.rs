@@ -1,0 +1,36 @@
+//! The metrics of the continuous balancer.
+
+use ottla_metrics::{Counter, Gauge, Source, Text};
+
+/// State of the continuous balancer on this broker.
+#[derive(Debug, Default)]
+pub struct BalancerCounts {
+    /// 1 while `ottla.balance.enable` is on.
+    pub enabled: Gauge,
+    /// 1 while this broker runs the balancer.
+    pub active: Gauge,
+    /// Moves that run or wait.
+    pub moves_left: Gauge,
+    /// Bytes that these moves must still copy.
+    pub bytes_left: Gauge,
+    /// Moves that have finished.
+    pub moves: Counter,
+    /// 1 while moves pause, requests fail, or a goal cannot be reached.
+    pub stuck: Gauge,
+}
+
+impl Source for BalancerCounts {
+    fn write(&self, text: &mut Text) {
+        if self.enabled.get() == 0 {
+            return;
+        }
+        text.gauge("ottla_balancer_active", "1 on the broker that runs the balancer")
+            .value(self.active.get());
+        text.gauge("ottla_balancer_moves_left", "Moves that run or wait").value(self.moves_left.get());
+        text.gauge("ottla_balancer_bytes_left", "Bytes that these moves must still copy")
+            .value(self.bytes_left.get());
+        text.counter("ottla_balancer_moves_total", "Moves that have finished").value(self.moves.get());
+        text.gauge("ottla_balancer_stuck", "1 while moves pause, requests fail, or a goal cannot be reached")
+            .value(self.stuck.get());
+    }
+}

@@ -1,0 +1,20 @@
+//! The metrics of the backups.
+
+use ottla_metrics::{Counter, Gauge, Source, Text};
+
+/// State of this broker's backups.
+#[derive(Debug, Default)]
+pub struct BackupCounts {
+    /// Begin of the last complete round, in milliseconds since 1970. 0 before the first one.
+    pub complete_at: Gauge,
+    /// Rounds that have failed.
+    pub errors: Counter,
+}
+
+impl Source for BackupCounts {
+    fn write(&self, text: &mut Text) {
+        let help = "Time up to which the bucket has this broker's part of the backup, or 0";
+        text.gauge("ottla_backup_timestamp_seconds", help).value(self.complete_at.get() as f64 / 1000.0);
+        text.counter("ottla_backup_errors_total", "Backups that have failed").value(self.errors.get());
+    }
+}
