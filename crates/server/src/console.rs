@@ -14,11 +14,11 @@ use ottla_membership::{
     controller::{ActiveController, Channel, Question},
     quorum::Quorum,
 };
-use ottla_metrics::report::{Decision, Report, part};
 use ottla_net::{
     Bound,
     peer::{Peer, PeerError},
 };
+use ottla_report::{Decision, Report, part};
 use ottla_router::{Authenticator, Reporter};
 use ottla_types::ErrorCode;
 use parking_lot::Mutex;

@@ -14,10 +14,10 @@ use std::{
     time::Duration,
 };
 
-use ottla_metrics::{Metrics, report::Decision};
+use ottla_metrics::{Decision, Metrics};
 use ottla_service::Thread;
 use ottla_state_machine::{Ctx, Machine, Token};
-use ottla_types::{Clock, Millis, NodeId};
+use ottla_types::{Clock, Millis, NodeId, millis};
 use raft::eraftpb::Message;
 use tokio::sync::watch;
 
@@ -240,7 +240,7 @@ impl<M: Machine> Driver<M> {
         let until = [self.core.deadline(), self.leave_by].into_iter().flatten().min();
         let Some(until) = until else { return self.queue.recv().ok().map(Some) };
         let left = until.since(self.clock.ticks()).max(0);
-        match self.queue.recv_timeout(Duration::from_millis(left.unsigned_abs())) {
+        match self.queue.recv_timeout(millis(left)) {
             Ok(event) => Some(Some(event)),
             Err(RecvTimeoutError::Timeout) => Some(None),
             Err(RecvTimeoutError::Disconnected) => None,

@@ -12,7 +12,8 @@ use ottla_coordinator_manager::{
     Pending,
     groups::{FetchedTopic, GroupType, ListGroups, ListedGroup, OffsetFetch, OffsetFetchAnswer},
 };
-use ottla_metrics::{Labels, Text, report::GroupLag};
+use ottla_metrics::{Labels, Text};
+use ottla_report::GroupLag;
 use ottla_types::{ErrorCode, TopicPartition};
 use parking_lot::Mutex;
 use tokio::time::timeout;

@@ -6,10 +6,8 @@ use std::{
     time::Duration,
 };
 
-use ottla_metrics::{
-    Flow, Histogram, QUANTILES, Times,
-    report::{HISTORY_SECONDS, Report, SAMPLE_SECONDS, Sample},
-};
+use ottla_metrics::{Flow, Histogram, QUANTILES, Times};
+use ottla_report::{HISTORY_SECONDS, Report, SAMPLE_SECONDS, Sample};
 use ottla_service::Task;
 
 use crate::{Broker, Exporter};

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::BoxFuture;
-use ottla_metrics::report::{Disk, Queue, Report, TopicState, TopicUse, part};
 use ottla_replica_manager::{HostedTopic, ReplicaManager};
+use ottla_report::{Disk, Queue, Report, TopicState, TopicUse, part};
 
 use crate::{Broker, Exporter, groups::KnownGroups, running::Running, shares};
 

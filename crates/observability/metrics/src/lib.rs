@@ -4,10 +4,10 @@
 //! Counting takes a few atomic additions and allocates nothing. Most metrics have no counter here, because
 //! the exporter computes them from the state of partitions, topics and groups.
 
+mod decisions;
 mod histogram;
 mod rates;
 mod recent;
-pub mod report;
 mod requests;
 mod samples;
 mod software;
@@ -22,6 +22,7 @@ use std::{
     time::Duration,
 };
 
+pub use decisions::{Decision, Decisions};
 pub use histogram::{Histogram, QUANTILES};
 pub use rates::Rates;
 pub use recent::RecentTimes;
@@ -67,7 +68,7 @@ pub struct Metrics {
     /// Connections to other controllers.
     pub quorum_channel: Arc<Channel>,
     /// The latest decisions of this controller.
-    pub decisions: report::Decisions,
+    pub decisions: Decisions,
 }
 
 /// The counters of a feature. They live in its own crate, so that a new counter rebuilds few crates.

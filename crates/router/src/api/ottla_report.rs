@@ -6,7 +6,7 @@ use std::{ops::RangeInclusive, sync::Arc};
 
 use futures::future::BoxFuture;
 use ottla_codec::messages::{OttlaConsoleResponse, OttlaReportRequest};
-use ottla_metrics::report::{Report, part};
+use ottla_report::{Report, part};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 

@@ -9,7 +9,7 @@ use ottla_codec::{
     Request,
     messages::{OttlaConsoleResponse, OttlaReportRequest},
 };
-use ottla_metrics::report::Report;
+use ottla_report::Report;
 use ottla_types::{CollectTree as _, ErrorCode, NodeId, SharedSort as _, TopicPartition};
 
 use crate::{

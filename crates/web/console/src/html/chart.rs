@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use maud::{Markup, html};
-use ottla_metrics::report::{HISTORY_SECONDS, SAMPLE_SECONDS};
+use ottla_report::{HISTORY_SECONDS, SAMPLE_SECONDS};
 
 use super::duration;
 

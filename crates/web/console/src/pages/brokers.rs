@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use maud::{Markup, html};
 use ottla_balancer_core::Load;
 use ottla_client::{Client, Error, Quorum};
-use ottla_metrics::report::{Report, part};
+use ottla_report::{Report, part};
 use ottla_types::{CollectTree as _, NodeId, SharedSort as _};
 
 use super::{balance, problems};

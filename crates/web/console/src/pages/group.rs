@@ -8,7 +8,7 @@ pub(crate) use facts::{Facts, Position};
 use futures::future::join_all;
 use maud::{Markup, html};
 use ottla_client::{Client, Kind, Resource};
-use ottla_metrics::report::Queue;
+use ottla_report::Queue;
 
 use super::groups;
 use crate::{

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
-use ottla_metrics::report::{GroupLag, Report, part};
+use ottla_report::{GroupLag, Report, part};
 use ottla_types::{CollectTree as _, SharedSort as _};
 
 use crate::{

@@ -1,7 +1,7 @@
 //! The first page: problems, charts, lagging groups, and the controller's decisions.
 
 use maud::{Markup, html};
-use ottla_metrics::report::{Report, Sample, part};
+use ottla_report::{Report, Sample, part};
 
 use super::{brokers, groups, problems};
 use crate::{

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use ottla_client::{Error, Failure as _, Quorum};
-use ottla_metrics::report::{Disk, Report, TopicState};
+use ottla_report::{Disk, Report, TopicState};
 use ottla_types::{NodeId, SharedSort as _};
 
 use crate::{

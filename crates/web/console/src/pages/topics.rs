@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use maud::{Markup, html};
-use ottla_metrics::report::{Report, TopicState, TopicUse, part};
+use ottla_report::{Report, TopicState, TopicUse, part};
 use ottla_types::{TopicPartition, is_internal_topic};
 
 use crate::{

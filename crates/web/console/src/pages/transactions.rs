@@ -8,7 +8,7 @@ use ottla_codec::messages::{
     describe_transactions_response::TransactionState,
     list_transactions_response::TransactionState as Listing,
 };
-use ottla_metrics::report::part;
+use ottla_report::part;
 use ottla_types::TopicPartition;
 
 use crate::{

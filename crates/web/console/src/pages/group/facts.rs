@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use ottla_client::{Client, Error};
-use ottla_metrics::report::{GroupLag, Report, part};
+use ottla_report::{GroupLag, Report, part};
 use ottla_types::{CollectTree as _, NodeId, SharedSort as _, TopicPartition};
 
 use crate::{

@@ -1,18 +1,12 @@
 //! The report of a node for the console (ADR 0034). It travels as JSON, and missing fields are empty.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, PoisonError},
-};
-
+pub use ottla_metrics::Decision;
 use serde::{Deserialize, Serialize};
 
 /// Seconds between two samples.
 pub const SAMPLE_SECONDS: u32 = 10;
 /// Seconds for which samples are kept.
 pub const HISTORY_SECONDS: u32 = 3600;
-/// Number of decisions that a controller keeps. Beyond it, the oldest one is dropped.
-const MAX_DECISIONS: usize = 50;
 
 /// The parts of a report, as bits.
 pub mod part {
@@ -178,37 +172,4 @@ pub struct Disk {
     pub damage_repaired: u64,
     /// Replicas whose repair is not complete.
     pub damaged_replicas: usize,
-}
-
-/// A line of the audit log.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Decision {
-    /// Time of the commit, in milliseconds since 1970.
-    pub time: i64,
-    /// True if the decision makes data unavailable, or may lose data.
-    pub is_warning: bool,
-    /// The change, its reason and its sender.
-    pub message: String,
-}
-
-/// The latest decisions of this controller.
-#[derive(Debug, Default)]
-pub struct Decisions(Mutex<VecDeque<Decision>>);
-
-impl Decisions {
-    /// Adds a decision.
-    pub fn add(&self, decision: Decision) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if all.len() == MAX_DECISIONS {
-            all.pop_front();
-        }
-        all.push_back(decision);
-    }
-
-    /// Returns the decisions, oldest first.
-    #[must_use]
-    pub fn all(&self) -> Vec<Decision> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
-    }
 }
