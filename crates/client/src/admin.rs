@@ -21,16 +21,9 @@ pub use transactions::{Abort, TransactionFilter};
 
 use std::collections::BTreeMap;
 
-use ottla_codec::{
-    StrBytes,
-    messages::{BrokerId, TopicName},
-};
+use ottla_codec::messages::{BrokerId, TopicName};
+pub use ottla_codec::text::wire as text;
 use ottla_types::{NodeId, TopicPartition};
-
-/// Copies a string into a field of a message.
-pub fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
-}
 
 /// Copies a topic name into a field of a message.
 pub fn topic_name(name: &str) -> TopicName {

@@ -1,6 +1,6 @@
 //! Authenticates the clients of listeners with SASL. The rules are in `ottla_security_core::sasl`.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::FutureExt;
@@ -20,7 +20,7 @@ use ottla_security_core::Principal;
 use ottla_security_core::sasl::{
     Authentication, Client, Failure, Random, Stage, Surroundings, scram::TokenCredentials,
 };
-use ottla_types::{Clock, ErrorCode};
+use ottla_types::{Clock, ErrorCode, millis};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{debug, info};
@@ -170,7 +170,7 @@ impl Authenticator {
     /// Returns the last response of a connection. The delay slows down attackers who guess passwords.
     fn last(&self, response: Option<Bytes>) -> Outcome {
         let delay = self.configs.borrow().connections.failed_authentication_delay_ms;
-        let delay = Duration::from_millis(delay.unsigned_abs().into());
+        let delay = millis(delay);
         let answer = async move {
             tokio::time::sleep(delay).await;
             response.map(Frame::from)

@@ -19,7 +19,7 @@ use ottla_controller_core::{Asker, Controller, Metered, Requested};
 use ottla_membership::{controller::has_not_controller, quorum};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_state_machine::Ask;
-use ottla_types::{ApiError, ErrorCode};
+use ottla_types::{ApiError, ErrorCode, millis};
 
 use crate::{Authorization, Handler, Quorum, Reply, RequestContext, Throttled, access::denied::denied};
 
@@ -186,5 +186,5 @@ impl<R: CommandRequest> Handler for OnController<R> {
 
 /// Returns the time limit of a request with `timeout_ms`. Zero means that the time is over.
 pub(crate) fn time_limit(timeout_ms: i32) -> Duration {
-    Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
+    millis(timeout_ms)
 }

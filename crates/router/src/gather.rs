@@ -1,7 +1,7 @@
 //! Encodes responses with records. The records are not copied, but stay in memory or in a file.
 
 use bytes::{BufMut, BytesMut};
-use ottla_codec::EncodeError;
+use ottla_codec::{EncodeError, put_varint};
 use ottla_net::{Frame, Part};
 
 use crate::topics::leader_hint::LeaderEndpoint;
@@ -84,14 +84,6 @@ impl Gather {
         frame.0.push(Part::Bytes(rest));
         Ok(frame)
     }
-}
-
-pub(crate) fn put_varint(out: &mut BytesMut, mut value: u32) {
-    while value >= 0x80 {
-        out.put_u8((value as u8) | 0x80);
-        value >>= 7;
-    }
-    out.put_u8(value as u8);
 }
 
 pub(crate) fn put_compact(out: &mut BytesMut, text: Option<&str>) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_codec::StrBytes;
+pub(crate) use ottla_codec::text::wire;
 use ottla_types::{ApiError, ErrorCode};
 
 /// Kafka's text for INVALID_REQUEST.
@@ -18,11 +19,6 @@ pub(crate) fn shared(text: &StrBytes) -> Arc<str> {
 /// Copies bytes of a request, so that the copy does not keep the request's frame in memory.
 pub(crate) fn owned(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
-}
-
-/// Returns a string for a response.
-pub(crate) fn wire(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 /// Returns an optional string for a response.

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use ottla_config::BrokerConfig;
 use ottla_metrics::Metrics;
 use ottla_storage::{DirOptions, Fault, LogDir};
-use ottla_types::Clock;
+use ottla_types::{Clock, millis};
 use tracing::{error, warn};
 
 use crate::open_files;
@@ -81,7 +81,7 @@ pub(crate) fn absolute(path: &str) -> PathBuf {
 fn options(config: &BrokerConfig) -> DirOptions {
     DirOptions {
         write_mode: config.dirs.write_mode,
-        verify_interval: std::time::Duration::from_millis(config.dirs.verify_interval_ms.unsigned_abs()),
+        verify_interval: millis(config.dirs.verify_interval_ms),
         tail_bytes: usize::try_from(config.dirs.tail_cache_bytes).unwrap_or(0),
         recovery_threads: usize::try_from(config.dirs.num_recovery_threads_per_data_dir).unwrap_or(0),
         max_open_files: open_files::for_segments(config.dirs.log_dirs.len()),

@@ -12,7 +12,7 @@ use ottla_groups::{
 };
 use ottla_net::peer::{PeerOptions, PeerSecurity};
 use ottla_security_core::quotas::{Quotas, Window};
-use ottla_types::Backoff;
+use ottla_types::{Backoff, millis};
 
 /// Kafka's default of `replica.socket.receive.buffer.bytes`. The kernel's faster choice replaces it.
 const DEFAULT_RECEIVE_BUFFER: usize = 65_536;
@@ -134,17 +134,13 @@ pub(crate) fn fetchers(config: &BrokerConfig, security: &Arc<PeerSecurity>) -> P
     let receive_buffer = usize::try_from(fetch.receive_buffer_bytes).ok();
     PeerOptions {
         client_id: format!("broker-{}-fetcher", config.node_id).into(),
-        request_timeout: millis(fetch.socket_timeout_ms.max(1).into()),
+        request_timeout: millis(fetch.socket_timeout_ms.max(1)),
         setup_timeout: config.sockets.setup_timeout_ms.map_or(usual.setup_timeout, millis),
         setup_timeout_max: config.sockets.setup_timeout_max_ms.map(millis),
         receive_buffer: receive_buffer.filter(|bytes| *bytes != DEFAULT_RECEIVE_BUFFER),
         security: security.clone(),
         ..usual
     }
-}
-
-fn millis(ms: i64) -> Duration {
-    Duration::from_millis(ms.unsigned_abs())
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use ottla_router::SigningKeys;
 use ottla_sasl_providers::signing_keys;
 use ottla_security_core::sasl::KeySets;
 use ottla_service::Task;
+use ottla_types::millis;
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
@@ -68,7 +69,7 @@ impl Document {
     fn wait(&self) -> Duration {
         match (self.failures, &self.source.location) {
             (0, Location::File(_)) => FILE_INTERVAL,
-            (0, Location::Web(_)) => Duration::from_millis(self.source.refresh_ms.max(100).unsigned_abs()),
+            (0, Location::Web(_)) => millis(self.source.refresh_ms.max(100)),
             (failures, _) => self.source.backoff.wait(failures - 1),
         }
     }

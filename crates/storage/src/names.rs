@@ -1,6 +1,6 @@
 //! Names of files and directories, as Kafka has them, and keys in the store.
 
-use ottla_types::{Offset, TopicPartition};
+use ottla_types::{Offset, TopicPartition, is_topic_name};
 
 /// Kafka's marker file of a clean shutdown.
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
@@ -36,9 +36,8 @@ pub(crate) fn parse_segment(name: &str) -> Option<(Offset, &str)> {
 /// Parses the name of a partition's directory, such as `orders-3`.
 pub(crate) fn parse_partition(name: &str) -> Option<TopicPartition> {
     let (topic, partition) = name.rsplit_once('-')?;
-    let valid = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
     let digits = !partition.is_empty() && partition.bytes().all(|b| b.is_ascii_digit());
-    (digits && !topic.is_empty() && topic.bytes().all(valid)).then_some(())?;
+    (digits && is_topic_name(topic)).then_some(())?;
     Some(TopicPartition::new(topic, partition.parse().ok()?))
 }
 

@@ -26,7 +26,7 @@ impl Backoff {
 
     /// Returns [`Self::wait_ms`] as a duration.
     pub fn wait(&self, retries: u32) -> Duration {
-        Duration::from_millis(self.wait_ms(retries).unsigned_abs())
+        crate::millis(self.wait_ms(retries))
     }
 
     /// Returns [`Self::wait_ms`] plus or minus up to `percent`, so that many callers do not retry at once.

@@ -26,6 +26,12 @@ impl From<Duration> for Millis {
     }
 }
 
+/// Returns the duration of a setting or a request's field in milliseconds. A negative number means zero.
+#[inline]
+pub fn millis(ms: impl Into<i64>) -> Duration {
+    Duration::from_millis(ms.into().max(0).unsigned_abs())
+}
+
 /// Source of time: the system's clock, or a simulated one.
 pub trait Clock: Send + Sync + 'static {
     /// Returns the wall clock time, as written into records. It may jump.

@@ -117,6 +117,12 @@ pub fn murmur2(bytes: &[u8]) -> u32 {
     hash ^ (hash >> 15)
 }
 
+/// True if Kafka allows this name for a topic. Such a name is also safe as a part of a path.
+pub fn is_topic_name(name: &str) -> bool {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+    name.len() <= crate::MAX_TOPIC_NAME && !matches!(name, "" | "." | "..") && name.bytes().all(is_legal)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

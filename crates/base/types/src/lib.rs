@@ -1,6 +1,6 @@
 //! Types that every crate shares: ids, offsets, epochs, error codes, time.
 //!
-//! These types only hold, compare, print and parse values. Rules belong elsewhere.
+//! Also has the backoff of retries and the limit for repeated warnings. The rules of a subject belong elsewhere.
 
 mod backoff;
 mod clock;
@@ -14,11 +14,12 @@ mod warning_limit;
 mod write_mode;
 
 pub use backoff::Backoff;
-pub use clock::{Clock, Millis, SystemClock};
+pub use clock::{Clock, Millis, SystemClock, millis};
 pub use error::{ApiError, ErrorCode};
 pub use first_few::FirstFew;
 pub use ids::{
-    TopicId, TopicPartition, TopicPartitionId, java_string_hash, murmur2, partition_for_key, show_id,
+    TopicId, TopicPartition, TopicPartitionId, is_topic_name, java_string_hash, murmur2, partition_for_key,
+    show_id,
 };
 pub use internal_topics::{
     METADATA_TOPIC, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,

@@ -13,13 +13,14 @@ use ottla_codec::{
         delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl},
     },
     persisted::metadata::{AccessControlEntryRecord, RemoveAccessControlEntryRecord},
+    text::wire,
 };
 use ottla_metadata::AclFilter;
 use ottla_security_core::acl::AddressRange;
 use ottla_types::{ApiError, ErrorCode};
 use uuid::Uuid;
 
-use crate::{DecisionBuilder, releases::levels, text};
+use crate::{DecisionBuilder, releases::levels};
 
 /// Maximum number of records that one request may cause, as in Kafka.
 const MAX_RECORDS: usize = 10_000;
@@ -46,7 +47,7 @@ impl DecisionBuilder<'_, '_> {
             Ok(()) => AclCreationResult::default().with_error_message(None),
             Err(error) => AclCreationResult::default()
                 .with_error_code(error.code.0)
-                .with_error_message(error.message.as_deref().map(text)),
+                .with_error_message(error.message.as_deref().map(wire)),
         };
         if request.creations.len() > MAX_RECORDS {
             let refused = |_: &AclCreation| result(Err(too_many()));
@@ -114,7 +115,7 @@ fn too_many() -> ApiError {
 fn failed(error: &ApiError) -> DeleteAclsFilterResult {
     DeleteAclsFilterResult::default()
         .with_error_code(error.code.0)
-        .with_error_message(error.message.as_deref().map(text))
+        .with_error_message(error.message.as_deref().map(wire))
 }
 
 /// Checks a new ACL at a level of `metadata.version`, with Kafka's messages.
@@ -170,7 +171,7 @@ fn check_host(host: &str, level: i16) -> Result<(), ApiError> {
 
 fn record(acl: &AclCreation) -> AccessControlEntryRecord {
     // Copies, because the metadata must not keep the request's frame in memory.
-    let copy = |value: &StrBytes| text(value);
+    let copy = |value: &StrBytes| wire(value);
     AccessControlEntryRecord::default()
         .with_resource_type(acl.resource_type)
         .with_resource_name(copy(&acl.resource_name))

@@ -1,13 +1,16 @@
 //! First metadata records of a new cluster (KIP-778, KIP-966).
 
-use ottla_codec::persisted::metadata::{
-    AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord, FeatureLevelRecord,
-    MetadataRecord,
+use ottla_codec::{
+    persisted::metadata::{
+        AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord,
+        FeatureLevelRecord, MetadataRecord,
+    },
+    text::wire,
 };
 use ottla_metadata::Fact;
 use ottla_metadata::{ResourceType, feature};
 
-use crate::{DecisionBuilder, text};
+use crate::DecisionBuilder;
 
 /// Configuration key for the smallest in-sync set that accepts acks=all.
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
@@ -20,7 +23,7 @@ impl DecisionBuilder<'_, '_> {
         self.plan_leaderless(false);
         self.plan_no_op();
         if self.image().open_transaction.is_some() {
-            let reason = Some(text("failover"));
+            let reason = Some(wire("failover"));
             self.add(AbortTransactionRecord { reason, ..Default::default() });
         }
         // These records must come after the abort. Otherwise, the abort would undo them.
@@ -31,13 +34,13 @@ impl DecisionBuilder<'_, '_> {
         let settings = self.state.settings.clone();
         let level = settings.bootstrap.iter().find(|(name, _)| name == feature::METADATA_VERSION);
         let level = level.map_or(0, |(_, level)| *level);
-        let begin = BeginTransactionRecord { name: Some(text("Bootstrap records")), ..Default::default() };
+        let begin = BeginTransactionRecord { name: Some(wire("Bootstrap records")), ..Default::default() };
         // The log has no finalized `metadata.version` yet. So the configured level decides the version of
         // these records.
         self.facts.push(Fact::at_level(begin, level));
         for (name, feature_level) in &settings.bootstrap {
             let record =
-                FeatureLevelRecord { name: text(name), feature_level: *feature_level, ..Default::default() };
+                FeatureLevelRecord { name: wire(name), feature_level: *feature_level, ..Default::default() };
             self.facts.push(Fact::at_level(record, level));
         }
         for record in &settings.bootstrap_records {
@@ -56,9 +59,9 @@ impl DecisionBuilder<'_, '_> {
             let layers = self.state.layers();
             let record = ConfigRecord {
                 resource_type: ResourceType::BROKER.0,
-                resource_name: text(""),
-                name: text(MIN_ISR),
-                value: Some(text(&layers.int(MIN_ISR).to_string())),
+                resource_name: wire(""),
+                name: wire(MIN_ISR),
+                value: Some(wire(&layers.int(MIN_ISR).to_string())),
                 ..Default::default()
             };
             self.facts.push(Fact::at_level(record, level));

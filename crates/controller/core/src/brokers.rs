@@ -11,6 +11,7 @@ use ottla_codec::{
         BrokerRegistrationChangeRecord, ConfigRecord, FenceBrokerRecord, UnfenceBrokerRecord,
         UnregisterBrokerRecord,
     },
+    text::wire,
 };
 use ottla_metadata::{BrokerRegistration, ResourceType};
 use ottla_types::{ErrorCode, Millis, NodeId};
@@ -20,7 +21,7 @@ pub use registration::check_features;
 pub use soft::SoftState;
 pub(crate) use soft::Timer;
 
-use crate::{DecisionBuilder, directories::CORDONED_DIRS, partitions::Affected, releases::levels, text};
+use crate::{DecisionBuilder, directories::CORDONED_DIRS, partitions::Affected, releases::levels};
 
 /// Maximum partitions that one decision takes from a broker whose session timed out. The rest follows in
 /// further decisions. Kafka has the same limit for the records in one batch.
@@ -46,7 +47,7 @@ impl DecisionBuilder<'_, '_> {
         let Some(broker) = self.image().broker(request.broker_id.0).cloned() else {
             response.error_code = ErrorCode::BROKER_ID_NOT_REGISTERED.0;
             response.error_message =
-                Some(text(&format!("Broker ID {} is not currently registered", request.broker_id.0)));
+                Some(wire(&format!("Broker ID {} is not currently registered", request.broker_id.0)));
             return response;
         };
         self.remove_from_partitions(broker.id, usize::MAX);
@@ -60,8 +61,8 @@ impl DecisionBuilder<'_, '_> {
         if self.image().configs.broker(broker.id).get(CORDONED_DIRS).is_some() {
             self.add(ConfigRecord {
                 resource_type: ResourceType::BROKER.0,
-                resource_name: text(&broker.id.to_string()),
-                name: text(CORDONED_DIRS),
+                resource_name: wire(&broker.id.to_string()),
+                name: wire(CORDONED_DIRS),
                 value: None,
                 ..Default::default()
             });

@@ -17,6 +17,7 @@ use ottla_codec::{
         incremental_alter_configs_response::AlterConfigsResourceResponse,
     },
     persisted::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord},
+    text::wire,
 };
 use ottla_config::{
     BrokerResource, Kind, Layers, Scope, table, validate_broker_overrides, validate_group_overrides,
@@ -26,7 +27,7 @@ use ottla_metadata::{ConfigResource, ConfigValues, Fact, ResourceType};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    DecisionBuilder, State, bootstrap::MIN_ISR, partitions::UNCLEAN_ELECTION, text, topics::check_topic_name,
+    DecisionBuilder, State, bootstrap::MIN_ISR, partitions::UNCLEAN_ELECTION, topics::check_topic_name,
 };
 
 // Operations of IncrementalAlterConfigs (KIP-339).
@@ -121,7 +122,7 @@ impl DecisionBuilder<'_, '_> {
                 }
                 (0, None)
             }
-            Err(error) => (error.code.0, error.message.as_deref().map(text)),
+            Err(error) => (error.code.0, error.message.as_deref().map(wire)),
         }
     }
 }
@@ -190,7 +191,7 @@ fn replace(
     }
     let names: HashSet<&str> = names.collect();
     let gone = current.keys().filter(|name| !names.contains(&***name));
-    changes.extend(gone.map(|name| Setting { name: text(name), value: None, written: true }));
+    changes.extend(gone.map(|name| Setting { name: wire(name), value: None, written: true }));
     set(state, scope, &resource, &changes, checks)
 }
 
@@ -238,7 +239,7 @@ fn set(
     let mut facts: Vec<Fact> = written.map(fact).collect();
     if min_isr_changed && state.elr_enabled() {
         // An empty topic name means all topics.
-        let topic_name = text(&resource.name);
+        let topic_name = wire(&resource.name);
         facts.push(state.fact(ClearElrRecord { topic_name, ..Default::default() }));
         facts.extend(restore_elr(state, &resource.name));
     }
@@ -454,9 +455,9 @@ fn check_values(
 fn record(resource: &ConfigResource, name: &StrBytes, value: Option<&str>) -> ConfigRecord {
     ConfigRecord {
         resource_type: resource.kind.0,
-        resource_name: text(&resource.name),
+        resource_name: wire(&resource.name),
         name: name.clone(),
-        value: value.map(text),
+        value: value.map(wire),
         ..Default::default()
     }
 }

@@ -9,10 +9,11 @@ use ottla_codec::{
         RegisterControllerRecord, UnregisterControllerRecord,
         register_controller_record::{ControllerEndpoint, ControllerFeature},
     },
+    text::wire,
 };
 use ottla_types::ErrorCode;
 
-use crate::{DecisionBuilder, releases::levels, text};
+use crate::{DecisionBuilder, releases::levels};
 
 impl DecisionBuilder<'_, '_> {
     /// Records a controller's listeners and supported features. Feature upgrades check these features.
@@ -22,7 +23,7 @@ impl DecisionBuilder<'_, '_> {
     ) -> ControllerRegistrationResponse {
         let response = ControllerRegistrationResponse::default().with_error_message(None);
         let refuse = |code: ErrorCode, why: &str| {
-            response.clone().with_error_code(code.0).with_error_message(Some(text(why)))
+            response.clone().with_error_code(code.0).with_error_message(Some(wire(why)))
         };
         if self.state.level() < levels::CONTROLLER_REGISTRATION {
             let why = "The current MetadataVersion is too old to support controller registrations.";
@@ -78,7 +79,7 @@ impl DecisionBuilder<'_, '_> {
         };
         let response = UnregisterControllerResponse::default().with_error_message(None);
         if let Some((code, why)) = refusal {
-            return response.with_error_code(code.0).with_error_message(Some(text(&why)));
+            return response.with_error_code(code.0).with_error_message(Some(wire(&why)));
         }
         self.add(UnregisterControllerRecord { controller_id: id, ..Default::default() });
         response

@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use ottla_codec::messages::{
-    ElectLeadersRequest, ElectLeadersResponse, TopicName,
-    elect_leaders_response::{PartitionResult, ReplicaElectionResult},
+use ottla_codec::{
+    messages::{
+        ElectLeadersRequest, ElectLeadersResponse, TopicName,
+        elect_leaders_response::{PartitionResult, ReplicaElectionResult},
+    },
+    text::wire,
 };
 use ottla_metadata::{Partition, Topic};
 use ottla_types::{ApiError, ErrorCode};
@@ -14,7 +17,6 @@ use crate::{
     brokers::Timer,
     leadership::{Change, Election},
     partitions::topics_with,
-    text,
 };
 
 // Election types of the request (KIP-460).
@@ -77,7 +79,7 @@ impl DecisionBuilder<'_, '_> {
                 }
                 partitions.push(result(index, elected));
             }
-            let name = TopicName(text(&topic.name));
+            let name = TopicName(wire(&topic.name));
             results.push(ReplicaElectionResult::default().with_topic(name).with_partition_result(partitions));
         }
         results
@@ -181,7 +183,7 @@ fn result(index: i32, elected: Result<(), ApiError>) -> PartitionResult {
     match elected {
         Ok(()) => result,
         Err(error) => {
-            result.with_error_code(error.code.0).with_error_message(error.message.as_deref().map(text))
+            result.with_error_code(error.code.0).with_error_message(error.message.as_deref().map(wire))
         }
     }
 }

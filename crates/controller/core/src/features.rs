@@ -8,13 +8,14 @@ use ottla_codec::{
         UpdateFeaturesRequest, UpdateFeaturesResponse, update_features_response::UpdatableFeatureResult,
     },
     persisted::metadata::{ConfigRecord, FeatureLevelRecord},
+    text::wire,
 };
 use ottla_metadata::{ConfigResource, Fact, FeatureRange, ResourceType, feature};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
     DecisionBuilder, ELR_NEEDS, LATEST, RELEASES, Release, bootstrap::MIN_ISR, releases::levels,
-    settings::supported_features, text,
+    settings::supported_features,
 };
 
 // Upgrade types of the request (KIP-584).
@@ -51,7 +52,7 @@ impl DecisionBuilder<'_, '_> {
                 let why = format!(
                     "The update failed for all features since the following feature had an error: {why}"
                 );
-                return response.with_error_code(error.code.0).with_error_message(Some(text(&why)));
+                return response.with_error_code(error.code.0).with_error_message(Some(wire(&why)));
             }
             // Raft records the level of `kraft.version` in its own part of the log.
             if !is_raft {
@@ -73,7 +74,7 @@ impl DecisionBuilder<'_, '_> {
             // Kafka answers the message "NONE" for success, not null.
             UpdatableFeatureResult::default()
                 .with_feature(update.feature.clone())
-                .with_error_message(Some(text("NONE")))
+                .with_error_message(Some(wire("NONE")))
         };
         response.results = request.feature_updates.iter().map(done).collect();
         response
@@ -189,9 +190,9 @@ impl DecisionBuilder<'_, '_> {
         let record = |resource: &str, value: Option<String>| {
             self.state.fact(ConfigRecord {
                 resource_type: ResourceType::BROKER.0,
-                resource_name: text(resource),
-                name: text(MIN_ISR),
-                value: value.as_deref().map(text),
+                resource_name: wire(resource),
+                name: wire(MIN_ISR),
+                value: value.as_deref().map(wire),
                 ..Default::default()
             })
         };

@@ -55,7 +55,7 @@ mod settings;
 mod tokens;
 mod topics;
 
-use ottla_codec::{StrBytes, persisted::metadata::MetadataRecord};
+use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::{Fact, Image, feature};
 use ottla_state_machine::{AuditLine, Ctx, Decision, Machine, Token};
 use ottla_types::{LeaderEpoch, Millis, Offset, show_id};
@@ -312,8 +312,4 @@ impl DecisionBuilder<'_, '_> {
 /// partition.
 fn quoted(name: &str) -> &str {
     &name[..name.floor_char_boundary(500)]
-}
-
-fn text(s: &str) -> StrBytes {
-    StrBytes::from_string(s.to_owned())
 }

@@ -9,12 +9,13 @@ use ottla_codec::{
         alter_client_quotas_request::EntryData as Wanted, alter_client_quotas_response as answered,
     },
     persisted::metadata::{ClientQuotaRecord, client_quota_record::EntityData},
+    text::wire,
 };
 use ottla_metadata::QuotaEntity;
 use ottla_security_core::quotas::{Requester, Window};
 use ottla_types::{ApiError, ErrorCode, java_string_hash};
 
-use crate::{Answer, Command, DecisionBuilder, text};
+use crate::{Answer, Command, DecisionBuilder};
 
 /// Maximum number of values that one request may change, as in Kafka.
 const MAX_RECORDS: usize = 10_000;
@@ -101,11 +102,11 @@ impl DecisionBuilder<'_, '_> {
         let entries = outcomes.into_iter().map(|(entity, outcome)| {
             let error = outcome.err().unwrap_or(ErrorCode::NONE.into());
             let part = |(kind, name): (&str, Option<&str>)| {
-                answered::EntityData::default().with_entity_type(text(kind)).with_entity_name(name.map(text))
+                answered::EntityData::default().with_entity_type(wire(kind)).with_entity_name(name.map(wire))
             };
             answered::EntryData::default()
                 .with_error_code(error.code.0)
-                .with_error_message(error.message.as_deref().map(text))
+                .with_error_message(error.message.as_deref().map(wire))
                 .with_entity(entity.into_iter().map(part).collect())
         });
         AlterClientQuotasResponse::default().with_entries(entries.collect())
@@ -125,13 +126,13 @@ impl DecisionBuilder<'_, '_> {
         let stored: BTreeMap<&str, f64> =
             stored.map(|((_, name), quota)| (name.as_str(), quota.value)).collect();
         let parts = entity.iter().map(|(kind, name)| {
-            EntityData::default().with_entity_type(text(kind)).with_entity_name(name.map(text))
+            EntityData::default().with_entity_type(wire(kind)).with_entity_name(name.map(wire))
         });
         let record = ClientQuotaRecord::default().with_entity(parts.collect());
         let mut records = Vec::new();
         for change in &wanted.ops {
             let current = stored.get(change.key.as_str()).copied();
-            let record = record.clone().with_key(text(&change.key));
+            let record = record.clone().with_key(wire(&change.key));
             if change.remove {
                 records.extend(current.map(|_| record.with_remove(true)));
                 continue;

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ottla_codec::SAFE_CANCEL_TAG;
 use ottla_codec::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
@@ -10,10 +9,11 @@ use ottla_codec::messages::{
     alter_partition_reassignments_response::{ReassignablePartitionResponse, ReassignableTopicResponse},
     list_partition_reassignments_response::{OngoingPartitionReassignment, OngoingTopicReassignment},
 };
+use ottla_codec::{SAFE_CANCEL_TAG, text::wire};
 use ottla_metadata::{Image, Partition, Topic};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 
-use crate::{DecisionBuilder, leadership::Election, partitions::topics_with, text};
+use crate::{DecisionBuilder, leadership::Election, partitions::topics_with};
 
 /// True if the partition has a reassignment in progress.
 pub(crate) fn is_moving(partition: &Partition) -> bool {
@@ -64,7 +64,7 @@ impl DecisionBuilder<'_, '_> {
                     Ok(()) => answer,
                     Err(error) => answer
                         .with_error_code(error.code.0)
-                        .with_error_message(error.message.as_deref().map(text)),
+                        .with_error_message(error.message.as_deref().map(wire)),
                 });
             }
             response.responses.push(
@@ -211,6 +211,6 @@ fn ongoing(topic: &Topic, indexes: impl Iterator<Item = i32>) -> Option<OngoingT
         )
     });
     let moving: Vec<_> = moving.collect();
-    let name = TopicName(text(&topic.name));
+    let name = TopicName(wire(&topic.name));
     (!moving.is_empty()).then(|| OngoingTopicReassignment::default().with_name(name).with_partitions(moving))
 }

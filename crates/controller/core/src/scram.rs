@@ -9,11 +9,12 @@ use ottla_codec::{
         alter_user_scram_credentials_response::AlterUserScramCredentialsResult,
     },
     persisted::metadata::{MetadataRecord, RemoveUserScramCredentialRecord},
+    text::wire,
 };
 use ottla_security_core::sasl::scram::{Credential, Hash, MAX_ITERATIONS, MIN_ITERATIONS};
 use ottla_types::{ApiError, ErrorCode};
 
-use crate::{DecisionBuilder, releases::levels, text};
+use crate::{DecisionBuilder, releases::levels};
 
 impl DecisionBuilder<'_, '_> {
     /// Adds, replaces and removes credentials. Each user succeeds or fails alone, and a request may name a
@@ -47,7 +48,7 @@ impl DecisionBuilder<'_, '_> {
                 }
                 Err(error) => result
                     .with_error_code(error.code.0)
-                    .with_error_message(error.message.as_deref().map(text)),
+                    .with_error_message(error.message.as_deref().map(wire)),
             });
         }
         response

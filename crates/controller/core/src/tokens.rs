@@ -6,11 +6,12 @@ use ottla_codec::{
         ExpireDelegationTokenResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
     },
     persisted::metadata::{DelegationTokenRecord, RemoveDelegationTokenRecord},
+    text::wire,
 };
 use ottla_security_core::{Principal, token};
 use ottla_types::{ErrorCode, Millis, show_id};
 
-use crate::{DecisionBuilder, State, brokers::Timer, releases::levels, text};
+use crate::{DecisionBuilder, State, brokers::Timer, releases::levels};
 
 /// Maximum number of expired tokens that one decision removes. The next decision follows at once.
 const REMOVED_AT_ONCE: usize = 10_000;
@@ -39,10 +40,10 @@ impl DecisionBuilder<'_, '_> {
     ) -> CreateDelegationTokenResponse {
         let owner = token::owner(request, client);
         let response = CreateDelegationTokenResponse::default()
-            .with_principal_type(text(owner.kind()))
-            .with_principal_name(text(owner.name()))
-            .with_token_requester_principal_type(text(client.kind()))
-            .with_token_requester_principal_name(text(client.name()));
+            .with_principal_type(wire(owner.kind()))
+            .with_principal_name(wire(owner.name()))
+            .with_token_requester_principal_type(wire(client.kind()))
+            .with_token_requester_principal_name(wire(client.name()));
         let secret = match self.state.token_secret() {
             Ok(secret) => secret,
             Err(code) => return response.with_error_code(code.0),
@@ -68,22 +69,22 @@ impl DecisionBuilder<'_, '_> {
             index.insert(token::index_key(&hmac), id.clone());
         }
         let renewers =
-            request.renewers.iter().map(|one| text(&format!("User:{}", one.principal_name.as_str())));
+            request.renewers.iter().map(|one| wire(&format!("User:{}", one.principal_name.as_str())));
         self.add(
             DelegationTokenRecord::default()
-                .with_owner(text(owner.as_str()))
-                .with_requester(text(client.as_str()))
+                .with_owner(wire(owner.as_str()))
+                .with_requester(wire(client.as_str()))
                 .with_renewers(renewers.collect())
                 .with_issue_timestamp(now.0)
                 .with_max_timestamp(max.0)
                 .with_expiration_timestamp(expires.0)
-                .with_token_id(text(&id)),
+                .with_token_id(wire(&id)),
         );
         response
             .with_issue_timestamp_ms(now.0)
             .with_expiry_timestamp_ms(expires.0)
             .with_max_timestamp_ms(max.0)
-            .with_token_id(text(&id))
+            .with_token_id(wire(&id))
             .with_hmac(hmac.into())
     }
 

@@ -8,12 +8,9 @@
 
 mod store;
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
 
 use anyhow::{Context, Result};
@@ -26,7 +23,7 @@ use ottla_raft::{
     observer::{Action, Identity, MAX_WAIT_MS, NextRequest, Observer},
 };
 use ottla_service::Thread;
-use ottla_types::Backoff;
+use ottla_types::{Backoff, millis};
 use tokio::sync::watch;
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
@@ -117,10 +114,10 @@ pub fn start(
     let epoch = store.end().epoch;
     let log_stopping = store.stopping();
     let observer = Observer::new(identity, bootstrap, voters, epoch);
-    let timeout = Duration::from_millis(quorum.fetch_timeout_ms.max(1).unsigned_abs().into());
+    let timeout = millis(quorum.fetch_timeout_ms.max(1));
     let options = PeerOptions {
         client_id: format!("raft-client-{}", config.node_id).into(),
-        request_timeout: timeout.max(Duration::from_millis(MAX_WAIT_MS.unsigned_abs().into()) * 2),
+        request_timeout: timeout.max(millis(MAX_WAIT_MS) * 2),
         setup_timeout: timeout,
         backoff: Backoff::from_millis(20, 200),
         max_response_bytes: 64 << 20,

@@ -24,16 +24,9 @@ pub mod producer;
 pub mod quorum;
 pub mod registration;
 
-use ottla_codec::StrBytes;
-
 pub use losses::Losses;
 pub use probes::ProbedConnection;
 
 /// Remedy for a node whose log dirs are formatted for another cluster than that of the controllers.
 pub const JOIN_REMEDY: &str = "To let this node join the controllers, empty its log directories and format them with \
                                the cluster.id of the controllers (ottla storage format -t)";
-
-/// Copies a string into a field of a message.
-fn text(s: &str) -> StrBytes {
-    StrBytes::from_string(s.to_owned())
-}

@@ -3,9 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_codec::messages::{
-    ProduceRequest, TopicName,
-    produce_request::{PartitionProduceData, TopicProduceData},
+use ottla_codec::{
+    messages::{
+        ProduceRequest, TopicName,
+        produce_request::{PartitionProduceData, TopicProduceData},
+    },
+    text::wire,
 };
 use ottla_net::{
     blocking::block_in_place,
@@ -13,8 +16,6 @@ use ottla_net::{
 };
 use ottla_replica_manager::{AppendOptions, Origin, ReplicaManager, Ticket};
 use ottla_types::{ErrorCode, NodeId, TopicPartitionId};
-
-use crate::text;
 
 /// The oldest version of Produce that is sent.
 const OLDEST_VERSION: i16 = 9;
@@ -67,7 +68,7 @@ impl Producer {
             let topic = if version >= TOPIC_ID_VERSION {
                 topic.with_topic_id(id.topic.0)
             } else {
-                topic.with_name(TopicName(text(&known.name)))
+                topic.with_name(TopicName(wire(&known.name)))
             };
             ProduceRequest::default()
                 .with_acks(-1)

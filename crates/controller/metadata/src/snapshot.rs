@@ -1,23 +1,19 @@
 //! Conversion of an image to the records of a snapshot, in Kafka's order.
 
 use ottla_codec::{
-    StrBytes,
     persisted::metadata::{
         ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord,
         RegisterBrokerRecord, RegisterControllerRecord, TopicRecord,
         register_broker_record::{BrokerEndpoint, BrokerFeature},
         register_controller_record::{ControllerEndpoint, ControllerFeature},
     },
+    text::wire,
 };
 
 use crate::{
     BrokerRegistration, ControllerRegistration, Fact, Image, Partition, Topic,
     features::feature::METADATA_VERSION,
 };
-
-fn text(s: &str) -> StrBytes {
-    StrBytes::from_string(s.to_owned())
-}
 
 impl Image {
     /// Returns the records that rebuild this image from an empty one. The records contain neither the
@@ -29,7 +25,7 @@ impl Image {
         let (first, others): (Vec<_>, Vec<_>) =
             self.features.iter().partition(|(name, _)| *name == METADATA_VERSION);
         for (name, feature_level) in first.into_iter().chain(others) {
-            records.push(FeatureLevelRecord { name: text(name), feature_level, ..Default::default() }.into());
+            records.push(FeatureLevelRecord { name: wire(name), feature_level, ..Default::default() }.into());
         }
         records.extend(self.brokers.values().map(|broker| register_broker(broker).into()));
         records.extend(self.controllers.values().map(|controller| register_controller(controller).into()));
@@ -37,7 +33,7 @@ impl Image {
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         for topic in topics {
             records.push(
-                TopicRecord { name: text(&topic.name), topic_id: topic.id.0, ..Default::default() }.into(),
+                TopicRecord { name: wire(&topic.name), topic_id: topic.id.0, ..Default::default() }.into(),
             );
             records.extend(topic.iter().map(|(index, it)| partition_record(topic, index, it).into()));
         }
@@ -45,9 +41,9 @@ impl Image {
             records.extend(values.iter().map(|(name, value)| {
                 MetadataRecord::from(ConfigRecord {
                     resource_type: resource.kind.0,
-                    resource_name: text(&resource.name),
-                    name: text(name),
-                    value: Some(text(value)),
+                    resource_name: wire(&resource.name),
+                    name: wire(name),
+                    value: Some(wire(value)),
                     ..Default::default()
                 })
             }));
@@ -87,14 +83,14 @@ pub fn partition_record(topic: &Topic, index: i32, partition: &Partition) -> Par
 
 fn register_broker(broker: &BrokerRegistration) -> RegisterBrokerRecord {
     let end_points = broker.listeners.iter().map(|at| BrokerEndpoint {
-        name: text(&at.name),
-        host: text(&at.host),
+        name: wire(&at.name),
+        host: wire(&at.host),
         port: at.port,
         security_protocol: at.security_protocol,
         ..Default::default()
     });
     let features = broker.features.iter().map(|feature| BrokerFeature {
-        name: text(&feature.name),
+        name: wire(&feature.name),
         min_supported_version: feature.min,
         max_supported_version: feature.max,
         ..Default::default()
@@ -105,7 +101,7 @@ fn register_broker(broker: &BrokerRegistration) -> RegisterBrokerRecord {
         broker_epoch: broker.epoch,
         end_points: end_points.collect(),
         features: features.collect(),
-        rack: broker.rack.as_deref().map(text),
+        rack: broker.rack.as_deref().map(wire),
         fenced: broker.fenced,
         in_controlled_shutdown: broker.in_controlled_shutdown,
         log_dirs: broker.log_dirs.clone(),
@@ -116,14 +112,14 @@ fn register_broker(broker: &BrokerRegistration) -> RegisterBrokerRecord {
 
 fn register_controller(controller: &ControllerRegistration) -> RegisterControllerRecord {
     let end_points = controller.listeners.iter().map(|at| ControllerEndpoint {
-        name: text(&at.name),
-        host: text(&at.host),
+        name: wire(&at.name),
+        host: wire(&at.host),
         port: at.port,
         security_protocol: at.security_protocol,
         ..Default::default()
     });
     let features = controller.features.iter().map(|feature| ControllerFeature {
-        name: text(&feature.name),
+        name: wire(&feature.name),
         min_supported_version: feature.min,
         max_supported_version: feature.max,
         ..Default::default()

@@ -4,11 +4,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use ottla_codec::StrBytes;
-use ottla_codec::messages::{
-    BrokerId, FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse, TopicName,
-    fetch_request::{FetchPartition, FetchTopic, ReplicaState},
-    fetch_snapshot_request::{PartitionSnapshot, SnapshotId as WireSnapshotId, TopicSnapshot},
+use ottla_codec::{
+    messages::{
+        BrokerId, FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse, TopicName,
+        fetch_request::{FetchPartition, FetchTopic, ReplicaState},
+        fetch_snapshot_request::{PartitionSnapshot, SnapshotId as WireSnapshotId, TopicSnapshot},
+    },
+    text::wire,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, METADATA_TOPIC, NodeId, Offset, TopicId};
 use uuid::Uuid;
@@ -204,7 +206,7 @@ impl Observer {
         let state =
             ReplicaState::default().with_replica_id(BrokerId(self.identity.node_id)).with_replica_epoch(-1);
         FetchRequest::default()
-            .with_cluster_id(Some(text(&self.identity.cluster_id)))
+            .with_cluster_id(Some(wire(&self.identity.cluster_id)))
             .with_replica_state(state)
             .with_max_wait_ms(MAX_WAIT_MS)
             .with_max_bytes(self.identity.max_bytes)
@@ -214,20 +216,20 @@ impl Observer {
 
     /// Builds a request for the bytes of a snapshot from `position` on.
     pub fn fetch_snapshot(&self, id: SnapshotId, position: i64, version: i16) -> FetchSnapshotRequest {
-        let wire = WireSnapshotId::default().with_end_offset(id.end_offset).with_epoch(id.epoch);
+        let snapshot_id = WireSnapshotId::default().with_end_offset(id.end_offset).with_epoch(id.epoch);
         let mut partition = PartitionSnapshot::default()
             .with_partition(0)
             .with_current_leader_epoch(self.epoch)
-            .with_snapshot_id(wire)
+            .with_snapshot_id(snapshot_id)
             .with_position(position);
         if version >= 1 {
             partition = partition.with_replica_directory_id(self.identity.directory_id);
         }
         let topic = TopicSnapshot::default()
-            .with_name(TopicName(text(METADATA_TOPIC)))
+            .with_name(TopicName(wire(METADATA_TOPIC)))
             .with_partitions(vec![partition]);
         FetchSnapshotRequest::default()
-            .with_cluster_id(Some(text(&self.identity.cluster_id)))
+            .with_cluster_id(Some(wire(&self.identity.cluster_id)))
             .with_replica_id(BrokerId(self.identity.node_id))
             .with_max_bytes(self.identity.snapshot_max_bytes)
             .with_topics(vec![topic])
@@ -398,11 +400,6 @@ pub fn truncation_offset(
         Some(_) => ours_ends,
         None => epochs.first().map_or(log_end, |(_, start)| *start).min(end),
     }
-}
-
-/// Copies a string into a field of a message.
-fn text(s: &str) -> StrBytes {
-    StrBytes::from_string(s.to_owned())
 }
 
 /// Returns the only partition of an answer.

@@ -1,15 +1,12 @@
 //! One task that sleeps until the earliest deadline of all shards.
 
-use std::{
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicI64, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc, Weak,
+    atomic::{AtomicI64, Ordering},
 };
 
 use ottla_net::blocking::TimeSlice;
-use ottla_types::Millis;
+use ottla_types::{Millis, millis};
 use tokio::sync::Notify;
 
 use crate::{Coordinators, Kind};
@@ -56,7 +53,7 @@ pub(crate) async fn run<C: Kind>(coordinators: Weak<Coordinators<C>>, alarm: Arc
                 coordinators.on_deadline();
             }
             Some(ms) => {
-                let sleep = tokio::time::sleep(Duration::from_millis(ms.unsigned_abs()));
+                let sleep = tokio::time::sleep(millis(ms));
                 tokio::select! {
                     () = sleep => {}
                     // During a long request, the alarm is always set again. The task would keep its worker.

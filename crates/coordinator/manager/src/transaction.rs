@@ -1,6 +1,6 @@
 //! Transaction coordinators, on `__transaction_state`.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc};
 
 use ottla_codec::{
     StrBytes,
@@ -14,7 +14,7 @@ use ottla_transactions::{
     AddPartitions, Command, ListTransactions, ListedTransaction, Markers, Producer, ProducerIds,
     Transactions, TransactionsConfig, VerifyPartitions,
 };
-use ottla_types::{Backoff, ErrorCode, TRANSACTIONS_TOPIC, TopicPartition};
+use ottla_types::{Backoff, ErrorCode, TRANSACTIONS_TOPIC, TopicPartition, millis};
 use tokio::time::{Instant, sleep};
 
 use crate::{Brokers, Coordinators, Kind, MarkerSender, driver::Driver};
@@ -80,7 +80,7 @@ impl Coordinators<Transactions> {
         adds: bool,
     ) -> Vec<ErrorCode> {
         let wait_ms = self.world.parts.config.next_transaction_wait_ms;
-        let until = Instant::now() + Duration::from_millis(wait_ms.max(0).unsigned_abs().into());
+        let until = Instant::now() + millis(wait_ms);
         let mut backoff =
             Backoff::from_millis(FIRST_RETRY_MS, self.world.parts.config.retry_backoff_ms.into());
         loop {

@@ -21,6 +21,7 @@ mod private;
 #[cfg(feature = "samples")]
 pub mod samples;
 pub mod text;
+mod varint;
 mod wire;
 
 pub use codec::{decode, decode_response, encode_request, encode_response};
@@ -29,6 +30,7 @@ pub use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, StrBytes, VersionRange,
 };
 pub use private::{OTTLA_RAFT, SAFE_CANCEL_TAG};
+pub use varint::{get_varint, put_varint};
 
 /// A response with error codes.
 pub trait ErrorCodes {

@@ -7,6 +7,11 @@ use bytes::Bytes;
 
 use crate::StrBytes;
 
+/// Copies a text into a field of a message.
+pub fn wire(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
+}
+
 /// Returns the text that Java makes of `bytes`. Valid UTF-8 is not copied.
 pub fn read(bytes: Bytes) -> StrBytes {
     StrBytes::from_utf8(bytes.clone()).unwrap_or_else(|_| {

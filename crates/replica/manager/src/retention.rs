@@ -21,7 +21,7 @@ use ottla_replica_core::{
 };
 use ottla_service::Alarm;
 use ottla_storage::{DetachedHead, LogReader, SegmentInfo};
-use ottla_types::{Millis, Offset, TopicPartitionId};
+use ottla_types::{Millis, Offset, TopicPartitionId, millis};
 use parking_lot::Mutex;
 
 use crate::{
@@ -141,7 +141,7 @@ impl Retention {
         self.remove_files();
         let next_files = self.files.lock().next_time();
         let next = next_files.into_iter().fold(self.checks.lock().next, Millis::min);
-        Duration::from_millis(next.since(clock.ticks()).max(1).unsigned_abs())
+        millis(next.since(clock.ticks()).max(1))
     }
 
     /// Deletes the old segments of all logs. Returns the duration of the check without the deletions.

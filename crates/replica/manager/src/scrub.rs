@@ -7,7 +7,7 @@ use std::{
 };
 
 use ottla_storage::ScrubPosition;
-use ottla_types::{Millis, Offset, TopicPartition};
+use ottla_types::{Millis, Offset, TopicPartition, millis};
 
 use crate::{DiskState, dirs::Dir, parts::Parts, registry::Registry, repair::Repairs};
 
@@ -29,8 +29,7 @@ pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
     let registry = Arc::clone(&parts.registry);
     let mut repairs = Repairs::new(parts.clone(), Arc::clone(dir));
     dir.threads.scrub.start(&format!("log-scrub-{}", dir.number), move || {
-        let delay =
-            Duration::from_millis(registry.config().dirs.log_initial_task_delay_ms.max(0).unsigned_abs());
+        let delay = millis(registry.config().dirs.log_initial_task_delay_ms);
         let mut due = registry.clock.monotonic().saturating_add(delay);
         let mut pass = None;
         loop {
@@ -175,8 +174,4 @@ impl Pass {
         self.done += scrubbed.bytes;
         scrubbed.bytes
     }
-}
-
-fn millis(ms: i64) -> Duration {
-    Duration::from_millis(ms.max(0).unsigned_abs())
 }

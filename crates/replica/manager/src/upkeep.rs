@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use ottla_types::Millis;
+use ottla_types::{Millis, millis};
 use parking_lot::Mutex;
 
 use crate::{
@@ -82,7 +82,7 @@ impl Upkeep {
             self.hosting.lock().resume(dir);
         }
         if dir.is_offline() || dir.hangs() {
-            return Duration::from_millis(TICK_MS.unsigned_abs());
+            return millis(TICK_MS);
         }
         agenda.take_due(now).iter().for_each(|replica| replica.sync());
         self.check_disk_space();
@@ -109,7 +109,7 @@ impl Upkeep {
             self.checkpoint_high_watermarks();
         }
         let next = agenda.next().map_or(TICK_MS, |next| next.since(now));
-        Duration::from_millis(next.clamp(1, TICK_MS).unsigned_abs())
+        millis(next.clamp(1, TICK_MS))
     }
 
     fn expire_producers(&self) {

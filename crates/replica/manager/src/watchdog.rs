@@ -1,9 +1,10 @@
 //! Watches all log dirs, on a thread that never waits for a disk or for a partition.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, sync::Arc};
 
 use ottla_metadata::directory;
 use ottla_service::Worker;
+use ottla_types::millis;
 
 use crate::{
     Replica,
@@ -23,7 +24,7 @@ pub(crate) fn start(worker: &Worker, parts: Parts) -> io::Result<()> {
         let mut ages: Vec<Ages> = parts.dirs.opened().iter().map(|_| Ages::default()).collect();
         let mut before = parts.registry.clock.ticks();
         let mut tick = TICK_MS.0;
-        while alarm.sleep(Duration::from_millis(tick.unsigned_abs())) {
+        while alarm.sleep(millis(tick)) {
             handle_failed_dirs(&parts);
             let now = parts.registry.clock.ticks();
             // A process that was suspended must not blame its disks.

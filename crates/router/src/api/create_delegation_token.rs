@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 use ottla_codec::{
     StrBytes,
     messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse},
+    text::wire,
 };
 use ottla_security_core::{
     Principal,
@@ -64,10 +65,6 @@ fn refused(owner: &Principal, code: ErrorCode) -> CreateDelegationTokenResponse 
         .with_issue_timestamp_ms(NO_TIME)
         .with_expiry_timestamp_ms(NO_TIME)
         .with_max_timestamp_ms(NO_TIME)
-}
-
-fn wire(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 /// True if the response names the client that requested the token.

@@ -6,7 +6,7 @@
 //!
 //! Versions: 2 is flexible.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::messages::{
     DeleteRecordsRequest, DeleteRecordsResponse, TopicName,
@@ -15,7 +15,7 @@ use ottla_codec::messages::{
 };
 use ottla_replica_manager::{Replica, ReplicaManager, Ticket};
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, Offset, is_internal_topic};
+use ottla_types::{ErrorCode, Offset, is_internal_topic, millis};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
@@ -103,7 +103,7 @@ impl Handler for DeleteRecords {
     }
 
     fn handle(&self, _: &RequestContext, request: DeleteRecordsRequest) -> Reply<DeleteRecordsResponse> {
-        let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+        let timeout = millis(request.timeout_ms);
         // If the request names a partition twice, the last offset counts.
         let mut wanted = BTreeMap::new();
         for topic in request.topics {

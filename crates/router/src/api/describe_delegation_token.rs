@@ -6,13 +6,13 @@
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::{
-    StrBytes,
     messages::{
         DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
         describe_delegation_token_request::DescribeDelegationTokenOwner,
         describe_delegation_token_response::{DescribedDelegationToken, DescribedDelegationTokenRenewer},
     },
     persisted::metadata::DelegationTokenRecord,
+    text::wire,
 };
 use ottla_metadata::ImageCell;
 use ottla_security_core::{
@@ -76,7 +76,6 @@ impl Handler for DescribeDelegationToken {
 }
 
 fn describe(one: &DelegationTokenRecord, secret: &str, with_requester: bool) -> DescribedDelegationToken {
-    let wire = |text: &str| StrBytes::from_string(text.to_owned());
     let owner = token::principal(&one.owner);
     let renewers = one.renewers.iter().map(|renewer| {
         let renewer = token::principal(renewer);

@@ -46,7 +46,7 @@ use ottla_net::{
 };
 use ottla_replica_manager::{LongPoll, REPAIR_TAG, ReadAs, ReplicaManager};
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, Millis};
+use ottla_types::{ErrorCode, Millis, millis};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
@@ -191,7 +191,7 @@ impl Fetch {
             rack: rack.map(|rack| wire(rack)),
             min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes),
             max_bytes,
-            max_wait: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
+            max_wait: millis(request.max_wait_ms),
             uses_ids,
             names_leaders: names_leaders(ctx.api_version),
             listener: Arc::clone(&ctx.listener),
@@ -263,9 +263,7 @@ impl Shared {
         if !found.iter().any(is_loading) || found.iter().any(|one| bytes(one) > 0) {
             return terms.max_wait;
         }
-        terms
-            .max_wait
-            .max(Duration::from_millis(self.replicas.config().remote.fetch_max_wait_ms.unsigned_abs()))
+        terms.max_wait.max(millis(self.replicas.config().remote.fetch_max_wait_ms))
     }
 
     /// Waits for enough records, within the request's patience. Drops the records of the first read

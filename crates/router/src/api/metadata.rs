@@ -33,7 +33,7 @@ use ottla_codec::{
 use ottla_metadata::{BrokerRegistration, Image, ImageCell, Partition, Topic};
 use ottla_net::Work;
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, MAX_TOPIC_NAME, NO_LEADER, NodeId, TopicId, is_internal_topic};
+use ottla_types::{ErrorCode, NO_LEADER, NodeId, TopicId, is_internal_topic, is_topic_name};
 use uuid::Uuid;
 
 use crate::{
@@ -415,13 +415,7 @@ pub(crate) fn any_broker(image: &Image, ctx: &RequestContext) -> NodeId {
 
 /// Checks the name of a topic.
 pub(crate) fn check_name(name: &str) -> Result<(), ErrorCode> {
-    let legal = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
-    let ok = !name.is_empty()
-        && name.len() <= MAX_TOPIC_NAME
-        && name != "."
-        && name != ".."
-        && name.bytes().all(legal);
-    if ok { Ok(()) } else { Err(ErrorCode::INVALID_TOPIC_EXCEPTION) }
+    if is_topic_name(name) { Ok(()) } else { Err(ErrorCode::INVALID_TOPIC_EXCEPTION) }
 }
 
 /// True if the version lists only reachable replicas, and reports an error if some are missing.

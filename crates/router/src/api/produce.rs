@@ -48,7 +48,7 @@ use ottla_replica_manager::{
     AppendOptions, Appended, FrameRef, HostedTopic, Origin, ProduceRefusal, ReplicaManager, Ticket,
 };
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, MAX_TOPIC_NAME, TopicId, is_internal_topic};
+use ottla_types::{ErrorCode, MAX_TOPIC_NAME, TopicId, is_internal_topic, millis};
 use tracing::debug;
 
 use self::{
@@ -222,7 +222,7 @@ impl Appender {
             failed,
             tickets,
             places,
-            timeout: Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0)),
+            timeout: millis(request.timeout_ms),
             version: ctx.api_version,
             listener: Arc::clone(&ctx.listener),
         }

@@ -18,7 +18,7 @@ use ottla_share_core::{
     sessions::{CLOSE, Member, OPEN, Selection, SessionFetch},
 };
 use ottla_share_manager::Fetch;
-use ottla_types::{ErrorCode, TopicId, TopicPartitionId};
+use ottla_types::{ErrorCode, TopicId, TopicPartitionId, millis};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -195,7 +195,7 @@ fn check(request: &ShareFetchRequest) -> Result<AcquireMode, ErrorCode> {
 }
 
 fn max_wait(request: &ShareFetchRequest) -> Duration {
-    Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0))
+    millis(request.max_wait_ms)
 }
 
 fn has_acknowledgements(request: &ShareFetchRequest) -> bool {

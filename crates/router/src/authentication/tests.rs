@@ -1,5 +1,7 @@
 //! Tests of the responses to clients that guess users and passwords.
 
+use std::time::Duration;
+
 use ottla_config::{FileText, Inputs, PasswordLogin, load};
 use ottla_metadata::{Fact, Image};
 use ottla_net::{Part, SecurityProtocol};

@@ -3,6 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use ottla_codec::{get_varint, put_varint};
 
 /// Version of the encoding that [`Principal::encode`] writes.
 const VERSION: i16 = 0;
@@ -78,26 +79,13 @@ impl fmt::Display for Principal {
 }
 
 fn put_compact_string(out: &mut BytesMut, text: &str) {
-    let mut length = text.len() + 1;
-    while length >= 0x80 {
-        out.put_u8(u8::try_from(length & 0x7f).expect("seven bits") | 0x80);
-        length >>= 7;
-    }
-    out.put_u8(u8::try_from(length).expect("seven bits"));
+    put_varint(out, text.len() as u32 + 1);
     out.put_slice(text.as_bytes());
 }
 
 fn compact_string(bytes: &mut Bytes) -> Option<Bytes> {
-    let mut length: u32 = 0;
-    for shift in [0, 7, 14, 21, 28] {
-        let byte = bytes.try_get_u8().ok()?;
-        length |= u32::from(byte & 0x7f).checked_shl(shift)?;
-        if byte & 0x80 == 0 {
-            let length = usize::try_from(length.checked_sub(1)?).ok()?;
-            return (length <= bytes.len()).then(|| bytes.split_to(length));
-        }
-    }
-    None
+    let length = get_varint(bytes)?.checked_sub(1)? as usize;
+    (length <= bytes.len()).then(|| bytes.split_to(length))
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! The deadlines of all queues. A task runs while there are any.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use ottla_service::Task;
 use ottla_share_core::ShareKey;
 use ottla_state_machine::TimerQueue;
-use ottla_types::Millis;
+use ottla_types::{Millis, millis};
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::timeout};
 
@@ -56,7 +56,7 @@ impl Deliveries {
                     tokio::task::consume_budget().await;
                 }
                 Err(at) => {
-                    let wait = Duration::from_millis(at.since(now).unsigned_abs());
+                    let wait = millis(at.since(now));
                     timeout(wait, self.timer.sooner.notified()).await.ok();
                 }
             }

@@ -7,7 +7,7 @@ use ottla_codec::persisted::metadata::{ConfigRecord, MetadataRecord, PartitionRe
 use ottla_config::table;
 use ottla_groups::Record;
 use ottla_metadata::{Fact, Image, ResourceType, feature};
-use ottla_types::{MAX_TOPIC_NAME, METADATA_TOPIC, Offset, TopicId, TopicPartitionId};
+use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartitionId, is_topic_name};
 use uuid::Uuid;
 
 /// The offsets of tiered partitions from the log start to the local start. The bucket must have them.
@@ -73,7 +73,7 @@ pub(crate) fn decode_metadata(entries: &[Bytes]) -> Result<(String, Image), Stri
     for entry in records {
         let record = MetadataRecord::decode(entry).map_err(|error| error.to_string())?;
         match &record {
-            MetadataRecord::Topic(topic) if !is_topic_name(&topic.name) => {
+            MetadataRecord::Topic(topic) if !is_topic_name(&topic.name) || &*topic.name == METADATA_TOPIC => {
                 return Err("the name of a topic is invalid".into());
             }
             MetadataRecord::Partition(next) => {
@@ -87,11 +87,6 @@ pub(crate) fn decode_metadata(entries: &[Bytes]) -> Result<(String, Image), Stri
         image.apply(&Fact::Record(record, 0));
     }
     Ok((cluster_id.to_owned(), image))
-}
-
-fn is_topic_name(name: &str) -> bool {
-    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    (1..=MAX_TOPIC_NAME).contains(&name.len()) && name.bytes().all(is_legal) && name != METADATA_TOPIC
 }
 
 /// Gives committed offsets the ids of their topics. The images are from before and after their collection.

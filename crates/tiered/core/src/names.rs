@@ -1,5 +1,6 @@
 //! Names of a segment's three objects.
 
+use ottla_codec::get_varint;
 use ottla_types::{Offset, TopicId, show_id};
 
 use crate::{FormatError, RemoteSegment, SegmentId, require};
@@ -9,9 +10,9 @@ const MANIFEST: &str = ".rsm-manifest";
 /// Number of digits of the base offset in a name.
 const OFFSET_DIGITS: usize = 20;
 /// Tag of the key prefix in the plug-in's custom bytes.
-const PREFIX_TAG: usize = 1;
+const PREFIX_TAG: u32 = 1;
 /// Tag of the name between prefix and suffix in the plug-in's custom bytes.
-const KEY_TAG: usize = 2;
+const KEY_TAG: u32 = 2;
 
 /// Names of the objects of a segment, below the bucket's prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,11 +106,11 @@ impl<'a> CustomNames<'a> {
     /// Parses a section of tagged fields (KIP-482), or no bytes at all. `None` if they are malformed.
     fn parse(mut bytes: &'a [u8]) -> Option<Self> {
         let mut names = Self::default();
-        let count = if bytes.is_empty() { 0 } else { varint(&mut bytes)? };
+        let count = if bytes.is_empty() { 0 } else { get_varint(&mut bytes)? };
         for _ in 0..count {
-            let tag = varint(&mut bytes)?;
-            let size = varint(&mut bytes)?;
-            let field = bytes.split_off(..size)?;
+            let tag = get_varint(&mut bytes)?;
+            let size = get_varint(&mut bytes)?;
+            let field = bytes.split_off(..size as usize)?;
             match tag {
                 PREFIX_TAG => names.prefix = Some(compact_string(field)?),
                 KEY_TAG => names.key = Some(compact_string(field)?),
@@ -121,21 +122,8 @@ impl<'a> CustomNames<'a> {
 }
 
 fn compact_string(mut field: &[u8]) -> Option<&str> {
-    let length = varint(&mut field)?.checked_sub(1)?;
-    str::from_utf8(field).ok().filter(|text| text.len() == length)
-}
-
-/// Reads an unsigned varint of at most four bytes. Custom bytes are far shorter than that allows.
-fn varint(bytes: &mut &[u8]) -> Option<usize> {
-    let mut value = 0;
-    for shift in [0, 7, 14, 21] {
-        let byte = *bytes.split_off_first()?;
-        value |= usize::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
+    let length = get_varint(&mut field)?.checked_sub(1)?;
+    str::from_utf8(field).ok().filter(|text| text.len() == length as usize)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use ottla_codec::{
         remote_log_segment_metadata_record as added, remote_log_segment_metadata_update_record as changed,
     },
 };
-use ottla_types::{LeaderEpoch, MAX_TOPIC_NAME, Millis, NodeId, Offset, TopicId, TopicPartitionId, murmur2};
+use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId, is_topic_name, murmur2};
 
 use crate::{FormatError, RemoteSegment, SegmentId, SegmentState, require};
 
@@ -207,11 +207,7 @@ fn read_changed(record: RemoteLogSegmentMetadataUpdateRecord) -> Result<Change, 
 
 /// Checks a topic name and a partition number. Both become parts of object names.
 fn check_partition(topic: &str, partition: i32) -> Result<(), FormatError> {
-    let is_legal = topic.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-    require(
-        is_legal && (1..=MAX_TOPIC_NAME).contains(&topic.len()),
-        "the segment has an illegal topic name",
-    )?;
+    require(is_topic_name(topic), "the segment has an illegal topic name")?;
     require(partition >= 0, "the segment has a negative partition number")
 }
 

@@ -14,7 +14,7 @@ use ottla_tiered_core::{
     manifest::Manifest,
     names::ObjectNames,
 };
-use ottla_types::{LeaderEpoch, Offset};
+use ottla_types::{LeaderEpoch, Offset, millis};
 use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
 use tracing::{debug, info};
 use uuid::Uuid;
@@ -22,7 +22,7 @@ use uuid::Uuid;
 use crate::{
     expiry,
     metadata::NOT_READY,
-    shared::{NO_DISK, Shared, Term, duration, local},
+    shared::{NO_DISK, Shared, Term, local},
 };
 
 /// Longest sleep of a copy above the quota, in ms. Then it checks the quota again, which may have changed.
@@ -167,7 +167,7 @@ async fn take_quota(shared: &Shared, bytes: usize) {
         let now = shared.clock.ticks();
         match shared.copy_quota.delay_ms(&config.remote.copy_quota, now) {
             0 => return shared.copy_quota.record(&config.remote.copy_quota, now, bytes),
-            delay => sleep(duration(delay.min(MAX_QUOTA_SLEEP_MS))).await,
+            delay => sleep(millis(delay.min(MAX_QUOTA_SLEEP_MS))).await,
         }
     }
 }

@@ -13,7 +13,7 @@ use std::{
 
 use ottla_metadata::Image;
 use ottla_net::blocking::TimeSlice;
-use ottla_types::{Millis, Offset, TopicPartitionId, WarnEachMinute};
+use ottla_types::{Millis, Offset, TopicPartitionId, WarnEachMinute, millis};
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
@@ -25,7 +25,7 @@ use self::tracked::{Kind, Stage, Tracked, Work};
 use crate::{
     copy, expiry,
     reader::Reader,
-    shared::{Shared, Term, duration},
+    shared::{Shared, Term},
 };
 
 /// Longest time between two passes, in ms. A roll is noticed within it.
@@ -89,7 +89,7 @@ pub(crate) async fn run(shared: Arc<Shared>, reader: Arc<Reader>) {
             () = shared.stopped() => break,
             Some(Ok(done)) = driver.jobs.join_next() => Some(done),
             _ = images.changed() => None,
-            () = sleep(duration(next.since(now))) => None,
+            () = sleep(millis(next.since(now))) => None,
         };
         sleep(PAUSE).await;
         done.into_iter().for_each(|done| driver.finish(done));

@@ -21,7 +21,6 @@ use std::{
     mem,
     sync::{Arc, Weak},
     task::{Poll, ready},
-    time::Duration,
 };
 
 use ottla_bucket::{Bucket, Buffers};
@@ -30,7 +29,7 @@ use ottla_replica_core::{LeaderEpochs, Lineage, RemoteHead};
 use ottla_replica_manager::{FoundOffset, RemoteLogs, RemoteRead, RemoteRecords, Replica, ReplicaManager};
 use ottla_service::spawn_job_on;
 use ottla_tiered_core::Segments;
-use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
+use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId, millis};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -179,7 +178,7 @@ impl Reader {
             let this = Weak::clone(&self.this);
             spawn_job_on(&self.runtime, async move {
                 // The quota may be raised meanwhile.
-                tokio::time::sleep(Duration::from_millis(delay_ms.min(1000).unsigned_abs())).await;
+                tokio::time::sleep(millis(delay_ms.min(1000))).await;
                 if let Some(this) = this.upgrade() {
                     let partitions = mem::take(&mut *this.throttled.lock());
                     this.wake(partitions.into_iter().collect());

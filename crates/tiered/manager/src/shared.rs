@@ -1,6 +1,6 @@
 //! Parts that the driver and its jobs share.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc};
 
 use ottla_bucket::Bucket;
 use ottla_config::RemoteConfig;
@@ -119,9 +119,4 @@ pub(crate) const NO_DISK: &str = "the local log is not available. Check this bro
 /// Returns the log as the rules see it.
 pub(crate) fn local(log: &LeaderLog) -> LocalLog<'_> {
     LocalLog { lineage: &log.lineage, segments: &log.segments, last_stable_offset: log.last_stable_offset }
-}
-
-/// Converts milliseconds. A negative time counts as 0.
-pub(crate) fn duration(ms: i64) -> Duration {
-    Duration::from_millis(ms.max(0).unsigned_abs())
 }

@@ -10,13 +10,13 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use ottla_metadata::Image;
 use ottla_net::blocking::{TimeSlice, block_in_place};
 use ottla_tiered_core::{RemoteSegment, SegmentState};
-use ottla_types::{TopicId, TopicPartitionId, WarnEachMinute};
+use ottla_types::{TopicId, TopicPartitionId, WarnEachMinute, millis};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::{
     expiry::{self, MAX_SEGMENTS},
-    shared::{NO_DISK, Shared, duration},
+    shared::{NO_DISK, Shared},
 };
 
 /// Shortest time between two searches of the catalog.
@@ -64,7 +64,7 @@ pub(crate) async fn run(shared: &Shared) {
                 warn!("Remote segments of deleted or untiered topics stay in the bucket for now: {reason}");
             }
             failures = failures.saturating_add(1);
-            sleep(duration(shared.backoff_ms(failures)).max(PAUSE)).await;
+            sleep(millis(shared.backoff_ms(failures)).max(PAUSE)).await;
             continue;
         }
         failures = 0;
@@ -75,7 +75,7 @@ pub(crate) async fn run(shared: &Shared) {
         tokio::select! {
             _ = images.changed() => {}
             _ = changes.changed() => {}
-            () = sleep(duration(shared.request_timeout_ms)), if memory.awaits_copy => {}
+            () = sleep(millis(shared.request_timeout_ms)), if memory.awaits_copy => {}
         }
     }
 }
@@ -105,7 +105,7 @@ async fn confirm_image(shared: &Shared) -> bool {
     // A replaced controller may give the first answer. It resigns within this time.
     let resigned_ms = 2 * i64::from(config.quorum.fetch_timeout_ms.max(config.quorum.election_timeout_ms));
     for pause_ms in [0, resigned_ms] {
-        sleep(duration(pause_ms)).await;
+        sleep(millis(pause_ms)).await;
         if !timeout(CATCH_UP, shared.controller.catch_up()).await.unwrap_or(false) {
             return false;
         }

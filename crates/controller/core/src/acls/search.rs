@@ -76,9 +76,9 @@ fn too_costly() -> ApiError {
 #[cfg(test)]
 mod tests {
     use ottla_codec::messages::delete_acls_request::DeleteAclsFilter;
+    use ottla_codec::text::wire;
 
     use super::*;
-    use crate::text;
 
     /// Returns ACLs for the topics `t0`, `t1` and so on, with three principals and two hosts.
     fn acls(count: u128) -> BTreeMap<Uuid, AccessControlEntryRecord> {
@@ -86,10 +86,10 @@ mod tests {
             AccessControlEntryRecord::default()
                 .with_id(Uuid::from_u128(number))
                 .with_resource_type(2)
-                .with_resource_name(text(&format!("t{number}")))
+                .with_resource_name(wire(&format!("t{number}")))
                 .with_pattern_type(if number < 2 { 4 } else { 3 })
-                .with_principal(text(&format!("User:{}", number % 3)))
-                .with_host(text(&format!("h{}", number % 2)))
+                .with_principal(wire(&format!("User:{}", number % 3)))
+                .with_host(wire(&format!("h{}", number % 2)))
                 .with_operation(3)
                 .with_permission_type(3)
         };
@@ -99,10 +99,10 @@ mod tests {
     fn filter(pattern: i8, [name, principal, host]: [Option<&str>; 3]) -> DeleteAclsFilter {
         DeleteAclsFilter::default()
             .with_resource_type_filter(1)
-            .with_resource_name_filter(name.map(text))
+            .with_resource_name_filter(name.map(wire))
             .with_pattern_type_filter(pattern)
-            .with_principal_filter(principal.map(text))
-            .with_host_filter(host.map(text))
+            .with_principal_filter(principal.map(wire))
+            .with_host_filter(host.map(wire))
             .with_operation(1)
             .with_permission_type(1)
     }

@@ -12,6 +12,7 @@ use ottla_codec::{
         create_topics_response::{CreatableTopicConfigs, CreatableTopicResult},
     },
     persisted::metadata::{ClearElrRecord, ConfigRecord, TopicRecord},
+    text::wire,
 };
 use ottla_config::{ConfigSource, Layers, Overrides, describe_topic, validate_topic_overrides};
 use ottla_metadata::{ConfigValues, Fact, ResourceType};
@@ -22,7 +23,7 @@ use super::{
     names::{check_topic_name, collision_key},
     without_duplicates,
 };
-use crate::{DecisionBuilder, PlacementSpec, bootstrap::MIN_ISR, text};
+use crate::{DecisionBuilder, PlacementSpec, bootstrap::MIN_ISR};
 
 /// Configuration key and value.
 type Config = (Arc<str>, Arc<str>);
@@ -95,19 +96,19 @@ impl DecisionBuilder<'_, '_> {
         };
         let id = self.new_topic_id();
         let mut facts =
-            vec![self.state.fact(TopicRecord { name: text(name), topic_id: id.0, ..Default::default() })];
+            vec![self.state.fact(TopicRecord { name: wire(name), topic_id: id.0, ..Default::default() })];
         for (key, value) in &configs {
             facts.push(self.state.fact(ConfigRecord {
                 resource_type: ResourceType::TOPIC.0,
-                resource_name: text(name),
-                name: text(key),
-                value: Some(text(value)),
+                resource_name: wire(name),
+                name: wire(key),
+                value: Some(wire(value)),
                 ..Default::default()
             }));
         }
         let overrides: ConfigValues = configs.into_iter().collect();
         if overrides.contains_key(MIN_ISR) && self.state.elr_enabled() {
-            facts.push(self.state.fact(ClearElrRecord { topic_name: text(name), ..Default::default() }));
+            facts.push(self.state.fact(ClearElrRecord { topic_name: wire(name), ..Default::default() }));
         }
         let factor = assignments.first().map_or(0, Vec::len);
         let count = assignments.len();
@@ -251,8 +252,8 @@ fn described(overrides: &Overrides, defaults: &[CreatableTopicConfigs]) -> Vec<C
     let mut entries = defaults.to_vec();
     for (name, value) in overrides {
         let own = CreatableTopicConfigs::default()
-            .with_name(text(name))
-            .with_value(Some(text(value)))
+            .with_name(wire(name))
+            .with_value(Some(wire(value)))
             .with_config_source(ConfigSource::DynamicTopic as i8);
         match entries.binary_search_by(|entry| entry.name.as_str().cmp(own.name.as_str())) {
             Ok(at) => entries[at] = own,
@@ -267,8 +268,8 @@ fn described(overrides: &Overrides, defaults: &[CreatableTopicConfigs]) -> Vec<C
 fn defaults(layers: &Layers) -> Vec<CreatableTopicConfigs> {
     let entry = |entry: ottla_config::ConfigEntry| {
         CreatableTopicConfigs::default()
-            .with_name(text(&entry.name))
-            .with_value(entry.value.as_deref().map(text))
+            .with_name(wire(&entry.name))
+            .with_value(entry.value.as_deref().map(wire))
             .with_read_only(entry.read_only)
             .with_config_source(entry.source as i8)
             .with_is_sensitive(entry.is_sensitive)
@@ -293,9 +294,9 @@ fn too_many(topics: &[&CreatableTopic], layers: &Layers) -> bool {
 fn refused(name: &str, error: ApiError) -> CreatableTopicResult {
     CreatableTopicResult::default()
         .with_error_message(None)
-        .with_name(ottla_codec::messages::TopicName(text(name)))
+        .with_name(ottla_codec::messages::TopicName(wire(name)))
         .with_error_code(error.code.0)
-        .with_error_message(error.message.as_deref().map(text))
+        .with_error_message(error.message.as_deref().map(wire))
         .with_num_partitions(-1)
         .with_replication_factor(-1)
         .with_configs(Some(Vec::new()))

@@ -8,10 +8,11 @@ use ottla_codec::{
         delete_topics_response::DeletableTopicResult,
     },
     persisted::metadata::RemoveTopicRecord,
+    text::wire,
 };
 use ottla_types::{ApiError, ErrorCode, TopicId};
 
-use crate::{DecisionBuilder, text};
+use crate::DecisionBuilder;
 
 /// Topic of one entry of the request, by name or by id.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,7 +65,7 @@ impl DecisionBuilder<'_, '_> {
         };
         let topic = topic.cloned();
         let given = |named: &Named| match named {
-            Named::Name(name) => (Some(TopicName(text(name))), TopicId::ZERO),
+            Named::Name(name) => (Some(TopicName(wire(name))), TopicId::ZERO),
             Named::Id(id) => (None, *id),
         };
         let refuse = |error| {
@@ -83,7 +84,7 @@ impl DecisionBuilder<'_, '_> {
             };
             return refuse(ApiError::new(unknown, message));
         };
-        let name = Some(TopicName(text(&topic.name)));
+        let name = Some(TopicName(wire(&topic.name)));
         if matches!(named, Named::Name(_)) && times.contains_key(&Named::Id(topic.id)) {
             let message = "The provided topic name maps to an ID that was already supplied.";
             return failed(name, topic.id, invalid(message));
@@ -113,5 +114,5 @@ fn failed(name: Option<TopicName>, id: TopicId, error: ApiError) -> DeletableTop
         .with_name(name)
         .with_topic_id(id.0)
         .with_error_code(error.code.0)
-        .with_error_message(error.message.as_deref().map(text))
+        .with_error_message(error.message.as_deref().map(wire))
 }

@@ -1,15 +1,18 @@
 //! CreatePartitions (KIP-195).
 
-use ottla_codec::messages::{
-    CreatePartitionsRequest, CreatePartitionsResponse, TopicName,
-    create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic},
-    create_partitions_response::CreatePartitionsTopicResult,
+use ottla_codec::{
+    messages::{
+        CreatePartitionsRequest, CreatePartitionsResponse, TopicName,
+        create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic},
+        create_partitions_response::CreatePartitionsTopicResult,
+    },
+    text::wire,
 };
 use ottla_metadata::{Fact, Topic};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use super::{MAX_PARTITIONS_PER_REQUEST, duplicate_name, replication_factor, without_duplicates};
-use crate::{DecisionBuilder, PlacementSpec, text};
+use crate::{DecisionBuilder, PlacementSpec};
 
 impl DecisionBuilder<'_, '_> {
     /// Adds partitions to topics. Each topic succeeds or fails on its own.
@@ -108,7 +111,7 @@ impl DecisionBuilder<'_, '_> {
 /// Returns a topic's part of the response.
 fn result(name: &str, error: Option<&ApiError>) -> CreatePartitionsTopicResult {
     CreatePartitionsTopicResult::default()
-        .with_name(TopicName(text(name)))
+        .with_name(TopicName(wire(name)))
         .with_error_code(error.map_or(ErrorCode::NONE, |error| error.code).0)
-        .with_error_message(error.and_then(|error| error.message.as_deref()).map(text))
+        .with_error_message(error.and_then(|error| error.message.as_deref()).map(wire))
 }

@@ -1,13 +1,12 @@
 //! Rules for topic names.
 
-use ottla_types::MAX_TOPIC_NAME;
+use ottla_types::{MAX_TOPIC_NAME, is_topic_name};
 
 /// Checks a topic name.
 ///
 /// # Errors
 /// Kafka's message for INVALID_TOPIC_EXCEPTION.
 pub fn check_topic_name(name: &str) -> Result<(), String> {
-    let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let wrong = if name.is_empty() {
         "the empty string is not allowed".to_owned()
     } else if name == "." || name == ".." {
@@ -18,7 +17,7 @@ pub fn check_topic_name(name: &str) -> Result<(), String> {
             "the length of '{}' is longer than the max allowed length {MAX_TOPIC_NAME}",
             crate::quoted(name)
         )
-    } else if !name.chars().all(legal) {
+    } else if !is_topic_name(name) {
         format!("'{name}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'")
     } else {
         return Ok(());

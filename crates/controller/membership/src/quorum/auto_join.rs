@@ -6,7 +6,10 @@
 
 use std::time::Duration;
 
-use ottla_codec::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest, add_raft_voter_request::Listener};
+use ottla_codec::{
+    messages::{AddRaftVoterRequest, RemoveRaftVoterRequest, add_raft_voter_request::Listener},
+    text::wire,
+};
 use ottla_controller_core::Controller;
 use ottla_net::peer::{Peer, PeerError};
 use ottla_raft::{Handle, QuorumView};
@@ -16,7 +19,6 @@ use tracing::{debug, info};
 use uuid::Uuid;
 
 use super::transport::Identity;
-use crate::text;
 
 /// Minimum time between two requests, in milliseconds: the minimum election timeout.
 const MIN_INTERVAL_MS: i32 = 80;
@@ -103,7 +105,7 @@ async fn ask(
     step: Step,
     timeout_ms: i32,
 ) -> Result<(ErrorCode, String), PeerError> {
-    let cluster_id = Some(text(&identity.cluster_id));
+    let cluster_id = Some(wire(&identity.cluster_id));
     let (code, why) = match step {
         Step::Remove(directory) => {
             let request = RemoveRaftVoterRequest::default()
@@ -115,7 +117,7 @@ async fn ask(
         }
         Step::Add => {
             let listener = |at: &ottla_raft::VoterEndpoint| {
-                Listener::default().with_name(text(&at.name)).with_host(text(&at.host)).with_port(at.port)
+                Listener::default().with_name(wire(&at.name)).with_host(wire(&at.host)).with_port(at.port)
             };
             let request = AddRaftVoterRequest::default()
                 .with_cluster_id(cluster_id)

@@ -11,7 +11,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_codec::messages::{OttlaRaftEndpoint, OttlaRaftRequest};
+use ottla_codec::{
+    messages::{OttlaRaftEndpoint, OttlaRaftRequest},
+    text::wire,
+};
 use ottla_controller_core::Controller;
 use ottla_metrics::Channel;
 use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions, PeerSecurity};
@@ -24,7 +27,7 @@ use tracing::debug;
 use uuid::Uuid;
 
 use self::announce::announce;
-use crate::{JOIN_REMEDY, text};
+use crate::JOIN_REMEDY;
 
 mod announce;
 
@@ -59,13 +62,13 @@ impl Identity {
     /// Builds a request with messages to node `to`. `raft_id` is this member's id in raft.
     fn request(&self, raft_id: u64, to: NodeId, messages: Vec<Bytes>) -> OttlaRaftRequest {
         let endpoint = |at: &VoterEndpoint| OttlaRaftEndpoint {
-            name: text(&at.name),
-            host: text(&at.host),
+            name: wire(&at.name),
+            host: wire(&at.host),
             port: at.port,
             ..OttlaRaftEndpoint::default()
         };
         OttlaRaftRequest {
-            cluster_id: text(&self.cluster_id),
+            cluster_id: wire(&self.cluster_id),
             from: self.node_id,
             from_directory_id: self.directory_id,
             to,

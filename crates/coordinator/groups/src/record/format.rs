@@ -18,6 +18,7 @@ use ottla_codec::{
         },
         versioned::RecordKey,
     },
+    text::wire,
 };
 use ottla_types::TopicId;
 
@@ -50,9 +51,9 @@ impl Record {
             }
             Self::Group { group, value } => (group_key(group)?, Some(encode_group(value)?)),
             Self::GroupTombstone { group } => (group_key(group)?, None),
-            Self::Consumer(group, fact) => consumer::encode(bytes(group), fact)?,
-            Self::Streams(group, fact) => streams::encode(bytes(group), fact)?,
-            Self::Share(group, fact) => share::encode(bytes(group), fact)?,
+            Self::Consumer(group, fact) => consumer::encode(wire(group), fact)?,
+            Self::Streams(group, fact) => streams::encode(wire(group), fact)?,
+            Self::Share(group, fact) => share::encode(wire(group), fact)?,
             Self::Pending { offset, .. } => offset.try_encode()?,
             Self::TransactionEnd { marker, .. } => {
                 let kind = if marker.commit { ControlType::Commit } else { ControlType::Abort };
@@ -113,30 +114,24 @@ fn with_epochs(partitions: &[i32], epochs: Option<&Vec<i32>>, member_epoch: i32)
     partitions.iter().enumerate().map(|(index, partition)| (*partition, epoch(index))).collect()
 }
 
-fn bytes(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
-}
-
 fn text(bytes: &StrBytes) -> Arc<str> {
     Arc::from(bytes.as_str())
 }
 
 fn offset_key(group: &str, topic: &str, partition: i32) -> Result<Bytes, EncodeError> {
-    let key = OffsetCommitKey::default()
-        .with_group(bytes(group))
-        .with_topic(bytes(topic))
-        .with_partition(partition);
+    let key =
+        OffsetCommitKey::default().with_group(wire(group)).with_topic(wire(topic)).with_partition(partition);
     encode_key(&key)
 }
 
 fn group_key(group: &str) -> Result<Bytes, EncodeError> {
-    encode_key(&GroupMetadataKey::default().with_group(bytes(group)))
+    encode_key(&GroupMetadataKey::default().with_group(wire(group)))
 }
 
 fn encode_offset(value: &CommittedOffset) -> Result<Bytes, EncodeError> {
     let record = OffsetCommitValue::default()
         .with_offset(value.offset)
-        .with_metadata(bytes(&value.metadata))
+        .with_metadata(wire(&value.metadata))
         .with_commit_timestamp(value.commit_timestamp_ms);
     match value.expire_timestamp_ms {
         Some(at) => encode_versioned(EXPIRING_OFFSET_VERSION, &record.with_expire_timestamp(at)),
@@ -150,20 +145,20 @@ fn encode_offset(value: &CommittedOffset) -> Result<Bytes, EncodeError> {
 fn encode_group(value: &GroupSnapshot) -> Result<Bytes, EncodeError> {
     let member = |member: &MemberSnapshot| {
         MemberMetadata::default()
-            .with_member_id(bytes(&member.member_id))
-            .with_group_instance_id(member.group_instance_id.as_deref().map(bytes))
-            .with_client_id(bytes(&member.client_id))
-            .with_client_host(bytes(&member.client_host))
+            .with_member_id(wire(&member.member_id))
+            .with_group_instance_id(member.group_instance_id.as_deref().map(wire))
+            .with_client_id(wire(&member.client_id))
+            .with_client_host(wire(&member.client_host))
             .with_rebalance_timeout(member.rebalance_timeout_ms)
             .with_session_timeout(member.session_timeout_ms)
             .with_subscription(member.subscription.clone())
             .with_assignment(member.assignment.clone())
     };
     let record = GroupMetadataValue::default()
-        .with_protocol_type(bytes(&value.protocol_type))
+        .with_protocol_type(wire(&value.protocol_type))
         .with_generation(value.generation)
-        .with_protocol(value.protocol.as_deref().map(bytes))
-        .with_leader(value.leader.as_deref().map(bytes))
+        .with_protocol(value.protocol.as_deref().map(wire))
+        .with_leader(value.leader.as_deref().map(wire))
         .with_current_state_timestamp(value.state_since_ms.unwrap_or(-1))
         .with_members(value.members.iter().map(member).collect());
     encode_versioned(GROUP_VERSION, &record)

@@ -44,15 +44,10 @@ pub(crate) fn get_uuid<B: ByteBuf>(buf: &mut B) -> Result<Uuid> {
 }
 
 pub(crate) fn get_uvarint<B: ByteBuf>(buf: &mut B) -> Result<u32> {
-    let mut value = 0;
-    for shift in [0, 7, 14, 21, 28] {
-        let byte = buf.try_get_u8()?;
-        value |= u32::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Ok(value);
-        }
-    }
-    bail!("a varint has more than five bytes")
+    let Some(value) = crate::get_varint(buf) else {
+        bail!("a varint is cut off, or has more than five bytes")
+    };
+    Ok(value)
 }
 
 /// Reads a length or count. Returns `None` for null. As in Kafka, every negative number is null.

@@ -2,12 +2,9 @@
 
 mod locate;
 
-use std::{
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc, Weak,
+    atomic::{AtomicBool, Ordering},
 };
 
 use ottla_codec::messages::{FetchRequest, FetchResponse};
@@ -16,7 +13,7 @@ use ottla_replica_core::{
     Event,
     fetcher::{Core, Step, Verdict},
 };
-use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NodeId, TopicPartitionId};
+use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NodeId, TopicPartitionId, millis};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::Notify};
 
@@ -324,8 +321,4 @@ impl Task {
 /// True if this broker's replica is throttled as a follower (KIP-73).
 fn is_throttled(registry: &Registry, replica: &Replica) -> bool {
     replica.settings.load().follower_throttled.contains(replica.name.partition, registry.node)
-}
-
-fn millis(ms: i64) -> Duration {
-    Duration::from_millis(ms.max(0).unsigned_abs())
 }

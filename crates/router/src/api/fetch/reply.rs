@@ -1,7 +1,7 @@
 //! Encodes Fetch responses without copying the records, which stay in memory or in a file.
 
 use bytes::{BufMut, BytesMut};
-use ottla_codec::{EncodeError, ErrorCodes};
+use ottla_codec::{EncodeError, ErrorCodes, put_varint};
 use ottla_net::{Frame, Part};
 use ottla_replica_manager::{AbortedTransaction, EpochEnd, Fetched};
 use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, NodeId, Offset, TopicId};
@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use crate::{
     Throttled,
     fetch_session::PartitionKey,
-    gather::{Gather, put_endpoints, put_varint},
+    gather::{Gather, put_endpoints},
     handler::IntoFrame,
     topics::leader_hint::LeaderEndpoint,
     topics::topic_key::TopicKey,

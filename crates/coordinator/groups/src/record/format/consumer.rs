@@ -12,10 +12,11 @@ use ottla_codec::{
         consumer_group_target_assignment_member_value::TopicPartition,
         *,
     },
+    text::wire,
 };
 use ottla_types::{TopicId, TopicPartitionId};
 
-use super::{bytes, member_state, text, with_epochs};
+use super::{member_state, text, with_epochs};
 use crate::{
     Protocol, Record,
     types::{
@@ -41,11 +42,11 @@ pub(super) fn encode(group: StrBytes, fact: &Fact<Consumer>) -> Result<(Bytes, O
             }),
         ),
         Fact::Member(id, value) => Stored::ConsumerGroupMemberMetadata(
-            ConsumerGroupMemberMetadataKey::default().with_group_id(group).with_member_id(bytes(id)),
+            ConsumerGroupMemberMetadataKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_member),
         ),
         Fact::Target(id, value) => Stored::ConsumerGroupTargetAssignmentMember(
-            ConsumerGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(bytes(id)),
+            ConsumerGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_ref().map(|units| {
                 let topics = by_topic(units.iter().map(|unit| (unit, &0))).into_iter();
                 let topics = topics.map(|it| {
@@ -55,13 +56,13 @@ pub(super) fn encode(group: StrBytes, fact: &Fact<Consumer>) -> Result<(Bytes, O
             }),
         ),
         Fact::Current(id, value) => Stored::ConsumerGroupCurrentMemberAssignment(
-            ConsumerGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(bytes(id)),
+            ConsumerGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
         Fact::Own(ConsumerFact::Regex(regex, value)) => Stored::ConsumerGroupRegularExpression(
             ConsumerGroupRegularExpressionKey::default()
                 .with_group_id(group)
-                .with_regular_expression(bytes(regex)),
+                .with_regular_expression(wire(regex)),
             value.as_deref().map(encode_regex),
         ),
         Fact::Own(ConsumerFact::OldTopics(value)) => {
@@ -176,7 +177,7 @@ fn decode_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> Current<
 
 fn encode_member(profile: &Profile<Consumer>) -> ConsumerGroupMemberMetadataValue {
     let protocol = |it: &Protocol| {
-        ClassicProtocol::default().with_name(bytes(&it.name)).with_metadata(it.metadata.clone())
+        ClassicProtocol::default().with_name(wire(&it.name)).with_metadata(it.metadata.clone())
     };
     let classic = profile.details.classic.as_ref().map(|classic| {
         ClassicMemberMetadata::default()
@@ -184,14 +185,14 @@ fn encode_member(profile: &Profile<Consumer>) -> ConsumerGroupMemberMetadataValu
             .with_supported_protocols(classic.protocols.iter().map(protocol).collect())
     });
     ConsumerGroupMemberMetadataValue::default()
-        .with_instance_id(profile.instance_id.as_deref().map(bytes))
-        .with_rack_id(profile.rack_id.as_deref().map(bytes))
-        .with_client_id(bytes(&profile.client_id))
-        .with_client_host(bytes(&profile.client_host))
-        .with_subscribed_topic_names(profile.details.topics.iter().map(|topic| bytes(topic)).collect())
-        .with_subscribed_topic_regex(Some(bytes(&profile.details.regex)))
+        .with_instance_id(profile.instance_id.as_deref().map(wire))
+        .with_rack_id(profile.rack_id.as_deref().map(wire))
+        .with_client_id(wire(&profile.client_id))
+        .with_client_host(wire(&profile.client_host))
+        .with_subscribed_topic_names(profile.details.topics.iter().map(|topic| wire(topic)).collect())
+        .with_subscribed_topic_regex(Some(wire(&profile.details.regex)))
         .with_rebalance_timeout_ms(profile.rebalance_timeout_ms)
-        .with_server_assignor(profile.details.assignor.as_deref().map(bytes))
+        .with_server_assignor(profile.details.assignor.as_deref().map(wire))
         .with_classic_member_metadata(classic)
 }
 
@@ -218,7 +219,7 @@ fn decode_member(value: &ConsumerGroupMemberMetadataValue) -> Profile<Consumer> 
 
 fn encode_regex(resolved: &ResolvedRegex) -> ConsumerGroupRegularExpressionValue {
     ConsumerGroupRegularExpressionValue::default()
-        .with_topics(resolved.topics.iter().map(|topic| bytes(topic)).collect())
+        .with_topics(resolved.topics.iter().map(|topic| wire(topic)).collect())
         .with_version(resolved.metadata_offset)
         .with_timestamp(resolved.resolved_at_ms)
 }

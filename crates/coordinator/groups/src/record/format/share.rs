@@ -12,11 +12,12 @@ use ottla_codec::{
         share_group_target_assignment_member_value::TopicPartition,
         *,
     },
+    text::wire,
 };
 use ottla_types::{TopicId, TopicPartitionId};
 use uuid::Uuid;
 
-use super::{bytes, text};
+use super::text;
 use crate::{
     Record,
     order::IntoTree,
@@ -43,11 +44,11 @@ pub(super) fn encode(group: StrBytes, fact: &Fact<Share>) -> Result<(Bytes, Opti
             }),
         ),
         Fact::Member(id, value) => Stored::ShareGroupMemberMetadata(
-            ShareGroupMemberMetadataKey::default().with_group_id(group).with_member_id(bytes(id)),
+            ShareGroupMemberMetadataKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_member),
         ),
         Fact::Target(id, value) => Stored::ShareGroupTargetAssignmentMember(
-            ShareGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(bytes(id)),
+            ShareGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_ref().map(|units| {
                 let topics = by_topic(units.iter()).into_iter();
                 let topics =
@@ -56,7 +57,7 @@ pub(super) fn encode(group: StrBytes, fact: &Fact<Share>) -> Result<(Bytes, Opti
             }),
         ),
         Fact::Current(id, value) => Stored::ShareGroupCurrentMemberAssignment(
-            ShareGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(bytes(id)),
+            ShareGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
         Fact::Own(value) => Stored::ShareGroupStatePartitionMetadata(
@@ -121,10 +122,10 @@ fn by_topic<'a>(units: impl Iterator<Item = &'a TopicPartitionId>) -> BTreeMap<U
 
 fn encode_member(profile: &Profile<Share>) -> ShareGroupMemberMetadataValue {
     ShareGroupMemberMetadataValue::default()
-        .with_rack_id(profile.rack_id.as_deref().map(bytes))
-        .with_client_id(bytes(&profile.client_id))
-        .with_client_host(bytes(&profile.client_host))
-        .with_subscribed_topic_names(profile.details.iter().map(|topic| bytes(topic)).collect())
+        .with_rack_id(profile.rack_id.as_deref().map(wire))
+        .with_client_id(wire(&profile.client_id))
+        .with_client_host(wire(&profile.client_host))
+        .with_subscribed_topic_names(profile.details.iter().map(|topic| wire(topic)).collect())
 }
 
 fn decode_member(value: &ShareGroupMemberMetadataValue) -> Profile<Share> {
@@ -162,13 +163,13 @@ fn encode_partitions(state: &StatePartitions) -> ShareGroupStatePartitionMetadat
     let topic = |(id, topic): (&TopicId, &StateTopic)| {
         TopicPartitionsInfo::default()
             .with_topic_id(id.0)
-            .with_topic_name(bytes(&topic.name))
+            .with_topic_name(wire(&topic.name))
             .with_partitions(topic.partitions.iter().copied().collect())
     };
     let deleting = state
         .deleting
         .iter()
-        .map(|(id, name)| TopicInfo::default().with_topic_id(id.0).with_topic_name(bytes(name)));
+        .map(|(id, name)| TopicInfo::default().with_topic_id(id.0).with_topic_name(wire(name)));
     ShareGroupStatePartitionMetadataValue::default()
         .with_initializing_topics(state.initializing.iter().map(topic).collect())
         .with_initialized_topics(state.initialized.iter().map(topic).collect())

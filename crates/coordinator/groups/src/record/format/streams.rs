@@ -13,9 +13,10 @@ use ottla_codec::{
         streams_group_member_metadata_value as member, streams_group_metadata_value::LastAssignmentConfig,
         streams_group_target_assignment_member_value as target, streams_group_topology_value as topology, *,
     },
+    text::wire,
 };
 
-use super::{bytes, member_state, text, with_epochs};
+use super::{member_state, text, with_epochs};
 use crate::{
     Record,
     order::IntoTree,
@@ -49,15 +50,15 @@ pub(super) fn encode(group: StrBytes, fact: &Fact<Streams>) -> Result<(Bytes, Op
             }),
         ),
         Fact::Member(id, value) => Stored::StreamsGroupMemberMetadata(
-            StreamsGroupMemberMetadataKey::default().with_group_id(group).with_member_id(bytes(id)),
+            StreamsGroupMemberMetadataKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_member),
         ),
         Fact::Target(id, value) => Stored::StreamsGroupTargetAssignmentMember(
-            StreamsGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(bytes(id)),
+            StreamsGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_target),
         ),
         Fact::Current(id, value) => Stored::StreamsGroupCurrentMemberAssignment(
-            StreamsGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(bytes(id)),
+            StreamsGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
         Fact::Own(value) => Stored::StreamsGroupTopology(
@@ -104,7 +105,7 @@ pub(super) fn decode(stored: &Stored) -> Option<Record> {
 /// The record says that no description is stored. So Kafka asks for it after a change of coordinator, too.
 fn encode_epoch(value: &GroupEpoch<Streams>) -> StreamsGroupMetadataValue {
     let config =
-        |key, value: String| LastAssignmentConfig::default().with_key(bytes(key)).with_value(bytes(&value));
+        |key, value: String| LastAssignmentConfig::default().with_key(wire(key)).with_value(wire(&value));
     let configs = value.metadata.settings.as_ref().map(|settings| {
         let tags = Some(settings.rack_aware_tags.join(",")).filter(|tags| !tags.is_empty());
         let tags = tags.map(|tags| config(RACK_AWARE_TAGS, tags));
@@ -137,18 +138,18 @@ fn encode_member(profile: &Profile<Streams>) -> StreamsGroupMemberMetadataValue 
     let endpoint = process
         .endpoint
         .as_ref()
-        .map(|it| member::Endpoint::default().with_host(bytes(&it.host)).with_port(it.port));
+        .map(|it| member::Endpoint::default().with_host(wire(&it.host)).with_port(it.port));
     let tags = process.tags.iter();
     let tags =
-        tags.map(|(key, value)| member::KeyValue::default().with_key(bytes(key)).with_value(bytes(value)));
+        tags.map(|(key, value)| member::KeyValue::default().with_key(wire(key)).with_value(wire(value)));
     StreamsGroupMemberMetadataValue::default()
-        .with_instance_id(profile.instance_id.as_deref().map(bytes))
-        .with_rack_id(profile.rack_id.as_deref().map(bytes))
-        .with_client_id(bytes(&profile.client_id))
-        .with_client_host(bytes(&profile.client_host))
+        .with_instance_id(profile.instance_id.as_deref().map(wire))
+        .with_rack_id(profile.rack_id.as_deref().map(wire))
+        .with_client_id(wire(&profile.client_id))
+        .with_client_host(wire(&profile.client_host))
         .with_rebalance_timeout_ms(profile.rebalance_timeout_ms)
         .with_topology_epoch(process.topology_epoch)
-        .with_process_id(bytes(&process.process_id))
+        .with_process_id(wire(&process.process_id))
         .with_user_endpoint(endpoint)
         .with_client_tags(tags.collect())
 }
@@ -176,7 +177,7 @@ fn of_role<'a>(tasks: impl Iterator<Item = (&'a Task, &'a i32)>, role: Role) -> 
     let tasks: Vec<_> = tasks.filter(|(task, _)| task.role == role).collect();
     let of_subtopology = |tasks: &[(&Task, &i32)]| {
         TaskIds::default()
-            .with_subtopology_id(bytes(&tasks[0].0.subtopology))
+            .with_subtopology_id(wire(&tasks[0].0.subtopology))
             .with_partitions(tasks.iter().map(|(task, _)| task.partition).collect())
             .with_assignment_epochs(
                 (role == Role::Active).then(|| tasks.iter().map(|(_, epoch)| **epoch).collect()),
@@ -259,14 +260,13 @@ fn decode_current(value: &StreamsGroupCurrentMemberAssignmentValue) -> Current<S
 }
 
 fn encode_topology(value: &Topology) -> StreamsGroupTopologyValue {
-    let names = |names: &[Arc<str>]| names.iter().map(|name| bytes(name)).collect();
+    let names = |names: &[Arc<str>]| names.iter().map(|name| wire(name)).collect();
     let topic = |topic: &TopicInfo| {
         let configs = topic.configs.iter();
-        let configs = configs.map(|(key, value)| {
-            topology::TopicConfig::default().with_key(bytes(key)).with_value(bytes(value))
-        });
+        let configs = configs
+            .map(|(key, value)| topology::TopicConfig::default().with_key(wire(key)).with_value(wire(value)));
         topology::TopicInfo::default()
-            .with_name(bytes(&topic.name))
+            .with_name(wire(&topic.name))
             .with_partitions(topic.partitions)
             .with_replication_factor(topic.replication_factor)
             .with_topic_configs(configs.collect())
@@ -279,7 +279,7 @@ fn encode_topology(value: &Topology) -> StreamsGroupTopologyValue {
     };
     let subtopologies = value.subtopologies.iter().map(|(id, it)| {
         topology::Subtopology::default()
-            .with_subtopology_id(bytes(id))
+            .with_subtopology_id(wire(id))
             .with_source_topics(names(&it.source_topics))
             .with_source_topic_regex(names(&it.source_regexes))
             .with_state_changelog_topics(it.changelog_topics.iter().map(topic).collect())
