@@ -212,10 +212,4 @@ impl Partition {
     pub fn is_moving(&self) -> bool {
         self.is_reassigned() || self.replicas.iter().any(|replica| replica.future.is_some())
     }
-
-    /// Returns the number of in-sync replicas.
-    #[must_use]
-    pub fn in_sync(&self) -> usize {
-        self.replicas.iter().filter(|replica| replica.in_sync).count()
-    }
 }

@@ -212,7 +212,6 @@ fields! {
         /// Bytes per second that all moves between log dirs may copy.
         move_rate: i64 = "replica.alter.log.dirs.io.max.bytes.per.second";
         num_recovery_threads_per_data_dir: i32 = "num.recovery.threads.per.data.dir";
-        log_flush_scheduler_interval_ms: i64 = "log.flush.scheduler.interval.ms";
         log_flush_offset_checkpoint_interval_ms: i32 = "log.flush.offset.checkpoint.interval.ms";
         high_watermark_checkpoint_interval_ms: i64 = "replica.high.watermark.checkpoint.interval.ms";
         log_initial_task_delay_ms: i64 = "log.initial.task.delay.ms";

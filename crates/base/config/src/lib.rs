@@ -104,7 +104,7 @@ pub use spelling::closest;
 pub use synonyms::{of_broker_key, of_topic_key};
 pub use topic::{ThrottledReplicas, TopicConfig, TopicTiering};
 pub use validate::{
-    BrokerResource, validate_broker_override, validate_broker_overrides, validate_group_overrides,
-    validate_topic_change, validate_topic_override, validate_topic_overrides,
+    BrokerResource, validate_broker_overrides, validate_group_overrides, validate_topic_change,
+    validate_topic_override, validate_topic_overrides,
 };
 pub use value::{Value, java_trim};

@@ -132,7 +132,6 @@ fields! {
         takes_dead_letters: bool = "errors.deadletterqueue.group.enable";
         /// `None` unless the broker's switch is on, and `remote.storage.enable` is true.
         tiering: Option<TopicTiering> = { from.tiering() };
-        unclean_leader_election_enable: bool = "unclean.leader.election.enable";
     }
 }
 

@@ -124,14 +124,6 @@ pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource
     })
 }
 
-/// Checks one value of a broker resource.
-///
-/// # Errors
-/// Kafka's message.
-pub fn validate_broker_override(name: &str, text: &str, resource: BrokerResource) -> Result<(), String> {
-    validate_broker_overrides(&Overrides::from([(name.into(), text.into())]), resource)
-}
-
 /// True for keys with TLS keys and certificates. They may change only for a single listener.
 fn is_key_material(name: &str) -> bool {
     name.starts_with("ssl.keystore.") || name.starts_with("ssl.truststore.") || name == "ssl.key.password"

@@ -89,7 +89,6 @@ struct Contents {
     synced_log: MemoryLog,
     files: BTreeMap<SnapshotId, Bytes>,
     noted: Option<LeaderEpoch>,
-    syncs: u64,
     /// Number of writes that still succeed; `None` for no limit.
     writes_left: Option<u64>,
 }
@@ -157,11 +156,6 @@ impl MemoryDisk {
     pub fn log(&self) -> MemoryLog {
         self.contents().log.clone()
     }
-
-    /// Returns the number of syncs so far.
-    pub fn syncs(&self) -> u64 {
-        self.contents().syncs
-    }
 }
 
 impl Keys for MemoryDisk {
@@ -197,7 +191,6 @@ impl Keys for MemoryDisk {
         }
         if sync {
             contents.synced_keys = contents.keys.clone();
-            contents.syncs += 1;
         }
         Ok(())
     }
@@ -220,7 +213,6 @@ impl MetadataLog for MemoryDisk {
         let mut contents = self.contents();
         contents.write()?;
         contents.synced_log = contents.log.clone();
-        contents.syncs += 1;
         Ok(())
     }
 

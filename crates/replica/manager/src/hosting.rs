@@ -17,37 +17,16 @@ use ottla_metadata::{
 use ottla_metrics::Counter;
 use ottla_replica_core::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules, recovery::Epochs};
 use ottla_storage::Log;
-use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
+use ottla_types::{ErrorCode, NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
 
 use crate::{
     DiskState, HostedTopic, Replica, dirs::Dir, fetcher::Following, load::Logs, parts::Parts,
     replica::Withdrawal, settings::log_config,
 };
 
-/// A change of a partition's leadership by this broker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Leadership {
-    /// The partition.
-    pub partition: TopicPartition,
-    /// Id of the partition's topic.
-    pub topic_id: TopicId,
-    /// The epoch in which this broker leads; `None` if it does not lead any more.
-    pub leads: Option<LeaderEpoch>,
-}
-
-impl Leadership {
-    fn new(replica: &Replica, leads: Option<LeaderEpoch>) -> Self {
-        Self { partition: replica.name.clone(), topic_id: replica.topic_id, leads }
-    }
-}
-
-/// Receives every change of [`Leadership`] in order, on the thread that applies the image. Must not block.
-pub type LeadershipListener = Box<dyn Fn(&Leadership) + Send + Sync>;
-
 /// Changes to report once the registry has them.
 #[derive(Default)]
 struct Changes {
-    leadership: Vec<Leadership>,
     following: Vec<(Arc<Replica>, Following)>,
     /// Leaders that propose an in-sync set.
     proposing: Vec<TopicPartitionId>,
@@ -71,7 +50,6 @@ pub(crate) struct Hosting {
     preferred: HashMap<TopicPartition, usize>,
     /// Registered brokers of the image.
     brokers: Brokers,
-    listeners: Vec<LeadershipListener>,
     /// Number of logs and future logs per dir, while an image is applied. New replicas go to the dir with the
     /// fewest.
     log_counts: Vec<usize>,
@@ -95,7 +73,6 @@ impl Hosting {
             unremoved: Vec::new(),
             preferred: HashMap::new(),
             brokers: Brokers::default(),
-            listeners: Vec::new(),
             log_counts: Vec::new(),
             elected: Vec::new(),
             changes: Changes::default(),
@@ -113,17 +90,6 @@ impl Hosting {
     /// Returns the logs without a replica.
     pub(crate) fn unhosted(&self) -> &Logs {
         &self.logs
-    }
-
-    /// Adds a listener, and reports to it the partitions that this broker leads already.
-    pub(crate) fn add_listener(&mut self, listener: LeadershipListener) {
-        self.parts.registry.each(|replica| {
-            let view = replica.view();
-            if view.is_leader {
-                listener(&Leadership::new(replica, Some(view.leader_epoch)));
-            }
-        });
-        self.listeners.push(listener);
     }
 
     /// Applies an image and its configuration. Updates only what has changed.
@@ -170,8 +136,7 @@ impl Hosting {
     }
 
     fn report_changes(&mut self) {
-        let Changes { leadership, following, proposing, leaderless, unclean } =
-            std::mem::take(&mut self.changes);
+        let Changes { following, proposing, leaderless, unclean } = std::mem::take(&mut self.changes);
         if let Some(first) = unclean.first() {
             tracing::warn!(
                 "Partitions that this broker leads after an unclean election: {}, such as {first}. No available \
@@ -182,9 +147,6 @@ impl Hosting {
         proposing.into_iter().for_each(|id| self.parts.in_sync.propose(id));
         self.parts.leaderless.add(leaderless);
         self.parts.replication.follow(following);
-        for change in &leadership {
-            self.listeners.iter().for_each(|listener| listener(change));
-        }
     }
 
     /// Creates the replicas for which there were no file descriptors.
@@ -281,9 +243,6 @@ impl Hosting {
 
     /// Ends a replica and deletes its log. Waiting acknowledgements fail with `why`.
     fn remove(&mut self, replica: &Arc<Replica>, why: ErrorCode) {
-        if replica.view().is_leader {
-            self.changes.leadership.push(Leadership::new(replica, None));
-        }
         self.changes.following.push((Arc::clone(replica), Following::NONE));
         self.delete(replica, why);
     }
@@ -443,10 +402,6 @@ impl Hosting {
         if (leads, assigned.leader, leader_epoch) != (before.is_leader, before.leader, before.leader_epoch) {
             let leader = if leads { NO_LEADER } else { assigned.leader };
             self.changes.following.push((Arc::clone(replica), Following { leader, leader_epoch }));
-        }
-        let now_leads = leads.then_some(leader_epoch);
-        if now_leads != before.is_leader.then_some(before.leader_epoch) {
-            self.changes.leadership.push(Leadership::new(replica, now_leads));
         }
     }
 

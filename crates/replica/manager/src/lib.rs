@@ -79,7 +79,6 @@ pub use controller::ControllerLink;
 pub use describe::{DescribedDir, DescribedLog, DirStatus};
 pub use fetcher::{LeaderLink, LeaderLinks, LinkError, ReplicationParts};
 pub use hang::DiskState;
-pub use hosting::{Leadership, LeadershipListener};
 pub use manager::ReplicaManager;
 pub use offsets::{FoundOffset, Isolation, OffsetQuery};
 pub use options::ReplicaOptions;

@@ -17,8 +17,8 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::{
-    AppendOptions, Appended, DescribedDir, DirStatus, HostedTopic, LeadershipListener, ProduceRefusal,
-    Replica, ReplicaOptions, ReplicationParts, Ticket,
+    AppendOptions, Appended, DescribedDir, DirStatus, HostedTopic, ProduceRefusal, Replica, ReplicaOptions,
+    ReplicationParts, Ticket,
     cleaner::{Cleaner, CleanerStatus},
     deletion,
     describe::describe,
@@ -197,12 +197,6 @@ impl ReplicaManager {
         for dir in self.parts.dirs.opened() {
             dir.remote.get_or_init(|| remote.clone());
         }
-    }
-
-    /// Calls `listener` at every later change of leadership, and now for each partition that this broker
-    /// leads.
-    pub fn on_leadership_change(&self, listener: LeadershipListener) {
-        self.hosting.lock().add_listener(listener);
     }
 
     /// Finds a topic by name, if this broker has replicas of it.

@@ -207,6 +207,9 @@ fn warns_about_needless_key_unless_it_has_the_default() {
 #[test]
 fn refuses_a_dynamic_value_when_a_start_would() {
     let resource = crate::BrokerResource::Default;
-    let refused = crate::validate_broker_override("listener.name.x.security.providers", "a", resource);
+    let refused = crate::validate_broker_overrides(
+        &[("listener.name.x.security.providers".into(), "a".into())].into(),
+        resource,
+    );
     assert_eq!(refused, Err("Ottla supports only the default of security.providers.".into()));
 }

@@ -1,7 +1,7 @@
 //! Compares the checks of dynamic values with the verdicts of Kafka 4.4.0 in `verdicts.txt`.
 
 use ottla_config::{
-    BrokerResource, Layers, Overrides, Settings, validate_broker_override, validate_topic_override,
+    BrokerResource, Layers, Overrides, Settings, validate_broker_overrides, validate_topic_override,
     validate_topic_overrides,
 };
 
@@ -14,8 +14,8 @@ fn gives_same_verdicts_as_kafka() {
         let (key, value) = pair.split_once('=').unwrap();
         let actual = match scope {
             "topic" => validate_topic_override(key, value),
-            "one" => validate_broker_override(key, value, BrokerResource::One),
-            "all" => validate_broker_override(key, value, BrokerResource::Default),
+            "one" => validate_broker_overrides(&[(key.into(), value.into())].into(), BrokerResource::One),
+            "all" => validate_broker_overrides(&[(key.into(), value.into())].into(), BrokerResource::Default),
             other => panic!("unknown scope {other}"),
         };
         assert_eq!(actual.err().unwrap_or_else(|| "ok".into()), verdict, "{input}");

@@ -4,11 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_codec::persisted::metadata::{ConfigRecord, PartitionChangeRecord};
 use ottla_replica_manager::{
-    AppendOptions, FetchPosition, FollowerFetch, Isolation, Leadership, LongPoll, OffsetQuery, Origin,
-    ReadAs, ReadRequest, Replica, Ticket,
+    AppendOptions, FetchPosition, FollowerFetch, Isolation, LongPoll, OffsetQuery, Origin, ReadAs,
+    ReadRequest, Replica, Ticket,
 };
 use ottla_types::{ErrorCode, Millis, Offset};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::support::{self, Node, batch, idempotent};
@@ -142,21 +141,12 @@ async fn long_poll_ends_after_enough_bytes_or_its_deadline() {
 }
 
 #[test]
-fn reports_leadership_and_recreates_topics_empty() {
+fn starts_empty_when_a_topic_is_recreated() {
     let node = Node::new();
     let manager = node.start();
-    let reported: Arc<Mutex<Vec<Leadership>>> = Arc::default();
     node.create(&manager, "a", 2);
-    let listener = Arc::clone(&reported);
-    manager.on_leadership_change(Box::new(move |change| listener.lock().push(change.clone())));
     node.create(&manager, "b", 1);
     node.delete(&manager, "a");
-    let leads = |name: &str| -> Vec<_> {
-        let reported = reported.lock();
-        reported.iter().filter(|change| &*change.partition.topic == name).map(|change| change.leads).collect()
-    };
-    assert_eq!(leads("a"), [Some(0), Some(0), None, None]);
-    assert_eq!(leads("b"), [Some(0)]);
     let replica = node.create(&manager, "a", 1);
     assert_eq!(replica.view().log_end, 0);
     drop(replica);
