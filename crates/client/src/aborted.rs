@@ -5,7 +5,7 @@ use ottla_records::{Batch, BatchError};
 
 /// Aborted transactions of a response, and those that are open at the present batch.
 #[derive(Debug)]
-pub struct Aborted {
+pub(crate) struct Aborted {
     /// First offset and producer id, the last transaction first.
     later: Vec<(i64, i64)>,
     open: Vec<i64>,
@@ -13,7 +13,7 @@ pub struct Aborted {
 
 impl Aborted {
     /// Takes the list of a partition in a fetch response.
-    pub fn new(transactions: &[AbortedTransaction]) -> Self {
+    pub(crate) fn new(transactions: &[AbortedTransaction]) -> Self {
         let mut later: Vec<_> =
             transactions.iter().map(|one| (one.first_offset, one.producer_id.0)).collect();
         later.sort_unstable_by(|a, b| b.cmp(a));
@@ -24,7 +24,7 @@ impl Aborted {
     ///
     /// # Errors
     /// The batch is malformed.
-    pub fn hides(&mut self, batch: &Batch) -> Result<bool, BatchError> {
+    pub(crate) fn hides(&mut self, batch: &Batch) -> Result<bool, BatchError> {
         let last = batch.header.last_offset();
         let producer = batch.header.producer_id;
         while let Some((_, id)) = self.later.pop_if(|(first, _)| *first <= last) {

@@ -12,12 +12,12 @@ mod transactions;
 
 pub use configs::{Config, ConfigChange, Kind, Resource};
 pub use groups::{Committed, Group, GroupListing, Member, assigned};
-pub use offsets::Spec;
+pub use offsets::{Offsets, Spec};
 pub use replicas::{Election, Outcomes, Reassignment, Refuse};
 pub use share::{Progress, ShareGroup};
 pub use streams::StreamsGroup;
-pub use topics::{Partition, Topic};
-pub use transactions::{Abort, TransactionFilter};
+pub use topics::{Partition, Topic, new_topic};
+pub use transactions::{Abort, OpenTransaction, TransactionFilter, is_overdue, transaction_partitions};
 
 use std::collections::BTreeMap;
 

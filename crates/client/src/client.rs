@@ -22,6 +22,9 @@ use crate::{
 /// APIs whose responses a healthy node holds back. They wait for records, or for other members of a group.
 const LONG_POLLS: [i16; 4] = [api::FETCH, api::SHARE_FETCH, api::JOIN_GROUP, api::SYNC_GROUP];
 
+/// The first version of Produce and of Fetch that names topics by id.
+pub(crate) const TOPIC_ID_VERSION: i16 = 13;
+
 /// Bytes of buffers for large responses that are kept for reuse.
 const KEPT_BUFFERS: usize = 64 << 20;
 
@@ -45,10 +48,14 @@ pub struct ClientOptions {
     pub notice: Option<fn(&str)>,
 }
 
+/// Returns the present address of a broker.
+pub type AddressBook = Box<dyn Fn(NodeId) -> Result<Address, Error> + Send + Sync>;
+
 /// A connection to a cluster.
-#[derive(Debug)]
 pub struct Client {
     connections: Connections<NodeId>,
+    /// `None` if the client asks the cluster for addresses.
+    addresses: Option<AddressBook>,
     /// The servers of `bootstrap.servers` or `bootstrap.controllers`. As in Kafka, their ids are -1, -2 and
     /// so on.
     pub(crate) bootstrap: Vec<Address>,
@@ -97,6 +104,18 @@ impl To<'_> {
 impl Client {
     /// Creates a client. It connects with the first request.
     pub fn new(options: ClientOptions) -> Self {
+        Self::build(options, None)
+    }
+
+    /// Creates a client for a node that has the metadata itself. Each request must name its receiver by id.
+    /// A node has many such clients, so they keep no buffers.
+    pub fn with_addresses(peers: PeerOptions, addresses: AddressBook) -> Self {
+        let timeout = peers.request_timeout;
+        let options = ClientOptions { bootstrap: vec![], controllers: false, peers, timeout, notice: None };
+        Self::build(options, Some(addresses))
+    }
+
+    fn build(options: ClientOptions, addresses: Option<AddressBook>) -> Self {
         let ClientOptions { bootstrap, controllers, peers, timeout, notice } = options;
         Self {
             bootstrap,
@@ -104,7 +123,8 @@ impl Client {
             timeout,
             notice,
             request_timeout: peers.request_timeout,
-            connections: Connections::new(peers, KEPT_BUFFERS),
+            connections: Connections::new(peers, if addresses.is_some() { 0 } else { KEPT_BUFFERS }),
+            addresses,
             failed: AtomicUsize::new(0),
             was_slow: AtomicBool::new(false),
             turn: AtomicUsize::new(0),
@@ -272,7 +292,7 @@ impl Client {
     /// Returns the connection to a node. `None` if its address is unknown.
     ///
     /// The future is boxed, because finding an address needs further requests.
-    fn peer<'a>(&'a self, to: To<'a>) -> BoxFuture<'a, Result<Option<Peer>, Error>> {
+    pub fn peer<'a>(&'a self, to: To<'a>) -> BoxFuture<'a, Result<Option<Peer>, Error>> {
         self.find_peer(to).boxed()
     }
 
@@ -297,6 +317,9 @@ impl Client {
             }
             To::Broker(id) | To::Node(id) => id,
         };
+        if let Some(addresses) = &self.addresses {
+            return addresses(id).map(|(host, port)| Some(self.connections.at(id, &host, port)));
+        }
         let known = |id| self.nodes.lock().iter().find(|node| node.id == id).map(|node| node.address.clone());
         let address = match known(id) {
             Some(address) => Some(address),
@@ -313,7 +336,6 @@ impl Client {
 /// names. Some of the oldest have other fields. Kafka 3.3 has all first versions of this list.
 fn versions(key: i16) -> RangeInclusive<i16> {
     let (oldest, newest) = match key {
-        api::PRODUCE | api::FETCH => (0, 12),
         api::OFFSET_COMMIT => (0, 9),
         api::OFFSET_FETCH => (8, 9),
         api::FIND_COORDINATOR => (4, i16::MAX),

@@ -1,5 +1,6 @@
 //! Errors of calls, and the rules for retries.
 
+use ottla_records::BatchError;
 use ottla_types::{ErrorCode, NodeId, TopicId, TopicPartition};
 
 use crate::Abort;
@@ -72,6 +73,9 @@ pub enum Error {
     /// The cluster announces no address for the receiver of a request.
     #[error("{} is not running, or does not belong to the cluster", node_name(*id))]
     UnknownNode { call: String, id: Option<NodeId> },
+    /// A broker lacks the listener that other brokers use.
+    #[error("broker {id} has no listener {listener}. Add it")]
+    NoListener { id: NodeId, listener: String },
     /// A node cannot be connected, has closed the connection, or has not answered in time.
     #[error(
         "no answer from {address} ({reason}). Check the address, the security protocol, and that the node runs"
@@ -89,6 +93,12 @@ pub enum Error {
     /// A response cannot be decoded, or a request cannot be encoded.
     #[error("the exchange with {address} failed ({reason}). Check that the port is a Kafka listener")]
     Malformed { address: String, reason: String },
+    /// A fetched batch is damaged.
+    #[error("a batch of {at} is invalid: {reason}")]
+    Corrupt { at: TopicPartition, reason: BatchError },
+    /// A consumer has no valid offset, and no policy to choose one.
+    #[error("the partitions {partitions:?} have no valid offset. Set auto.offset.reset")]
+    NoOffset { partitions: Vec<TopicPartition> },
     /// The members of a group are no consumers.
     #[error("group {group} is no consumer group: its protocol is {protocol}")]
     NoConsumerGroup { group: String, protocol: String },
@@ -158,6 +168,9 @@ impl Error {
             Self::Code { code, .. } | Self::Failed { code, .. } => *code,
             Self::UnknownNode { .. } | Self::Unreachable { .. } => ErrorCode::REQUEST_TIMED_OUT,
             Self::Handshake { .. } | Self::Malformed { .. } => ErrorCode::NETWORK_EXCEPTION,
+            Self::NoListener { .. } => ErrorCode::LISTENER_NOT_FOUND,
+            Self::Corrupt { .. } => ErrorCode::CORRUPT_MESSAGE,
+            Self::NoOffset { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
             Self::Login { .. } => ErrorCode::SASL_AUTHENTICATION_FAILED,
             Self::Unsupported { .. } => ErrorCode::UNSUPPORTED_VERSION,
             Self::NoConsumerGroup { .. } => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,

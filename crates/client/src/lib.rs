@@ -1,7 +1,10 @@
-//! A Kafka client for admin requests. It finds the right node, agrees on versions, and retries.
+//! A Kafka client. It finds the right node, agrees on versions, and retries.
 //!
 //! [`Client::call`] sends any request. Requests that several callers need are further functions of
 //! [`Client`]. They fail with an [`Error`]. A caller with its own type of errors implements [`Failure`].
+//!
+//! [`Client::produce`] and [`Client::fetch`] make one attempt at one leader. [`Producer`] and [`Consumer`]
+//! add state and retries (ADR 0037).
 //!
 //! The future of [`Client::call`] is `Send` if its closures are `Send` and `Sync`. The compiler cannot always
 //! prove this for [`Client::retry`] and the functions that use it.
@@ -10,21 +13,27 @@ mod aborted;
 mod admin;
 mod client;
 mod cluster;
+mod consumer;
 mod error;
+mod fetch;
 mod partitioner;
+mod producer;
 mod retries;
 
-pub use aborted::Aborted;
 pub use admin::{
-    Abort, Committed, Config, ConfigChange, Election, Group, GroupListing, Kind, Member, Outcomes, Partition,
-    Progress, Reassignment, Refuse, Resource, ShareGroup, Spec, StreamsGroup, Topic, TransactionFilter,
-    assigned, by_topic, text, topic_name,
+    Abort, Committed, Config, ConfigChange, Election, Group, GroupListing, Kind, Member, Offsets,
+    OpenTransaction, Outcomes, Partition, Progress, Reassignment, Refuse, Resource, ShareGroup, Spec,
+    StreamsGroup, Topic, TransactionFilter, assigned, by_topic, is_overdue, new_topic, text, topic_name,
+    transaction_partitions,
 };
-pub use client::{Client, ClientOptions, To};
+pub use client::{AddressBook, Client, ClientOptions, To};
 pub use cluster::{Cluster, Node, Quorum};
+pub use consumer::{Consumer, Fetched};
 pub use error::{Action, Error, Failure};
+pub use fetch::{FetchOptions, FetchedRecord, Position, read_records};
 pub use ottla_net::peer::{Address, PeerOptions};
 pub use partitioner::partition_of;
+pub use producer::{ProduceOptions, Producer};
 
 #[cfg(test)]
 mod tests;

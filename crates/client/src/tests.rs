@@ -13,7 +13,7 @@ thread_local! {
     static NOTICES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-fn client(bootstrap: Vec<Address>, timeout: Duration) -> Client {
+pub(crate) fn client(bootstrap: Vec<Address>, timeout: Duration) -> Client {
     Client::new(ClientOptions {
         bootstrap,
         controllers: false,

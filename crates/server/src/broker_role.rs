@@ -232,7 +232,11 @@ impl BrokerRole {
             transactions: self.parts.coordinators.all.transactions.clone(),
             share_states: self.parts.coordinators.all.share_states.clone(),
             deliveries: self.parts.coordinators.deliveries.clone(),
-            leaders: Leaders::new(settings::peers(&config, &security.brokers), between),
+            leaders: Leaders::new(
+                self.parts.replicas.clone(),
+                settings::peers(&config, &security.brokers),
+                between,
+            ),
             connections: admission.clone(),
             quotas: self.quotas.clone(),
             telemetry,

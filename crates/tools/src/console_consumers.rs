@@ -6,8 +6,7 @@ mod setup;
 
 use std::time::Duration;
 
-use ottla_records::BatchError;
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_types::ErrorCode;
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::timeout,
@@ -88,12 +87,6 @@ pub(crate) fn timed_out() -> u8 {
 pub(crate) fn output_closed() -> u8 {
     console::error("Unable to write to standard out, closing consumer.\n");
     0
-}
-
-/// Returns the error for a batch that cannot be read.
-pub(crate) fn corrupt(at: &TopicPartition, fault: &BatchError) -> Exception {
-    let text = format!("Record batch for partition {at} is invalid: {fault}");
-    Exception::from_code(ErrorCode::CORRUPT_MESSAGE, Some(&text))
 }
 
 /// Returns `None` for a retriable error, so that the caller tries again later.

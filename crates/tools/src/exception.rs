@@ -90,13 +90,6 @@ impl Exception {
         Self { code: self.code, ..Self::new(class, self.full()).caused_by(self) }
     }
 
-    /// Marks the exception as retriable if Java's clients do. Other requests report such an error at once.
-    #[must_use]
-    pub(crate) fn retriable_as_in_java(mut self) -> Self {
-        self.retriable = Error::from_code(self.code, None).retriable_if_temporary().is_retriable();
-        self
-    }
-
     /// Returns the class and the message, as Java's `toString`.
     pub(crate) fn full(&self) -> String {
         format!("{}: {}", self.class, self.message)

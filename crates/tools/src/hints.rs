@@ -9,13 +9,11 @@ use std::{
 };
 
 use ottla_client::Error;
-use ottla_codec::messages::{MetadataRequest, metadata_request::MetadataRequestTopic};
 use ottla_config::{closest, table};
 use ottla_types::ErrorCode;
 
 use crate::{
-    admin::topic_name,
-    client::{Client, Settings, To},
+    client::{Client, Settings},
     console,
 };
 use client_keys::CLIENT_KEYS;
@@ -74,15 +72,8 @@ pub(crate) fn client_keys(settings: &Settings) {
 /// # Errors
 /// No broker answers.
 pub(crate) async fn is_missing(client: &Client, topic: &str) -> Result<bool, Error> {
-    let request = |_| {
-        let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
-        MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false)
-    };
-    let missing = client.call("metadata", To::Any, request, |_, answer| {
-        let mut codes = answer.topics.iter().map(|topic| ErrorCode(topic.error_code));
-        Ok::<_, Error>(codes.any(|code| code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
-    });
-    missing.await
+    let error = client.named_topics(&[topic]).await?.pop().and_then(Result::err);
+    Ok(error.is_some_and(|error| error.code() == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
 }
 
 /// Says that this tool has caused a topic to be created, and names a topic with a similar name.

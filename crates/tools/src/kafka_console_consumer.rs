@@ -1,13 +1,13 @@
 //! `kafka-console-consumer`: prints the records of topics.
 
 mod classic;
-mod fetcher;
 mod group;
 mod modern;
 
 use std::time::Duration;
 
-use ottla_types::{TopicPartition, is_internal_topic};
+use ottla_client::{Consumer, FetchOptions, Fetched, FetchedRecord};
+use ottla_types::{CollectTree as _, TopicPartition, is_internal_topic};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use crate::{
@@ -15,15 +15,14 @@ use crate::{
     client::{Client, Settings, connect},
     console::{self, Console},
     console_consumers::{
-        self, Formatter, Limits, end, formatter, give_up, later, options, output_closed, timed_out,
-        until_signal,
+        self, Consumed, Formatter, Limits, MAX_BYTES, MAX_WAIT, end, formatter, give_up, later, options,
+        output_closed, timed_out, until_signal,
     },
     exception::{Exception, Exit},
     hints,
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
     wait,
 };
-use fetcher::{Fetcher, Seen};
 use group::Membership;
 
 static SYNTAX: Syntax = Syntax {
@@ -60,6 +59,8 @@ static SYNTAX: Syntax = Syntax {
 
 /// Time in which members must follow a rebalance, in milliseconds.
 const REBALANCE_TIMEOUT: i32 = 300_000;
+/// Most bytes of one partition in a response.
+const PARTITION_BYTES: i32 = 1 << 20;
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let given = SYNTAX.parse(args).map_err(|exit| match exit {
@@ -151,7 +152,7 @@ fn start(given: &Given) -> Result<Start, Exit> {
 struct Run<'a> {
     client: &'a Client,
     given: &'a Given,
-    fetcher: Fetcher<'a>,
+    consumer: Consumer<'a>,
     member: Option<Membership<'a>>,
     formatter: Formatter,
     start: Start,
@@ -173,6 +174,12 @@ impl<'a> Run<'a> {
         formatter: Formatter,
     ) -> Result<Self, Exception> {
         let is_committed = settings.get("isolation.level") == Some("read_committed");
+        let options = FetchOptions {
+            wait_ms: MAX_WAIT,
+            max_bytes: MAX_BYTES,
+            partition_bytes: PARTITION_BYTES,
+            is_committed,
+        };
         let reset = match settings.get("auto.offset.reset") {
             Some("earliest") => Some(Spec::EARLIEST),
             Some("none") => None,
@@ -184,7 +191,7 @@ impl<'a> Run<'a> {
         Ok(Self {
             client,
             given,
-            fetcher: Fetcher::new(client, is_committed, reset),
+            consumer: Consumer::new(client, options, reset),
             member,
             formatter,
             start,
@@ -216,8 +223,8 @@ impl<'a> Run<'a> {
             }
             let until = self.limits.silence.map(|timeout| last + timeout);
             tokio::select! {
-                fetched = self.fetcher.fetched() => {
-                    if self.print(fetched?, console).await? {
+                fetched = self.consumer.fetched() => {
+                    if self.print(fetched, console).await? {
                         last = Instant::now();
                     }
                 }
@@ -240,22 +247,24 @@ impl<'a> Run<'a> {
 
     /// Prints the records of a response. Returns true if there were any. Records that could not be written
     /// stay the next ones of their partitions, so that they are not committed.
-    async fn print(&mut self, fetched: fetcher::Fetched, console: &mut Console) -> Result<bool, Exception> {
+    async fn print(&mut self, fetched: Fetched, console: &mut Console) -> Result<bool, Exception> {
         let before = self.printed;
         let limit = self.limits.records;
         let skips = self.given.has("skip-message-on-error");
-        let Self { fetcher, formatter, printed, .. } = self;
+        let Self { consumer, formatter, printed, .. } = self;
         // The first record of each partition that is still in the console's buffer.
         let mut buffered: Vec<(TopicPartition, i64)> = Vec::new();
-        let consumed = fetcher.consume(fetched, |record| {
+        let mut formatted = Ok(());
+        let consumed = consumer.consume(fetched, &mut |at, FetchedRecord { record, batch, .. }| {
             if !console.is_open() || limit.is_some_and(|limit| *printed >= limit) {
-                return Ok(Seen::No);
+                return false;
             }
-            if buffered.last().is_none_or(|(at, _)| at != record.at) {
-                buffered.push((record.at.clone(), record.record.offset));
+            if buffered.last().is_none_or(|(last, _)| last != at) {
+                buffered.push((at.clone(), record.offset));
             }
             *printed += 1;
-            match formatter.write(record) {
+            let timestamp_type = batch.header.timestamp_type();
+            match formatter.write(&Consumed { at, record, timestamp_type, delivery_count: None }) {
                 Ok(bytes) => console.bytes(bytes),
                 Err(error) if skips => {
                     console::error(&format!(
@@ -263,19 +272,23 @@ impl<'a> Run<'a> {
                         error.trace()
                     ));
                 }
-                Err(error) => return Err(error),
+                Err(error) => formatted = Err(error),
             }
             if console.has_written_all() {
                 buffered.clear();
             }
-            Ok(Seen::Yes)
+            formatted.is_ok()
         });
         console.flush();
         if !console.is_open() {
-            fetcher.rewind(buffered);
+            consumer.rewind(buffered);
         }
-        let failed = consumed?;
-        fetcher.recover(failed).await?;
+        formatted?;
+        consumed?;
+        let on_reset = |at: &TopicPartition, wanted: i64, offset: i64| {
+            hints::now(format_args!("{at} has no offset {wanted}. Reading goes on at offset {offset}."));
+        };
+        consumer.recover(on_reset).await?;
         Ok(self.printed > before)
     }
 
@@ -285,12 +298,13 @@ impl<'a> Run<'a> {
         if self.member.is_some() {
             return self.subscribe(topics).await;
         }
-        let partitions = self.partitions(&topics).await?;
-        let new: Vec<TopicPartition> = partitions.into_iter().filter(|at| !self.fetcher.reads(at)).collect();
-        match self.start {
-            Start::Offset(offset) => self.fetcher.add(new.into_iter().map(|at| (at, offset)).collect()).await,
-            Start::At(spec) => self.fetcher.add(self.client.offsets(&new, spec).await?).await,
-        }
+        let mut new = self.partitions(&topics).await?;
+        new.retain(|at| !self.consumer.positions().contains_key(at));
+        let offsets = match self.start {
+            Start::Offset(offset) => new.into_iter().map(|at| (at, offset)).collect_tree(),
+            Start::At(spec) => self.client.offsets(&new, spec).await?,
+        };
+        Ok(self.consumer.add(offsets).await?)
     }
 
     /// Returns the topics that `--topic` and `--include` select.

@@ -2,15 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ottla_codec::messages::{
-    DeleteRecordsRequest,
-    delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic},
-};
 use ottla_types::TopicPartition;
 
 use crate::{
-    admin::topic_name,
-    client::{Client, Settings, To, connect},
+    client::{Client, Settings, connect},
     console::Console,
     exception::{Exception, Exit},
     options::{CONFIG, SERVERS, Syntax, value},
@@ -60,25 +55,9 @@ async fn delete(
 ) -> Vec<(TopicPartition, Result<i64, Exception>)> {
     let mut deleted = Vec::new();
     for (at, offset) in wanted {
-        let result = client.retry(async |left| {
-            let leaders = client.leaders(std::slice::from_ref(&at)).await?;
-            let leader = leaders.into_keys().next().unwrap_or(-1);
-            let partition =
-                DeleteRecordsPartition::default().with_partition_index(at.partition).with_offset(offset);
-            let topic = DeleteRecordsTopic::default()
-                .with_name(topic_name(&at.topic))
-                .with_partitions(vec![partition]);
-            let timeout = i32::try_from(left.as_millis()).unwrap_or(i32::MAX);
-            let request =
-                |_| DeleteRecordsRequest::default().with_topics(vec![topic.clone()]).with_timeout_ms(timeout);
-            let (_, answer) = client.once("deleteRecords", To::Node(leader), left, request).await?;
-            let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
-            let partition =
-                partition.ok_or_else(|| Exception::illegal_argument("The response has no partition"))?;
-            Exception::check(partition.error_code, None).map_err(Exception::retriable_as_in_java)?;
-            Ok(partition.low_watermark)
-        });
-        let result = result.await;
+        let starts = client.delete_records(vec![at.clone()], offset).await.map_err(Exception::from);
+        let missing = || Exception::illegal_argument("The response has no partition");
+        let result = starts.and_then(|mut starts| starts.remove(&at).ok_or_else(missing));
         deleted.push((at, result));
     }
     deleted

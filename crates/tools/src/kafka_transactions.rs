@@ -2,9 +2,8 @@
 
 mod hanging;
 
-use ottla_codec::messages::{
-    describe_producers_response::ProducerState, describe_transactions_response::TransactionState,
-};
+use ottla_client::transaction_partitions;
+use ottla_codec::messages::describe_producers_response::ProducerState;
 use ottla_types::{Clock, SystemClock, TopicPartition};
 
 use crate::{
@@ -169,7 +168,8 @@ async fn describe(client: &Client, id: &str, console: &mut Console) -> Result<()
     } else {
         (start.to_string(), (now() - start).to_string())
     };
-    let partitions = java::hash_order(partitions(&state), java::DEFAULT_CAPACITY, java::partition_hash);
+    let partitions = transaction_partitions(&state).collect();
+    let partitions = java::hash_order(partitions, java::DEFAULT_CAPACITY, java::partition_hash);
     let head = [
         "CoordinatorId",
         "TransactionalId",
@@ -194,16 +194,6 @@ async fn describe(client: &Client, id: &str, console: &mut Console) -> Result<()
     ];
     table::print_with_tabs(&[head.map(str::to_owned), row], console);
     Ok(())
-}
-
-/// Returns the partitions that a transaction has written to and not yet ended on.
-fn partitions(state: &TransactionState) -> Vec<TopicPartition> {
-    let topics = state.topics.iter();
-    topics
-        .flat_map(|topic| {
-            topic.partitions.iter().map(|index| TopicPartition::new(topic.topic.as_str(), *index))
-        })
-        .collect()
 }
 
 async fn producers(client: &Client, call: &Call, console: &mut Console) -> Result<(), Exit> {

@@ -85,7 +85,13 @@ impl Client {
     /// # Errors
     /// The cluster's error.
     pub async fn coordinator(&self, group: &str) -> Result<Node, Error> {
-        let request = |_| FindCoordinatorRequest::default().with_coordinator_keys(vec![text(group)]);
+        self.find_coordinator(0, group).await
+    }
+
+    /// Returns the coordinator of a key. `kind` is 0 for a group id, and 1 for a transactional id.
+    pub(super) async fn find_coordinator(&self, kind: i8, key: &str) -> Result<Node, Error> {
+        let request =
+            |_| FindCoordinatorRequest::default().with_key_type(kind).with_coordinator_keys(vec![text(key)]);
         self.call("findCoordinator", To::Any, request, |_, answer| {
             let Some(found) = answer.coordinators.first() else {
                 return Err(Error::from_code(ErrorCode::COORDINATOR_NOT_AVAILABLE, None));

@@ -1,13 +1,14 @@
 //! Offsets of partitions.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use futures::future::LocalBoxFuture;
+use futures::future::{BoxFuture, LocalBoxFuture, join_all};
 use ottla_codec::messages::{
-    ListOffsetsRequest,
+    DeleteRecordsRequest, ListOffsetsRequest, ListOffsetsResponse,
+    delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic},
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
 };
-use ottla_types::{ErrorCode, NodeId, TopicPartition};
+use ottla_types::{CollectTree as _, ErrorCode, NodeId, TopicPartition};
 
 use super::{by_topic, topic_name};
 use crate::{Client, Error, To};
@@ -23,6 +24,9 @@ impl Spec {
     pub const EARLIEST: Self = Self(-2);
 }
 
+/// The offset of each partition, or the reason why it is unknown.
+pub type Offsets = BTreeMap<TopicPartition, Result<i64, ErrorCode>>;
+
 impl Client {
     /// Asks the leaders for offsets. -1 stands for a partition without a record since the time of `spec`.
     ///
@@ -33,49 +37,83 @@ impl Client {
         partitions: &'a [TopicPartition],
         spec: Spec,
     ) -> LocalBoxFuture<'a, Result<BTreeMap<TopicPartition, i64>, Error>> {
-        Box::pin(async move {
+        Box::pin(self.retry(async move |left| {
+            let mut offsets = BTreeMap::new();
             if partitions.is_empty() {
-                return Ok(BTreeMap::new());
+                return Ok(offsets);
             }
-            self.retry(async |left| {
-                let mut offsets = BTreeMap::new();
-                for (leader, partitions) in self.leaders(partitions).await? {
-                    let request = |_| request(&partitions, spec, left.as_millis());
-                    let (_, answer) = self.once("listOffsets", To::Node(leader), left, request).await?;
-                    for topic in answer.topics {
-                        for partition in topic.partitions {
-                            Error::check(partition.error_code, None)
-                                .map_err(Error::retriable_if_temporary)?;
-                            let at = TopicPartition::new(topic.name.as_str(), partition.partition_index);
-                            offsets.insert(at, partition.offset);
-                        }
-                    }
+            for (leader, partitions) in self.leaders(partitions).await? {
+                for (at, offset) in
+                    answers(&partitions, self.list_offsets(leader, &partitions, spec, left).await?)
+                {
+                    let offset = offset.map_err(|code| Error::from_code(code, None).retriable_if_temporary());
+                    offsets.insert(at, offset?);
                 }
-                Ok(offsets)
-            })
-            .await
+            }
+            Ok(offsets)
+        }))
+    }
+
+    /// Asks the given leaders for offsets, once and in parallel. Returns an entry for each partition. The
+    /// leader -1 gives `LEADER_NOT_AVAILABLE`, and a missing answer gives `NETWORK_EXCEPTION`.
+    pub fn offsets_at(&self, leaders: Vec<(TopicPartition, NodeId)>, spec: Spec) -> BoxFuture<'_, Offsets> {
+        let mut offsets = Offsets::new();
+        let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
+        for (at, leader) in leaders {
+            if leader < 0 {
+                offsets.insert(at, Err(ErrorCode::LEADER_NOT_AVAILABLE));
+            } else {
+                by_leader.entry(leader).or_default().push(at);
+            }
+        }
+        let asked = join_all(by_leader.into_iter().map(|(leader, partitions)| async move {
+            let response = self.list_offsets(leader, &partitions, spec, self.request_timeout).await;
+            answers(&partitions, response.unwrap_or_default())
+        }));
+        Box::pin(async move {
+            offsets.extend(asked.await.into_iter().flatten());
+            offsets
         })
     }
 
-    /// Asks one leader once for offsets, as [`offsets`](Self::offsets) does. Omits partitions with an error.
-    ///
-    /// # Errors
-    /// The leader does not answer.
-    pub async fn offsets_at(
+    async fn list_offsets(
         &self,
         leader: NodeId,
         partitions: &[TopicPartition],
         spec: Spec,
-    ) -> Result<BTreeMap<TopicPartition, i64>, Error> {
-        let left = self.request_timeout;
-        let mut offsets = BTreeMap::new();
-        let request = |_| request(partitions, spec, left.as_millis());
-        for topic in self.once("listOffsets", To::Node(leader), left, request).await?.1.topics {
-            for one in topic.partitions.iter().filter(|one| one.error_code == 0) {
-                offsets.insert(TopicPartition::new(topic.name.as_str(), one.partition_index), one.offset);
+        left: Duration,
+    ) -> Result<ListOffsetsResponse, Error> {
+        Ok(self.once("listOffsets", To::Node(leader), left, |_| request(partitions, spec, left)).await?.1)
+    }
+
+    /// Deletes the records before an offset, or all records for -1. Returns the new first offsets.
+    ///
+    /// # Errors
+    /// The first error of a partition. Other partitions may have lost their records.
+    pub fn delete_records(
+        &self,
+        mut partitions: Vec<TopicPartition>,
+        before: i64,
+    ) -> LocalBoxFuture<'_, Result<BTreeMap<TopicPartition, i64>, Error>> {
+        let mut starts = BTreeMap::new();
+        Box::pin(self.retry(async move |left| {
+            // A second request with -1 would delete newer records.
+            partitions.retain(|at| !starts.contains_key(at));
+            for (leader, led) in self.leaders(&partitions).await? {
+                let request = |_| deletion(&led, before, left);
+                let (_, answer) = self.once("deleteRecords", To::Node(leader), left, request).await?;
+                let mut result = Ok(());
+                for topic in answer.topics {
+                    for one in topic.partitions {
+                        result = result.and(Error::check(one.error_code, None));
+                        let at = TopicPartition::new(topic.name.as_str(), one.partition_index);
+                        starts.extend((one.error_code == 0).then_some((at, one.low_watermark)));
+                    }
+                }
+                result.map_err(Error::retriable_if_temporary)?;
             }
-        }
-        Ok(offsets)
+            Ok(std::mem::take(&mut starts))
+        }))
     }
 
     /// Returns the partitions of each leader.
@@ -105,7 +143,8 @@ impl Client {
     }
 }
 
-fn request(partitions: &[TopicPartition], spec: Spec, timeout: u128) -> ListOffsetsRequest {
+/// Returns the request of a consumer. A replica would get log end offsets in place of high watermarks.
+fn request(partitions: &[TopicPartition], spec: Spec, timeout: Duration) -> ListOffsetsRequest {
     let topics = by_topic(partitions).into_iter().map(|(topic, partitions)| {
         let wanted =
             |index| ListOffsetsPartition::default().with_partition_index(index).with_timestamp(spec.0);
@@ -113,5 +152,71 @@ fn request(partitions: &[TopicPartition], spec: Spec, timeout: u128) -> ListOffs
         ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(partitions)
     });
     let request = ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(topics.collect());
-    request.with_timeout_ms(i32::try_from(timeout).unwrap_or(i32::MAX))
+    request.with_timeout_ms(i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX))
+}
+
+/// Returns an entry for exactly the partitions that were asked for.
+fn answers(asked: &[TopicPartition], response: ListOffsetsResponse) -> Offsets {
+    let mut offsets: Offsets =
+        asked.iter().map(|at| (at.clone(), Err(ErrorCode::NETWORK_EXCEPTION))).collect_tree();
+    for topic in response.topics {
+        for one in topic.partitions {
+            if let Some(entry) =
+                offsets.get_mut(&TopicPartition::new(topic.name.as_str(), one.partition_index))
+            {
+                *entry = if one.error_code == 0 { Ok(one.offset) } else { Err(ErrorCode(one.error_code)) };
+            }
+        }
+    }
+    offsets
+}
+
+fn deletion(partitions: &[TopicPartition], before: i64, timeout: Duration) -> DeleteRecordsRequest {
+    let wanted = |index| DeleteRecordsPartition::default().with_partition_index(index).with_offset(before);
+    let topics = by_topic(partitions).into_iter().map(|(topic, partitions)| {
+        let partitions = partitions.into_iter().map(wanted).collect();
+        DeleteRecordsTopic::default().with_name(topic_name(topic)).with_partitions(partitions)
+    });
+    let request = DeleteRecordsRequest::default().with_topics(topics.collect());
+    request.with_timeout_ms(i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_codec::messages::list_offsets_response::{
+        ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+    };
+
+    use super::*;
+
+    #[test]
+    fn keeps_the_error_when_a_leader_omits_a_partition() {
+        let asked = [0, 1, 2].map(|index| TopicPartition::new("t", index));
+        let sent = request(&asked, Spec::LATEST, Duration::ZERO);
+        assert_eq!((sent.replica_id.0, sent.topics[0].partitions.len()), (-1, 3));
+        let answer = |index, code| {
+            let answer = ListOffsetsPartitionResponse::default().with_partition_index(index);
+            answer.with_error_code(code).with_offset(9)
+        };
+        let topic = ListOffsetsTopicResponse::default()
+            .with_name(sent.topics[0].name.clone())
+            .with_partitions(vec![answer(0, 0), answer(1, 6), answer(3, 0)]);
+        let ends = answers(&asked, ListOffsetsResponse::default().with_topics(vec![topic]));
+        assert_eq!(
+            Vec::from_iter(ends.into_values()),
+            [Ok(9), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER), Err(ErrorCode::NETWORK_EXCEPTION)]
+        );
+    }
+
+    #[tokio::test]
+    async fn names_each_reason_when_no_leader_is_reachable() {
+        let unknown = Box::new(|id| Err(Error::NoListener { id, listener: "A".into() }));
+        let client = Client::with_addresses(crate::PeerOptions::default(), unknown);
+        let leaders = vec![(TopicPartition::new("t", 0), -1), (TopicPartition::new("t", 1), 2)];
+        let ends = client.offsets_at(leaders, Spec::LATEST).await;
+        assert_eq!(
+            Vec::from_iter(ends.into_values()),
+            [Err(ErrorCode::LEADER_NOT_AVAILABLE), Err(ErrorCode::NETWORK_EXCEPTION)]
+        );
+    }
 }

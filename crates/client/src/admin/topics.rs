@@ -7,14 +7,14 @@ use ottla_codec::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponse, MetadataRequest, MetadataResponse,
     create_partitions_request::CreatePartitionsTopic,
-    create_topics_request::CreatableTopic,
+    create_topics_request::{CreatableTopic, CreatableTopicConfig},
     delete_topics_request::DeleteTopicState,
     describe_topic_partitions_request::{Cursor, TopicRequest},
     metadata_request::MetadataRequestTopic,
 };
 use ottla_types::{ErrorCode, NodeId, SharedSort as _, TopicId};
 
-use super::{ids, topic_name};
+use super::{ids, text, topic_name};
 use crate::{Action, Client, Error, Failure, To};
 
 /// Milliseconds that the controller may take to delete topics.
@@ -48,6 +48,20 @@ pub struct Partition {
     pub elr: Option<Vec<NodeId>>,
     /// Last known members of `elr`.
     pub last_known_elr: Option<Vec<NodeId>>,
+}
+
+/// Returns a topic to create. The controller chooses the number of partitions or replicas for -1.
+pub fn new_topic(
+    name: &str,
+    partitions: i32,
+    replicas: i16,
+    configs: &[(impl AsRef<str>, impl AsRef<str>)],
+) -> CreatableTopic {
+    let configs = configs.iter().map(|(key, value)| {
+        CreatableTopicConfig::default().with_name(text(key.as_ref())).with_value(Some(text(value.as_ref())))
+    });
+    let topic = CreatableTopic::default().with_name(topic_name(name)).with_configs(configs.collect());
+    topic.with_num_partitions(partitions).with_replication_factor(replicas)
 }
 
 impl Client {

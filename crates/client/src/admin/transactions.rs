@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use futures::future::LocalBoxFuture;
 use ottla_codec::messages::{
-    DescribeProducersRequest, DescribeTransactionsRequest, FindCoordinatorRequest, InitProducerIdRequest,
-    ListTransactionsRequest, WriteTxnMarkersRequest,
+    DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest,
+    WriteTxnMarkersRequest,
     describe_producers_request::TopicRequest,
     describe_producers_response::ProducerState,
     describe_transactions_response::TransactionState,
@@ -44,7 +44,47 @@ pub struct Abort {
     pub coordinator_epoch: i32,
 }
 
+/// Partitions with their producers.
+type Producers = Vec<(TopicPartition, Vec<ProducerState>)>;
+
+/// A producer with an open transaction in a partition.
+pub type OpenTransaction = (TopicPartition, ProducerState);
+
+/// True if the producer has an open transaction, and has not written for more than `timeout_ms`.
+pub fn is_overdue(producer: &ProducerState, now_ms: i64, timeout_ms: i64) -> bool {
+    producer.current_txn_start_offset >= 0 && now_ms.saturating_sub(producer.last_timestamp) > timeout_ms
+}
+
+/// Returns the partitions that a transaction has written to and not yet ended on.
+pub fn transaction_partitions(state: &TransactionState) -> impl Iterator<Item = TopicPartition> {
+    state.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|index| TopicPartition::new(topic.topic.as_str(), *index))
+    })
+}
+
 impl Client {
+    /// Keeps the hanging transactions: those that no coordinator will end (KIP-664). `listed` must have the
+    /// transactions of all coordinators.
+    ///
+    /// # Errors
+    /// A listed transaction cannot be described.
+    pub async fn retain_hanging(
+        &self,
+        open: &mut Vec<OpenTransaction>,
+        listed: Vec<&Listing>,
+    ) -> Result<(), Error> {
+        for listing in listed {
+            if open.iter().any(|(_, producer)| producer.producer_id == listing.producer_id) {
+                let known: Vec<_> = match self.transaction(&listing.transactional_id).await {
+                    Err(error) if error.code() == ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => continue,
+                    described => transaction_partitions(&described?.1).collect(),
+                };
+                open.retain(|(at, it)| it.producer_id != listing.producer_id || !known.contains(at));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the transactions of all brokers, each with the id of its coordinator.
     ///
     /// # Errors
@@ -76,7 +116,7 @@ impl Client {
         id: &'a str,
     ) -> LocalBoxFuture<'a, Result<(NodeId, TransactionState), Error>> {
         Box::pin(self.retry(async move |left| {
-            let coordinator = self.transaction_coordinator(id).await?;
+            let coordinator = self.find_coordinator(TRANSACTIONS, id).await?.id;
             let request =
                 |_| DescribeTransactionsRequest::default().with_transactional_ids(vec![text(id).into()]);
             let (_, answer) = self.once("describeTransactions", To::Node(coordinator), left, request).await?;
@@ -87,21 +127,6 @@ impl Client {
         }))
     }
 
-    async fn transaction_coordinator(&self, id: &str) -> Result<NodeId, Error> {
-        let request = |_| {
-            FindCoordinatorRequest::default()
-                .with_key_type(TRANSACTIONS)
-                .with_coordinator_keys(vec![text(id)])
-        };
-        self.call("findCoordinator", To::Any, request, |_, answer| {
-            let found = answer.coordinators.first();
-            let found = found.ok_or_else(|| Error::from_code(ErrorCode::COORDINATOR_NOT_AVAILABLE, None))?;
-            Error::check(found.error_code, found.error_message.as_deref())?;
-            Ok(found.node_id.0)
-        })
-        .await
-    }
-
     /// Returns the producers of each partition. Asks the leaders, or one broker that has replicas.
     ///
     /// # Errors
@@ -110,7 +135,7 @@ impl Client {
         &'a self,
         partitions: &'a [TopicPartition],
         broker: Option<NodeId>,
-    ) -> LocalBoxFuture<'a, Result<Vec<(TopicPartition, Vec<ProducerState>)>, Error>> {
+    ) -> LocalBoxFuture<'a, Result<Producers, Error>> {
         Box::pin(self.retry(async move |left| {
             let receivers = match broker {
                 Some(id) => BTreeMap::from([(id, partitions.to_vec())]),
@@ -167,7 +192,7 @@ impl Client {
     /// The coordinator's error.
     pub fn fence<'a>(&'a self, id: &'a str) -> LocalBoxFuture<'a, Result<(), Error>> {
         Box::pin(self.retry(async move |left| {
-            let coordinator = self.transaction_coordinator(id).await?;
+            let coordinator = self.find_coordinator(TRANSACTIONS, id).await?.id;
             let timeout = i32::try_from(left.as_millis()).unwrap_or(i32::MAX).min(30_000);
             let request = |_| {
                 let request = InitProducerIdRequest::default().with_transactional_id(Some(text(id).into()));

@@ -11,6 +11,7 @@
 //! - [`neighbours`]: how brokers notice lost brokers;
 //! - [`Losses`]: delays responses that would name a lost broker, until the controller elects new leaders.
 
+mod broker_client;
 pub mod controller;
 pub mod controller_registration;
 pub mod endpoints;
@@ -24,6 +25,7 @@ pub mod producer;
 pub mod quorum;
 pub mod registration;
 
+pub use broker_client::broker_client;
 pub use losses::Losses;
 pub use probes::ProbedConnection;
 

@@ -3,84 +3,61 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_codec::{
-    messages::{
-        ProduceRequest, TopicName,
-        produce_request::{PartitionProduceData, TopicProduceData},
-    },
-    text::wire,
-};
-use ottla_net::{
-    blocking::block_in_place,
-    peer::{Connections, PeerOptions},
-};
+use futures::future::BoxFuture;
+use ottla_client::{Client, Error, PeerOptions, ProduceOptions};
+use ottla_net::blocking::block_in_place;
 use ottla_replica_manager::{AppendOptions, Origin, ReplicaManager, Ticket};
-use ottla_types::{ErrorCode, NodeId, TopicPartitionId};
+use ottla_types::{ErrorCode, NodeId, TopicPartition, TopicPartitionId};
 
-/// The oldest version of Produce that is sent.
-const OLDEST_VERSION: i16 = 9;
+use crate::broker_client;
 
-/// The first version of Produce that names topics by id.
-const TOPIC_ID_VERSION: i16 = 13;
+/// Longest wait of the leader for its in-sync replicas. Then the write fails.
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// The version of Produce whose rules apply to a batch for this broker.
+const VERSION: i16 = 13;
 
 /// Writes batches with acks=all. It never sends a batch twice.
 pub struct Producer {
     replicas: Arc<ReplicaManager>,
-    /// Connections for these writes only, because each answer waits for the in-sync replicas.
-    connections: Connections<NodeId>,
+    /// A client for these writes only, because each answer waits for the in-sync replicas.
+    client: Client,
 }
 
 impl Producer {
-    /// Creates the producer. The first batch for another broker opens a connection with the settings `peers`.
+    /// Creates the producer. The first batch for another broker opens a connection to its `listener`.
     #[must_use]
-    pub fn new(replicas: Arc<ReplicaManager>, peers: PeerOptions) -> Self {
-        Self { replicas, connections: Connections::new(peers, 0) }
+    pub fn new(replicas: Arc<ReplicaManager>, peers: PeerOptions, listener: &str) -> Self {
+        let peers = PeerOptions { request_timeout: 2 * TIMEOUT, ..peers };
+        Self { client: broker_client(replicas.clone(), peers, listener), replicas }
     }
 
-    /// Appends a batch at `leader`, and returns the leader's answer. Another broker is reached at `listener`.
-    /// The leader waits for its in-sync replicas for `timeout_ms` at most.
+    /// Appends a batch at `leader`, and returns the leader's answer.
     ///
     /// # Errors
-    /// The reason why there is no answer, with the remedy. The batch may still be written.
-    pub async fn write(
+    /// The reason why there is no answer. The batch may still be written.
+    pub fn write(
         &self,
         id: TopicPartitionId,
         leader: NodeId,
-        listener: &str,
-        batch: &Bytes,
-        timeout_ms: u16,
-    ) -> Result<ErrorCode, String> {
-        let timeout = Duration::from_millis(timeout_ms.into());
-        if leader == self.replicas.node() {
-            return Ok(match self.append(id, batch) {
-                Ok(ticket) => Ticket::wait_all(&[ticket], timeout).await[0],
-                Err(error) => error,
-            });
-        }
-        let image = self.replicas.image();
-        let Some(known) = image.topic_by_id(id.topic) else { return Ok(ErrorCode::UNKNOWN_TOPIC_ID) };
-        let peer = self.connections.to_broker(&image, leader, listener);
-        let peer = peer.ok_or_else(|| format!("broker {leader} has no listener {listener}. Add it"))?;
-        let request = |version: i16| {
-            let partition =
-                PartitionProduceData::default().with_index(id.partition).with_records(Some(batch.clone()));
-            let topic = TopicProduceData::default().with_partition_data(vec![partition]);
-            let topic = if version >= TOPIC_ID_VERSION {
-                topic.with_topic_id(id.topic.0)
-            } else {
-                topic.with_name(TopicName(wire(&known.name)))
-            };
-            ProduceRequest::default()
-                .with_acks(-1)
-                .with_timeout_ms(timeout_ms.into())
-                .with_topic_data(vec![topic])
-        };
-        let answer =
-            peer.ask_within::<ProduceRequest>(2 * timeout, OLDEST_VERSION..=TOPIC_ID_VERSION, request).await;
-        let (_, response) =
-            answer.map_err(|error| format!("broker {leader} did not answer ({error}). Check that broker"))?;
-        let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
-        Ok(result.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, |result| ErrorCode(result.error_code)))
+        batch: Bytes,
+    ) -> BoxFuture<'_, Result<ErrorCode, Error>> {
+        Box::pin(async move {
+            if leader == self.replicas.node() {
+                return Ok(match self.append(id, &batch) {
+                    Ok(ticket) => Ticket::wait_all(&[ticket], TIMEOUT).await[0],
+                    Err(error) => error,
+                });
+            }
+            let image = self.replicas.image();
+            let Some(topic) = image.topic_by_id(id.topic) else { return Ok(ErrorCode::UNKNOWN_TOPIC_ID) };
+            let at = TopicPartition::new(topic.name.clone(), id.partition);
+            let timeout_ms = TIMEOUT.as_millis() as i32;
+            let options = ProduceOptions { acks_all: true, timeout_ms, topic_id: Some(id.topic) };
+            match self.client.produce(leader, &at, batch, options, 2 * TIMEOUT).await {
+                Err(Error::Code { code, .. }) => Ok(code),
+                written => written.map(|()| ErrorCode::NONE),
+            }
+        })
     }
 
     fn append(&self, id: TopicPartitionId, batch: &Bytes) -> Result<Ticket, ErrorCode> {
@@ -88,7 +65,7 @@ impl Producer {
         let options = AppendOptions {
             acks: -1,
             origin: Origin::Client,
-            version: TOPIC_ID_VERSION,
+            version: VERSION,
             frame: None,
             leader_epoch: None,
         };

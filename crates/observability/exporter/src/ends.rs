@@ -7,34 +7,24 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        ApiVersionsRequest, BrokerId, ListOffsetsRequest, TopicName,
-        list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
-    },
-};
+use futures::future::join_all;
+use ottla_client::{Client, PeerOptions, Spec, To};
+use ottla_codec::messages::ApiVersionsRequest;
+use ottla_membership::broker_client;
 use ottla_metadata::Image;
-use ottla_net::peer::{Connections, Peer, PeerOptions};
 use ottla_replica_manager::ReplicaManager;
 use ottla_types::{NodeId, Offset, TopicPartition, TopicPartitionId};
 use parking_lot::Mutex;
-use tokio::time::timeout;
 
 /// Timeout for the answers of other brokers. Afterwards, the page is written without them.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Timestamp in ListOffsets that asks for the end of a partition.
-const LATEST: i64 = -1;
 
 /// High watermarks by partition.
 pub(crate) type Ends = HashMap<TopicPartition, Offset>;
 
 /// Connections to other brokers.
 pub struct Leaders {
-    connections: Connections<NodeId>,
-    /// Name of the listener for requests between brokers.
-    listener: String,
+    client: Client,
     /// High watermarks of the last page.
     known: Mutex<HashMap<TopicPartitionId, Offset>>,
 }
@@ -42,12 +32,9 @@ pub struct Leaders {
 impl Leaders {
     /// Connects to brokers when the first page needs them.
     #[must_use]
-    pub fn new(options: PeerOptions, listener: &str) -> Self {
-        Self {
-            connections: Connections::new(options, 0),
-            listener: listener.to_owned(),
-            known: Mutex::default(),
-        }
+    pub fn new(replicas: Arc<ReplicaManager>, peers: PeerOptions, listener: &str) -> Self {
+        let peers = PeerOptions { request_timeout: TIMEOUT, ..peers };
+        Self { client: broker_client(replicas, peers, listener), known: Mutex::default() }
     }
 
     /// Asks all other unfenced brokers, and returns those that do not answer.
@@ -55,9 +42,9 @@ impl Leaders {
         let others = image.alive_brokers().map(|broker| broker.id).filter(|id| *id != node);
         let mut asked = Vec::new();
         for id in others {
-            let Some(peer) = self.connections.to_broker(image, id, &self.listener) else { continue };
             asked.push(async move {
-                let answer = peer.ask_within(TIMEOUT, 0..=2, |_| ApiVersionsRequest::default()).await;
+                let peer = self.client.peer(To::Node(id)).await.ok()??;
+                let answer = peer.ask(0..=2, |_| ApiVersionsRequest::default()).await;
                 answer.is_err().then_some(id)
             });
         }
@@ -103,53 +90,18 @@ impl Leaders {
         partitions: &HashSet<TopicPartition>,
     ) -> Ends {
         let mut ends = Ends::new();
-        let mut elsewhere = HashMap::<NodeId, Vec<TopicPartition>>::new();
+        let mut elsewhere = Vec::new();
         for partition in partitions {
             let Some(assigned) = image.partition(&partition.topic, partition.partition) else { continue };
             match replicas.by_name(partition) {
                 Some(replica) if assigned.is_in_sync(replicas.node()) => {
                     ends.insert(partition.clone(), replica.view().high_watermark);
                 }
-                _ => elsewhere.entry(assigned.leader).or_default().push(partition.clone()),
+                _ => elsewhere.push((partition.clone(), assigned.leader)),
             }
         }
-        let asked = elsewhere.into_iter().filter_map(|(leader, partitions)| {
-            let peer = self.connections.to_broker(image, leader, &self.listener)?;
-            Some(ask(peer, partitions))
-        });
-        let mut answers: FuturesUnordered<_> = asked.collect();
-        let collect = async {
-            while let Some(answer) = answers.next().await {
-                ends.extend(answer);
-            }
-        };
-        // The answers that came in time are already in `ends`.
-        let _ = timeout(TIMEOUT, collect).await;
+        let answers = self.client.offsets_at(elsewhere, Spec::LATEST).await;
+        ends.extend(answers.into_iter().filter_map(|(at, end)| Some((at, end.ok()?))));
         ends
     }
-}
-
-/// Asks a broker for the high watermarks of partitions that it leads.
-async fn ask(peer: Peer, partitions: Vec<TopicPartition>) -> Ends {
-    let mut topics = HashMap::<Arc<str>, Vec<ListOffsetsPartition>>::new();
-    for TopicPartition { topic, partition } in partitions {
-        let wanted = ListOffsetsPartition::default().with_partition_index(partition).with_timestamp(LATEST);
-        topics.entry(topic).or_default().push(wanted);
-    }
-    let topics = topics.into_iter().map(|(name, partitions)| {
-        let name = TopicName(StrBytes::from_string(name.to_string()));
-        ListOffsetsTopic::default().with_name(name).with_partitions(partitions)
-    });
-    let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(topics.collect());
-    let Ok((_, answer)) = peer.ask::<ListOffsetsRequest>(1..=7, |_| request).await else {
-        return Ends::new();
-    };
-    let found = answer.topics.iter().flat_map(|topic| {
-        let name: Arc<str> = topic.name.as_str().into();
-        let known = topic.partitions.iter().filter(|partition| partition.error_code == 0);
-        known.map(move |found| {
-            (TopicPartition { topic: name.clone(), partition: found.partition_index }, found.offset)
-        })
-    });
-    found.collect()
 }

@@ -119,7 +119,7 @@ impl Handler for Metadata {
         Reply::later(async move {
             let mut refused = forbidden;
             if !new.is_empty() {
-                refused.extend(controllers.auto_create(new, Some(&ctx), CREATION_WAIT).await);
+                refused.extend(controllers.auto_create(new, &ctx, CREATION_WAIT).await);
             }
             cluster.losses.verified(|image, broker| request.names_leader(image, broker)).await;
             let answer = request.answer(&cell.get(), &ctx, &cluster, &refused);

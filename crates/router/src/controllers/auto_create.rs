@@ -5,13 +5,10 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use futures::future::Either;
+use ottla_client::{Error, new_topic};
 use ottla_codec::{
     StrBytes,
-    messages::{
-        CreateTopicsRequest, CreateTopicsResponse, TopicName,
-        create_topics_request::{CreatableTopic, CreatableTopicConfig},
-    },
+    messages::{CreateTopicsRequest, CreateTopicsResponse, create_topics_request::CreatableTopic},
 };
 use ottla_coordinator_manager::{InternalTopic, StateStore};
 use ottla_service::spawn_job;
@@ -19,7 +16,7 @@ use ottla_types::{ErrorCode, SHARE_STATE_TOPIC, warn_once};
 use tokio::time::timeout;
 
 use super::Controllers;
-use crate::{RequestContext, text::wire};
+use crate::RequestContext;
 
 /// Longest wait for the topic of a coordinator. Longer than a normal creation, shorter than the request
 /// timeout of clients.
@@ -42,27 +39,29 @@ impl Controllers {
 
     /// Creates the topic of a kind of coordinator. A failure is logged.
     pub(crate) async fn create_internal(&self, name: &str) {
-        self.auto_create(vec![name.into()], None, CREATION_WAIT).await;
+        let created = timeout(CREATION_WAIT, self.active.create_topic(self.creatable(name))).await;
+        // An election of the controller needs no warning.
+        if let Ok(Err(Error::Code { code, message, .. })) = created
+            && error_for_client(code) != ErrorCode::LEADER_NOT_AVAILABLE
+        {
+            self.warn(name, code, &message.unwrap_or_default());
+        }
     }
 
     /// Creates topics with this broker's defaults. Internal topics get settings of their own. `client` is the
-    /// request that uses the topics, `None` for the topic of a coordinator.
+    /// request that uses the topics.
     ///
     /// Returns the topics that were not created, with the error for the client.
     pub(crate) async fn auto_create(
         &self,
         names: Vec<Arc<str>>,
-        client: Option<&RequestContext>,
+        client: &RequestContext,
         wait: Duration,
     ) -> HashMap<Arc<str>, ErrorCode> {
         let topics = names.iter().map(|name| self.creatable(name)).collect();
         let timeout_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
         let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(timeout_ms);
-        let answer = match client {
-            Some(client) => Either::Left(self.send_for(client, request)),
-            None => Either::Right(self.active.send(request)),
-        };
-        match timeout(wait, answer).await {
+        match timeout(wait, self.send_for(client, request)).await {
             Ok(Ok(response)) => self.refused(&response),
             // The client retries after this error.
             Ok(Err(_)) | Err(_) => {
@@ -87,7 +86,7 @@ impl Controllers {
         let controllers = self.clone();
         let client = client.clone();
         spawn_job(async move {
-            controllers.auto_create(names.clone(), Some(&client), wait).await;
+            controllers.auto_create(names.clone(), &client, wait).await;
             let mut being_created = controllers.being_created.lock();
             for name in &names {
                 being_created.remove(name);
@@ -96,22 +95,14 @@ impl Controllers {
     }
 
     fn creatable(&self, name: &str) -> CreatableTopic {
-        let topic = CreatableTopic::default()
-            .with_name(TopicName(wire(name)))
-            .with_num_partitions(self.num_partitions)
-            .with_replication_factor(self.replication_factor);
-        let Some(internal) = self.internal_topics.iter().find(|internal| internal.name == name) else {
-            return topic;
-        };
-        let config = |(name, value): (&'static str, String)| {
-            CreatableTopicConfig::default()
-                .with_name(StrBytes::from_static_str(name))
-                .with_value(Some(StrBytes::from_string(value)))
-        };
-        topic
-            .with_num_partitions(internal.partitions)
-            .with_replication_factor(internal.replication_factor)
-            .with_configs(internal.configs.iter().cloned().map(config).collect())
+        match self.internal_topics.iter().find(|internal| internal.name == name) {
+            Some(topic) => new_topic(name, topic.partitions, topic.replication_factor, &topic.configs),
+            None => new_topic(name, self.num_partitions, self.replication_factor, &[("", ""); 0]),
+        }
+    }
+
+    fn warn(&self, name: &str, code: ErrorCode, message: &str) {
+        warn_once!(self.warnings, "{}", explain(&self.internal_topics, name, code, message));
     }
 
     fn refused(&self, response: &CreateTopicsResponse) -> HashMap<Arc<str>, ErrorCode> {
@@ -123,11 +114,7 @@ impl Controllers {
                 continue;
             }
             let message = topic.error_message.as_ref().map_or("", StrBytes::as_str);
-            warn_once!(
-                self.warnings,
-                "{}",
-                explain(&self.internal_topics, topic.name.as_str(), code, message)
-            );
+            self.warn(&topic.name, code, message);
             refused.insert(topic.name.as_str().into(), error_for_client(code));
         }
         refused

@@ -4,9 +4,9 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use ottla_client::new_topic;
 use ottla_codec::messages::{
-    CreateTopicsRequest, CreateTopicsResponse, TopicName,
-    create_topics_request::{CreatableTopic, CreatableTopicConfig},
+    CreateTopicsRequest, CreateTopicsResponse, create_topics_request::CreatableTopic,
 };
 use ottla_coordinator_manager::groups::streams::TopicInfo;
 use ottla_security_core::acl::{Operation, Resource};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Controllers;
 use crate::{
     RequestContext,
-    text::{cut, shared, wire},
+    text::{cut, shared},
 };
 
 /// Longest time for one attempt, in milliseconds. After that, the attempt has failed.
@@ -105,15 +105,8 @@ fn denial(client: &RequestContext, topics: &[TopicInfo]) -> Option<String> {
 }
 
 fn creatable(topic: &TopicInfo) -> CreatableTopic {
-    let configs = topic.configs.iter();
-    let configs = configs.map(|(key, value)| {
-        CreatableTopicConfig::default().with_name(wire(key)).with_value(Some(wire(value)))
-    });
-    CreatableTopic::default()
-        .with_name(TopicName(wire(&topic.name)))
-        .with_num_partitions(topic.partitions)
-        .with_replication_factor(if topic.replication_factor == 0 { -1 } else { topic.replication_factor })
-        .with_configs(configs.collect())
+    let replicas = if topic.replication_factor == 0 { -1 } else { topic.replication_factor };
+    new_topic(&topic.name, topic.partitions, replicas, &topic.configs)
 }
 
 /// Returns the topics that an attempt has not created, each with the reason.
@@ -197,6 +190,7 @@ mod tests {
 
     use super::*;
     use crate::testing::{allowing, context};
+    use crate::text::wire;
 
     fn topics(count: usize) -> Vec<TopicInfo> {
         (0..count)
@@ -259,7 +253,7 @@ mod tests {
     fn sees_no_failure_when_topic_exists_already() {
         let result = |code: ErrorCode| {
             CreatableTopicResult::default()
-                .with_name(TopicName(wire(code.name())))
+                .with_name(wire(code.name()).into())
                 .with_error_code(code.0)
                 .with_error_message(Some(wire("Why")))
         };

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
+use ottla_client::new_topic;
 use ottla_membership::{controller::ActiveController, producer::Producer};
 use ottla_net::{blocking::block_in_place, peer::PeerOptions};
 use ottla_replica_manager::{LongPoll, ReadAs, Replica, ReplicaManager};
@@ -36,8 +36,8 @@ const READ_BYTES: usize = 64 << 10;
 /// Upper bound for the bytes of a Produce request beside its batch.
 const REQUEST_OVERHEAD: usize = 1 << 10;
 
-/// Longest wait in milliseconds for the in-sync replicas or the controller. Afterwards the attempt fails.
-const TIMEOUT_MS: u16 = 15_000;
+/// Longest wait for records from remote storage. Afterwards the attempt fails.
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Writes the dead letters of all share partitions that this broker leads.
 pub struct DeadLetters {
@@ -52,7 +52,7 @@ impl DeadLetters {
     /// another broker opens a connection.
     #[must_use]
     pub fn new(replicas: Arc<ReplicaManager>, peers: PeerOptions, clock: Arc<dyn Clock>) -> Self {
-        let producer = Producer::new(replicas.clone(), peers);
+        let producer = Producer::new(replicas.clone(), peers, &replicas.config().listeners.to_brokers);
         Self { replicas, controller: OnceLock::new(), producer, clock }
     }
 
@@ -90,7 +90,7 @@ impl DeadLetters {
             let _ = download.watch(source, &source.view(), false);
             let built = block_in_place(|| fill(LetterBatch::new(sender, letters, limits), source));
             let Some(built) = built.map_err(failed)? else {
-                if !download.until(Instant::now() + Duration::from_millis(TIMEOUT_MS.into())).await {
+                if !download.until(Instant::now() + DOWNLOAD_TIMEOUT).await {
                     return Err(failed("remote storage does not send the records. Check the bucket".into()));
                 }
                 continue;
@@ -98,7 +98,8 @@ impl DeadLetters {
             if built.letters == 0 {
                 return Ok(built.end);
             }
-            let error = self.produce(&target, &built.bytes).await.map_err(failed)?;
+            let written = self.producer.write(target.id, target.leader, built.bytes.clone()).await;
+            let error = written.map_err(|error| failed(error.to_string()))?;
             // Compression by the leader can enlarge a batch, and the leader can have other defaults.
             match (error, limits.below(&built)) {
                 (ErrorCode::NONE, _) => return Ok(built.end),
@@ -120,18 +121,10 @@ impl DeadLetters {
             self.controller.get().filter(|_| self.replicas.config().share.creates_dead_letter_topics);
         let controller =
             controller.ok_or_else(|| format!("the topic does not exist. {}", target::how_to_create()))?;
-        let request = target::creation(topic).with_timeout_ms(TIMEOUT_MS.into());
-        let answer = controller.send(request).await;
+        let created = controller.create_topic(new_topic(topic, -1, -1, target::CONFIGS)).await;
         // Another broker may have created the topic, so the answer only explains a missing one.
         find()?.ok_or_else(|| {
-            let reason = match answer.map(|response| response.topics.into_iter().next()) {
-                Ok(Some(result)) => match result.error_message.as_deref() {
-                    Some(text) if !text.is_empty() => text.to_owned(),
-                    _ => ErrorCode(result.error_code).to_string(),
-                },
-                Ok(None) => ErrorCode::UNKNOWN_SERVER_ERROR.to_string(),
-                Err(error) => error.to_string(),
-            };
+            let reason = created.map_or_else(|error| error.to_string(), |_| "it is not visible yet".into());
             format!("the controller has not created the topic ({reason}). {}", target::how_to_create())
         })
     }
@@ -141,13 +134,6 @@ impl DeadLetters {
         let topic = target.config.max_message_bytes.min(target.config.segment_bytes as usize);
         let single = topic.min(request.saturating_sub(REQUEST_OVERHEAD));
         Limits { several: single.min(MAX_BATCH_BYTES), single }
-    }
-
-    /// Appends a batch with acks=all. Returns the leader's answer, or the reason why there is none.
-    async fn produce(&self, target: &Target, batch: &Bytes) -> Result<ErrorCode, String> {
-        let config = self.replicas.config();
-        let listener = config.listeners.to_brokers.as_str();
-        self.producer.write(target.id, target.leader, listener, batch, TIMEOUT_MS).await
     }
 }
 

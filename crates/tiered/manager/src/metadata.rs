@@ -31,7 +31,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// Longest wait in ms for the in-sync replicas, for retries, or for the catalog. Afterwards a write fails.
+/// Longest wait in ms for retries or for the catalog. Afterwards a write fails.
 const TIMEOUT_MS: u16 = 15_000;
 
 /// Pause before a change is sent again.
@@ -136,7 +136,7 @@ impl MetadataLog {
         clock: Arc<dyn Clock>,
     ) -> Self {
         Self {
-            producer: Producer::new(replicas.clone(), peers.clone()),
+            producer: Producer::new(replicas.clone(), peers.clone(), &listener),
             replicas,
             listener,
             peers,
@@ -263,7 +263,7 @@ impl MetadataLog {
             }
             batch.build()
         };
-        match self.producer.write(home, leader, &self.listener, &batch, TIMEOUT_MS).await? {
+        match self.producer.write(home, leader, batch).await.map_err(|error| error.to_string())? {
             ErrorCode::NONE => Ok(()),
             error => Err(explain(leader, home.partition, error)),
         }

@@ -46,6 +46,14 @@ impl From<Error> for Exception {
             Error::Malformed { reason, .. } => {
                 Self::new("org.apache.kafka.common.protocol.types.SchemaException", reason)
             }
+            Error::NoListener { .. } => Self::from_code(code, None),
+            Error::Corrupt { at, reason } => {
+                Self::from_code(code, Some(&format!("Record batch for partition {at} is invalid: {reason}")))
+            }
+            Error::NoOffset { partitions } => Self::new(
+                "org.apache.kafka.clients.consumer.NoOffsetForPartitionException",
+                format!("Undefined offset with no reset policy for partitions: {partitions:?}"),
+            ),
             Error::NoConsumerGroup { group, protocol } => {
                 Self::illegal_argument(format!("GroupId {group} is not a consumer group ({protocol})."))
             }

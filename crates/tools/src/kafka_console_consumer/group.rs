@@ -83,21 +83,21 @@ impl Run<'_> {
         let Some(member) = &self.member else { return Ok(()) };
         let committed = self.client.committed(member.group()).await?;
         let known = |at: &TopicPartition| {
-            let position = self.fetcher.positions().get(at).copied();
+            let position = self.consumer.positions().get(at).copied();
             let offset =
                 position.or_else(|| committed.get(at).copied().flatten().map(|found| found.offset))?;
             Some((at.clone(), offset))
         };
         let mut offsets: BTreeMap<_, _> = partitions.iter().filter_map(known).collect_tree();
         let without: Vec<_> = partitions.into_iter().filter(|at| !offsets.contains_key(at)).collect();
-        offsets.extend(self.fetcher.reset(&without).await?);
-        self.fetcher.clear();
-        let added = self.fetcher.add(offsets).await;
+        offsets.extend(self.consumer.reset(&without).await?);
+        self.consumer.clear();
+        let added = self.consumer.add(offsets).await;
         if added.is_err() {
             // Partitions without leaders are not fetched. The next heartbeat finds that they are missing.
-            self.fetcher.clear();
+            self.consumer.clear();
         }
-        added
+        Ok(added?)
     }
 
     /// Tells the coordinator that this consumer is alive, and follows a rebalance. After a retriable error,
@@ -111,13 +111,13 @@ impl Run<'_> {
                         return Ok(());
                     }
                     self.commit().await;
-                    self.fetcher.clear();
+                    self.consumer.clear();
                     self.must_join = true;
                 }
                 later(self.assign().await)?;
             }
             Some(Membership::Modern(member)) => {
-                let beat = soon(member.heartbeat(self.fetcher.positions())).await?;
+                let beat = soon(member.heartbeat(self.consumer.positions())).await?;
                 if let Some(beat) = beat {
                     later(self.reconcile(beat).await)?;
                 }
@@ -130,9 +130,9 @@ impl Run<'_> {
     /// Follows the coordinator's assignment. The next heartbeat confirms a change at once.
     async fn reconcile(&mut self, beat: Beat) -> Result<(), Exception> {
         match beat {
-            Beat::Fenced => self.fetcher.clear(),
+            Beat::Fenced => self.consumer.clear(),
             Beat::Assigned { partitions, interval } => {
-                if partitions.iter().eq(self.fetcher.positions().keys()) {
+                if partitions.iter().eq(self.consumer.positions().keys()) {
                     self.next_heartbeat = Instant::now() + interval;
                     return Ok(());
                 }
@@ -147,7 +147,7 @@ impl Run<'_> {
 
     /// Commits the offsets of all partitions. A failed commit is repeated by the next one.
     pub(super) async fn commit(&self) {
-        let offsets = self.fetcher.positions();
+        let offsets = self.consumer.positions();
         if self.commit.is_none() || offsets.is_empty() {
             return;
         }

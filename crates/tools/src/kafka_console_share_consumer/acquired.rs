@@ -2,17 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use ottla_client::{Error, FetchedRecord, read_records};
 use ottla_codec::messages::{
     share_acknowledge_request::{AcknowledgePartition, AcknowledgementBatch},
     share_fetch_response::{AcquiredRecords, PartitionData},
 };
-use ottla_records::{BatchError, batches_lenient};
 use ottla_types::{SharedSort as _, TopicPartition};
 
-use crate::{
-    console_consumers::{Consumed, corrupt},
-    exception::Exception,
-};
+use crate::{console_consumers::Consumed, exception::Exception};
 
 /// The outcome of an offset, with its number in ShareAcknowledge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,29 +48,24 @@ impl Outcomes {
         mut each: impl FnMut(&Consumed<'_>) -> Result<Outcome, Exception>,
     ) -> Result<(), Exception> {
         for (at, partition) in partitions {
-            let corrupt = |fault: BatchError| corrupt(at, &fault);
             let mut open = partition.acquired_records.clone();
             open.shared_sort_by_key(|range| std::cmp::Reverse(range.first_offset));
-            for batch in batches_lenient(partition.records.clone()) {
-                let batch = batch.map_err(corrupt)?;
-                batch.verify_crc().map_err(corrupt)?;
-                if batch.header.is_control() {
-                    continue;
-                }
-                let timestamp_type = batch.header.timestamp_type();
-                let mut records = batch.records().map_err(corrupt)?;
-                while let Some(record) = records.try_next().map_err(corrupt)? {
-                    let offset = record.offset;
-                    self.add_gaps(at.partition, &mut open, offset);
-                    let Some(range) = open.last_mut().filter(|range| range.first_offset == offset) else {
-                        continue;
-                    };
+            let mut decided = Ok(());
+            let mut decide = |FetchedRecord { record, batch, .. }: FetchedRecord<'_>| {
+                let offset = record.offset;
+                self.add_gaps(at.partition, &mut open, offset);
+                if let Some(range) = open.last_mut().filter(|range| range.first_offset == offset) {
                     range.first_offset += 1;
                     let delivery_count = Some(range.delivery_count);
-                    let outcome = each(&Consumed { at, record, timestamp_type, delivery_count })?;
-                    self.add(at.partition, offset, offset, outcome);
+                    let timestamp_type = batch.header.timestamp_type();
+                    let outcome = each(&Consumed { at, record, timestamp_type, delivery_count });
+                    decided = outcome.map(|outcome| self.add(at.partition, offset, offset, outcome));
                 }
-            }
+                decided.is_ok()
+            };
+            read_records(partition.records.clone(), &[], &mut (0..i64::MAX), &mut decide)
+                .map_err(|reason| Error::Corrupt { at: at.clone(), reason })?;
+            decided?;
             self.add_gaps(at.partition, &mut open, i64::MAX);
         }
         Ok(())

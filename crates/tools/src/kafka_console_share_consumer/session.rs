@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ottla_client::Error;
 use ottla_codec::messages::{
     ShareAcknowledgeRequest, ShareFetchRequest,
     share_acknowledge_request::AcknowledgeTopic,
@@ -185,5 +186,5 @@ fn following(epoch: i32) -> i32 {
 }
 
 fn check(code: i16, message: Option<&str>) -> Result<(), Exception> {
-    Exception::check(code, message).map_err(Exception::retriable_as_in_java)
+    Ok(Error::check(code, message).map_err(Error::retriable_if_temporary)?)
 }

@@ -2,19 +2,14 @@
 
 use ottla_codec::messages::{
     create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic},
-    create_topics_request::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig},
+    create_topics_request::{CreatableReplicaAssignment, CreatableTopic},
 };
 use ottla_config::validate_topic_override;
 use ottla_types::{ErrorCode, NodeId};
 
 use super::{ensure_found, selected};
 use crate::{
-    admin::{text, topic_name},
-    client::Client,
-    console::Console,
-    exception::Exception,
-    java,
-    options::Given,
+    admin::topic_name, client::Client, console::Console, exception::Exception, java, options::Given,
 };
 
 /// Milliseconds that the controller may take for a change.
@@ -58,15 +53,9 @@ fn new_topic(given: &Given, name: &str) -> Result<CreatableTopic, Exception> {
         let brokers = brokers.into_iter().map(Into::into).collect();
         CreatableReplicaAssignment::default().with_partition_index(index).with_broker_ids(brokers)
     });
-    let configs = configs.into_iter().map(|(key, value)| {
-        CreatableTopicConfig::default().with_name(text(&key)).with_value(Some(text(&value)))
-    });
-    Ok(CreatableTopic::default()
-        .with_name(topic_name(name))
-        .with_num_partitions(partitions.unwrap_or(-1))
-        .with_replication_factor(factor.and_then(|factor| i16::try_from(factor).ok()).unwrap_or(-1))
-        .with_assignments(assignments.collect())
-        .with_configs(configs.collect()))
+    let factor = factor.and_then(|factor| i16::try_from(factor).ok()).unwrap_or(-1);
+    let topic = ottla_client::new_topic(name, partitions.unwrap_or(-1), factor, &configs);
+    Ok(topic.with_assignments(assignments.collect()))
 }
 
 /// Parses the values of `--config`. The last value of a key counts.

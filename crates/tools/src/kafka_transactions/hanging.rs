@@ -2,12 +2,12 @@
 //!
 //! Such a transaction stops consumers that read only committed records.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use ottla_codec::messages::describe_producers_response::ProducerState;
+use ottla_client::{OpenTransaction, is_overdue};
 use ottla_types::{ErrorCode, TopicPartition};
 
-use super::{now, number, partitions, refused};
+use super::{now, number, refused};
 use crate::{
     admin::TransactionFilter,
     client::Client,
@@ -21,8 +21,6 @@ use crate::{
 const MINUTE: i64 = 60_000;
 /// Maximum number of partitions in one request.
 const BATCH: usize = 500;
-
-type Open = (TopicPartition, ProducerState);
 
 pub(super) async fn find(client: &Client, call: &Call, console: &mut Console) -> Result<(), Exit> {
     let broker = number(call, "broker-id")?;
@@ -41,7 +39,7 @@ pub(super) async fn find(client: &Client, call: &Call, console: &mut Console) ->
         (Some(topic), Some(partition)) => vec![TopicPartition::new(topic, partition)],
         _ => replicas(client, topic, broker).await?,
     };
-    let mut open: Vec<Open> = Vec::new();
+    let mut open: Vec<OpenTransaction> = Vec::new();
     for some in searched.chunks(BATCH) {
         let found = client.producers(some, broker).await.map_err(|exception| {
             let broker = broker.map_or_else(|| "Optional.empty".to_owned(), |id| format!("Optional[{id}]"));
@@ -51,9 +49,7 @@ pub(super) async fn find(client: &Client, call: &Call, console: &mut Console) ->
         })?;
         let producers =
             found.into_iter().flat_map(|(at, all)| all.into_iter().map(move |one| (at.clone(), one)));
-        open.extend(producers.filter(|(_, producer)| {
-            producer.current_txn_start_offset >= 0 && now() - producer.last_timestamp > timeout
-        }));
+        open.extend(producers.filter(|(_, producer)| is_overdue(producer, now(), timeout)));
     }
     print(&hanging(client, open).await?, console);
     Ok(())
@@ -80,7 +76,7 @@ async fn replicas(
 }
 
 /// Returns the open transactions whose coordinator does not know that it must end them.
-async fn hanging(client: &Client, open: Vec<Open>) -> Result<Vec<Open>, Exit> {
+async fn hanging(client: &Client, mut open: Vec<OpenTransaction>) -> Result<Vec<OpenTransaction>, Exit> {
     if open.is_empty() {
         return Ok(open);
     }
@@ -91,22 +87,12 @@ async fn hanging(client: &Client, open: Vec<Open>) -> Result<Vec<Open>, Exit> {
     let listed = client.transactions(&filter).await.map_err(|exception| {
         refused(&format!("Failed to list transactions for {count} producers"), exception)
     })?;
-    let mut known: BTreeMap<i64, Vec<TopicPartition>> = BTreeMap::new();
-    for (_, listing) in &listed {
-        match client.transaction(listing.transactional_id.as_str()).await {
-            Ok((_, state)) => drop(known.insert(listing.producer_id.0, partitions(&state))),
-            Err(exception) if exception.code() == ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => {}
-            Err(exception) => {
-                let text = format!("Failed to describe {} transactions", listed.len());
-                return Err(refused(&text, exception));
-            }
-        }
-    }
-    let ends = |(at, producer): &Open| known.get(&producer.producer_id.0).is_some_and(|all| all.contains(at));
-    Ok(open.into_iter().filter(|transaction| !ends(transaction)).collect())
+    let found = client.retain_hanging(&mut open, listed.iter().map(|(_, listing)| listing).collect()).await;
+    found.map_err(|error| refused(&format!("Failed to describe {} transactions", listed.len()), error))?;
+    Ok(open)
 }
 
-fn print(transactions: &[Open], console: &mut Console) {
+fn print(transactions: &[OpenTransaction], console: &mut Console) {
     let head = [
         "Topic",
         "Partition",

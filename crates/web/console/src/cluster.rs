@@ -117,12 +117,8 @@ pub(crate) async fn leaders_of(client: &Client, partitions: &[TopicPartition]) -
 
 /// Asks the leaders for offsets. Omits partitions without an answer.
 pub(crate) async fn offsets(client: &Client, leaders: &Leaders, spec: Spec) -> BTreeMap<TopicPartition, i64> {
-    let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
-    for (at, leader) in leaders.iter().filter(|(_, leader)| **leader >= 0) {
-        by_leader.entry(*leader).or_default().push(at.clone());
-    }
-    let asked = by_leader.iter().map(|(leader, partitions)| client.offsets_at(*leader, partitions, spec));
-    join_all(asked).await.into_iter().flatten().flatten().collect_tree()
+    let offsets = client.offsets_at(Vec::from_iter(leaders.clone()), spec).await;
+    offsets.into_iter().filter_map(|(at, offset)| Some((at, offset.ok()?))).collect_tree()
 }
 
 /// Returns the offsets that each partition has. Omits partitions without an answer.

@@ -3,12 +3,14 @@
 use std::ops::RangeInclusive;
 
 use futures::{FutureExt, TryFutureExt, future::BoxFuture};
+use ottla_client::Error;
 use ottla_codec::{
     ErrorCodes, Request,
     messages::{
         AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionResponse,
         AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest,
         BrokerRegistrationRequest, ControllerRegistrationRequest, CreateTopicsRequest,
+        create_topics_request::CreatableTopic,
     },
 };
 use ottla_controller_core::Controller;
@@ -19,6 +21,9 @@ use ottla_types::ErrorCode;
 
 use super::{ActiveController, Channel, Question};
 use crate::quorum::{Quorum, submit};
+
+/// Milliseconds that the controller may take to create a topic. Then the request fails.
+const CREATION_MS: i32 = 15_000;
 
 /// A request that this node sends for itself.
 pub trait OwnRequest:
@@ -55,6 +60,22 @@ own_requests! {
 }
 
 impl ActiveController {
+    /// Creates a topic that this node needs, with the node's permissions. Returns false if the topic exists.
+    ///
+    /// # Errors
+    /// The controller's refusal, or an error of [`send`](Self::send).
+    pub fn create_topic(&self, topic: CreatableTopic) -> BoxFuture<'static, Result<bool, Error>> {
+        let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(CREATION_MS);
+        Box::pin(self.send(request).map(|answer| {
+            let result = answer.and_then(|mut it| it.topics.pop().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR));
+            let result = result.map_err(|code| Error::from_code(code, None))?;
+            match ErrorCode(result.error_code) {
+                ErrorCode::TOPIC_ALREADY_EXISTS => Ok(false),
+                code => Error::check(code.0, result.error_message.as_deref()).map(|()| true),
+            }
+        }))
+    }
+
     /// Sends a request of this node itself.
     ///
     /// # Errors

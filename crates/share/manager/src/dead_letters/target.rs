@@ -2,19 +2,14 @@
 
 use std::sync::Arc;
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        CreateTopicsRequest, TopicName,
-        create_topics_request::{CreatableTopic, CreatableTopicConfig},
-    },
-};
 use ottla_config::{BrokerConfig, TopicConfig};
 use ottla_metadata::Image;
 use ottla_types::{ErrorCode, NO_LEADER, NodeId, TopicPartitionId};
 
 /// The topic config that allows dead letters.
 const ENABLE: &str = "errors.deadletterqueue.group.enable";
+/// Kafka's settings for a new dead-letter topic.
+pub(super) const CONFIGS: &[(&str, &str)] = &[(ENABLE, "true"), ("message.timestamp.type", "CreateTime")];
 
 /// A partition of a dead-letter topic.
 #[derive(Debug)]
@@ -83,21 +78,6 @@ fn check_name(name: &str, prefix: &str) -> Result<(), String> {
 /// Returns the remedy for a missing topic.
 pub(super) fn how_to_create() -> String {
     format!("Create the topic with {ENABLE}=true")
-}
-
-/// Returns the request that creates a dead-letter topic with Kafka's settings.
-pub(super) fn creation(name: &str) -> CreateTopicsRequest {
-    let configs = [(ENABLE, "true"), ("message.timestamp.type", "CreateTime")].map(|(key, value)| {
-        CreatableTopicConfig::default()
-            .with_name(StrBytes::from_static_str(key))
-            .with_value(Some(StrBytes::from_static_str(value)))
-    });
-    let topic = CreatableTopic::default()
-        .with_name(TopicName(StrBytes::from_string(name.to_owned())))
-        .with_num_partitions(-1)
-        .with_replication_factor(-1)
-        .with_configs(configs.into());
-    CreateTopicsRequest::default().with_topics(vec![topic])
 }
 
 #[cfg(test)]

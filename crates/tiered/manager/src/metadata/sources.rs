@@ -2,22 +2,15 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        BrokerId, FetchRequest, ListOffsetsRequest, TopicName,
-        fetch_request::{FetchPartition, FetchTopic},
-        fetch_response::PartitionData,
-        list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
-    },
-};
-use ottla_net::{
-    blocking::block_in_place,
-    peer::{Connections, Peer},
-};
+use ottla_client::{Client, Error, FetchOptions, PeerOptions, Spec};
+use ottla_codec::messages::fetch_response::PartitionData;
+use ottla_membership::broker_client;
+use ottla_net::blocking::block_in_place;
 use ottla_records::{Batch, batches_lenient};
 use ottla_replica_manager::{FetchPosition, LongPoll, ReadAs, ReadRequest, Replica};
-use ottla_types::{ErrorCode, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId};
+use ottla_types::{
+    ErrorCode, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId, TopicPartition, TopicPartitionId,
+};
 use tokio::time::Instant;
 
 use super::{MetadataLog, Position, explain};
@@ -33,12 +26,6 @@ const PARTITION_BYTES: i32 = 256 << 10;
 
 /// Maximum bytes of one Fetch response. The next one brings the rest.
 const RESPONSE_BYTES: i32 = 4 << 20;
-
-/// The first version of Fetch that names topics by id.
-const FETCH_VERSION: i16 = 13;
-
-/// Timestamp that requests the first offset of a log.
-const EARLIEST: i64 = -2;
 
 /// A partition to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,13 +57,14 @@ pub(super) struct Source<'a> {
     log: &'a MetadataLog,
     topic: TopicId,
     leader: NodeId,
-    /// A connection for these reads only, because they wait.
-    connections: Connections<NodeId>,
+    /// A client for these reads only, because they wait.
+    client: Client,
 }
 
 impl<'a> Source<'a> {
     pub(super) fn new(log: &'a MetadataLog, topic: TopicId, leader: NodeId) -> Self {
-        Self { log, topic, leader, connections: Connections::new(log.peers.clone(), 0) }
+        let peers = PeerOptions { request_timeout: TIMEOUT, ..log.peers.clone() };
+        Self { log, topic, leader, client: broker_client(log.replicas.clone(), peers, &log.listener) }
     }
 
     /// Reads partitions. If the caller `may_wait`, waits for records or errors.
@@ -92,7 +80,7 @@ impl<'a> Source<'a> {
         if self.leader == self.log.replicas.node() {
             Ok(self.read_here(wanted, wait_ms).await)
         } else {
-            self.fetch(wanted, wait_ms).await
+            self.fetch(wanted, wait_ms.into()).await.map_err(|error| error.to_string())
         }
     }
 
@@ -122,32 +110,40 @@ impl<'a> Source<'a> {
         reads
     }
 
-    async fn fetch(&self, wanted: &[Wanted], wait_ms: u16) -> Result<Vec<(Wanted, Read)>, String> {
+    async fn fetch(&self, wanted: &[Wanted], wait_ms: i32) -> Result<Vec<(Wanted, Read)>, Error> {
         let leader = self.leader;
-        let listener = &self.log.listener;
-        let peer = self.connections.to_broker(&self.log.replicas.image(), leader, listener);
-        let peer = peer.ok_or_else(|| format!("broker {leader} has no listener {listener}. Add it"))?;
-        let request = fetch_request(self.topic, wanted, wait_ms);
-        let answer =
-            peer.ask_within::<FetchRequest>(TIMEOUT, FETCH_VERSION..=FETCH_VERSION, |_| request).await;
-        let (_, response) =
-            answer.map_err(|error| format!("broker {leader} did not answer ({error}). Check that broker"))?;
-        let missing = match ErrorCode(response.error_code) {
-            ErrorCode::NONE => ErrorCode::UNKNOWN_SERVER_ERROR,
-            error => error,
+        let position = |one: &Wanted| ottla_client::Position {
+            at: TopicPartition::new(REMOTE_METADATA_TOPIC, one.index),
+            offset: one.from.next,
+            last_epoch: one.from.epoch,
+            topic_id: Some(self.topic),
         };
-        let topics = response.responses.into_iter().filter(|topic| topic.topic_id == self.topic.0);
-        let mut answers: HashMap<i32, PartitionData> =
-            topics.flat_map(|topic| topic.partitions).map(|one| (one.partition_index, one)).collect();
+        let from = wanted.iter().map(position).collect();
+        let options = FetchOptions {
+            wait_ms,
+            max_bytes: RESPONSE_BYTES,
+            partition_bytes: PARTITION_BYTES,
+            is_committed: false,
+        };
+        let answers = self.client.fetch(leader, from, options).await?;
+        let mut answers: HashMap<_, _> = answers.into_iter().map(|(at, data)| (at.partition, data)).collect();
         let mut reads = Vec::new();
         for &one in wanted {
-            let read = match answers.remove(&one.index).ok_or(missing).and_then(fetched) {
-                Err(ErrorCode::OFFSET_OUT_OF_RANGE) => log_start(&peer, one.index).await.map(Read::Restart),
+            let answer = answers.remove(&one.index).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR);
+            let read = match answer.and_then(fetched) {
+                Err(ErrorCode::OFFSET_OUT_OF_RANGE) => self.log_start(one.index).await.map(Read::Restart),
                 read => read,
             };
             reads.push((one, read.unwrap_or_else(|error| Read::Failed(explain(leader, one.index, error)))));
         }
         Ok(reads)
+    }
+
+    /// Requests the first offset of a partition. Kafka's Fetch does not name it after an error.
+    async fn log_start(&self, index: i32) -> Result<Offset, ErrorCode> {
+        let at = TopicPartition::new(REMOTE_METADATA_TOPIC, index);
+        let start = self.client.offsets_at(vec![(at.clone(), self.leader)], Spec::EARLIEST).await[&at]?;
+        if start >= 0 { Ok(start) } else { Err(ErrorCode::UNKNOWN_SERVER_ERROR) }
     }
 }
 
@@ -187,21 +183,6 @@ fn read_replica(replica: &Arc<Replica>, from: Position, high_watermark: Offset) 
     Ok(Read::Batches { batches, high_watermark })
 }
 
-fn fetch_request(topic: TopicId, wanted: &[Wanted], wait_ms: u16) -> FetchRequest {
-    let partitions = wanted.iter().map(|Wanted { index, from }| {
-        FetchPartition::default()
-            .with_partition(*index)
-            .with_fetch_offset(from.next)
-            .with_last_fetched_epoch(from.epoch)
-            .with_partition_max_bytes(PARTITION_BYTES)
-    });
-    FetchRequest::default()
-        .with_max_wait_ms(wait_ms.into())
-        .with_min_bytes(1)
-        .with_max_bytes(RESPONSE_BYTES)
-        .with_topics(vec![FetchTopic::default().with_topic_id(topic.0).with_partitions(partitions.collect())])
-}
-
 fn fetched(answer: PartitionData) -> Result<Read, ErrorCode> {
     if answer.error_code != 0 {
         return Err(ErrorCode(answer.error_code));
@@ -215,20 +196,4 @@ fn fetched(answer: PartitionData) -> Result<Read, ErrorCode> {
     let batches = batches_lenient(answer.records.unwrap_or_default()).collect::<Result<_, _>>();
     let batches = batches.map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
     Ok(Read::Batches { batches, high_watermark: answer.high_watermark })
-}
-
-/// Requests the first offset of a partition. Kafka's Fetch does not name it after an error.
-async fn log_start(peer: &Peer, index: i32) -> Result<Offset, ErrorCode> {
-    let partition = ListOffsetsPartition::default().with_partition_index(index).with_timestamp(EARLIEST);
-    let topic = ListOffsetsTopic::default()
-        .with_name(TopicName(StrBytes::from_static_str(REMOTE_METADATA_TOPIC)))
-        .with_partitions(vec![partition]);
-    let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
-    let answer = peer.ask::<ListOffsetsRequest>(1..=7, |_| request).await;
-    let (_, response) = answer.map_err(|_| ErrorCode::REQUEST_TIMED_OUT)?;
-    match response.topics.first().and_then(|topic| topic.partitions.first()) {
-        Some(one) if one.error_code != 0 => Err(ErrorCode(one.error_code)),
-        Some(one) if one.offset >= 0 => Ok(one.offset),
-        _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
-    }
 }

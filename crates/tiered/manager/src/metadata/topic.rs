@@ -2,20 +2,15 @@
 
 use std::time::Duration;
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        CreateTopicsRequest, TopicName,
-        create_topics_request::{CreatableTopic, CreatableTopicConfig},
-    },
-};
+use ottla_client::new_topic;
+use ottla_codec::messages::create_topics_request::CreatableTopic;
 use ottla_config::BrokerConfig;
 use ottla_membership::controller::ActiveController;
-use ottla_types::{ErrorCode, REMOTE_METADATA_TOPIC, WarnEachMinute};
+use ottla_types::{REMOTE_METADATA_TOPIC, WarnEachMinute};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::{MetadataLog, TIMEOUT_MS};
+use super::MetadataLog;
 
 /// Pause after a request to create the topic.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -36,7 +31,11 @@ impl MetadataLog {
                 continue;
             }
             let topic = creation(&self.replicas.config(), image.brokers.len());
-            if let Err(reason) = create(controller, topic).await
+            let replicas = topic.replication_factor;
+            let created = controller.create_topic(topic).await;
+            if created == Ok(true) {
+                info!("Created {REMOTE_METADATA_TOPIC} with the replication factor {replicas}");
+            } else if let Err(reason) = created
                 && trouble.warns(self.clock.ticks())
             {
                 warn!(
@@ -51,21 +50,6 @@ impl MetadataLog {
     }
 }
 
-async fn create(controller: &ActiveController, topic: CreatableTopic) -> Result<(), String> {
-    let replicas = topic.replication_factor;
-    let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS.into());
-    let response = controller.send(request).await.map_err(|error| error.to_string())?;
-    let result = response.topics.first().ok_or("the controller's answer is empty")?;
-    match ErrorCode(result.error_code) {
-        ErrorCode::NONE => info!("Created {REMOTE_METADATA_TOPIC} with the replication factor {replicas}"),
-        ErrorCode::TOPIC_ALREADY_EXISTS => {}
-        error => {
-            return Err(format!("{error} ({})", result.error_message.as_deref().unwrap_or("no message")));
-        }
-    }
-    Ok(())
-}
-
 /// Returns the topic with Kafka's settings, for a cluster with this number of registered brokers.
 fn creation(config: &BrokerConfig, brokers: usize) -> CreatableTopic {
     let remote = &config.remote;
@@ -78,16 +62,7 @@ fn creation(config: &BrokerConfig, brokers: usize) -> CreatableTopic {
         ("remote.storage.enable", "false".to_owned()),
         ("retention.ms", remote.metadata_retention_ms.to_string()),
     ];
-    let configs = configs.map(|(key, value)| {
-        CreatableTopicConfig::default()
-            .with_name(StrBytes::from_static_str(key))
-            .with_value(Some(StrBytes::from_string(value)))
-    });
-    CreatableTopic::default()
-        .with_name(TopicName(StrBytes::from_static_str(REMOTE_METADATA_TOPIC)))
-        .with_num_partitions(remote.metadata_partitions)
-        .with_replication_factor(replicas)
-        .with_configs(configs.into())
+    new_topic(REMOTE_METADATA_TOPIC, remote.metadata_partitions, replicas, &configs)
 }
 
 /// Returns Kafka's three replicas, or fewer for a smaller cluster. The brokers alone do not show the

@@ -1,11 +1,8 @@
 //! Writes a new record, or a dead letter's record again.
 
 use maud::html;
-use ottla_client::{Error, To, partition_of, topic_name};
-use ottla_codec::messages::{
-    ProduceRequest,
-    produce_request::{PartitionProduceData, TopicProduceData},
-};
+use ottla_balancer_manager::CALL_TIMEOUT;
+use ottla_client::{ProduceOptions, partition_of};
 use ottla_records::{BatchBuilder, Header};
 use ottla_types::TopicPartition;
 
@@ -135,19 +132,8 @@ async fn send(visit: &Visit, name: &str, partition: Option<i32>, record: &Record
         record.headers.iter().map(|(key, value)| Header { key, value: value.as_deref() }).collect();
     let mut batch = BatchBuilder::new(0);
     batch.append(visit.now(), record.key.as_deref(), record.value.as_deref(), &headers);
-    let data = PartitionProduceData::default().with_index(index).with_records(Some(batch.build()));
-    let topic = TopicProduceData::default().with_name(topic_name(name)).with_partition_data(vec![data]);
-    let request = |_| {
-        ProduceRequest::default()
-            .with_acks(-1)
-            .with_timeout_ms(TIMEOUT_MS)
-            .with_topic_data(vec![topic.clone()])
-    };
+    let at = TopicPartition::new(name, index);
+    let options = ProduceOptions { acks_all: true, timeout_ms: TIMEOUT_MS, topic_id: None };
     // A second attempt could write the record twice.
-    let (_, answer) = visit
-        .client()
-        .once("produce", To::Node(leader), ottla_balancer_manager::CALL_TIMEOUT, request)
-        .await?;
-    let mut results = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
-    Ok(results.try_for_each(|one| Error::check(one.error_code, one.error_message.as_deref()))?)
+    Ok(visit.client().produce(leader, &at, batch.build(), options, CALL_TIMEOUT).await?)
 }

@@ -1,13 +1,8 @@
 //! Creates, grows, purges and deletes topics.
 
 use maud::html;
-use ottla_client::{Error, Spec, To, by_topic, text, topic_name};
-use ottla_codec::messages::{
-    DeleteRecordsRequest,
-    create_partitions_request::CreatePartitionsTopic,
-    create_topics_request::{CreatableTopic, CreatableTopicConfig},
-    delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic},
-};
+use ottla_client::{Error, Spec, new_topic, topic_name};
+use ottla_codec::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_types::ErrorCode;
 use serde_json::json;
 
@@ -55,19 +50,15 @@ pub(crate) async fn create(visit: &Visit) -> Result<Reply> {
     };
     change
         .offer(visit, async {
-            let setting = |line: &&str| {
+            let mut configs = Vec::new();
+            for line in &settings {
                 let (key, value) = line
                     .split_once('=')
                     .ok_or_else(|| Fault::invalid(format!("Write {line} as key=value.")))?;
-                Ok(CreatableTopicConfig::default()
-                    .with_name(text(key.trim()))
-                    .with_value(Some(text(value.trim()))))
-            };
-            let topic = CreatableTopic::default()
-                .with_name(topic_name(name))
-                .with_num_partitions(visit.number("partitions")?.unwrap_or(-1))
-                .with_replication_factor(visit.number("replicas")?.unwrap_or(-1))
-                .with_configs(settings.iter().map(setting).collect::<Result<_>>()?);
+                configs.push((key.trim(), value.trim()));
+            }
+            let partitions = visit.number("partitions")?.unwrap_or(-1);
+            let topic = new_topic(name, partitions, visit.number("replicas")?.unwrap_or(-1), &configs);
             Ok(visit.client().create_topic(topic, TIMEOUT_MS).await?)
         })
         .await
@@ -132,33 +123,12 @@ pub(crate) async fn purge(visit: &Visit) -> Result<Reply> {
                     "{at} has no leader, so nothing was deleted. Start its brokers first."
                 )));
             }
-            for leader in std::collections::BTreeSet::from_iter(leaders.values()) {
-                let led = by_topic(leaders.iter().filter(|(_, id)| *id == leader).map(|(at, _)| at))
-                    .into_values()
-                    .flatten();
-                let all = |index| {
-                    DeleteRecordsPartition::default().with_partition_index(index).with_offset(Spec::LATEST.0)
-                };
-                let topic = DeleteRecordsTopic::default()
-                    .with_name(topic_name(name))
-                    .with_partitions(led.map(all).collect());
-                let request = |_| {
-                    DeleteRecordsRequest::default()
-                        .with_topics(vec![topic.clone()])
-                        .with_timeout_ms(TIMEOUT_MS)
-                };
-                let deleted = client.call("deleteRecords", To::Node(*leader), request, |_, answer| {
-                    answer.topics.iter().flat_map(|it| &it.partitions).try_for_each(|one| {
-                        let is_compacted = ErrorCode(one.error_code) == ErrorCode::POLICY_VIOLATION;
-                        Error::check(
-                            one.error_code,
-                            is_compacted.then_some("the topic needs delete in its cleanup.policy"),
-                        )
-                    })
-                });
-                deleted.await?;
+            match client.delete_records(leaders.keys().cloned().collect(), Spec::LATEST.0).await {
+                Err(Error::Code { code: code @ ErrorCode::POLICY_VIOLATION, .. }) => {
+                    Err(Error::from_code(code, Some("the topic needs delete in its cleanup.policy")).into())
+                }
+                deleted => Ok(deleted.map(drop)?),
             }
-            Ok(())
         })
         .await
 }

@@ -2,11 +2,9 @@
 
 use futures::future::join_all;
 use maud::{Markup, html};
-use ottla_client::{Abort, Client, text};
+use ottla_client::{Abort, Client, OpenTransaction, is_overdue, text, transaction_partitions};
 use ottla_codec::messages::{
-    ListTransactionsRequest, describe_producers_response::ProducerState,
-    describe_transactions_response::TransactionState,
-    list_transactions_response::TransactionState as Listing,
+    ListTransactionsRequest, list_transactions_response::TransactionState as Listing,
 };
 use ottla_report::part;
 use ottla_types::TopicPartition;
@@ -31,32 +29,21 @@ async fn open(client: &Client) -> Result<Answers<Vec<Listing>>> {
         .await
 }
 
-fn partitions(state: &TransactionState) -> impl Iterator<Item = TopicPartition> {
-    state
-        .topics
-        .iter()
-        .flat_map(|it| it.partitions.iter().map(|index| TopicPartition::new(it.topic.as_str(), *index)))
-}
-
-fn is_old(producer: &ProducerState, now: i64) -> bool {
-    producer.current_txn_start_offset >= 0 && now.saturating_sub(producer.last_timestamp) > HANGING_MS
-}
-
 /// Returns the old open transactions of a partition whose coordinators do not know them.
-async fn hanging(visit: &Visit, at: &TopicPartition) -> Result<Vec<ProducerState>> {
+async fn hanging(visit: &Visit, at: &TopicPartition) -> Result<Vec<OpenTransaction>> {
     let client = visit.client();
-    let mut old =
-        client.producers(std::slice::from_ref(at), None).await?.pop().map(|it| it.1).unwrap_or_default();
-    old.retain(|it| is_old(it, visit.now()));
+    let producers = client.producers(std::slice::from_ref(at), None).await?.into_iter().flat_map(|it| it.1);
+    let old = producers.filter(|it| is_overdue(it, visit.now(), HANGING_MS));
+    let mut old = old.map(|it| (at.clone(), it)).collect();
     // ACLs may hide a transactional id from the user, or from the node.
-    drop_known(client, at, &mut old).await?;
+    drop_known(client, &mut old).await?;
     // The node's error may name such an id.
-    drop_known(&visit.client_of_node(), at, &mut old).await.map_err(|_| Fault::busy(NO_ANSWER))?;
+    drop_known(&visit.client_of_node(), &mut old).await.map_err(|_| Fault::busy(NO_ANSWER))?;
     Ok(old)
 }
 
 /// Removes the producers whose coordinators know their transactions in a partition.
-async fn drop_known(client: &Client, at: &TopicPartition, old: &mut Vec<ProducerState>) -> Result<()> {
+async fn drop_known(client: &Client, old: &mut Vec<OpenTransaction>) -> Result<()> {
     if old.is_empty() {
         return Ok(());
     }
@@ -65,14 +52,7 @@ async fn drop_known(client: &Client, at: &TopicPartition, old: &mut Vec<Producer
     if listed.missing().next().is_some() {
         return Err(Fault::busy(NO_ANSWER));
     }
-    for listing in listed.all().flatten() {
-        if old.iter().any(|it| it.producer_id == listing.producer_id)
-            && partitions(&client.transaction(&listing.transactional_id).await?.1).any(|known| known == *at)
-        {
-            old.retain(|it| it.producer_id != listing.producer_id);
-        }
-    }
-    Ok(())
+    Ok(client.retain_hanging(old, listed.all().flatten().collect()).await?)
 }
 
 pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
@@ -92,7 +72,7 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
                 td { (html::badge(Tone::Plain, &state.transaction_state)) }
                 td.n { (duration(visit.now() - state.transaction_start_time_ms)) }
                 td.n { (duration(state.transaction_timeout_ms.into())) }
-                td.wide { (html::list(partitions(state))) }
+                td.wide { (html::list(transaction_partitions(state))) }
                 td { @if visit.may_change() { a href=(html::url("/transactions/abort", &[("id", id)])) aria-label={ "Abort " (id) } { "Abort" } } }
             }
         }
@@ -115,10 +95,10 @@ async fn all_hanging(visit: &Visit, undecided: Vec<TopicPartition>) -> Markup {
     // One request finds the few partitions that are worth a closer look.
     let producers =
         if undecided.is_empty() { Ok(Vec::new()) } else { visit.client().producers(&undecided, None).await };
-    let is_old = |it| is_old(it, visit.now());
+    let is_old = |it| is_overdue(it, visit.now(), HANGING_MS);
     let mut found = Vec::new();
     for (at, _) in producers.iter().flatten().filter(|(_, all)| all.iter().any(is_old)).take(ROWS) {
-        found.extend(hanging(visit, at).await.into_iter().flatten().map(|producer| (at, producer)));
+        found.extend(hanging(visit, at).await.into_iter().flatten());
     }
     html! {
         @if let Err(error) = &producers { p.hint { "The search for hanging transactions has failed. " (Fault::from(error.clone()).text) } }
@@ -173,8 +153,8 @@ pub(crate) async fn abort(visit: &Visit) -> Result<Reply> {
     change
         .offer(visit, async {
             let found =
-                hanging(visit, &at).await?.into_iter().find(|it| it.current_txn_start_offset == start);
-            let it = found.ok_or_else(|| {
+                hanging(visit, &at).await?.into_iter().find(|(_, it)| it.current_txn_start_offset == start);
+            let (_, it) = found.ok_or_else(|| {
                 Fault::missing("No transaction hangs at this offset. Look at the list again.")
             })?;
             let producer_id = it.producer_id.0;

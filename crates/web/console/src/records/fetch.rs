@@ -2,14 +2,10 @@
 
 use std::ops::Range;
 
-use ottla_client::{Aborted, Client, Error, To, topic_name};
-use ottla_codec::messages::{
-    FetchRequest,
-    fetch_request::{FetchPartition, FetchTopic},
-    fetch_response::PartitionData,
-};
-use ottla_records::{BatchError, RecordView, batches_lenient};
-use ottla_types::{ErrorCode, NodeId};
+use ottla_client::{Client, Error, FetchOptions, Position, read_records};
+use ottla_codec::messages::fetch_response::PartitionData;
+use ottla_records::{BatchError, RecordView};
+use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use crate::visit::{Fault, Result};
 
@@ -100,24 +96,9 @@ impl Source<'_> {
         is_committed: bool,
         wait_ms: i32,
     ) -> Result<PartitionData> {
-        let request = |_| {
-            let wanted = FetchPartition::default().with_partition(self.partition).with_fetch_offset(offset);
-            let topic = FetchTopic::default().with_topic(topic_name(self.topic));
-            FetchRequest::default()
-                .with_replica_id((-1).into())
-                .with_max_wait_ms(wait_ms)
-                .with_min_bytes(1)
-                .with_max_bytes(bytes)
-                .with_isolation_level(is_committed.into())
-                .with_session_epoch(-1)
-                .with_topics(vec![topic.with_partitions(vec![wanted.with_partition_max_bytes(bytes)])])
-        };
-        let (_, mut answer) = self
-            .client
-            .once("fetch", To::Node(self.leader), ottla_balancer_manager::CALL_TIMEOUT, request)
-            .await?;
-        Error::check(answer.error_code, None)?;
-        let Some(mut data) = answer.responses.pop().and_then(|mut topic| topic.partitions.pop()) else {
+        let from = vec![Position::new(TopicPartition::new(self.topic, self.partition), offset)];
+        let options = FetchOptions { wait_ms, max_bytes: bytes, partition_bytes: bytes, is_committed };
+        let Some((_, mut data)) = self.client.fetch(self.leader, from, options).await?.pop() else {
             return Err(Fault::busy("Your quota for reading is used up. Try again in a moment."));
         };
         if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
@@ -135,27 +116,16 @@ impl Source<'_> {
 
 /// Passes the records of a response, and moves the start of `offsets`. False if `each` has returned false.
 fn pass(data: &PartitionData, offsets: &mut Range<i64>, each: &mut Each<'_>) -> Result<bool, BatchError> {
-    let mut aborted = Aborted::new(data.aborted_transactions.as_deref().unwrap_or_default());
-    for batch in batches_lenient(data.records.clone().unwrap_or_default()) {
-        let batch = batch?;
-        let fate = match aborted.hides(&batch)? {
+    let aborted = data.aborted_transactions.as_deref().unwrap_or_default();
+    let goes_on = read_records(data.records.clone().unwrap_or_default(), aborted, offsets, &mut |one| {
+        let fate = match one.is_aborted {
             true => Fate::Aborted,
-            false if batch.header.is_transactional() && data.last_stable_offset < 0 => Fate::Undecided,
+            false if one.batch.header.is_transactional() && data.last_stable_offset < 0 => Fate::Undecided,
             false => Fate::Committed,
         };
-        let mut records = batch.records()?;
-        while let Some(record) =
-            records.try_next()?.filter(|it| !batch.header.is_control() && it.offset < offsets.end)
-        {
-            if record.offset >= offsets.start && !each(&record, fate) {
-                offsets.start = record.offset + 1;
-                return Ok(false);
-            }
-        }
-        offsets.start = offsets.start.max(batch.header.next_offset());
-        if offsets.is_empty() {
-            break;
-        }
-    }
-    Ok(true)
+        each(&one.record, fate)
+    })?;
+    // The record that ends a read was used, too.
+    offsets.start += i64::from(!goes_on);
+    Ok(goes_on)
 }

@@ -1,0 +1,195 @@
+//! Reads assigned partitions, and follows their leaders.
+
+use std::{collections::BTreeMap, mem::take, time::Duration};
+
+use futures::{
+    FutureExt as _, StreamExt as _,
+    future::{BoxFuture, LocalBoxFuture},
+    stream::FuturesUnordered,
+};
+use ottla_types::{ErrorCode, NodeId, TopicPartition};
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    Client, Error, Failure as _, FetchOptions, FetchedRecord, Position, Spec, fetch::FetchResult,
+    read_records,
+};
+
+/// Wait before leaders are looked up again after an error.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Longest time of one recovery. Then the caller gets a turn, for example to send a heartbeat.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The result of one request, for [`Consumer::consume`].
+pub struct Fetched(NodeId, FetchResult);
+
+/// Positions in partitions, and the requests for their records. Each leader has one request at a time.
+pub struct Consumer<'a> {
+    client: &'a Client,
+    options: FetchOptions,
+    reset: Option<Spec>,
+    positions: BTreeMap<TopicPartition, i64>,
+    leaders: BTreeMap<NodeId, Vec<TopicPartition>>,
+    in_flight: FuturesUnordered<BoxFuture<'a, Fetched>>,
+    busy: Vec<NodeId>,
+    /// True if a leader has moved or did not answer.
+    needs_leaders: bool,
+    /// Partitions whose logs no longer have the position.
+    out_of_range: Vec<TopicPartition>,
+}
+
+impl<'a> Consumer<'a> {
+    /// Creates a consumer without partitions. `reset` replaces an offset that the log does not have.
+    pub fn new(client: &'a Client, options: FetchOptions, reset: Option<Spec>) -> Self {
+        Self {
+            client,
+            options,
+            reset,
+            positions: BTreeMap::new(),
+            leaders: BTreeMap::new(),
+            in_flight: FuturesUnordered::new(),
+            busy: Vec::new(),
+            needs_leaders: false,
+            out_of_range: Vec::new(),
+        }
+    }
+
+    /// Returns the next offset of each partition.
+    pub fn positions(&self) -> &BTreeMap<TopicPartition, i64> {
+        &self.positions
+    }
+
+    /// Stops reading all partitions.
+    pub fn clear(&mut self) {
+        *self = Self::new(self.client, self.options, self.reset);
+    }
+
+    /// Begins to read partitions at these offsets. Fails if their leaders are not found in time.
+    pub async fn add(&mut self, offsets: BTreeMap<TopicPartition, i64>) -> Result<(), Error> {
+        self.positions.extend(offsets);
+        self.find_leaders().await
+    }
+
+    /// Goes back to records that were consumed, but could not be used.
+    pub fn rewind(&mut self, first: Vec<(TopicPartition, i64)>) {
+        self.positions.extend(first);
+    }
+
+    /// Returns the offsets for partitions without a valid one. Fails if there is no reset policy.
+    pub async fn reset(&self, partitions: &[TopicPartition]) -> Result<BTreeMap<TopicPartition, i64>, Error> {
+        match self.reset {
+            _ if partitions.is_empty() => Ok(BTreeMap::new()),
+            Some(spec) => self.client.offsets(partitions, spec).await,
+            None => Err(Error::NoOffset { partitions: partitions.to_vec() }),
+        }
+    }
+
+    fn find_leaders(&mut self) -> LocalBoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let partitions: Vec<TopicPartition> = self.positions.keys().cloned().collect();
+            self.leaders = self.client.retry(async |_| self.client.leaders(&partitions).await).await?;
+            Ok(())
+        })
+    }
+
+    /// Returns the next response. Sends requests to all leaders that have none. This can be cancelled.
+    pub async fn fetched(&mut self) -> Fetched {
+        for (&id, partitions) in &self.leaders {
+            if !self.busy.contains(&id) {
+                let from = partitions.iter().map(|at| Position::new(at.clone(), self.positions[at]));
+                let fetch = self.client.fetch(id, from.collect(), self.options);
+                self.in_flight.push(fetch.map(move |result| Fetched(id, result)).boxed());
+                self.busy.push(id);
+            }
+        }
+        match self.in_flight.next().await {
+            Some(fetched) => fetched,
+            // There are no partitions, for example because the group has more members than partitions.
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Passes the records of a response to `each`, until it returns false. That record stays the next one of
+    /// its partition. Call [`recover`](Self::recover) afterwards.
+    ///
+    /// # Errors
+    /// A damaged batch, or an error of the response that is not retriable.
+    pub fn consume(
+        &mut self,
+        Fetched(leader, result): Fetched,
+        each: &mut dyn FnMut(&TopicPartition, FetchedRecord<'_>) -> bool,
+    ) -> Result<(), Error> {
+        self.busy.retain(|busy| *busy != leader);
+        for (at, data) in result.or_else(|error| self.failed(error).map(|()| Vec::new()))? {
+            let Some(position) = self.positions.get_mut(&at) else { continue };
+            match ErrorCode(data.error_code) {
+                ErrorCode::NONE => {
+                    let mut offsets = *position..i64::MAX;
+                    let batches = data.records.unwrap_or_default();
+                    let aborted = data.aborted_transactions.unwrap_or_default();
+                    let read = read_records(batches, &aborted, &mut offsets, &mut |one| {
+                        (one.is_aborted && self.options.is_committed) || each(&at, one)
+                    });
+                    *position = offsets.start;
+                    if !read.map_err(|reason| Error::Corrupt { at, reason })? {
+                        break;
+                    }
+                }
+                ErrorCode::OFFSET_OUT_OF_RANGE => self.out_of_range.push(at),
+                code => self.failed(Error::from_code(code, None).retriable_if_temporary())?,
+            }
+        }
+        Ok(())
+    }
+
+    fn failed(&mut self, error: Error) -> Result<(), Error> {
+        self.needs_leaders = true;
+        if error.is_retriable() { Ok(()) } else { Err(error) }
+    }
+
+    /// Looks up offsets and leaders after errors of a response. `on_reset` gets each old and new position.
+    ///
+    /// # Errors
+    /// An error that is not retriable. After another error, the next fetch fails again and repeats this.
+    pub fn recover(
+        &mut self,
+        on_reset: fn(&TopicPartition, i64, i64),
+    ) -> LocalBoxFuture<'_, Result<(), Error>> {
+        let out_of_range = take(&mut self.out_of_range);
+        let recovery = async move {
+            if self.needs_leaders {
+                sleep(PAUSE).await;
+            }
+            for (at, offset) in self.reset(&out_of_range).await? {
+                if let Some(wanted) = self.positions.insert(at.clone(), offset) {
+                    on_reset(&at, wanted, offset);
+                }
+            }
+            if take(&mut self.needs_leaders) { self.find_leaders().await } else { Ok(()) }
+        };
+        Box::pin(timeout(RECOVERY_TIMEOUT, recovery).map(|result| match result {
+            Ok(Err(error)) if !error.is_retriable() => Err(error),
+            _ => Ok(()),
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn goes_on_when_no_broker_answers() {
+        // Connections to port 1 are refused. The timeout allows one attempt.
+        let client = crate::tests::client(vec![("127.0.0.1".into(), 1)], Duration::ZERO);
+        let partitions = vec![TopicPartition::new("t", 0)];
+        let no_policy = Err(Error::NoOffset { partitions: partitions.clone() });
+        for (reset, expected) in [(Some(Spec::EARLIEST), Ok(())), (None, no_policy)] {
+            let mut consumer = Consumer::new(&client, FetchOptions::default(), reset);
+            consumer.needs_leaders = true;
+            consumer.out_of_range.clone_from(&partitions);
+            assert_eq!(consumer.recover(|_, _, _| {}).await, expected);
+            assert_eq!(consumer.recover(|_, _, _| {}).await, Ok(()), "only the leaders are missing");
+        }
+    }
+}

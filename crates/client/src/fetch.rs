@@ -1,0 +1,210 @@
+//! Fetches batches from one leader, and reads their records.
+
+use std::{ops::Range, time::Duration};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use ottla_codec::messages::{
+    FetchRequest,
+    fetch_request::{FetchPartition, FetchTopic},
+    fetch_response::{AbortedTransaction, PartitionData},
+};
+use ottla_net::peer::AnyRequest;
+use ottla_records::{Batch, BatchError, RecordView, batches_lenient};
+use ottla_types::{NodeId, TopicId, TopicPartition};
+
+use crate::{Client, Error, To, aborted::Aborted, client::TOPIC_ID_VERSION, topic_name};
+
+/// Longest time for a response, unless the client's request timeout is shorter. Then the fetch fails.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Limits of a fetch. The first batch comes whole, even if it is larger.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FetchOptions {
+    /// Longest time in milliseconds that the leader waits for records.
+    pub wait_ms: i32,
+    /// Most bytes of the response.
+    pub max_bytes: i32,
+    /// Most bytes of one partition.
+    pub partition_bytes: i32,
+    /// True for `read_committed`: the response ends before open transactions, and lists aborted ones.
+    pub is_committed: bool,
+}
+
+/// The place in a partition at which a fetch begins.
+#[derive(Clone, Debug)]
+pub struct Position {
+    /// The partition.
+    pub at: TopicPartition,
+    /// The first wanted offset.
+    pub offset: i64,
+    /// Leader epoch of the record before the offset, or -1. With it, the leader reports a diverging log.
+    pub last_epoch: i32,
+    /// Excludes a later topic with the same name, if all positions of a fetch have an id.
+    pub topic_id: Option<TopicId>,
+}
+
+impl Position {
+    /// Returns a position without an epoch and a topic id.
+    pub fn new(at: TopicPartition, offset: i64) -> Self {
+        Self { at, offset, last_epoch: -1, topic_id: None }
+    }
+}
+
+/// The partitions of a response, each with its own error code, or the error of the whole request.
+pub(crate) type FetchResult = Result<Vec<(TopicPartition, PartitionData)>, Error>;
+
+impl Client {
+    /// Fetches once from a leader. `from` is sorted by topic. A throttled response has no partitions.
+    pub fn fetch(
+        &self,
+        leader: NodeId,
+        from: Vec<Position>,
+        options: FetchOptions,
+    ) -> BoxFuture<'_, FetchResult> {
+        let by_id = from.iter().all(|position| position.topic_id.is_some());
+        let versions = if by_id { TOPIC_ID_VERSION..=TOPIC_ID_VERSION } else { 4..=TOPIC_ID_VERSION - 1 };
+        Box::pin(async move {
+            let request = AnyRequest::new(|_| request(&from, options, by_id));
+            let response = self.exchange(versions, "fetch", To::Node(leader), TIMEOUT, request).await?;
+            let (_, answer) = self.decode::<FetchRequest>("fetch", response)?;
+            Error::check(answer.error_code, None)?;
+            let mut found = Vec::new();
+            for topic in answer.responses {
+                let id = Some(TopicId(topic.topic_id));
+                let is_asked = |one: &&Position| one.topic_id == id || *one.at.topic == *topic.topic.as_str();
+                let Some(asked) = from.iter().find(is_asked) else { continue };
+                for data in topic.partitions {
+                    found.push((TopicPartition::new(asked.at.topic.clone(), data.partition_index), data));
+                }
+            }
+            Ok(found)
+        })
+    }
+}
+
+fn request(from: &[Position], options: FetchOptions, by_id: bool) -> FetchRequest {
+    let partition = |position: &Position| {
+        FetchPartition::default()
+            .with_partition(position.at.partition)
+            .with_fetch_offset(position.offset)
+            .with_last_fetched_epoch(position.last_epoch)
+            .with_partition_max_bytes(options.partition_bytes)
+    };
+    let topics = from.chunk_by(|a, b| a.at.topic == b.at.topic).map(|positions| {
+        let topic = FetchTopic::default().with_partitions(positions.iter().map(partition).collect());
+        match positions[0].topic_id {
+            Some(id) if by_id => topic.with_topic_id(id.0),
+            _ => topic.with_topic(topic_name(&positions[0].at.topic)),
+        }
+    });
+    FetchRequest::default()
+        .with_max_wait_ms(options.wait_ms)
+        .with_min_bytes(1)
+        .with_max_bytes(options.max_bytes)
+        .with_isolation_level(options.is_committed.into())
+        .with_topics(topics.collect())
+}
+
+/// A record of a response.
+pub struct FetchedRecord<'a> {
+    /// The record.
+    pub record: RecordView<'a>,
+    /// The batch that holds the record.
+    pub batch: &'a Batch,
+    /// True if the response lists the record's transaction as aborted.
+    pub is_aborted: bool,
+}
+
+/// Passes the records within `offsets` to `each`, without transaction markers. Moves the start of `offsets`
+/// behind them. Returns false if `each` has returned false. Then `offsets` begins with that record.
+///
+/// # Errors
+/// A batch is malformed, or its checksum is wrong.
+pub fn read_records(
+    batches: Bytes,
+    aborted: &[AbortedTransaction],
+    offsets: &mut Range<i64>,
+    each: &mut dyn FnMut(FetchedRecord<'_>) -> bool,
+) -> Result<bool, BatchError> {
+    let mut aborted = Aborted::new(aborted);
+    for batch in batches_lenient(batches) {
+        let batch = &batch?;
+        batch.verify_crc()?;
+        let is_aborted = aborted.hides(batch)?;
+        let mut records = batch.records()?;
+        while let Some(record) = records.try_next()?
+            && record.offset < offsets.end
+        {
+            // A batch can begin before the wanted offset.
+            if record.offset >= offsets.start && !batch.header.is_control() {
+                offsets.start = record.offset;
+                if !each(FetchedRecord { record, batch, is_aborted }) {
+                    return Ok(false);
+                }
+                offsets.start += 1;
+            }
+        }
+        offsets.start = offsets.start.max(batch.header.next_offset());
+        if offsets.is_empty() {
+            break;
+        }
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_records::BatchBuilder;
+
+    use super::*;
+
+    /// Returns records at 0 to 3, a marker at 4, and records at 7 and 8.
+    fn log() -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for (first, count, is_control) in [(0, 4, false), (4, 1, true), (7, 2, false)] {
+            let mut builder = BatchBuilder::new(first).control(is_control);
+            for _ in 0..count {
+                builder.append(0, None, Some(b"value"), &[]);
+            }
+            bytes.extend_from_slice(&builder.build());
+        }
+        bytes
+    }
+
+    /// Returns the offsets that were passed, and the next position.
+    fn read(log: Vec<u8>, mut offsets: Range<i64>, refused: i64) -> Result<(Vec<i64>, i64), BatchError> {
+        let mut seen = Vec::new();
+        read_records(log.into(), &[], &mut offsets, &mut |one| {
+            seen.push(one.record.offset);
+            one.record.offset != refused
+        })?;
+        Ok((seen, offsets.start))
+    }
+
+    #[test]
+    fn skips_records_when_they_are_markers_or_unwanted() {
+        assert_eq!(read(log(), 2..8, -1), Ok((vec![2, 3, 7], 9)));
+    }
+
+    #[test]
+    fn stays_at_a_record_when_the_caller_refuses_it() {
+        assert_eq!(read(log(), 3..99, 7), Ok((vec![3, 7], 7)));
+    }
+
+    #[test]
+    fn fails_when_a_value_is_damaged() {
+        let mut log = log();
+        *log.iter_mut().nth_back(2).expect("the last value") ^= 1;
+        assert!(read(log, 0..99, -1).is_err());
+    }
+
+    #[test]
+    fn asks_as_a_consumer_when_topics_have_names() {
+        let from = [("a", 0), ("a", 1), ("b", 0)];
+        let from = from.map(|(topic, index)| Position::new(TopicPartition::new(topic, index), 5));
+        let sent = request(&from, FetchOptions::default(), false);
+        let topics: Vec<_> = sent.topics.iter().map(|it| (it.topic.as_str(), it.partitions.len())).collect();
+        assert_eq!((sent.replica_id.0, sent.session_epoch, topics), (-1, -1, vec![("a", 2), ("b", 1)]));
+    }
+}

@@ -1,0 +1,122 @@
+//! Writes batches to the leader of a partition.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, LocalBoxFuture};
+use ottla_codec::messages::{
+    InitProducerIdRequest, ProduceRequest,
+    produce_request::{PartitionProduceData, TopicProduceData},
+};
+use ottla_net::peer::AnyRequest;
+use ottla_records::{BatchBuilder, Producer as Identity};
+use ottla_types::{ErrorCode, NodeId, TopicId, TopicPartition};
+
+use crate::{Client, Error, Failure as _, To, client::TOPIC_ID_VERSION, topic_name};
+
+/// Settings of a write.
+#[derive(Clone, Copy, Debug)]
+pub struct ProduceOptions {
+    /// True for `acks=all`, false for `acks=1`.
+    pub acks_all: bool,
+    /// Milliseconds that the leader waits for its in-sync replicas.
+    pub timeout_ms: i32,
+    /// Excludes a later topic with the same name, if the leader supports topic ids in Produce.
+    pub topic_id: Option<TopicId>,
+}
+
+impl Client {
+    /// Sends a batch once, and waits for `left` at most.
+    ///
+    /// # Errors
+    /// [`Error::Code`] is the leader's answer. After any error, the batch may still be written.
+    pub fn produce<'a>(
+        &'a self,
+        leader: NodeId,
+        at: &'a TopicPartition,
+        batch: Bytes,
+        options: ProduceOptions,
+        left: Duration,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        let request = AnyRequest::new(move |version| {
+            let data = PartitionProduceData::default().with_index(at.partition).with_records(Some(batch));
+            let topic = TopicProduceData::default().with_partition_data(vec![data]);
+            let topic = match options.topic_id {
+                Some(id) if version >= TOPIC_ID_VERSION => topic.with_topic_id(id.0),
+                _ => topic.with_name(topic_name(&at.topic)),
+            };
+            let request = ProduceRequest::default().with_acks(if options.acks_all { -1 } else { 1 });
+            request.with_timeout_ms(options.timeout_ms).with_topic_data(vec![topic])
+        });
+        let newest = if options.topic_id.is_some() { TOPIC_ID_VERSION } else { TOPIC_ID_VERSION - 1 };
+        Box::pin(async move {
+            let response = self.exchange(3..=newest, "produce", To::Node(leader), left, request).await?;
+            let (_, answer) = self.decode::<ProduceRequest>("produce", response)?;
+            let result = answer.responses.first().and_then(|topic| topic.partition_responses.first());
+            let result = result.ok_or_else(|| Error::from_code(ErrorCode::UNKNOWN_SERVER_ERROR, None))?;
+            Error::check(result.error_code, result.error_message.as_deref())
+        })
+    }
+}
+
+/// Writes to one partition in order, with retries. With `acks=all`, a repeated batch is written only once.
+pub struct Producer<'a> {
+    client: &'a Client,
+    at: TopicPartition,
+    leader: NodeId,
+    options: ProduceOptions,
+    /// Producer id, epoch and sequence of the next batch. `None` at first and after an error.
+    next: Option<Identity>,
+}
+
+impl<'a> Producer<'a> {
+    /// Creates the producer of a partition. The first attempt goes to `leader`.
+    pub fn new(client: &'a Client, at: TopicPartition, leader: NodeId, options: ProduceOptions) -> Self {
+        Self { client, at, leader, options, next: None }
+    }
+
+    /// Writes a batch, and waits for the acknowledgement.
+    ///
+    /// # Errors
+    /// The error of the last attempt. The batch may still be written, so the next one gets a new producer id.
+    pub fn send(&mut self, batch: BatchBuilder) -> LocalBoxFuture<'_, Result<(), Error>> {
+        let client = self.client;
+        Box::pin(async move {
+            let identity = match self.next.take() {
+                _ if !self.options.acks_all => Identity::NONE,
+                Some(identity) => identity,
+                None => self.new_identity().await?,
+            };
+            // Sequences begin at 0 again after the largest number.
+            let base_sequence = identity.base_sequence.wrapping_add(batch.records_count()) & i32::MAX;
+            let batch = batch.producer(identity).build();
+            client.retry(async |left| self.attempt(batch.clone(), left).await).await?;
+            self.next = Some(Identity { base_sequence, ..identity });
+            Ok(())
+        })
+    }
+
+    async fn attempt(&mut self, batch: Bytes, left: Duration) -> Result<(), Error> {
+        let written = self.client.produce(self.leader, &self.at, batch, self.options, left).await;
+        let Err(error) = written.map_err(Error::retriable_if_temporary) else { return Ok(()) };
+        if error.is_retriable()
+            && let Ok(leaders) = self.client.leaders_for_writing(&self.at.topic).await
+            && let Some(leader) = leaders.get(self.at.partition as usize)
+        {
+            self.leader = *leader;
+        }
+        // A duplicate means that an earlier attempt has written the batch.
+        if error.code() == ErrorCode::DUPLICATE_SEQUENCE_NUMBER { Ok(()) } else { Err(error) }
+    }
+
+    async fn new_identity(&self) -> Result<Identity, Error> {
+        let request = |_| {
+            InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(i32::MAX)
+        };
+        let identity = self.client.call("initProducerId", To::Any, request, |_, answer| {
+            Error::check(answer.error_code, None)?;
+            Ok(Identity { id: answer.producer_id.0, epoch: answer.producer_epoch, base_sequence: 0 })
+        });
+        identity.await
+    }
+}
