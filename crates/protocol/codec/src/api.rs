@@ -22,10 +22,8 @@ pub struct Api {
     pub broker: bool,
     /// True if controller listeners serve the API.
     pub controller: bool,
-    /// The first flexible version of the request (compact lengths, tag sections), or [`i16::MAX`].
-    pub request_flexible: i16,
-    /// The first flexible version of the response, or [`i16::MAX`].
-    pub response_flexible: i16,
+    /// The first flexible version (compact lengths, tag sections), or [`i16::MAX`].
+    pub flexible: i16,
 }
 
 impl Api {
@@ -41,14 +39,14 @@ impl Api {
 
     /// Returns 2 for flexible requests, whose client id is followed by a tag section, otherwise 1.
     pub const fn request_header_version(&self, version: i16) -> i16 {
-        if version >= self.request_flexible { 2 } else { 1 }
+        if version >= self.flexible { 2 } else { 1 }
     }
 
     /// Returns 1 for flexible responses, whose correlation id is followed by a tag section, otherwise 0.
     ///
     /// ApiVersions always has 0: its client does not know the broker's versions yet (KIP-511).
     pub const fn response_header_version(&self, version: i16) -> i16 {
-        if self.key != API_VERSIONS && version >= self.response_flexible { 1 } else { 0 }
+        if self.key != API_VERSIONS && version >= self.flexible { 1 } else { 0 }
     }
 }
 

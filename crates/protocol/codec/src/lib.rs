@@ -12,6 +12,7 @@
 pub mod api;
 mod codec;
 mod error;
+#[expect(unused_variables, reason = "many structures are the same in all versions")]
 mod generated;
 pub mod guard;
 pub mod header;

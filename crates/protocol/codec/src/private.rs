@@ -33,17 +33,7 @@ static APIS: [Api; 3] = [
 ];
 
 const fn private(key: i16, name: &'static str, broker: bool, controller: bool) -> Api {
-    Api {
-        key,
-        name,
-        min: 0,
-        max: 0,
-        latest_unstable: false,
-        broker,
-        controller,
-        request_flexible: 0,
-        response_flexible: 0,
-    }
+    Api { key, name, min: 0, max: 0, latest_unstable: false, broker, controller, flexible: 0 }
 }
 
 /// Returns the private API with this key.
@@ -95,8 +85,7 @@ impl Wire for OttlaRaftEndpoint {
     const MIN: i16 = 0;
     const MAX: i16 = 0;
 
-    fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
+    fn write<S: Sink>(&self, out: &mut S, _: i16) -> Result<()> {
         wire::put_string(out, Some(&self.name), true, false)?;
         wire::put_string(out, Some(&self.host), true, false)?;
         out.u16(self.port);
@@ -104,8 +93,7 @@ impl Wire for OttlaRaftEndpoint {
         Ok(())
     }
 
-    fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
+    fn read<B: ByteBuf>(buf: &mut B, _: i16) -> Result<Self> {
         let name = wire::get_string(buf, true)?;
         let host = wire::get_string(buf, true)?;
         let port = wire::get_u16(buf)?;
@@ -143,7 +131,6 @@ impl Wire for OttlaRaftRequest {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.cluster_id), true, false)?;
         out.i32(self.from);
         out.uuid(self.from_directory_id);
@@ -162,7 +149,6 @@ impl Wire for OttlaRaftRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let cluster_id = wire::get_string(buf, true)?;
         let from = wire::get_i32(buf)?;
         let from_directory_id = wire::get_uuid(buf)?;
@@ -207,15 +193,13 @@ impl Wire for OttlaRaftResponse {
     const MIN: i16 = 0;
     const MAX: i16 = 0;
 
-    fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
+    fn write<S: Sink>(&self, out: &mut S, _: i16) -> Result<()> {
         out.i16(self.error_code);
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
         Ok(())
     }
 
-    fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
+    fn read<B: ByteBuf>(buf: &mut B, _: i16) -> Result<Self> {
         let error_code = wire::get_i16(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
         Ok(Self { error_code, unknown_tagged_fields })

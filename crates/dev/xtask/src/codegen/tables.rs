@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use super::names::{Versions, screaming};
 use super::schema::Message;
@@ -19,18 +19,21 @@ pub(crate) fn apis(
     for (key, request) in requests {
         let response = responses.get(key).with_context(|| format!("no response of key {key}"))?;
         let name = request.name.strip_suffix("Request").context("the name does not end in Request")?;
+        ensure!(
+            first(request.flexible) == first(response.flexible),
+            "the request and the response of {name} become flexible in different versions"
+        );
         let constant = screaming(name);
         writeln!(keys, "/// The key of {name}.\npub const {constant}: i16 = {key};")?;
         let Versions { from, to } = request.versions;
         writeln!(
             rows,
             "Api {{ key: {constant}, name: \"{name}\", min: {from}, max: {to}, latest_unstable: {}, \
-             broker: {}, controller: {}, request_flexible: {}, response_flexible: {} }},",
+             broker: {}, controller: {}, flexible: {} }},",
             request.latest_unstable,
             request.listeners.iter().any(|listener| listener == "broker"),
             request.listeners.iter().any(|listener| listener == "controller"),
             first(request.flexible),
-            first(response.flexible),
         )?;
     }
     rows.push_str("];\n");

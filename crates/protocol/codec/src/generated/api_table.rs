@@ -197,8 +197,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 9,
-        response_flexible: 9,
+        flexible: 9,
     },
     Api {
         key: FETCH,
@@ -208,8 +207,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 12,
-        response_flexible: 12,
+        flexible: 12,
     },
     Api {
         key: LIST_OFFSETS,
@@ -219,8 +217,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 6,
-        response_flexible: 6,
+        flexible: 6,
     },
     Api {
         key: METADATA,
@@ -230,8 +227,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 9,
-        response_flexible: 9,
+        flexible: 9,
     },
     Api {
         key: OFFSET_COMMIT,
@@ -241,8 +237,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 8,
-        response_flexible: 8,
+        flexible: 8,
     },
     Api {
         key: OFFSET_FETCH,
@@ -252,8 +247,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 6,
-        response_flexible: 6,
+        flexible: 6,
     },
     Api {
         key: FIND_COORDINATOR,
@@ -263,8 +257,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 3,
-        response_flexible: 3,
+        flexible: 3,
     },
     Api {
         key: JOIN_GROUP,
@@ -274,8 +267,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 6,
-        response_flexible: 6,
+        flexible: 6,
     },
     Api {
         key: HEARTBEAT,
@@ -285,8 +277,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 4,
-        response_flexible: 4,
+        flexible: 4,
     },
     Api {
         key: LEAVE_GROUP,
@@ -296,8 +287,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 4,
-        response_flexible: 4,
+        flexible: 4,
     },
     Api {
         key: SYNC_GROUP,
@@ -307,8 +297,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 4,
-        response_flexible: 4,
+        flexible: 4,
     },
     Api {
         key: DESCRIBE_GROUPS,
@@ -318,8 +307,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 5,
-        response_flexible: 5,
+        flexible: 5,
     },
     Api {
         key: LIST_GROUPS,
@@ -329,8 +317,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 3,
-        response_flexible: 3,
+        flexible: 3,
     },
     Api {
         key: SASL_HANDSHAKE,
@@ -340,8 +327,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: i16::MAX,
-        response_flexible: i16::MAX,
+        flexible: i16::MAX,
     },
     Api {
         key: API_VERSIONS,
@@ -351,8 +337,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 3,
-        response_flexible: 3,
+        flexible: 3,
     },
     Api {
         key: CREATE_TOPICS,
@@ -362,8 +347,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 5,
-        response_flexible: 5,
+        flexible: 5,
     },
     Api {
         key: DELETE_TOPICS,
@@ -373,8 +357,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 4,
-        response_flexible: 4,
+        flexible: 4,
     },
     Api {
         key: DELETE_RECORDS,
@@ -384,8 +367,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: INIT_PRODUCER_ID,
@@ -395,8 +377,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: true,
         broker: true,
         controller: false,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: OFFSET_FOR_LEADER_EPOCH,
@@ -406,8 +387,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 4,
-        response_flexible: 4,
+        flexible: 4,
     },
     Api {
         key: ADD_PARTITIONS_TO_TXN,
@@ -417,8 +397,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 3,
-        response_flexible: 3,
+        flexible: 3,
     },
     Api {
         key: ADD_OFFSETS_TO_TXN,
@@ -428,8 +407,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 3,
-        response_flexible: 3,
+        flexible: 3,
     },
     Api {
         key: END_TXN,
@@ -439,8 +417,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 3,
-        response_flexible: 3,
+        flexible: 3,
     },
     Api {
         key: WRITE_TXN_MARKERS,
@@ -450,8 +427,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 1,
-        response_flexible: 1,
+        flexible: 1,
     },
     Api {
         key: TXN_OFFSET_COMMIT,
@@ -461,8 +437,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 3,
-        response_flexible: 3,
+        flexible: 3,
     },
     Api {
         key: DESCRIBE_ACLS,
@@ -472,8 +447,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: CREATE_ACLS,
@@ -483,8 +457,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: DELETE_ACLS,
@@ -494,8 +467,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: DESCRIBE_CONFIGS,
@@ -505,8 +477,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 4,
-        response_flexible: 4,
+        flexible: 4,
     },
     Api {
         key: ALTER_CONFIGS,
@@ -516,8 +487,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: ALTER_REPLICA_LOG_DIRS,
@@ -527,8 +497,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: DESCRIBE_LOG_DIRS,
@@ -538,8 +507,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: SASL_AUTHENTICATE,
@@ -549,8 +517,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: CREATE_PARTITIONS,
@@ -560,8 +527,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: CREATE_DELEGATION_TOKEN,
@@ -571,8 +537,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: RENEW_DELEGATION_TOKEN,
@@ -582,8 +547,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: EXPIRE_DELEGATION_TOKEN,
@@ -593,8 +557,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: DESCRIBE_DELEGATION_TOKEN,
@@ -604,8 +567,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: DELETE_GROUPS,
@@ -615,8 +577,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: ELECT_LEADERS,
@@ -626,8 +587,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: INCREMENTAL_ALTER_CONFIGS,
@@ -637,8 +597,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 1,
-        response_flexible: 1,
+        flexible: 1,
     },
     Api {
         key: ALTER_PARTITION_REASSIGNMENTS,
@@ -648,8 +607,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: LIST_PARTITION_REASSIGNMENTS,
@@ -659,8 +617,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: OFFSET_DELETE,
@@ -670,8 +627,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: i16::MAX,
-        response_flexible: i16::MAX,
+        flexible: i16::MAX,
     },
     Api {
         key: DESCRIBE_CLIENT_QUOTAS,
@@ -681,8 +637,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 1,
-        response_flexible: 1,
+        flexible: 1,
     },
     Api {
         key: ALTER_CLIENT_QUOTAS,
@@ -692,8 +647,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 1,
-        response_flexible: 1,
+        flexible: 1,
     },
     Api {
         key: DESCRIBE_USER_SCRAM_CREDENTIALS,
@@ -703,8 +657,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: ALTER_USER_SCRAM_CREDENTIALS,
@@ -714,8 +667,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: VOTE,
@@ -725,8 +677,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: false,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: BEGIN_QUORUM_EPOCH,
@@ -736,8 +687,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: false,
         controller: true,
-        request_flexible: 1,
-        response_flexible: 1,
+        flexible: 1,
     },
     Api {
         key: END_QUORUM_EPOCH,
@@ -747,8 +697,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: false,
         controller: true,
-        request_flexible: 1,
-        response_flexible: 1,
+        flexible: 1,
     },
     Api {
         key: DESCRIBE_QUORUM,
@@ -758,8 +707,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: ALTER_PARTITION,
@@ -769,8 +717,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: false,
         controller: true,
-        request_flexible: 2,
-        response_flexible: 2,
+        flexible: 2,
     },
     Api {
         key: UPDATE_FEATURES,
@@ -780,8 +727,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: ENVELOPE,
@@ -791,8 +737,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: false,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: FETCH_SNAPSHOT,
@@ -802,8 +747,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: false,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: DESCRIBE_CLUSTER,
@@ -813,8 +757,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: DESCRIBE_PRODUCERS,
@@ -824,8 +767,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: BROKER_REGISTRATION,
@@ -835,8 +777,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: false,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: BROKER_HEARTBEAT,
@@ -846,8 +787,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: false,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: UNREGISTER_BROKER,
@@ -857,8 +797,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: DESCRIBE_TRANSACTIONS,
@@ -868,8 +807,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: LIST_TRANSACTIONS,
@@ -879,8 +817,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: ALLOCATE_PRODUCER_IDS,
@@ -890,8 +827,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: false,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: CONSUMER_GROUP_HEARTBEAT,
@@ -901,8 +837,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: CONSUMER_GROUP_DESCRIBE,
@@ -912,8 +847,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: CONTROLLER_REGISTRATION,
@@ -923,8 +857,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: false,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: GET_TELEMETRY_SUBSCRIPTIONS,
@@ -934,8 +867,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: PUSH_TELEMETRY,
@@ -945,8 +877,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: ASSIGN_REPLICAS_TO_DIRS,
@@ -956,8 +887,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: false,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: LIST_CONFIG_RESOURCES,
@@ -967,8 +897,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: DESCRIBE_TOPIC_PARTITIONS,
@@ -978,8 +907,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: SHARE_GROUP_HEARTBEAT,
@@ -989,8 +917,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 1,
-        response_flexible: 1,
+        flexible: 1,
     },
     Api {
         key: SHARE_GROUP_DESCRIBE,
@@ -1000,8 +927,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 1,
-        response_flexible: 1,
+        flexible: 1,
     },
     Api {
         key: SHARE_FETCH,
@@ -1011,8 +937,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 1,
-        response_flexible: 1,
+        flexible: 1,
     },
     Api {
         key: SHARE_ACKNOWLEDGE,
@@ -1022,8 +947,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 1,
-        response_flexible: 1,
+        flexible: 1,
     },
     Api {
         key: ADD_RAFT_VOTER,
@@ -1033,8 +957,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: REMOVE_RAFT_VOTER,
@@ -1044,8 +967,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: UPDATE_RAFT_VOTER,
@@ -1055,8 +977,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: false,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: INITIALIZE_SHARE_GROUP_STATE,
@@ -1066,8 +987,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: READ_SHARE_GROUP_STATE,
@@ -1077,8 +997,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: WRITE_SHARE_GROUP_STATE,
@@ -1088,8 +1007,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: DELETE_SHARE_GROUP_STATE,
@@ -1099,8 +1017,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: READ_SHARE_GROUP_STATE_SUMMARY,
@@ -1110,8 +1027,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: STREAMS_GROUP_HEARTBEAT,
@@ -1121,8 +1037,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: STREAMS_GROUP_DESCRIBE,
@@ -1132,8 +1047,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: DESCRIBE_SHARE_GROUP_OFFSETS,
@@ -1143,8 +1057,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: ALTER_SHARE_GROUP_OFFSETS,
@@ -1154,8 +1067,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: DELETE_SHARE_GROUP_OFFSETS,
@@ -1165,8 +1077,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE,
@@ -1176,8 +1087,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: false,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
     Api {
         key: UNREGISTER_CONTROLLER,
@@ -1187,8 +1097,7 @@ pub static APIS: &[Api] = &[
         latest_unstable: false,
         broker: true,
         controller: true,
-        request_flexible: 0,
-        response_flexible: 0,
+        flexible: 0,
     },
 ];
 

@@ -136,7 +136,7 @@ macro_rules! record_enum {
 
             pub(crate) fn write_body<S: crate::wire::Sink>(&self, out: &mut S, version: i16) -> anyhow::Result<()> {
                 match self {
-                    $(Self::$variant(record) => crate::wire::Wire::write(record, out, version),)*
+                    $(Self::$variant(record) => crate::wire::write(record, out, version),)*
                 }
             }
 

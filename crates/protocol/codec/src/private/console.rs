@@ -39,16 +39,14 @@ impl Wire for OttlaActAsRequest {
     const MIN: i16 = 0;
     const MAX: i16 = 0;
 
-    fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
+    fn write<S: Sink>(&self, out: &mut S, _: i16) -> Result<()> {
         wire::put_bytes(out, Some(&self.principal), true, false)?;
         wire::put_string(out, Some(&self.address), true, false)?;
         wire::put_unknown_tags(out, &Default::default());
         Ok(())
     }
 
-    fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
+    fn read<B: ByteBuf>(buf: &mut B, _: i16) -> Result<Self> {
         let principal = wire::get_bytes(buf, true)?;
         let address = wire::get_string(buf, true)?;
         wire::get_unknown_tags(buf)?;
@@ -72,8 +70,7 @@ impl Wire for OttlaReportRequest {
     const MIN: i16 = 0;
     const MAX: i16 = 0;
 
-    fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
+    fn write<S: Sink>(&self, out: &mut S, _: i16) -> Result<()> {
         out.i32(self.parts);
         out.bool(self.name.is_some());
         wire::put_string(out, Some(&self.name.clone().unwrap_or_default()), true, false)?;
@@ -81,8 +78,7 @@ impl Wire for OttlaReportRequest {
         Ok(())
     }
 
-    fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
+    fn read<B: ByteBuf>(buf: &mut B, _: i16) -> Result<Self> {
         let parts = wire::get_i32(buf)?;
         let has_name = wire::get_bool(buf)?;
         let name = wire::get_string(buf, true)?;
@@ -107,16 +103,14 @@ impl Wire for OttlaConsoleResponse {
     const MIN: i16 = 0;
     const MAX: i16 = 0;
 
-    fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
+    fn write<S: Sink>(&self, out: &mut S, _: i16) -> Result<()> {
         out.i16(self.error_code);
         wire::put_bytes(out, Some(&self.report), true, false)?;
         wire::put_unknown_tags(out, &Default::default());
         Ok(())
     }
 
-    fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
+    fn read<B: ByteBuf>(buf: &mut B, _: i16) -> Result<Self> {
         let error_code = wire::get_i16(buf)?;
         let report = wire::get_bytes(buf, true)?;
         wire::get_unknown_tags(buf)?;

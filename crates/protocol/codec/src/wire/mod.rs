@@ -7,13 +7,15 @@
 mod get;
 mod put;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use kafka_protocol::protocol::buf::ByteBuf;
 
 pub(crate) use get::*;
 pub(crate) use put::*;
 
 /// A structure of a message that can be written and read in its versions.
+///
+/// The methods do not check the version. [`write()`] and [`read()`] do that once for the whole message.
 pub(crate) trait Wire: Sized {
     /// Lowest version.
     const MIN: i16;
@@ -27,11 +29,21 @@ pub(crate) trait Wire: Sized {
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self>;
 }
 
-/// Returns an error if the structure does not have this version.
-pub(crate) fn supported<T: Wire>(version: i16) -> Result<()> {
-    if version < T::MIN || version > T::MAX {
-        bail!("version {version} is not in {}-{}", T::MIN, T::MAX);
-    }
+/// Writes a whole message.
+pub(crate) fn write<T: Wire, S: Sink>(message: &T, out: &mut S, version: i16) -> Result<()> {
+    check_version(version, T::MIN, T::MAX)?;
+    message.write(out, version)
+}
+
+/// Reads a whole message.
+pub(crate) fn read<T: Wire, B: ByteBuf>(buf: &mut B, version: i16) -> Result<T> {
+    check_version(version, T::MIN, T::MAX)?;
+    T::read(buf, version)
+}
+
+#[inline]
+fn check_version(version: i16, min: i16, max: i16) -> Result<()> {
+    ensure!((min..=max).contains(&version), "version {version} is not in {min}-{max}");
     Ok(())
 }
 
@@ -100,12 +112,12 @@ macro_rules! message {
                 buf: &mut B,
                 version: i16,
             ) -> anyhow::Result<()> {
-                $crate::wire::Wire::write(self, &mut $crate::wire::Into(buf), version)
+                $crate::wire::write(self, &mut $crate::wire::Into(buf), version)
             }
 
             fn compute_size(&self, version: i16) -> anyhow::Result<usize> {
                 let mut size = $crate::wire::Size::default();
-                $crate::wire::Wire::write(self, &mut size, version)?;
+                $crate::wire::write(self, &mut size, version)?;
                 Ok(size.0)
             }
         }
@@ -115,7 +127,7 @@ macro_rules! message {
                 buf: &mut B,
                 version: i16,
             ) -> anyhow::Result<Self> {
-                $crate::wire::Wire::read(buf, version)
+                $crate::wire::read(buf, version)
             }
         }
     };

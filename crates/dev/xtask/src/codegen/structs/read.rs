@@ -21,7 +21,6 @@ fn local(field: &Field) -> String {
 
 pub(super) fn read(out: &mut String, scope: &Scope<'_>) -> Result<()> {
     writeln!(out, "fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {{")?;
-    writeln!(out, "wire::supported::<Self>(version)?;")?;
     let uses_flexible = !matches!(scope.flexible(), Flexible::Never);
     scope.flexible().bind(out);
     for field in scope.fields {

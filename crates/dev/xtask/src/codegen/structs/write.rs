@@ -10,7 +10,6 @@ use super::scope::{Flexible, Scope};
 
 pub(super) fn write(out: &mut String, scope: &Scope<'_>) -> Result<()> {
     writeln!(out, "fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {{")?;
-    writeln!(out, "wire::supported::<Self>(version)?;")?;
     scope.flexible().bind(out);
     for field in scope.fields {
         let name = field_name(&field.name);

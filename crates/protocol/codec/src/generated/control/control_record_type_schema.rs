@@ -21,13 +21,11 @@ impl Wire for ControlRecordTypeSchema {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i16(self._type);
         Ok(())
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let _type = wire::get_i16(buf)?;
         Ok(Self { _type })
     }

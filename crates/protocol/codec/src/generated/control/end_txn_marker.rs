@@ -21,13 +21,11 @@ impl Wire for EndTxnMarker {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.coordinator_epoch);
         Ok(())
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let coordinator_epoch = wire::get_i32(buf)?;
         Ok(Self { coordinator_epoch })
     }

@@ -23,7 +23,6 @@ impl Wire for KRaftVersionRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i16(self.version);
         out.i16(self.k_raft_version);
 
@@ -33,7 +32,6 @@ impl Wire for KRaftVersionRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let its_version = wire::get_i16(buf)?;
         let k_raft_version = wire::get_i16(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;

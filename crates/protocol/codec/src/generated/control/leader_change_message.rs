@@ -26,7 +26,6 @@ impl Wire for Voter {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.voter_id);
         if version >= 1 {
             out.uuid(self.voter_directory_id);
@@ -40,7 +39,6 @@ impl Wire for Voter {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let voter_id = wire::get_i32(buf)?;
         let voter_directory_id: Uuid = if version >= 1 { wire::get_uuid(buf)? } else { Uuid::nil() };
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -68,7 +66,6 @@ impl Wire for LeaderChangeMessage {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i16(self.version);
         out.i32(self.leader_id);
         wire::put_array(out, Some(&self.voters[..]), true, false, |out, item| item.write(out, version))?;
@@ -82,7 +79,6 @@ impl Wire for LeaderChangeMessage {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let its_version = wire::get_i16(buf)?;
         let leader_id = wire::get_i32(buf)?;
         let voters = wire::get_array(buf, true, |buf| Voter::read(buf, version))?;

@@ -21,7 +21,6 @@ impl Wire for SnapshotFooterRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i16(self.version);
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
@@ -30,7 +29,6 @@ impl Wire for SnapshotFooterRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let its_version = wire::get_i16(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
         Ok(Self { version: its_version, unknown_tagged_fields })

@@ -23,7 +23,6 @@ impl Wire for SnapshotHeaderRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i16(self.version);
         out.i64(self.last_contained_log_timestamp);
 
@@ -33,7 +32,6 @@ impl Wire for SnapshotHeaderRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let its_version = wire::get_i16(buf)?;
         let last_contained_log_timestamp = wire::get_i64(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;

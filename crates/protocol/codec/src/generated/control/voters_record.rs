@@ -27,7 +27,6 @@ impl Wire for Endpoint {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         wire::put_string(out, Some(&self.host), true, false)?;
         out.u16(self.port);
@@ -38,7 +37,6 @@ impl Wire for Endpoint {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let host = wire::get_string(buf, true)?;
         let port = wire::get_u16(buf)?;
@@ -63,7 +61,6 @@ impl Wire for KRaftVersionFeature {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i16(self.min_supported_version);
         out.i16(self.max_supported_version);
 
@@ -73,7 +70,6 @@ impl Wire for KRaftVersionFeature {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let min_supported_version = wire::get_i16(buf)?;
         let max_supported_version = wire::get_i16(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -101,7 +97,6 @@ impl Wire for Voter {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.voter_id);
         out.uuid(self.voter_directory_id);
         wire::put_array(out, Some(&self.endpoints[..]), true, false, |out, item| item.write(out, version))?;
@@ -113,7 +108,6 @@ impl Wire for Voter {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let voter_id = wire::get_i32(buf)?;
         let voter_directory_id = wire::get_uuid(buf)?;
         let endpoints = wire::get_array(buf, true, |buf| Endpoint::read(buf, version))?;
@@ -139,7 +133,6 @@ impl Wire for VotersRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i16(self.version);
         wire::put_array(out, Some(&self.voters[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -149,7 +142,6 @@ impl Wire for VotersRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let its_version = wire::get_i16(buf)?;
         let voters = wire::get_array(buf, true, |buf| Voter::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;

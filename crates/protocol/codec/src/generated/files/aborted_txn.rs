@@ -27,7 +27,6 @@ impl Wire for AbortedTxn {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i64(self.producer_id);
         out.i64(self.first_offset);
         out.i64(self.last_offset);
@@ -36,7 +35,6 @@ impl Wire for AbortedTxn {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let producer_id = wire::get_i64(buf)?;
         let first_offset = wire::get_i64(buf)?;
         let last_offset = wire::get_i64(buf)?;

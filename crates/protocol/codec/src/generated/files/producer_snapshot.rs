@@ -35,7 +35,6 @@ impl Wire for ProducerEntry {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i64(self.producer_id);
         out.i16(self.epoch);
         out.i32(self.last_sequence);
@@ -48,7 +47,6 @@ impl Wire for ProducerEntry {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let producer_id = wire::get_i64(buf)?;
         let epoch = wire::get_i16(buf)?;
         let last_sequence = wire::get_i32(buf)?;
@@ -86,7 +84,6 @@ impl Wire for ProducerSnapshot {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.u32(self.crc);
         wire::put_array(out, Some(&self.producer_entries[..]), false, false, |out, item| {
             item.write(out, version)
@@ -95,7 +92,6 @@ impl Wire for ProducerSnapshot {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let crc = wire::get_u32(buf)?;
         let producer_entries = wire::get_array(buf, false, |buf| ProducerEntry::read(buf, version))?;
         Ok(Self { crc, producer_entries })

@@ -27,7 +27,6 @@ impl Wire for Listener {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         wire::put_string(out, Some(&self.host), true, false)?;
         out.u16(self.port);
@@ -38,7 +37,6 @@ impl Wire for Listener {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let host = wire::get_string(buf, true)?;
         let port = wire::get_u16(buf)?;
@@ -75,7 +73,6 @@ impl Wire for AddRaftVoterRequest {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, self.cluster_id.as_deref(), true, true)?;
         out.i32(self.timeout_ms);
         out.i32(self.voter_id);
@@ -93,7 +90,6 @@ impl Wire for AddRaftVoterRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let cluster_id = wire::get_nullable_string(buf, true, true)?;
         let timeout_ms = wire::get_i32(buf)?;
         let voter_id = wire::get_i32(buf)?;

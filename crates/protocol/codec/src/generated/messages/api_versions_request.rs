@@ -38,7 +38,6 @@ impl Wire for ApiVersionsRequest {
     const MAX: i16 = 5;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         if version >= 3 {
             wire::put_string(out, Some(&self.client_software_name), flexible, false)?;
@@ -59,7 +58,6 @@ impl Wire for ApiVersionsRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         let client_software_name: StrBytes =
             if version >= 3 { wire::get_string(buf, flexible)? } else { Default::default() };

@@ -28,7 +28,6 @@ impl Wire for ApiVersion {
     const MAX: i16 = 5;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         out.i16(self.api_key);
         out.i16(self.min_version);
@@ -40,7 +39,6 @@ impl Wire for ApiVersion {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         let api_key = wire::get_i16(buf)?;
         let min_version = wire::get_i16(buf)?;
@@ -68,7 +66,6 @@ impl Wire for SupportedFeatureKey {
     const MAX: i16 = 5;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         out.i16(self.min_version);
         out.i16(self.max_version);
@@ -79,7 +76,6 @@ impl Wire for SupportedFeatureKey {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let min_version = wire::get_i16(buf)?;
         let max_version = wire::get_i16(buf)?;
@@ -106,7 +102,6 @@ impl Wire for FinalizedFeatureKey {
     const MAX: i16 = 5;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         out.i16(self.max_version_level);
         out.i16(self.min_version_level);
@@ -117,7 +112,6 @@ impl Wire for FinalizedFeatureKey {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let max_version_level = wire::get_i16(buf)?;
         let min_version_level = wire::get_i16(buf)?;
@@ -162,7 +156,6 @@ impl Wire for ApiVersionsResponse {
     const MAX: i16 = 5;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         out.i16(self.error_code);
         wire::put_array(out, Some(&self.api_keys[..]), flexible, false, |out, item| {
@@ -203,7 +196,6 @@ impl Wire for ApiVersionsResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         let error_code = wire::get_i16(buf)?;
         let api_keys = wire::get_array(buf, flexible, |buf| ApiVersion::read(buf, version))?;

@@ -41,7 +41,6 @@ impl Wire for BrokerHeartbeatRequest {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.broker_id.0);
         out.i64(self.broker_epoch);
         out.i64(self.current_metadata_offset);
@@ -77,7 +76,6 @@ impl Wire for BrokerHeartbeatRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let broker_id = wire::get_i32(buf)?.into();
         let broker_epoch = wire::get_i64(buf)?;
         let current_metadata_offset = wire::get_i64(buf)?;

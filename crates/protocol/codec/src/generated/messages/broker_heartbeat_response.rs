@@ -29,7 +29,6 @@ impl Wire for BrokerHeartbeatResponse {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.throttle_time_ms);
         out.i16(self.error_code);
         out.bool(self.is_caught_up);
@@ -42,7 +41,6 @@ impl Wire for BrokerHeartbeatResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let throttle_time_ms = wire::get_i32(buf)?;
         let error_code = wire::get_i16(buf)?;
         let is_caught_up = wire::get_bool(buf)?;

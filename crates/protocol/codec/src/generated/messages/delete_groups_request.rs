@@ -24,7 +24,6 @@ impl Wire for DeleteGroupsRequest {
     const MAX: i16 = 3;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         wire::put_array(out, Some(&self.groups_names[..]), flexible, false, |out, item| {
             wire::put_string(out, Some(item), flexible, false)
@@ -36,7 +35,6 @@ impl Wire for DeleteGroupsRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         let groups_names =
             wire::get_array(buf, flexible, |buf| wire::get_string(buf, flexible).map(Into::into))?;

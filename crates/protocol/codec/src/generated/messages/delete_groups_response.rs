@@ -31,7 +31,6 @@ impl Wire for DeletableGroupResult {
     const MAX: i16 = 3;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         wire::put_string(out, Some(&self.group_id), flexible, false)?;
         out.i16(self.error_code);
@@ -45,7 +44,6 @@ impl Wire for DeletableGroupResult {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         let group_id = wire::get_string(buf, flexible)?.into();
         let error_code = wire::get_i16(buf)?;
@@ -72,7 +70,6 @@ impl Wire for DeleteGroupsResponse {
     const MAX: i16 = 3;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         out.i32(self.throttle_time_ms);
         wire::put_array(out, Some(&self.results[..]), flexible, false, |out, item| item.write(out, version))?;
@@ -83,7 +80,6 @@ impl Wire for DeleteGroupsResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         let throttle_time_ms = wire::get_i32(buf)?;
         let results = wire::get_array(buf, flexible, |buf| DeletableGroupResult::read(buf, version))?;

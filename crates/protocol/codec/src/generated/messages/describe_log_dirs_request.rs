@@ -26,7 +26,6 @@ impl Wire for DescribableLogDirTopic {
     const MAX: i16 = 5;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         wire::put_string(out, Some(&self.topic), flexible, false)?;
         wire::put_array(out, Some(&self.partitions[..]), flexible, false, |out, item| {
@@ -40,7 +39,6 @@ impl Wire for DescribableLogDirTopic {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         let topic = wire::get_string(buf, flexible)?.into();
         let partitions = wire::get_array(buf, flexible, wire::get_i32)?;
@@ -65,7 +63,6 @@ impl Wire for DescribeLogDirsRequest {
     const MAX: i16 = 5;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         wire::put_array(out, self.topics.as_deref(), flexible, true, |out, item| item.write(out, version))?;
         if flexible {
@@ -75,7 +72,6 @@ impl Wire for DescribeLogDirsRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         let topics =
             wire::get_nullable_array(buf, flexible, true, |buf| DescribableLogDirTopic::read(buf, version))?;

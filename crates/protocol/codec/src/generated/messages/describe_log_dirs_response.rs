@@ -31,7 +31,6 @@ impl Wire for DescribeLogDirsPartition {
     const MAX: i16 = 5;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         out.i32(self.partition_index);
         out.i64(self.partition_size);
@@ -44,7 +43,6 @@ impl Wire for DescribeLogDirsPartition {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         let partition_index = wire::get_i32(buf)?;
         let partition_size = wire::get_i64(buf)?;
@@ -71,7 +69,6 @@ impl Wire for DescribeLogDirsTopic {
     const MAX: i16 = 5;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         wire::put_string(out, Some(&self.name), flexible, false)?;
         wire::put_array(out, Some(&self.partitions[..]), flexible, false, |out, item| {
@@ -84,7 +81,6 @@ impl Wire for DescribeLogDirsTopic {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         let name = wire::get_string(buf, flexible)?.into();
         let partitions = wire::get_array(buf, flexible, |buf| DescribeLogDirsPartition::read(buf, version))?;
@@ -123,7 +119,6 @@ impl Wire for DescribeLogDirsResult {
     const MAX: i16 = 5;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         out.i16(self.error_code);
         wire::put_string(out, Some(&self.log_dir), flexible, false)?;
@@ -144,7 +139,6 @@ impl Wire for DescribeLogDirsResult {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         let error_code = wire::get_i16(buf)?;
         let log_dir = wire::get_string(buf, flexible)?;
@@ -185,7 +179,6 @@ impl Wire for DescribeLogDirsResponse {
     const MAX: i16 = 5;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         out.i32(self.throttle_time_ms);
         if version >= 3 {
@@ -199,7 +192,6 @@ impl Wire for DescribeLogDirsResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         let throttle_time_ms = wire::get_i32(buf)?;
         let error_code: i16 = if version >= 3 { wire::get_i16(buf)? } else { 0 };

@@ -24,7 +24,6 @@ impl Wire for DescribeShareGroupOffsetsRequestTopic {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.topic_name), true, false)?;
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| {
             out.i32(*item);
@@ -37,7 +36,6 @@ impl Wire for DescribeShareGroupOffsetsRequestTopic {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_name = wire::get_string(buf, true)?.into();
         let partitions = wire::get_array(buf, true, wire::get_i32)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -63,7 +61,6 @@ impl Wire for DescribeShareGroupOffsetsRequestGroup {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.group_id), true, false)?;
         wire::put_array(out, self.topics.as_deref(), true, true, |out, item| item.write(out, version))?;
 
@@ -73,7 +70,6 @@ impl Wire for DescribeShareGroupOffsetsRequestGroup {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let group_id = wire::get_string(buf, true)?.into();
         let topics = wire::get_nullable_array(buf, true, true, |buf| {
             DescribeShareGroupOffsetsRequestTopic::read(buf, version)
@@ -97,7 +93,6 @@ impl Wire for DescribeShareGroupOffsetsRequest {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.groups[..]), true, false, |out, item| item.write(out, version))?;
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
@@ -106,7 +101,6 @@ impl Wire for DescribeShareGroupOffsetsRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let groups =
             wire::get_array(buf, true, |buf| DescribeShareGroupOffsetsRequestGroup::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;

@@ -38,7 +38,6 @@ impl Wire for DescribeShareGroupOffsetsResponsePartition {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.partition_index);
         out.i64(self.start_offset);
         out.i32(self.leader_epoch);
@@ -54,7 +53,6 @@ impl Wire for DescribeShareGroupOffsetsResponsePartition {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let partition_index = wire::get_i32(buf)?;
         let start_offset = wire::get_i64(buf)?;
         let leader_epoch = wire::get_i32(buf)?;
@@ -92,7 +90,6 @@ impl Wire for DescribeShareGroupOffsetsResponseTopic {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.topic_name), true, false)?;
         out.uuid(self.topic_id);
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| item.write(out, version))?;
@@ -103,7 +100,6 @@ impl Wire for DescribeShareGroupOffsetsResponseTopic {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_name = wire::get_string(buf, true)?.into();
         let topic_id = wire::get_uuid(buf)?;
         let partitions =
@@ -135,7 +131,6 @@ impl Wire for DescribeShareGroupOffsetsResponseGroup {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.group_id), true, false)?;
         wire::put_array(out, Some(&self.topics[..]), true, false, |out, item| item.write(out, version))?;
         out.i16(self.error_code);
@@ -147,7 +142,6 @@ impl Wire for DescribeShareGroupOffsetsResponseGroup {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let group_id = wire::get_string(buf, true)?.into();
         let topics =
             wire::get_array(buf, true, |buf| DescribeShareGroupOffsetsResponseTopic::read(buf, version))?;
@@ -174,7 +168,6 @@ impl Wire for DescribeShareGroupOffsetsResponse {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.throttle_time_ms);
         wire::put_array(out, Some(&self.groups[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -184,7 +177,6 @@ impl Wire for DescribeShareGroupOffsetsResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let throttle_time_ms = wire::get_i32(buf)?;
         let groups =
             wire::get_array(buf, true, |buf| DescribeShareGroupOffsetsResponseGroup::read(buf, version))?;

@@ -44,7 +44,6 @@ impl Wire for InitProducerIdRequest {
     const MAX: i16 = 6;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         wire::put_string(out, self.transactional_id.as_ref().map(|text| text.as_str()), flexible, true)?;
         out.i32(self.transaction_timeout_ms);
@@ -75,7 +74,6 @@ impl Wire for InitProducerIdRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 2;
         let transactional_id = wire::get_nullable_string(buf, flexible, true)?.map(Into::into);
         let transaction_timeout_ms = wire::get_i32(buf)?;

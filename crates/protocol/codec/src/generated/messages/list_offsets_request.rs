@@ -30,7 +30,6 @@ impl Wire for ListOffsetsPartition {
     const MAX: i16 = 11;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         out.i32(self.partition_index);
         if version >= 4 {
@@ -44,7 +43,6 @@ impl Wire for ListOffsetsPartition {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         let partition_index = wire::get_i32(buf)?;
         let current_leader_epoch: i32 = if version >= 4 { wire::get_i32(buf)? } else { -1 };
@@ -70,7 +68,6 @@ impl Wire for ListOffsetsTopic {
     const MAX: i16 = 11;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         wire::put_string(out, Some(&self.name), flexible, false)?;
         wire::put_array(out, Some(&self.partitions[..]), flexible, false, |out, item| {
@@ -83,7 +80,6 @@ impl Wire for ListOffsetsTopic {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         let name = wire::get_string(buf, flexible)?.into();
         let partitions = wire::get_array(buf, flexible, |buf| ListOffsetsPartition::read(buf, version))?;
@@ -116,7 +112,6 @@ impl Wire for ListOffsetsRequest {
     const MAX: i16 = 11;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         out.i32(self.replica_id.0);
         if version >= 2 {
@@ -135,7 +130,6 @@ impl Wire for ListOffsetsRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         let replica_id = wire::get_i32(buf)?.into();
         let isolation_level: i8 = if version >= 2 { wire::get_i8(buf)? } else { 0 };

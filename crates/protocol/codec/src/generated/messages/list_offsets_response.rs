@@ -34,7 +34,6 @@ impl Wire for ListOffsetsPartitionResponse {
     const MAX: i16 = 11;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         out.i32(self.partition_index);
         out.i16(self.error_code);
@@ -52,7 +51,6 @@ impl Wire for ListOffsetsPartitionResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         let partition_index = wire::get_i32(buf)?;
         let error_code = wire::get_i16(buf)?;
@@ -80,7 +78,6 @@ impl Wire for ListOffsetsTopicResponse {
     const MAX: i16 = 11;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         wire::put_string(out, Some(&self.name), flexible, false)?;
         wire::put_array(out, Some(&self.partitions[..]), flexible, false, |out, item| {
@@ -93,7 +90,6 @@ impl Wire for ListOffsetsTopicResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         let name = wire::get_string(buf, flexible)?.into();
         let partitions =
@@ -121,7 +117,6 @@ impl Wire for ListOffsetsResponse {
     const MAX: i16 = 11;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         if version >= 2 {
             out.i32(self.throttle_time_ms);
@@ -134,7 +129,6 @@ impl Wire for ListOffsetsResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         let throttle_time_ms: i32 = if version >= 2 { wire::get_i32(buf)? } else { 0 };
         let topics = wire::get_array(buf, flexible, |buf| ListOffsetsTopicResponse::read(buf, version))?;

@@ -36,7 +36,6 @@ impl Wire for OffsetCommitRequestPartition {
     const MAX: i16 = 10;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 8;
         out.i32(self.partition_index);
         out.i64(self.committed_offset);
@@ -51,7 +50,6 @@ impl Wire for OffsetCommitRequestPartition {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 8;
         let partition_index = wire::get_i32(buf)?;
         let committed_offset = wire::get_i64(buf)?;
@@ -90,7 +88,6 @@ impl Wire for OffsetCommitRequestTopic {
     const MAX: i16 = 10;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 8;
         if version <= 9 {
             wire::put_string(out, Some(&self.name), flexible, false)?;
@@ -108,7 +105,6 @@ impl Wire for OffsetCommitRequestTopic {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 8;
         let name: TopicName =
             if version <= 9 { wire::get_string(buf, flexible)?.into() } else { Default::default() };
@@ -148,7 +144,6 @@ impl Wire for OffsetCommitRequest {
     const MAX: i16 = 10;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 8;
         wire::put_string(out, Some(&self.group_id), flexible, false)?;
         out.i32(self.generation_id_or_member_epoch);
@@ -169,7 +164,6 @@ impl Wire for OffsetCommitRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 8;
         let group_id = wire::get_string(buf, flexible)?.into();
         let generation_id_or_member_epoch = wire::get_i32(buf)?;

@@ -28,7 +28,6 @@ impl Wire for OffsetFetchRequestTopic {
     const MAX: i16 = 7;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         wire::put_string(out, Some(&self.name), flexible, false)?;
         wire::put_array(out, Some(&self.partition_indexes[..]), flexible, false, |out, item| {
@@ -42,7 +41,6 @@ impl Wire for OffsetFetchRequestTopic {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         let name = wire::get_string(buf, flexible)?.into();
         let partition_indexes = wire::get_array(buf, flexible, wire::get_i32)?;
@@ -73,7 +71,6 @@ impl Wire for OffsetFetchRequestTopics {
     const MAX: i16 = 10;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         if version <= 9 {
             wire::put_string(out, Some(&self.name), true, false)?;
         }
@@ -91,7 +88,6 @@ impl Wire for OffsetFetchRequestTopics {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name: TopicName =
             if version <= 9 { wire::get_string(buf, true)?.into() } else { Default::default() };
         let topic_id: Uuid = if version >= 10 { wire::get_uuid(buf)? } else { Uuid::nil() };
@@ -127,7 +123,6 @@ impl Wire for OffsetFetchRequestGroup {
     const MAX: i16 = 10;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.group_id), true, false)?;
         if version >= 9 {
             wire::put_string(out, self.member_id.as_deref(), true, true)?;
@@ -143,7 +138,6 @@ impl Wire for OffsetFetchRequestGroup {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let group_id = wire::get_string(buf, true)?.into();
         let member_id: Option<StrBytes> =
             if version >= 9 { wire::get_nullable_string(buf, true, true)? } else { None };
@@ -183,7 +177,6 @@ impl Wire for OffsetFetchRequest {
     const MAX: i16 = 10;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         if version <= 7 {
             wire::put_string(out, Some(&self.group_id), flexible, false)?;
@@ -216,7 +209,6 @@ impl Wire for OffsetFetchRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 6;
         let group_id: GroupId =
             if version <= 7 { wire::get_string(buf, flexible)?.into() } else { Default::default() };

@@ -25,7 +25,6 @@ impl Wire for PartitionData {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.partition);
         out.i32(self.leader_epoch);
 
@@ -35,7 +34,6 @@ impl Wire for PartitionData {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let partition = wire::get_i32(buf)?;
         let leader_epoch = wire::get_i32(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -59,7 +57,6 @@ impl Wire for ReadStateSummaryData {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.topic_id);
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -69,7 +66,6 @@ impl Wire for ReadStateSummaryData {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id = wire::get_uuid(buf)?;
         let partitions = wire::get_array(buf, true, |buf| PartitionData::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -93,7 +89,6 @@ impl Wire for ReadShareGroupStateSummaryRequest {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.group_id), true, false)?;
         wire::put_array(out, Some(&self.topics[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -103,7 +98,6 @@ impl Wire for ReadShareGroupStateSummaryRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let group_id = wire::get_string(buf, true)?;
         let topics = wire::get_array(buf, true, |buf| ReadStateSummaryData::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;

@@ -39,7 +39,6 @@ impl Wire for PartitionResult {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.partition);
         out.i16(self.error_code);
         wire::put_string(out, self.error_message.as_deref(), true, true)?;
@@ -56,7 +55,6 @@ impl Wire for PartitionResult {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let partition = wire::get_i32(buf)?;
         let error_code = wire::get_i16(buf)?;
         let error_message = wire::get_nullable_string(buf, true, true)?;
@@ -94,7 +92,6 @@ impl Wire for ReadStateSummaryResult {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.topic_id);
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -104,7 +101,6 @@ impl Wire for ReadStateSummaryResult {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id = wire::get_uuid(buf)?;
         let partitions = wire::get_array(buf, true, |buf| PartitionResult::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -126,7 +122,6 @@ impl Wire for ReadShareGroupStateSummaryResponse {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.results[..]), true, false, |out, item| item.write(out, version))?;
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
@@ -135,7 +130,6 @@ impl Wire for ReadShareGroupStateSummaryResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let results = wire::get_array(buf, true, |buf| ReadStateSummaryResult::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
         Ok(Self { results, unknown_tagged_fields })

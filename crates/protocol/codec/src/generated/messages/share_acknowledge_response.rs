@@ -26,7 +26,6 @@ impl Wire for LeaderIdAndEpoch {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.leader_id);
         out.i32(self.leader_epoch);
 
@@ -36,7 +35,6 @@ impl Wire for LeaderIdAndEpoch {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let leader_id = wire::get_i32(buf)?;
         let leader_epoch = wire::get_i32(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -66,7 +64,6 @@ impl Wire for PartitionData {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.partition_index);
         out.i16(self.error_code);
         wire::put_string(out, self.error_message.as_deref(), true, true)?;
@@ -78,7 +75,6 @@ impl Wire for PartitionData {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let partition_index = wire::get_i32(buf)?;
         let error_code = wire::get_i16(buf)?;
         let error_message = wire::get_nullable_string(buf, true, true)?;
@@ -104,7 +100,6 @@ impl Wire for ShareAcknowledgeTopicResponse {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.topic_id);
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -114,7 +109,6 @@ impl Wire for ShareAcknowledgeTopicResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id = wire::get_uuid(buf)?;
         let partitions = wire::get_array(buf, true, |buf| PartitionData::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -144,7 +138,6 @@ impl Wire for NodeEndpoint {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.node_id.0);
         wire::put_string(out, Some(&self.host), true, false)?;
         out.i32(self.port);
@@ -156,7 +149,6 @@ impl Wire for NodeEndpoint {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let node_id = wire::get_i32(buf)?.into();
         let host = wire::get_string(buf, true)?;
         let port = wire::get_i32(buf)?;
@@ -194,7 +186,6 @@ impl Wire for ShareAcknowledgeResponse {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.throttle_time_ms);
         out.i16(self.error_code);
         wire::put_string(out, self.error_message.as_deref(), true, true)?;
@@ -212,7 +203,6 @@ impl Wire for ShareAcknowledgeResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let throttle_time_ms = wire::get_i32(buf)?;
         let error_code = wire::get_i16(buf)?;
         let error_message = wire::get_nullable_string(buf, true, true)?;

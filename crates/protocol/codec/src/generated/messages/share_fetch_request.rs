@@ -28,7 +28,6 @@ impl Wire for AcknowledgementBatch {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i64(self.first_offset);
         out.i64(self.last_offset);
         wire::put_array(out, Some(&self.acknowledge_types[..]), true, false, |out, item| {
@@ -42,7 +41,6 @@ impl Wire for AcknowledgementBatch {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let first_offset = wire::get_i64(buf)?;
         let last_offset = wire::get_i64(buf)?;
         let acknowledge_types = wire::get_array(buf, true, wire::get_i8)?;
@@ -67,7 +65,6 @@ impl Wire for FetchPartition {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.partition_index);
         wire::put_array(out, Some(&self.acknowledgement_batches[..]), true, false, |out, item| {
             item.write(out, version)
@@ -79,7 +76,6 @@ impl Wire for FetchPartition {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let partition_index = wire::get_i32(buf)?;
         let acknowledgement_batches =
             wire::get_array(buf, true, |buf| AcknowledgementBatch::read(buf, version))?;
@@ -104,7 +100,6 @@ impl Wire for FetchTopic {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.topic_id);
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -114,7 +109,6 @@ impl Wire for FetchTopic {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id = wire::get_uuid(buf)?;
         let partitions = wire::get_array(buf, true, |buf| FetchPartition::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -138,7 +132,6 @@ impl Wire for ForgottenTopic {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.topic_id);
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| {
             out.i32(*item);
@@ -151,7 +144,6 @@ impl Wire for ForgottenTopic {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id = wire::get_uuid(buf)?;
         let partitions = wire::get_array(buf, true, wire::get_i32)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -203,7 +195,6 @@ impl Wire for ShareFetchRequest {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, self.group_id.as_ref().map(|text| text.as_str()), true, true)?;
         wire::put_string(out, self.member_id.as_deref(), true, true)?;
         out.i32(self.share_session_epoch);
@@ -231,7 +222,6 @@ impl Wire for ShareFetchRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let group_id = wire::get_nullable_string(buf, true, true)?.map(Into::into);
         let member_id = wire::get_nullable_string(buf, true, true)?;
         let share_session_epoch = wire::get_i32(buf)?;

@@ -27,7 +27,6 @@ impl Wire for LeaderIdAndEpoch {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.leader_id);
         out.i32(self.leader_epoch);
 
@@ -37,7 +36,6 @@ impl Wire for LeaderIdAndEpoch {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let leader_id = wire::get_i32(buf)?;
         let leader_epoch = wire::get_i32(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -63,7 +61,6 @@ impl Wire for AcquiredRecords {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i64(self.first_offset);
         out.i64(self.last_offset);
         out.i16(self.delivery_count);
@@ -74,7 +71,6 @@ impl Wire for AcquiredRecords {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let first_offset = wire::get_i64(buf)?;
         let last_offset = wire::get_i64(buf)?;
         let delivery_count = wire::get_i16(buf)?;
@@ -115,7 +111,6 @@ impl Wire for PartitionData {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.partition_index);
         out.i16(self.error_code);
         wire::put_string(out, self.error_message.as_deref(), true, true)?;
@@ -133,7 +128,6 @@ impl Wire for PartitionData {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let partition_index = wire::get_i32(buf)?;
         let error_code = wire::get_i16(buf)?;
         let error_message = wire::get_nullable_string(buf, true, true)?;
@@ -173,7 +167,6 @@ impl Wire for ShareFetchableTopicResponse {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.topic_id);
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -183,7 +176,6 @@ impl Wire for ShareFetchableTopicResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id = wire::get_uuid(buf)?;
         let partitions = wire::get_array(buf, true, |buf| PartitionData::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -213,7 +205,6 @@ impl Wire for NodeEndpoint {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.node_id.0);
         wire::put_string(out, Some(&self.host), true, false)?;
         out.i32(self.port);
@@ -225,7 +216,6 @@ impl Wire for NodeEndpoint {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let node_id = wire::get_i32(buf)?.into();
         let host = wire::get_string(buf, true)?;
         let port = wire::get_i32(buf)?;
@@ -261,7 +251,6 @@ impl Wire for ShareFetchResponse {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.throttle_time_ms);
         out.i16(self.error_code);
         wire::put_string(out, self.error_message.as_deref(), true, true)?;
@@ -277,7 +266,6 @@ impl Wire for ShareFetchResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let throttle_time_ms = wire::get_i32(buf)?;
         let error_code = wire::get_i16(buf)?;
         let error_message = wire::get_nullable_string(buf, true, true)?;

@@ -28,7 +28,6 @@ impl Wire for StreamsGroupDescribeRequest {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.group_ids[..]), true, false, |out, item| {
             wire::put_string(out, Some(item), true, false)
         })?;
@@ -45,7 +44,6 @@ impl Wire for StreamsGroupDescribeRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let group_ids = wire::get_array(buf, true, |buf| wire::get_string(buf, true).map(Into::into))?;
         let include_authorized_operations = wire::get_bool(buf)?;
         let include_topology_description: bool = if version >= 1 { wire::get_bool(buf)? } else { false };

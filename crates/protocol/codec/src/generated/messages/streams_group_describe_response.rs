@@ -25,7 +25,6 @@ impl Wire for Endpoint {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.host), true, false)?;
         out.u16(self.port);
 
@@ -35,7 +34,6 @@ impl Wire for Endpoint {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let host = wire::get_string(buf, true)?;
         let port = wire::get_u16(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -61,7 +59,6 @@ impl Wire for TaskOffset {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.subtopology_id), true, false)?;
         out.i32(self.partition);
         out.i64(self.offset);
@@ -72,7 +69,6 @@ impl Wire for TaskOffset {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let subtopology_id = wire::get_string(buf, true)?;
         let partition = wire::get_i32(buf)?;
         let offset = wire::get_i64(buf)?;
@@ -99,7 +95,6 @@ impl Wire for Assignment {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.active_tasks[..]), true, false, |out, item| {
             item.write(out, version)
         })?;
@@ -116,7 +111,6 @@ impl Wire for Assignment {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let active_tasks = wire::get_array(buf, true, |buf| TaskIds::read(buf, version))?;
         let standby_tasks = wire::get_array(buf, true, |buf| TaskIds::read(buf, version))?;
         let warmup_tasks = wire::get_array(buf, true, |buf| TaskIds::read(buf, version))?;
@@ -141,7 +135,6 @@ impl Wire for TaskIds {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.subtopology_id), true, false)?;
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| {
             out.i32(*item);
@@ -154,7 +147,6 @@ impl Wire for TaskIds {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let subtopology_id = wire::get_string(buf, true)?;
         let partitions = wire::get_array(buf, true, wire::get_i32)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -178,7 +170,6 @@ impl Wire for KeyValue {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.key), true, false)?;
         wire::put_string(out, Some(&self.value), true, false)?;
 
@@ -188,7 +179,6 @@ impl Wire for KeyValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let key = wire::get_string(buf, true)?;
         let value = wire::get_string(buf, true)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -216,7 +206,6 @@ impl Wire for TopicInfo {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         out.i32(self.partitions);
         out.i16(self.replication_factor);
@@ -230,7 +219,6 @@ impl Wire for TopicInfo {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?.into();
         let partitions = wire::get_i32(buf)?;
         let replication_factor = wire::get_i16(buf)?;
@@ -256,7 +244,6 @@ impl Wire for TopologyDescription {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.subtopologies[..]), true, false, |out, item| {
             item.write(out, version)
         })?;
@@ -270,7 +257,6 @@ impl Wire for TopologyDescription {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let subtopologies =
             wire::get_array(buf, true, |buf| TopologyDescriptionSubtopology::read(buf, version))?;
         let global_stores =
@@ -296,7 +282,6 @@ impl Wire for TopologyDescriptionSubtopology {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.subtopology_id), true, false)?;
         wire::put_array(out, Some(&self.nodes[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -306,7 +291,6 @@ impl Wire for TopologyDescriptionSubtopology {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let subtopology_id = wire::get_string(buf, true)?;
         let nodes = wire::get_array(buf, true, |buf| TopologyDescriptionNode::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -340,7 +324,6 @@ impl Wire for TopologyDescriptionNode {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         out.i8(self.node_type);
         wire::put_array(out, Some(&self.source_topics[..]), true, false, |out, item| {
@@ -360,7 +343,6 @@ impl Wire for TopologyDescriptionNode {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let node_type = wire::get_i8(buf)?;
         let source_topics = wire::get_array(buf, true, |buf| wire::get_string(buf, true).map(Into::into))?;
@@ -388,7 +370,6 @@ impl Wire for TopologyDescriptionGlobalStore {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         self.source.write(out, version)?;
         self.processor.write(out, version)?;
 
@@ -398,7 +379,6 @@ impl Wire for TopologyDescriptionGlobalStore {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let source = TopologyDescriptionNode::read(buf, version)?;
         let processor = TopologyDescriptionNode::read(buf, version)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -428,7 +408,6 @@ impl Wire for Subtopology {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.subtopology_id), true, false)?;
         wire::put_array(out, Some(&self.source_topics[..]), true, false, |out, item| {
             wire::put_string(out, Some(item), true, false)
@@ -449,7 +428,6 @@ impl Wire for Subtopology {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let subtopology_id = wire::get_string(buf, true)?;
         let source_topics = wire::get_array(buf, true, |buf| wire::get_string(buf, true).map(Into::into))?;
         let repartition_sink_topics =
@@ -486,7 +464,6 @@ impl Wire for Topology {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.epoch);
         wire::put_array(out, self.subtopologies.as_deref(), true, true, |out, item| {
             item.write(out, version)
@@ -498,7 +475,6 @@ impl Wire for Topology {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let epoch = wire::get_i32(buf)?;
         let subtopologies = wire::get_nullable_array(buf, true, true, |buf| Subtopology::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -554,7 +530,6 @@ impl Wire for Member {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.member_id), true, false)?;
         out.i32(self.member_epoch);
         wire::put_string(out, self.instance_id.as_deref(), true, true)?;
@@ -584,7 +559,6 @@ impl Wire for Member {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let member_id = wire::get_string(buf, true)?;
         let member_epoch = wire::get_i32(buf)?;
         let instance_id = wire::get_nullable_string(buf, true, true)?;
@@ -669,7 +643,6 @@ impl Wire for DescribedGroup {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i16(self.error_code);
         wire::put_string(out, self.error_message.as_deref(), true, true)?;
         wire::put_string(out, Some(&self.group_id), true, false)?;
@@ -705,7 +678,6 @@ impl Wire for DescribedGroup {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let error_code = wire::get_i16(buf)?;
         let error_message = wire::get_nullable_string(buf, true, true)?;
         let group_id = wire::get_string(buf, true)?.into();
@@ -759,7 +731,6 @@ impl Wire for StreamsGroupDescribeResponse {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.throttle_time_ms);
         wire::put_array(out, Some(&self.groups[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -769,7 +740,6 @@ impl Wire for StreamsGroupDescribeResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let throttle_time_ms = wire::get_i32(buf)?;
         let groups = wire::get_array(buf, true, |buf| DescribedGroup::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;

@@ -25,7 +25,6 @@ impl Wire for KeyValue {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.key), true, false)?;
         wire::put_string(out, Some(&self.value), true, false)?;
 
@@ -35,7 +34,6 @@ impl Wire for KeyValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let key = wire::get_string(buf, true)?;
         let value = wire::get_string(buf, true)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -63,7 +61,6 @@ impl Wire for TopicInfo {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         out.i32(self.partitions);
         out.i16(self.replication_factor);
@@ -77,7 +74,6 @@ impl Wire for TopicInfo {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?.into();
         let partitions = wire::get_i32(buf)?;
         let replication_factor = wire::get_i16(buf)?;
@@ -103,7 +99,6 @@ impl Wire for Endpoint {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.host), true, false)?;
         out.u16(self.port);
 
@@ -113,7 +108,6 @@ impl Wire for Endpoint {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let host = wire::get_string(buf, true)?;
         let port = wire::get_u16(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -139,7 +133,6 @@ impl Wire for TaskOffset {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.subtopology_id), true, false)?;
         out.i32(self.partition);
         out.i64(self.offset);
@@ -150,7 +143,6 @@ impl Wire for TaskOffset {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let subtopology_id = wire::get_string(buf, true)?;
         let partition = wire::get_i32(buf)?;
         let offset = wire::get_i64(buf)?;
@@ -175,7 +167,6 @@ impl Wire for TaskIds {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.subtopology_id), true, false)?;
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| {
             out.i32(*item);
@@ -188,7 +179,6 @@ impl Wire for TaskIds {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let subtopology_id = wire::get_string(buf, true)?;
         let partitions = wire::get_array(buf, true, wire::get_i32)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -214,7 +204,6 @@ impl Wire for CopartitionGroup {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.source_topics[..]), true, false, |out, item| {
             out.i16(*item);
             Ok(())
@@ -234,7 +223,6 @@ impl Wire for CopartitionGroup {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let source_topics = wire::get_array(buf, true, wire::get_i16)?;
         let source_topic_regex = wire::get_array(buf, true, wire::get_i16)?;
         let repartition_source_topics = wire::get_array(buf, true, wire::get_i16)?;
@@ -269,7 +257,6 @@ impl Wire for Subtopology {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.subtopology_id), true, false)?;
         wire::put_array(out, Some(&self.source_topics[..]), true, false, |out, item| {
             wire::put_string(out, Some(item), true, false)
@@ -296,7 +283,6 @@ impl Wire for Subtopology {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let subtopology_id = wire::get_string(buf, true)?;
         let source_topics = wire::get_array(buf, true, |buf| wire::get_string(buf, true).map(Into::into))?;
         let source_topic_regex = wire::get_array(buf, true, |buf| wire::get_string(buf, true))?;
@@ -335,7 +321,6 @@ impl Wire for Topology {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.epoch);
         wire::put_array(out, Some(&self.subtopologies[..]), true, false, |out, item| {
             item.write(out, version)
@@ -347,7 +332,6 @@ impl Wire for Topology {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let epoch = wire::get_i32(buf)?;
         let subtopologies = wire::get_array(buf, true, |buf| Subtopology::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -423,7 +407,6 @@ impl Wire for StreamsGroupHeartbeatRequest {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.group_id), true, false)?;
         wire::put_string(out, Some(&self.member_id), true, false)?;
         out.i32(self.member_epoch);
@@ -458,7 +441,6 @@ impl Wire for StreamsGroupHeartbeatRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let group_id = wire::get_string(buf, true)?.into();
         let member_id = wire::get_string(buf, true)?;
         let member_epoch = wire::get_i32(buf)?;

@@ -25,7 +25,6 @@ impl Wire for Status {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i8(self.status_code);
         wire::put_string(out, Some(&self.status_detail), true, false)?;
 
@@ -35,7 +34,6 @@ impl Wire for Status {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let status_code = wire::get_i8(buf)?;
         let status_detail = wire::get_string(buf, true)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -59,7 +57,6 @@ impl Wire for TopicPartition {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.topic), true, false)?;
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| {
             out.i32(*item);
@@ -72,7 +69,6 @@ impl Wire for TopicPartition {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic = wire::get_string(buf, true)?.into();
         let partitions = wire::get_array(buf, true, wire::get_i32)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -96,7 +92,6 @@ impl Wire for TaskIds {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.subtopology_id), true, false)?;
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| {
             out.i32(*item);
@@ -109,7 +104,6 @@ impl Wire for TaskIds {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let subtopology_id = wire::get_string(buf, true)?;
         let partitions = wire::get_array(buf, true, wire::get_i32)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -133,7 +127,6 @@ impl Wire for Endpoint {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.host), true, false)?;
         out.u16(self.port);
 
@@ -143,7 +136,6 @@ impl Wire for Endpoint {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let host = wire::get_string(buf, true)?;
         let port = wire::get_u16(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -169,7 +161,6 @@ impl Wire for EndpointToPartitions {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         self.user_endpoint.write(out, version)?;
         wire::put_array(out, Some(&self.active_partitions[..]), true, false, |out, item| {
             item.write(out, version)
@@ -184,7 +175,6 @@ impl Wire for EndpointToPartitions {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let user_endpoint = Endpoint::read(buf, version)?;
         let active_partitions = wire::get_array(buf, true, |buf| TopicPartition::read(buf, version))?;
         let standby_partitions = wire::get_array(buf, true, |buf| TopicPartition::read(buf, version))?;
@@ -255,7 +245,6 @@ impl Wire for StreamsGroupHeartbeatResponse {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.throttle_time_ms);
         out.i16(self.error_code);
         wire::put_string(out, self.error_message.as_deref(), true, true)?;
@@ -293,7 +282,6 @@ impl Wire for StreamsGroupHeartbeatResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let throttle_time_ms = wire::get_i32(buf)?;
         let error_code = wire::get_i16(buf)?;
         let error_message = wire::get_nullable_string(buf, true, true)?;

@@ -25,7 +25,6 @@ impl Wire for TopologyDescription {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.subtopologies[..]), true, false, |out, item| {
             item.write(out, version)
         })?;
@@ -39,7 +38,6 @@ impl Wire for TopologyDescription {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let subtopologies =
             wire::get_array(buf, true, |buf| TopologyDescriptionSubtopology::read(buf, version))?;
         let global_stores =
@@ -65,7 +63,6 @@ impl Wire for TopologyDescriptionSubtopology {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.subtopology_id), true, false)?;
         wire::put_array(out, Some(&self.nodes[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -75,7 +72,6 @@ impl Wire for TopologyDescriptionSubtopology {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let subtopology_id = wire::get_string(buf, true)?;
         let nodes = wire::get_array(buf, true, |buf| TopologyDescriptionNode::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -109,7 +105,6 @@ impl Wire for TopologyDescriptionNode {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         out.i8(self.node_type);
         wire::put_array(out, Some(&self.source_topics[..]), true, false, |out, item| {
@@ -129,7 +124,6 @@ impl Wire for TopologyDescriptionNode {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let node_type = wire::get_i8(buf)?;
         let source_topics = wire::get_array(buf, true, |buf| wire::get_string(buf, true).map(Into::into))?;
@@ -157,7 +151,6 @@ impl Wire for TopologyDescriptionGlobalStore {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         self.source.write(out, version)?;
         self.processor.write(out, version)?;
 
@@ -167,7 +160,6 @@ impl Wire for TopologyDescriptionGlobalStore {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let source = TopologyDescriptionNode::read(buf, version)?;
         let processor = TopologyDescriptionNode::read(buf, version)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -195,7 +187,6 @@ impl Wire for StreamsGroupTopologyDescriptionUpdateRequest {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.group_id), true, false)?;
         wire::put_string(out, Some(&self.member_id), true, false)?;
         out.i32(self.topology_epoch);
@@ -207,7 +198,6 @@ impl Wire for StreamsGroupTopologyDescriptionUpdateRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let group_id = wire::get_string(buf, true)?.into();
         let member_id = wire::get_string(buf, true)?;
         let topology_epoch = wire::get_i32(buf)?;

@@ -36,7 +36,6 @@ impl Wire for TxnOffsetCommitRequestPartition {
     const MAX: i16 = 6;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         out.i32(self.partition_index);
         out.i64(self.committed_offset);
@@ -51,7 +50,6 @@ impl Wire for TxnOffsetCommitRequestPartition {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         let partition_index = wire::get_i32(buf)?;
         let committed_offset = wire::get_i64(buf)?;
@@ -90,7 +88,6 @@ impl Wire for TxnOffsetCommitRequestTopic {
     const MAX: i16 = 6;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         if version <= 5 {
             wire::put_string(out, Some(&self.name), flexible, false)?;
@@ -108,7 +105,6 @@ impl Wire for TxnOffsetCommitRequestTopic {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         let name: TopicName =
             if version <= 5 { wire::get_string(buf, flexible)?.into() } else { Default::default() };
@@ -154,7 +150,6 @@ impl Wire for TxnOffsetCommitRequest {
     const MAX: i16 = 6;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         wire::put_string(out, Some(&self.transactional_id), flexible, false)?;
         wire::put_string(out, Some(&self.group_id), flexible, false)?;
@@ -183,7 +178,6 @@ impl Wire for TxnOffsetCommitRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         let transactional_id = wire::get_string(buf, flexible)?.into();
         let group_id = wire::get_string(buf, flexible)?.into();

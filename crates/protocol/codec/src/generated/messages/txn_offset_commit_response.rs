@@ -27,7 +27,6 @@ impl Wire for TxnOffsetCommitResponsePartition {
     const MAX: i16 = 6;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         out.i32(self.partition_index);
         out.i16(self.error_code);
@@ -38,7 +37,6 @@ impl Wire for TxnOffsetCommitResponsePartition {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         let partition_index = wire::get_i32(buf)?;
         let error_code = wire::get_i16(buf)?;
@@ -69,7 +67,6 @@ impl Wire for TxnOffsetCommitResponseTopic {
     const MAX: i16 = 6;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         if version <= 5 {
             wire::put_string(out, Some(&self.name), flexible, false)?;
@@ -87,7 +84,6 @@ impl Wire for TxnOffsetCommitResponseTopic {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         let name: TopicName =
             if version <= 5 { wire::get_string(buf, flexible)?.into() } else { Default::default() };
@@ -115,7 +111,6 @@ impl Wire for TxnOffsetCommitResponse {
     const MAX: i16 = 6;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         out.i32(self.throttle_time_ms);
         wire::put_array(out, Some(&self.topics[..]), flexible, false, |out, item| item.write(out, version))?;
@@ -126,7 +121,6 @@ impl Wire for TxnOffsetCommitResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 3;
         let throttle_time_ms = wire::get_i32(buf)?;
         let topics = wire::get_array(buf, flexible, |buf| TxnOffsetCommitResponseTopic::read(buf, version))?;

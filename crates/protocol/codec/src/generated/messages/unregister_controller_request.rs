@@ -21,7 +21,6 @@ impl Wire for UnregisterControllerRequest {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.controller_id);
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
@@ -30,7 +29,6 @@ impl Wire for UnregisterControllerRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let controller_id = wire::get_i32(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
         Ok(Self { controller_id, unknown_tagged_fields })

@@ -28,7 +28,6 @@ impl Wire for UnregisterControllerResponse {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.throttle_time_ms);
         out.i16(self.error_code);
         wire::put_string(out, self.error_message.as_deref(), true, true)?;
@@ -39,7 +38,6 @@ impl Wire for UnregisterControllerResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let throttle_time_ms = wire::get_i32(buf)?;
         let error_code = wire::get_i16(buf)?;
         let error_message = wire::get_nullable_string(buf, true, true)?;

@@ -29,7 +29,6 @@ impl Wire for StateBatch {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i64(self.first_offset);
         out.i64(self.last_offset);
         out.i8(self.delivery_state);
@@ -41,7 +40,6 @@ impl Wire for StateBatch {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let first_offset = wire::get_i64(buf)?;
         let last_offset = wire::get_i64(buf)?;
         let delivery_state = wire::get_i8(buf)?;
@@ -77,7 +75,6 @@ impl Wire for PartitionData {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.partition);
         out.i32(self.state_epoch);
         out.i32(self.leader_epoch);
@@ -95,7 +92,6 @@ impl Wire for PartitionData {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let partition = wire::get_i32(buf)?;
         let state_epoch = wire::get_i32(buf)?;
         let leader_epoch = wire::get_i32(buf)?;
@@ -131,7 +127,6 @@ impl Wire for WriteStateData {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.topic_id);
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -141,7 +136,6 @@ impl Wire for WriteStateData {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id = wire::get_uuid(buf)?;
         let partitions = wire::get_array(buf, true, |buf| PartitionData::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -165,7 +159,6 @@ impl Wire for WriteShareGroupStateRequest {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.group_id), true, false)?;
         wire::put_array(out, Some(&self.topics[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -175,7 +168,6 @@ impl Wire for WriteShareGroupStateRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let group_id = wire::get_string(buf, true)?;
         let topics = wire::get_array(buf, true, |buf| WriteStateData::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;

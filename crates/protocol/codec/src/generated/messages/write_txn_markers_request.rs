@@ -24,7 +24,6 @@ impl Wire for WritableTxnMarkerTopic {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         wire::put_array(out, Some(&self.partition_indexes[..]), true, false, |out, item| {
             out.i32(*item);
@@ -37,7 +36,6 @@ impl Wire for WritableTxnMarkerTopic {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?.into();
         let partition_indexes = wire::get_array(buf, true, wire::get_i32)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -71,7 +69,6 @@ impl Wire for WritableTxnMarker {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i64(self.producer_id.0);
         out.i16(self.producer_epoch);
         out.bool(self.transaction_result);
@@ -87,7 +84,6 @@ impl Wire for WritableTxnMarker {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let producer_id = wire::get_i64(buf)?.into();
         let producer_epoch = wire::get_i16(buf)?;
         let transaction_result = wire::get_bool(buf)?;
@@ -121,7 +117,6 @@ impl Wire for WriteTxnMarkersRequest {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.markers[..]), true, false, |out, item| item.write(out, version))?;
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
@@ -130,7 +125,6 @@ impl Wire for WriteTxnMarkersRequest {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let markers = wire::get_array(buf, true, |buf| WritableTxnMarker::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
         Ok(Self { markers, unknown_tagged_fields })

@@ -24,7 +24,6 @@ impl Wire for WritableTxnMarkerPartitionResult {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.partition_index);
         out.i16(self.error_code);
 
@@ -34,7 +33,6 @@ impl Wire for WritableTxnMarkerPartitionResult {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let partition_index = wire::get_i32(buf)?;
         let error_code = wire::get_i16(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -58,7 +56,6 @@ impl Wire for WritableTxnMarkerTopicResult {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -68,7 +65,6 @@ impl Wire for WritableTxnMarkerTopicResult {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?.into();
         let partitions =
             wire::get_array(buf, true, |buf| WritableTxnMarkerPartitionResult::read(buf, version))?;
@@ -93,7 +89,6 @@ impl Wire for WritableTxnMarkerResult {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i64(self.producer_id.0);
         wire::put_array(out, Some(&self.topics[..]), true, false, |out, item| item.write(out, version))?;
 
@@ -103,7 +98,6 @@ impl Wire for WritableTxnMarkerResult {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let producer_id = wire::get_i64(buf)?.into();
         let topics = wire::get_array(buf, true, |buf| WritableTxnMarkerTopicResult::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -125,7 +119,6 @@ impl Wire for WriteTxnMarkersResponse {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.markers[..]), true, false, |out, item| item.write(out, version))?;
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
@@ -134,7 +127,6 @@ impl Wire for WriteTxnMarkersResponse {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let markers = wire::get_array(buf, true, |buf| WritableTxnMarkerResult::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
         Ok(Self { markers, unknown_tagged_fields })

@@ -37,7 +37,6 @@ impl Wire for AccessControlEntryRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.id);
         out.i8(self.resource_type);
         wire::put_string(out, Some(&self.resource_name), true, false)?;
@@ -53,7 +52,6 @@ impl Wire for AccessControlEntryRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let id = wire::get_uuid(buf)?;
         let resource_type = wire::get_i8(buf)?;
         let resource_name = wire::get_string(buf, true)?;

@@ -26,8 +26,6 @@ impl Wire for BeginTransactionRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
-
         let mut tags = wire::Tags::default();
         if self.name.is_some() {
             let value = tags.open();
@@ -40,7 +38,6 @@ impl Wire for BeginTransactionRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let mut name: Option<StrBytes> = None;
         let mut unknown_tagged_fields = BTreeMap::new();
 

@@ -42,7 +42,6 @@ impl Wire for BrokerRegistrationChangeRecord {
     const MAX: i16 = 3;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.broker_id);
         out.i64(self.broker_epoch);
         if version < 1 && self.in_controlled_shutdown != 0 {
@@ -88,7 +87,6 @@ impl Wire for BrokerRegistrationChangeRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let broker_id = wire::get_i32(buf)?;
         let broker_epoch = wire::get_i64(buf)?;
         let mut fenced: i8 = 0;

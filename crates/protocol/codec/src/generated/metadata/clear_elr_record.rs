@@ -22,7 +22,6 @@ impl Wire for ClearElrRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.topic_name), true, false)?;
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
@@ -31,7 +30,6 @@ impl Wire for ClearElrRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_name = wire::get_string(buf, true)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
         Ok(Self { topic_name, unknown_tagged_fields })

@@ -25,7 +25,6 @@ impl Wire for EntityData {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.entity_type), true, false)?;
         wire::put_string(out, self.entity_name.as_deref(), true, true)?;
 
@@ -35,7 +34,6 @@ impl Wire for EntityData {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let entity_type = wire::get_string(buf, true)?;
         let entity_name = wire::get_nullable_string(buf, true, true)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -62,7 +60,6 @@ impl Wire for ClientQuotaRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.entity[..]), true, false, |out, item| item.write(out, version))?;
         wire::put_string(out, Some(&self.key), true, false)?;
         out.f64(self.value);
@@ -74,7 +71,6 @@ impl Wire for ClientQuotaRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let entity = wire::get_array(buf, true, |buf| EntityData::read(buf, version))?;
         let key = wire::get_string(buf, true)?;
         let value = wire::get_f64(buf)?;

@@ -30,7 +30,6 @@ impl Wire for ConfigRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i8(self.resource_type);
         wire::put_string(out, Some(&self.resource_name), true, false)?;
         wire::put_string(out, Some(&self.name), true, false)?;
@@ -42,7 +41,6 @@ impl Wire for ConfigRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let resource_type = wire::get_i8(buf)?;
         let resource_name = wire::get_string(buf, true)?;
         let name = wire::get_string(buf, true)?;

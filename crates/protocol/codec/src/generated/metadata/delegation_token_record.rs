@@ -34,7 +34,6 @@ impl Wire for DelegationTokenRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.owner), true, false)?;
         wire::put_string(out, Some(&self.requester), true, false)?;
         wire::put_array(out, Some(&self.renewers[..]), true, false, |out, item| {
@@ -51,7 +50,6 @@ impl Wire for DelegationTokenRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let owner = wire::get_string(buf, true)?;
         let requester = wire::get_string(buf, true)?;
         let renewers = wire::get_array(buf, true, |buf| wire::get_string(buf, true))?;

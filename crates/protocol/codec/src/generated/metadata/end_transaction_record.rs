@@ -19,15 +19,12 @@ impl Wire for EndTransactionRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
-
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
 
         Ok(())
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
         Ok(Self { unknown_tagged_fields })
     }

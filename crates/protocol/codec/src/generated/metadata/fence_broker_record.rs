@@ -23,7 +23,6 @@ impl Wire for FenceBrokerRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.id);
         out.i64(self.epoch);
 
@@ -33,7 +32,6 @@ impl Wire for FenceBrokerRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let id = wire::get_i32(buf)?;
         let epoch = wire::get_i64(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;

@@ -62,7 +62,6 @@ impl Wire for PartitionChangeRecord {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.partition_id);
         out.uuid(self.topic_id);
         if version < 1 && self.directories.is_some() {
@@ -148,7 +147,6 @@ impl Wire for PartitionChangeRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let partition_id = wire::get_i32(buf)?;
         let topic_id = wire::get_uuid(buf)?;
         let mut isr: Option<Vec<i32>> = None;

@@ -56,7 +56,6 @@ impl Wire for PartitionRecord {
     const MAX: i16 = 2;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.partition_id);
         out.uuid(self.topic_id);
         wire::put_array(out, Some(&self.replicas[..]), true, false, |out, item| {
@@ -121,7 +120,6 @@ impl Wire for PartitionRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let partition_id = wire::get_i32(buf)?;
         let topic_id = wire::get_uuid(buf)?;
         let replicas = wire::get_array(buf, true, wire::get_i32)?;

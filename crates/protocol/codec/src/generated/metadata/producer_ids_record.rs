@@ -25,7 +25,6 @@ impl Wire for ProducerIdsRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.broker_id);
         out.i64(self.broker_epoch);
         out.i64(self.next_producer_id);
@@ -36,7 +35,6 @@ impl Wire for ProducerIdsRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let broker_id = wire::get_i32(buf)?;
         let broker_epoch = wire::get_i64(buf)?;
         let next_producer_id = wire::get_i64(buf)?;

@@ -31,7 +31,6 @@ impl Wire for BrokerEndpoint {
     const MAX: i16 = 4;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         wire::put_string(out, Some(&self.host), true, false)?;
         out.u16(self.port);
@@ -43,7 +42,6 @@ impl Wire for BrokerEndpoint {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let host = wire::get_string(buf, true)?;
         let port = wire::get_u16(buf)?;
@@ -71,7 +69,6 @@ impl Wire for BrokerFeature {
     const MAX: i16 = 4;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         out.i16(self.min_supported_version);
         out.i16(self.max_supported_version);
@@ -82,7 +79,6 @@ impl Wire for BrokerFeature {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let min_supported_version = wire::get_i16(buf)?;
         let max_supported_version = wire::get_i16(buf)?;
@@ -135,7 +131,6 @@ impl Wire for RegisterBrokerRecord {
     const MAX: i16 = 4;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.broker_id);
         if version >= 2 {
             out.bool(self.is_migrating_zk_broker);
@@ -183,7 +178,6 @@ impl Wire for RegisterBrokerRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let broker_id = wire::get_i32(buf)?;
         let is_migrating_zk_broker: bool = if version >= 2 { wire::get_bool(buf)? } else { false };
         let incarnation_id = wire::get_uuid(buf)?;

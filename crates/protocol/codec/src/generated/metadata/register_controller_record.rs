@@ -29,7 +29,6 @@ impl Wire for ControllerEndpoint {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         wire::put_string(out, Some(&self.host), true, false)?;
         out.u16(self.port);
@@ -41,7 +40,6 @@ impl Wire for ControllerEndpoint {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let host = wire::get_string(buf, true)?;
         let port = wire::get_u16(buf)?;
@@ -69,7 +67,6 @@ impl Wire for ControllerFeature {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         out.i16(self.min_supported_version);
         out.i16(self.max_supported_version);
@@ -80,7 +77,6 @@ impl Wire for ControllerFeature {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let min_supported_version = wire::get_i16(buf)?;
         let max_supported_version = wire::get_i16(buf)?;
@@ -111,7 +107,6 @@ impl Wire for RegisterControllerRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.controller_id);
         out.uuid(self.incarnation_id);
         out.bool(self.zk_migration_ready);
@@ -124,7 +119,6 @@ impl Wire for RegisterControllerRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let controller_id = wire::get_i32(buf)?;
         let incarnation_id = wire::get_uuid(buf)?;
         let zk_migration_ready = wire::get_bool(buf)?;

@@ -22,7 +22,6 @@ impl Wire for RemoveAccessControlEntryRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.id);
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
@@ -31,7 +30,6 @@ impl Wire for RemoveAccessControlEntryRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let id = wire::get_uuid(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
         Ok(Self { id, unknown_tagged_fields })

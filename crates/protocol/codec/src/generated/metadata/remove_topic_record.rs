@@ -22,7 +22,6 @@ impl Wire for RemoveTopicRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.topic_id);
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
@@ -31,7 +30,6 @@ impl Wire for RemoveTopicRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id = wire::get_uuid(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
         Ok(Self { topic_id, unknown_tagged_fields })

@@ -25,7 +25,6 @@ impl Wire for TopicRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         out.uuid(self.topic_id);
 
@@ -35,7 +34,6 @@ impl Wire for TopicRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let topic_id = wire::get_uuid(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;

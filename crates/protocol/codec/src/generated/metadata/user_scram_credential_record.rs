@@ -33,7 +33,6 @@ impl Wire for UserScramCredentialRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         out.i8(self.mechanism);
         wire::put_bytes(out, Some(&self.salt), true, false)?;
@@ -47,7 +46,6 @@ impl Wire for UserScramCredentialRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let mechanism = wire::get_i8(buf)?;
         let salt = wire::get_bytes(buf, true)?;

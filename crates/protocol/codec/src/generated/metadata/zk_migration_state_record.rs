@@ -21,7 +21,6 @@ impl Wire for ZkMigrationStateRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i8(self.zk_migration_state);
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
@@ -30,7 +29,6 @@ impl Wire for ZkMigrationStateRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let zk_migration_state = wire::get_i8(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
         Ok(Self { zk_migration_state, unknown_tagged_fields })

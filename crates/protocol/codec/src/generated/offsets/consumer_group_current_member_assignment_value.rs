@@ -30,7 +30,6 @@ impl Wire for TopicPartitions {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.topic_id);
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| {
             out.i32(*item);
@@ -52,7 +51,6 @@ impl Wire for TopicPartitions {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id = wire::get_uuid(buf)?;
         let partitions = wire::get_array(buf, true, wire::get_i32)?;
         let mut assignment_epochs: Option<Vec<i32>> = None;
@@ -92,7 +90,6 @@ impl Wire for ConsumerGroupCurrentMemberAssignmentValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.member_epoch);
         out.i32(self.previous_member_epoch);
         out.i8(self.state);
@@ -109,7 +106,6 @@ impl Wire for ConsumerGroupCurrentMemberAssignmentValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let member_epoch = wire::get_i32(buf)?;
         let previous_member_epoch = wire::get_i32(buf)?;
         let state = wire::get_i8(buf)?;

@@ -27,7 +27,6 @@ impl Wire for ClassicProtocol {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         wire::put_bytes(out, Some(&self.metadata), true, false)?;
 
@@ -37,7 +36,6 @@ impl Wire for ClassicProtocol {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let metadata = wire::get_bytes(buf, true)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -61,7 +59,6 @@ impl Wire for ClassicMemberMetadata {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.session_timeout_ms);
         wire::put_array(out, Some(&self.supported_protocols[..]), true, false, |out, item| {
             item.write(out, version)
@@ -73,7 +70,6 @@ impl Wire for ClassicMemberMetadata {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let session_timeout_ms = wire::get_i32(buf)?;
         let supported_protocols = wire::get_array(buf, true, |buf| ClassicProtocol::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -121,7 +117,6 @@ impl Wire for ConsumerGroupMemberMetadataValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, self.instance_id.as_deref(), true, true)?;
         wire::put_string(out, self.rack_id.as_deref(), true, true)?;
         wire::put_string(out, Some(&self.client_id), true, false)?;
@@ -152,7 +147,6 @@ impl Wire for ConsumerGroupMemberMetadataValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let instance_id = wire::get_nullable_string(buf, true, true)?;
         let rack_id = wire::get_nullable_string(buf, true, true)?;
         let client_id = wire::get_string(buf, true)?;

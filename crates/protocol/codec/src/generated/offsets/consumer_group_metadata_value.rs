@@ -27,7 +27,6 @@ impl Wire for ConsumerGroupMetadataValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.epoch);
 
         let mut tags = wire::Tags::default();
@@ -42,7 +41,6 @@ impl Wire for ConsumerGroupMetadataValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let epoch = wire::get_i32(buf)?;
         let mut metadata_hash: i64 = 0;
         let mut unknown_tagged_fields = BTreeMap::new();

@@ -25,7 +25,6 @@ impl Wire for PartitionMetadata {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.partition);
         wire::put_array(out, Some(&self.racks[..]), true, false, |out, item| {
             wire::put_string(out, Some(item), true, false)
@@ -37,7 +36,6 @@ impl Wire for PartitionMetadata {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let partition = wire::get_i32(buf)?;
         let racks = wire::get_array(buf, true, |buf| wire::get_string(buf, true))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -65,7 +63,6 @@ impl Wire for TopicMetadata {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.topic_id);
         wire::put_string(out, Some(&self.topic_name), true, false)?;
         out.i32(self.num_partitions);
@@ -79,7 +76,6 @@ impl Wire for TopicMetadata {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id = wire::get_uuid(buf)?;
         let topic_name = wire::get_string(buf, true)?;
         let num_partitions = wire::get_i32(buf)?;
@@ -103,7 +99,6 @@ impl Wire for ConsumerGroupPartitionMetadataValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.topics[..]), true, false, |out, item| item.write(out, version))?;
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
@@ -112,7 +107,6 @@ impl Wire for ConsumerGroupPartitionMetadataValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topics = wire::get_array(buf, true, |buf| TopicMetadata::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
         Ok(Self { topics, unknown_tagged_fields })

@@ -26,7 +26,6 @@ impl Wire for ConsumerGroupRegularExpressionValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.topics[..]), true, false, |out, item| {
             wire::put_string(out, Some(item), true, false)
         })?;
@@ -39,7 +38,6 @@ impl Wire for ConsumerGroupRegularExpressionValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topics = wire::get_array(buf, true, |buf| wire::get_string(buf, true))?;
         let its_version = wire::get_i64(buf)?;
         let timestamp = wire::get_i64(buf)?;

@@ -24,7 +24,6 @@ impl Wire for TopicPartition {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.topic_id);
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| {
             out.i32(*item);
@@ -37,7 +36,6 @@ impl Wire for TopicPartition {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id = wire::get_uuid(buf)?;
         let partitions = wire::get_array(buf, true, wire::get_i32)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -59,7 +57,6 @@ impl Wire for ConsumerGroupTargetAssignmentMemberValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.topic_partitions[..]), true, false, |out, item| {
             item.write(out, version)
         })?;
@@ -70,7 +67,6 @@ impl Wire for ConsumerGroupTargetAssignmentMemberValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_partitions = wire::get_array(buf, true, |buf| TopicPartition::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
         Ok(Self { topic_partitions, unknown_tagged_fields })

@@ -43,7 +43,6 @@ impl Wire for MemberMetadata {
     const MAX: i16 = 4;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 4;
         wire::put_string(out, Some(&self.member_id), flexible, false)?;
         if version >= 3 {
@@ -64,7 +63,6 @@ impl Wire for MemberMetadata {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 4;
         let member_id = wire::get_string(buf, flexible)?;
         let group_instance_id: Option<StrBytes> =
@@ -120,7 +118,6 @@ impl Wire for GroupMetadataValue {
     const MAX: i16 = 4;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 4;
         wire::put_string(out, Some(&self.protocol_type), flexible, false)?;
         out.i32(self.generation);
@@ -137,7 +134,6 @@ impl Wire for GroupMetadataValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 4;
         let protocol_type = wire::get_string(buf, flexible)?;
         let generation = wire::get_i32(buf)?;

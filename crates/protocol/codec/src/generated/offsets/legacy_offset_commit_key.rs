@@ -26,7 +26,6 @@ impl Wire for LegacyOffsetCommitKey {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.group), false, false)?;
         wire::put_string(out, Some(&self.topic), false, false)?;
         out.i32(self.partition);
@@ -34,7 +33,6 @@ impl Wire for LegacyOffsetCommitKey {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let group = wire::get_string(buf, false)?;
         let topic = wire::get_string(buf, false)?;
         let partition = wire::get_i32(buf)?;

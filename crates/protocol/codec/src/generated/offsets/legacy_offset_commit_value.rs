@@ -26,7 +26,6 @@ impl Wire for LegacyOffsetCommitValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i64(self.offset);
         wire::put_string(out, Some(&self.metadata), false, false)?;
         out.i64(self.commit_timestamp);
@@ -34,7 +33,6 @@ impl Wire for LegacyOffsetCommitValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let offset = wire::get_i64(buf)?;
         let metadata = wire::get_string(buf, false)?;
         let commit_timestamp = wire::get_i64(buf)?;

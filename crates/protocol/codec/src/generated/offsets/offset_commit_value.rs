@@ -41,7 +41,6 @@ impl Wire for OffsetCommitValue {
     const MAX: i16 = 4;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 4;
         out.i64(self.offset);
         if version >= 3 {
@@ -65,7 +64,6 @@ impl Wire for OffsetCommitValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 4;
         let offset = wire::get_i64(buf)?;
         let leader_epoch: i32 = if version >= 3 { wire::get_i32(buf)? } else { -1 };

@@ -30,7 +30,6 @@ impl Wire for ShareGroupMemberMetadataValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, self.rack_id.as_deref(), true, true)?;
         wire::put_string(out, Some(&self.client_id), true, false)?;
         wire::put_string(out, Some(&self.client_host), true, false)?;
@@ -44,7 +43,6 @@ impl Wire for ShareGroupMemberMetadataValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let rack_id = wire::get_nullable_string(buf, true, true)?;
         let client_id = wire::get_string(buf, true)?;
         let client_host = wire::get_string(buf, true)?;

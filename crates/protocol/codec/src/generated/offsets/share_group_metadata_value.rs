@@ -23,7 +23,6 @@ impl Wire for ShareGroupMetadataValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.epoch);
         out.i64(self.metadata_hash);
 
@@ -33,7 +32,6 @@ impl Wire for ShareGroupMetadataValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let epoch = wire::get_i32(buf)?;
         let metadata_hash = wire::get_i64(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;

@@ -27,7 +27,6 @@ impl Wire for TopicPartitionsInfo {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.topic_id);
         wire::put_string(out, Some(&self.topic_name), true, false)?;
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| {
@@ -41,7 +40,6 @@ impl Wire for TopicPartitionsInfo {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id = wire::get_uuid(buf)?;
         let topic_name = wire::get_string(buf, true)?;
         let partitions = wire::get_array(buf, true, wire::get_i32)?;
@@ -66,7 +64,6 @@ impl Wire for TopicInfo {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.uuid(self.topic_id);
         wire::put_string(out, Some(&self.topic_name), true, false)?;
 
@@ -76,7 +73,6 @@ impl Wire for TopicInfo {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id = wire::get_uuid(buf)?;
         let topic_name = wire::get_string(buf, true)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -102,7 +98,6 @@ impl Wire for ShareGroupStatePartitionMetadataValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.initializing_topics[..]), true, false, |out, item| {
             item.write(out, version)
         })?;
@@ -119,7 +114,6 @@ impl Wire for ShareGroupStatePartitionMetadataValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let initializing_topics = wire::get_array(buf, true, |buf| TopicPartitionsInfo::read(buf, version))?;
         let initialized_topics = wire::get_array(buf, true, |buf| TopicPartitionsInfo::read(buf, version))?;
         let deleting_topics = wire::get_array(buf, true, |buf| TopicInfo::read(buf, version))?;

@@ -24,14 +24,12 @@ impl Wire for ShareGroupTargetAssignmentMemberKey {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.group_id), false, false)?;
         wire::put_string(out, Some(&self.member_id), false, false)?;
         Ok(())
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let group_id = wire::get_string(buf, false)?;
         let member_id = wire::get_string(buf, false)?;
         Ok(Self { group_id, member_id })

@@ -24,7 +24,6 @@ impl Wire for Endpoint {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.host), true, false)?;
         out.u16(self.port);
 
@@ -34,7 +33,6 @@ impl Wire for Endpoint {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let host = wire::get_string(buf, true)?;
         let port = wire::get_u16(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -58,7 +56,6 @@ impl Wire for KeyValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.key), true, false)?;
         wire::put_string(out, Some(&self.value), true, false)?;
 
@@ -68,7 +65,6 @@ impl Wire for KeyValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let key = wire::get_string(buf, true)?;
         let value = wire::get_string(buf, true)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -112,7 +108,6 @@ impl Wire for StreamsGroupMemberMetadataValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, self.instance_id.as_deref(), true, true)?;
         wire::put_string(out, self.rack_id.as_deref(), true, true)?;
         wire::put_string(out, Some(&self.client_id), true, false)?;
@@ -132,7 +127,6 @@ impl Wire for StreamsGroupMemberMetadataValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let instance_id = wire::get_nullable_string(buf, true, true)?;
         let rack_id = wire::get_nullable_string(buf, true, true)?;
         let client_id = wire::get_string(buf, true)?;

@@ -26,7 +26,6 @@ impl Wire for LastAssignmentConfig {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.key), true, false)?;
         wire::put_string(out, Some(&self.value), true, false)?;
 
@@ -36,7 +35,6 @@ impl Wire for LastAssignmentConfig {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let key = wire::get_string(buf, true)?;
         let value = wire::get_string(buf, true)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -76,7 +74,6 @@ impl Wire for StreamsGroupMetadataValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.epoch);
         out.i64(self.metadata_hash);
 
@@ -109,7 +106,6 @@ impl Wire for StreamsGroupMetadataValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let epoch = wire::get_i32(buf)?;
         let metadata_hash = wire::get_i64(buf)?;
         let mut validated_topology_epoch: i32 = -1;

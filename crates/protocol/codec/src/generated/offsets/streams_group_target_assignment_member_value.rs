@@ -24,7 +24,6 @@ impl Wire for TaskIds {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.subtopology_id), true, false)?;
         wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| {
             out.i32(*item);
@@ -37,7 +36,6 @@ impl Wire for TaskIds {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let subtopology_id = wire::get_string(buf, true)?;
         let partitions = wire::get_array(buf, true, wire::get_i32)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -63,7 +61,6 @@ impl Wire for StreamsGroupTargetAssignmentMemberValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.active_tasks[..]), true, false, |out, item| {
             item.write(out, version)
         })?;
@@ -80,7 +77,6 @@ impl Wire for StreamsGroupTargetAssignmentMemberValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let active_tasks = wire::get_array(buf, true, |buf| TaskIds::read(buf, version))?;
         let standby_tasks = wire::get_array(buf, true, |buf| TaskIds::read(buf, version))?;
         let warmup_tasks = wire::get_array(buf, true, |buf| TaskIds::read(buf, version))?;

@@ -24,7 +24,6 @@ impl Wire for TopicConfig {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.key), true, false)?;
         wire::put_string(out, Some(&self.value), true, false)?;
 
@@ -34,7 +33,6 @@ impl Wire for TopicConfig {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let key = wire::get_string(buf, true)?;
         let value = wire::get_string(buf, true)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -62,7 +60,6 @@ impl Wire for TopicInfo {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         out.i32(self.partitions);
         out.i16(self.replication_factor);
@@ -76,7 +73,6 @@ impl Wire for TopicInfo {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let partitions = wire::get_i32(buf)?;
         let replication_factor = wire::get_i16(buf)?;
@@ -104,7 +100,6 @@ impl Wire for CopartitionGroup {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_array(out, Some(&self.source_topics[..]), true, false, |out, item| {
             out.i16(*item);
             Ok(())
@@ -124,7 +119,6 @@ impl Wire for CopartitionGroup {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let source_topics = wire::get_array(buf, true, wire::get_i16)?;
         let source_topic_regex = wire::get_array(buf, true, wire::get_i16)?;
         let repartition_source_topics = wire::get_array(buf, true, wire::get_i16)?;
@@ -159,7 +153,6 @@ impl Wire for Subtopology {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.subtopology_id), true, false)?;
         wire::put_array(out, Some(&self.source_topics[..]), true, false, |out, item| {
             wire::put_string(out, Some(item), true, false)
@@ -186,7 +179,6 @@ impl Wire for Subtopology {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let subtopology_id = wire::get_string(buf, true)?;
         let source_topics = wire::get_array(buf, true, |buf| wire::get_string(buf, true))?;
         let source_topic_regex = wire::get_array(buf, true, |buf| wire::get_string(buf, true))?;
@@ -224,7 +216,6 @@ impl Wire for StreamsGroupTopologyValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.epoch);
         wire::put_array(out, Some(&self.subtopologies[..]), true, false, |out, item| {
             item.write(out, version)
@@ -236,7 +227,6 @@ impl Wire for StreamsGroupTopologyValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let epoch = wire::get_i32(buf)?;
         let subtopologies = wire::get_array(buf, true, |buf| Subtopology::read(buf, version))?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;

@@ -30,7 +30,6 @@ impl Wire for TopicIdPartitionEntry {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         out.uuid(self.id);
         out.i32(self.partition);
@@ -41,7 +40,6 @@ impl Wire for TopicIdPartitionEntry {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let id = wire::get_uuid(buf)?;
         let partition = wire::get_i32(buf)?;
@@ -66,7 +64,6 @@ impl Wire for RemoteLogSegmentIdEntry {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         self.topic_id_partition.write(out, version)?;
         out.uuid(self.id);
 
@@ -76,7 +73,6 @@ impl Wire for RemoteLogSegmentIdEntry {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id_partition = TopicIdPartitionEntry::read(buf, version)?;
         let id = wire::get_uuid(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -100,7 +96,6 @@ impl Wire for SegmentLeaderEpochEntry {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.leader_epoch);
         out.i64(self.offset);
 
@@ -110,7 +105,6 @@ impl Wire for SegmentLeaderEpochEntry {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let leader_epoch = wire::get_i32(buf)?;
         let offset = wire::get_i64(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -156,7 +150,6 @@ impl Wire for RemoteLogSegmentMetadataRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         self.remote_log_segment_id.write(out, version)?;
         out.i64(self.start_offset);
         out.i64(self.end_offset);
@@ -182,7 +175,6 @@ impl Wire for RemoteLogSegmentMetadataRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let remote_log_segment_id = RemoteLogSegmentIdEntry::read(buf, version)?;
         let start_offset = wire::get_i64(buf)?;
         let end_offset = wire::get_i64(buf)?;

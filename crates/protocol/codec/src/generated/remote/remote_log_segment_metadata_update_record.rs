@@ -28,7 +28,6 @@ impl Wire for TopicIdPartitionEntry {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.name), true, false)?;
         out.uuid(self.id);
         out.i32(self.partition);
@@ -39,7 +38,6 @@ impl Wire for TopicIdPartitionEntry {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let name = wire::get_string(buf, true)?;
         let id = wire::get_uuid(buf)?;
         let partition = wire::get_i32(buf)?;
@@ -64,7 +62,6 @@ impl Wire for RemoteLogSegmentIdEntry {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         self.topic_id_partition.write(out, version)?;
         out.uuid(self.id);
 
@@ -74,7 +71,6 @@ impl Wire for RemoteLogSegmentIdEntry {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let topic_id_partition = TopicIdPartitionEntry::read(buf, version)?;
         let id = wire::get_uuid(buf)?;
         let unknown_tagged_fields = wire::get_unknown_tags(buf)?;
@@ -106,7 +102,6 @@ impl Wire for RemoteLogSegmentMetadataUpdateRecord {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         self.remote_log_segment_id.write(out, version)?;
         out.i32(self.broker_id);
         out.i64(self.event_timestamp_ms);
@@ -119,7 +114,6 @@ impl Wire for RemoteLogSegmentMetadataUpdateRecord {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let remote_log_segment_id = RemoteLogSegmentIdEntry::read(buf, version)?;
         let broker_id = wire::get_i32(buf)?;
         let event_timestamp_ms = wire::get_i64(buf)?;

@@ -27,7 +27,6 @@ impl Wire for ShareSnapshotKey {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.group_id), false, false)?;
         out.uuid(self.topic_id);
         out.i32(self.partition);
@@ -35,7 +34,6 @@ impl Wire for ShareSnapshotKey {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let group_id = wire::get_string(buf, false)?;
         let topic_id = wire::get_uuid(buf)?;
         let partition = wire::get_i32(buf)?;

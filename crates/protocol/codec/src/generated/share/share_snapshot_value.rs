@@ -29,7 +29,6 @@ impl Wire for StateBatch {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i64(self.first_offset);
         out.i64(self.last_offset);
         out.i8(self.delivery_state);
@@ -41,7 +40,6 @@ impl Wire for StateBatch {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let first_offset = wire::get_i64(buf)?;
         let last_offset = wire::get_i64(buf)?;
         let delivery_state = wire::get_i8(buf)?;
@@ -81,7 +79,6 @@ impl Wire for ShareSnapshotValue {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         out.i32(self.snapshot_epoch);
         out.i32(self.state_epoch);
         out.i32(self.leader_epoch);
@@ -104,7 +101,6 @@ impl Wire for ShareSnapshotValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let snapshot_epoch = wire::get_i32(buf)?;
         let state_epoch = wire::get_i32(buf)?;
         let leader_epoch = wire::get_i32(buf)?;

@@ -22,13 +22,11 @@ impl Wire for TransactionLogKey {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         wire::put_string(out, Some(&self.transactional_id), false, false)?;
         Ok(())
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let transactional_id = wire::get_string(buf, false)?;
         Ok(Self { transactional_id })
     }

@@ -26,7 +26,6 @@ impl Wire for PartitionsSchema {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 1;
         wire::put_string(out, Some(&self.topic), flexible, false)?;
         wire::put_array(out, Some(&self.partition_ids[..]), flexible, false, |out, item| {
@@ -40,7 +39,6 @@ impl Wire for PartitionsSchema {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 1;
         let topic = wire::get_string(buf, flexible)?;
         let partition_ids = wire::get_array(buf, flexible, wire::get_i32)?;
@@ -93,7 +91,6 @@ impl Wire for TransactionLogValue {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 1;
         out.i64(self.producer_id);
         if version < 1 && self.previous_producer_id != -1 {
@@ -144,7 +141,6 @@ impl Wire for TransactionLogValue {
     }
 
     fn read<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        wire::supported::<Self>(version)?;
         let flexible = version >= 1;
         let producer_id = wire::get_i64(buf)?;
         let mut previous_producer_id: i64 = -1;
