@@ -65,7 +65,8 @@ impl Arrivals {
         for (ip, known) in &*by_ip {
             known.set_limit(limits.of_ip(*ip));
         }
-        (measured.limits, measured.exempt) = (limits, exempt);
+        measured.limits = limits;
+        measured.exempt = exempt;
     }
 
     /// Counts a connection on a listener. Returns the time that the listener must wait.
@@ -103,7 +104,7 @@ impl Arrivals {
 impl Measured {
     /// Returns the measured rates to which a connection on this listener counts.
     fn of_listener(&self, listener: &Arc<str>) -> impl Iterator<Item = &Usage> {
-        let total = self.total.as_ref().filter(|_| self.exempt.as_ref() != Some(listener));
+        let total = if self.exempt.as_ref() == Some(listener) { None } else { self.total.as_ref() };
         total.into_iter().chain(self.by_listener.get(listener))
     }
 }

@@ -294,7 +294,7 @@ impl<'a> ActiveConnection<'a> {
                 return None;
             }
         };
-        let queued = self.queued.as_ref().filter(|_| !self.answers.is_empty()).cloned();
+        let queued = if self.answers.is_empty() { None } else { self.queued.clone() };
         let answer = Answer::new(frame, last, permit, &self.shared.responses, queued);
         if self.answers.is_empty() {
             return Some(answer);

@@ -275,7 +275,9 @@ async fn handshake(
         return Err(End::Handshake("the revocation lists may have changed during the handshake".into()));
     }
     // With SASL, clients prove their identity later.
-    if let Some(certificate) = certificate.filter(|_| !info.protocol.sasl()) {
+    if let Some(certificate) = certificate
+        && !info.protocol.sasl()
+    {
         let user = tls.user(&certificate).map_err(End::Handshake)?;
         info.certified = Some(Principal::user(&user));
     }

@@ -135,7 +135,7 @@ impl Answer {
         queued: Option<Arc<Queued>>,
     ) -> Self {
         let is_dropped = frame.as_ref().is_some_and(|frame| responses.is_excess(frame));
-        let frame = frame.filter(|_| !is_dropped);
+        let frame = if is_dropped { None } else { frame };
         let ready = Ready::count(frame.as_ref(), responses, queued);
         Self { frame, last: last || is_dropped, is_dropped, permit, ready }
     }

@@ -69,7 +69,8 @@ impl BatchBuilder {
     /// Compresses the records. `None` means the default level of the codec.
     #[must_use]
     pub fn compression(mut self, codec: Codec, level: Option<i32>) -> Self {
-        (self.codec, self.level) = (codec, level);
+        self.codec = codec;
+        self.level = level;
         self
     }
 

@@ -128,7 +128,8 @@ impl BatchFilter {
             Ok(())
         })?;
         *out = encoder.finish();
-        (new.records_count, new.max_timestamp) = (count, latest);
+        new.records_count = count;
+        new.max_timestamp = latest;
         crate::builder::seal(&mut new, &mut out[start..]);
         Ok(new)
     }
@@ -145,7 +146,8 @@ pub fn write_empty(header: &BatchHeader, out: &mut Vec<u8>) -> BatchHeader {
     let mut new = *header;
     new.set(crate::header::DELETE_HORIZON, false);
     new.set_codec(Codec::None);
-    (new.records_count, new.base_timestamp) = (0, crate::NO_TIMESTAMP);
+    new.records_count = 0;
+    new.base_timestamp = crate::NO_TIMESTAMP;
     let start = out.len();
     out.resize(start + BatchHeader::LEN, 0);
     crate::builder::seal(&mut new, &mut out[start..]);

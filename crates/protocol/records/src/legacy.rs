@@ -58,7 +58,8 @@ mod tests {
     fn finds_format_and_size_of_entries() {
         // Offset, size 14, checksum, magic 0, attributes gzip, no key, no value.
         let mut message = [0u8; 26];
-        (message[11], message[17]) = (14, 1);
+        message[11] = 14;
+        message[17] = 1;
         assert_eq!(peek(&message), Peek::Whole { magic: 0, size: 26, codec: 1 });
         assert_eq!(peek(&message[..25]), Peek::Partial);
         message[16] = 1;
@@ -67,7 +68,8 @@ mod tests {
         assert_eq!(peek(&batch), Peek::Whole { magic: 2, size: batch.len(), codec: 4 });
         message[11] = 13;
         assert_eq!(peek(&message), Peek::BadSize(13));
-        (message[11], message[16]) = (14, 3);
+        message[11] = 14;
+        message[16] = 3;
         assert_eq!(peek(&message[..17]), Peek::BadMagic(3));
         assert_eq!(peek(&message[..16]), Peek::Partial);
     }

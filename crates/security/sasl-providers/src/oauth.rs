@@ -83,7 +83,8 @@ impl Tokens {
         let (known, last) = &mut *state;
         // The configuration may name another provider now.
         if known.as_ref() != Some(provider) {
-            (*known, *last) = (Some(provider.clone()), Last::None);
+            *known = Some(provider.clone());
+            *last = Last::None;
         }
         let wall = clock.wall();
         let retries = match last {
@@ -252,7 +253,8 @@ mod tests {
         ] {
             let address = WebAddress { is_encrypted, host: "127.0.0.1".into(), port, path: "/".into() };
             let TokenSource::Provider(mut provider) = source(address) else { panic!("no provider") };
-            (provider.timeouts, provider.tls.protocols) = (timeouts, vec!["TLSv1.3".into()]);
+            provider.timeouts = timeouts;
+            provider.tls.protocols = vec!["TLSv1.3".into()];
             let fetched = tokio::time::timeout(Duration::from_secs(9), fetch(&provider)).await;
             assert_eq!(fetched.expect("ends before the default timeout"), Err(expected.to_owned()));
         }

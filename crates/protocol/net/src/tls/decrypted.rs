@@ -32,7 +32,8 @@ impl Decrypted {
         self.taken += count;
         if self.len() == 0 {
             // An idle connection should hold no memory.
-            (self.data, self.taken) = (Vec::new(), 0);
+            self.data = Vec::new();
+            self.taken = 0;
         }
         count
     }

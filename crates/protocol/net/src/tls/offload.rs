@@ -99,7 +99,8 @@ impl Offload {
             self.allowance = 0;
         }
         let (sequence, key) = self.keys.update_rx_secret()?;
-        (self.sequence, self.decrypter) = (sequence, decrypter(self.suite, key)?);
+        self.decrypter = decrypter(self.suite, key)?;
+        self.sequence = sequence;
         Ok(())
     }
 

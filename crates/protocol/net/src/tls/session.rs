@@ -142,7 +142,8 @@ impl TlsSession {
             self.fail();
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the client's TLS messages are too long"));
         }
-        (self.received, self.complete) = (input[used..].to_vec(), complete.saturating_sub(used));
+        self.received = input[used..].to_vec();
+        self.complete = complete.saturating_sub(used);
         Ok(out.len() - unused)
     }
 
@@ -192,7 +193,7 @@ impl TlsSession {
     /// its keys now.
     pub(crate) fn suite_to_hand_over(&self) -> Option<CipherSuite> {
         let is_between = self.has_answered && self.received.is_empty() && self.outgoing.is_empty();
-        Some(self.rustls().filter(|_| is_between)?.negotiated_cipher_suite()?.suite())
+        if is_between { Some(self.rustls()?.negotiated_cipher_suite()?.suite()) } else { None }
     }
 
     /// Leaves the encryption to the kernel, which gets its key by `install`. All encrypted bytes must have

@@ -55,14 +55,16 @@ impl Buffer {
 
     /// Consumes everything.
     pub(crate) fn clear(&mut self) {
-        (self.start, self.end) = (0, 0);
+        self.start = 0;
+        self.end = 0;
     }
 
     /// Moves the remaining bytes to the front, to make more space behind them.
     pub(crate) fn compact(&mut self) {
         if self.start > 0 {
             self.bytes.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
         }
     }
 

@@ -114,7 +114,7 @@ impl<'a> Decoder<'a> {
 /// Returns the window of the frame at the start of `input`, in bytes (RFC 8878, 3.1.1.1). 0 if there is no
 /// frame.
 fn window(input: &[u8]) -> u64 {
-    let Some(&[flags, first]) = input.get(4..6).filter(|_| input.starts_with(&FRAME_MAGIC)) else {
+    let Some(&[flags, first, ..]) = input.strip_prefix(&FRAME_MAGIC) else {
         return 0;
     };
     if flags & 0x20 == 0 {

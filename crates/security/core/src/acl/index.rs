@@ -136,7 +136,7 @@ impl Index {
     pub(super) fn around(&self, acl: &AccessControlEntryRecord) -> impl Iterator<Item = &Rules> {
         let name = acl.resource_name.as_str();
         let is_literal = acl.pattern_type == LITERAL;
-        let exact = self.exact.get(name).filter(|_| is_literal);
+        let exact = if is_literal { self.exact.get(name) } else { None };
         let prefixes = (!is_literal || name != WILDCARD).then(|| self.prefixes.of(name));
         exact.into_iter().chain(prefixes.into_iter().flatten()).chain(&self.every)
     }

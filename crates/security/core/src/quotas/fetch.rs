@@ -44,7 +44,9 @@ impl ClientQuotas {
         let (kind, throttle_ms) =
             if for_bytes > for_time { (Kind::Fetch, for_bytes) } else { (Kind::Request, for_time) };
         let is_refused = throttle_ms > 0 && !(is_exception && for_time == 0);
-        if let Some(usage) = usage.filter(|_| is_refused) {
+        if let Some(usage) = usage
+            && is_refused
+        {
             usage.add(now, -bytes);
         }
         FetchCharge { kind, throttle_ms, is_refused }

@@ -142,7 +142,7 @@ fn check_time(claims: &Map<String, Value>, rules: &BearerRules, wall: Millis) ->
         }
     }
     // As in Kafka, the time of issue counts only for unsigned tokens.
-    let valid_from = time("nbf").max(issued.filter(|_| !is_signed));
+    let valid_from = if is_signed { time("nbf") } else { time("nbf").max(issued) };
     if valid_from.is_some_and(|from| from > wall.plus(rules.clock_skew_ms)) {
         return Err("the token is not valid yet".into());
     }

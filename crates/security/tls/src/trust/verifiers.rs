@@ -117,7 +117,9 @@ impl ServerCertVerifier for Servers {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if let Some(roots) = self.strict.as_ref().filter(|_| !self.trust.has(own)) {
+        if let Some(roots) = self.strict.as_ref()
+            && !self.trust.has(own)
+        {
             super::check_length(others)?;
             let parsed = ParsedCertificate::try_from(own)?;
             verify_server_cert_signed_by_trust_anchor(

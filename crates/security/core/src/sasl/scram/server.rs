@@ -106,8 +106,10 @@ impl Proof {
         let client_key: Vec<u8> = message.proof.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
         let is_right = bool::from(hash.digest(&client_key).ct_eq(&self.credential.stored_key))
             && message.proof.len() == signature.len();
-        let identity =
-            self.identity.filter(|_| is_right).ok_or_else(|| hidden("Invalid client credentials"))?;
+        let identity = match self.identity {
+            Some(identity) if is_right => identity,
+            _ => return Err(hidden("Invalid client credentials")),
+        };
         let signature = hash.hmac(&self.credential.server_key, covered.as_bytes());
         Ok(Step::Done(format!("v={}", BASE64_STANDARD.encode(signature)).into_bytes(), identity))
     }
@@ -144,7 +146,7 @@ fn of_token(hash: Hash, id: &str, around: &Surroundings<'_>, decoy: &Credential)
 /// metadata.
 fn of_node(hash: Hash, user: &str, rules: &SaslRules, image: &Image, decoy: &Credential) -> Option<Known> {
     let is_new = image.feature_level(METADATA_VERSION) == 0;
-    let password = rules.users.get(user).filter(|_| is_new)?;
+    let password = if is_new { rules.users.get(user)? } else { return None };
     let credential = Credential::of_password(hash, &password.0, &decoy.salt, decoy.iterations);
     Some((Arc::new(credential), Identity::user(user)))
 }
