@@ -25,9 +25,8 @@ impl Aborted {
     /// # Errors
     /// The batch is malformed.
     pub(crate) fn hides(&mut self, batch: &Batch) -> Result<bool, BatchError> {
-        let last = batch.header.last_offset();
         let producer = batch.header.producer_id;
-        while let Some((_, id)) = self.later.pop_if(|(first, _)| *first <= last) {
+        while let Some((_, id)) = self.later.pop_if(|(first, _)| *first <= batch.header.last_offset()) {
             self.open.push(id);
         }
         if batch.header.is_control() && is_abort(batch)? {

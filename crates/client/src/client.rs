@@ -249,7 +249,9 @@ impl Client {
 
     /// Tells the user that a request waits for its response, and that its call has `left` to go.
     fn report_slow(&self, name: &str, peer: &Peer, left: Duration) {
-        if let Some(notice) = self.notice.filter(|_| !self.was_slow.swap(true, Ordering::Relaxed)) {
+        if let Some(notice) = self.notice
+            && !self.was_slow.swap(true, Ordering::Relaxed)
+        {
             let (host, port) = peer.address();
             notice(&waiting(name, left, Some(format!("{host}:{port} has not answered yet"))));
         }

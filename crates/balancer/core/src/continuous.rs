@@ -110,8 +110,7 @@ impl Continuous {
         let is_busy = begun.is_some() || (progress.end.is_none() && progress.pause.is_none());
         let problems = self.problems.clone();
         let nearly_full = self.nearly_full.clone();
-        let given_up = goals.leaving;
-        Report { actions, progress, begun, ended, problems, nearly_full, given_up, is_busy }
+        Report { actions, progress, begun, ended, problems, nearly_full, given_up: goals.leaving, is_busy }
     }
 
     /// Makes a plan, and begins it unless moves pause.

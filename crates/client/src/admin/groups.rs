@@ -338,7 +338,7 @@ fn modern_group(group: modern::DescribedGroup, coordinator: Node) -> Group {
         client_id: member.client_id.to_string(),
         host: member.client_host.to_string(),
         epoch: Some(member.member_epoch),
-        upgraded: Some(member.member_type == 1).filter(|_| member.member_type != -1),
+        upgraded: (member.member_type != -1).then_some(member.member_type == 1),
     });
     Group {
         members: members.collect(),

@@ -101,7 +101,8 @@ impl Client {
         self.call("alterShareGroupOffsets", To::Group(id), request, |_, answer| {
             let mut codes: BTreeMap<TopicPartition, i16> =
                 offsets.keys().map(|at| (at.clone(), answer.error_code)).collect_tree();
-            for topic in answer.responses.iter().filter(|_| answer.error_code == 0) {
+            let topics = if answer.error_code == 0 { &answer.responses[..] } else { &[] };
+            for topic in topics {
                 for partition in &topic.partitions {
                     let at = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
                     codes.insert(at, partition.error_code);

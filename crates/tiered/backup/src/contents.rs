@@ -168,15 +168,13 @@ pub(crate) mod tests {
     /// Returns a topic with one partition, three replicas and leader epoch 4.
     pub(crate) fn topic(name: &'static str, id: u128, isr: &[i32]) -> [MetadataRecord; 2] {
         let topic_id = Uuid::from_u128(id);
-        let replicas = vec![1, 2, 3];
-        let isr = isr.to_vec();
         [
             TopicRecord { name: name.into(), topic_id, ..Default::default() }.into(),
             PartitionRecord {
                 topic_id,
                 partition_id: 0,
-                replicas,
-                isr,
+                replicas: vec![1, 2, 3],
+                isr: isr.to_vec(),
                 leader_epoch: 4,
                 ..Default::default()
             }

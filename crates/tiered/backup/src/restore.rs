@@ -141,7 +141,8 @@ impl Plan {
             chain.newest_epoch = chain.newest_epoch.max(value.leader_epoch);
             let end = chain.head.local_start;
             if value.offset > end {
-                (value.offset, value.leader_epoch) = (end, -1);
+                value.offset = end;
+                value.leader_epoch = -1;
                 *lowered += 1;
             }
             true

@@ -54,9 +54,8 @@ impl Record {
     /// Returns the record with which `broker` changes the state of `segment`.
     pub fn change(segment: &RemoteSegment, state: SegmentState, broker: NodeId, at: Millis) -> Self {
         let RemoteSegment { id, partition, .. } = *segment;
-        let topic = Arc::clone(&segment.topic);
         let custom = segment.custom.clone();
-        Self::Changed(Change { id, topic, partition, state, custom, broker, at })
+        Self::Changed(Change { id, topic: Arc::clone(&segment.topic), partition, state, custom, broker, at })
     }
 
     /// Returns the partition of the segment.

@@ -143,7 +143,8 @@ impl Driver {
             for replica in topic.replicas().take_while(|replica| replica.tiering().is_some()) {
                 let one =
                     self.tracked.entry(replica.id()).or_insert_with(|| Tracked::new(Arc::clone(replica)));
-                (one.replica, one.is_hosted) = (Arc::clone(replica), true);
+                one.replica = Arc::clone(replica);
+                one.is_hosted = true;
                 if has_new_configs {
                     one.next_look = Millis(0);
                 }

@@ -88,7 +88,8 @@ pub(super) async fn drain(
         };
         output.say(format_args!("Broker {id} has no replicas. {advice}"));
     }
-    for id in goals.leaving.iter().filter(|_| unregister) {
+    let removed = if unregister { Vec::from_iter(&goals.leaving) } else { Vec::new() };
+    for id in removed {
         if !remove(client, *id, &mut signals, output).await? {
             return interrupted(&plan, output);
         }

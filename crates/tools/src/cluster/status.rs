@@ -26,9 +26,8 @@ struct Status {
 
 pub(super) async fn run(client: &Client, output: &mut Output) -> Result<u8> {
     let (survey, quorum) = look(client).await?;
-    let loads = survey.cluster.loads();
     let unhealthy = survey.cluster.unhealthy(None);
-    let status = Status { survey, quorum, loads, unhealthy };
+    let status = Status { loads: survey.cluster.loads(), survey, quorum, unhealthy };
     let problems = status.problems();
     output.object(|| status.object(&problems));
     status.print(&problems, output);
@@ -93,17 +92,15 @@ impl Status {
         problems.iter().for_each(|problem| output.line(format_args!("  - {problem}")));
         output.line("");
         let rows = self.brokers().map(|(broker, load)| {
-            let rack = broker.rack.clone();
-            let disks = broker.dirs.iter().map(disk).collect::<Vec<_>>();
             [
                 broker.id.to_string(),
                 self.address(broker.id).unwrap_or_else(|| "not registered".into()),
-                rack.unwrap_or_else(|| "-".into()),
+                broker.rack.clone().unwrap_or_else(|| "-".into()),
                 state(broker).to_owned(),
                 load.replicas.to_string(),
                 load.leaders.to_string(),
                 if broker.running { size(load.bytes) } else { "-".into() },
-                disks.join(", "),
+                broker.dirs.iter().map(disk).collect::<Vec<_>>().join(", "),
             ]
         });
         table(["BROKER", "ADDRESS", "RACK", "STATE", "REPLICAS", "LEADERS", "SIZE", "DISKS"], rows, output);

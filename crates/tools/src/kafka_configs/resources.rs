@@ -34,7 +34,8 @@ pub(super) async fn describe(
     all: bool,
     console: &mut Console,
 ) -> Result<(), Exception> {
-    if let Some(name) = name.filter(|_| !all)
+    if !all
+        && let Some(name) = name
         && !exists(client, kind, name).await?
     {
         let kind = singular(kind);

@@ -112,7 +112,8 @@ impl LineReader {
         separator: &str,
         name: &str,
     ) -> Result<(Option<&'a str>, &'a str), Exception> {
-        match rest.split_once(separator).filter(|_| is_enabled) {
+        let parts = if is_enabled { rest.split_once(separator) } else { None };
+        match parts {
             Some((part, rest)) => Ok((Some(part), rest)),
             None if is_enabled && !self.ignore_error => {
                 Err(wrong(format!("No {name} found on line number {}: '{line}'", self.line)))
@@ -131,9 +132,7 @@ impl LineReader {
             Some((key, _)) if Some(key) == null => Err(wrong(format!(
                 "Header keys should not be equal to the null marker '{key}' as they can't be null"
             ))),
-            Some((key, value)) => {
-                Ok((key.to_owned(), Some(value.to_owned()).filter(|_| Some(value) != null)))
-            }
+            Some((key, value)) => Ok((key.to_owned(), (Some(value) != null).then(|| value.to_owned()))),
             None if self.ignore_error => Ok((pair.to_owned(), None)),
             None => {
                 let line = self.line;

@@ -154,9 +154,8 @@ impl<'a> Sender<'a> {
                     value: value.as_deref().map(str::as_bytes),
                 })
                 .collect();
-            let key = key.as_deref().map(str::as_bytes);
             let value = value.as_deref().map(str::as_bytes);
-            batch.append(now, key, value, &headers);
+            batch.append(now, key.as_deref().map(str::as_bytes), value, &headers);
         }
         batch
     }

@@ -64,9 +64,8 @@ pub(super) struct Session<'a> {
 
 impl<'a> Session<'a> {
     pub(super) fn new(member: &'a Member<'a>, leader: NodeId) -> Self {
-        let partitions = Partitions::default();
         let outcomes = Outcomes::default();
-        Self { member, leader, epoch: OPEN, partitions, outcomes, has_failed: false }
+        Self { member, leader, epoch: OPEN, partitions: Partitions::default(), outcomes, has_failed: false }
     }
 
     pub(super) fn is_open(&self) -> bool {

@@ -14,8 +14,10 @@ use super::{
 
 /// File name of the first metadata snapshot of a formatted log directory.
 const BOOTSTRAP: &str = "bootstrap.checkpoint";
-/// Digits of the offset and of the epoch in the name of a metadata snapshot.
-const SNAPSHOT_DIGITS: (usize, usize) = (20, 10);
+/// Digits of the offset in the name of a metadata snapshot.
+const OFFSET_DIGITS: usize = 20;
+/// Digits of the epoch in that name.
+const EPOCH_DIGITS: usize = 10;
 
 /// Prints all files.
 ///

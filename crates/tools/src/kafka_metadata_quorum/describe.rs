@@ -43,8 +43,6 @@ pub(super) async fn status(client: &Client, console: &mut Console) -> Result<(),
     let PartitionData { leader_id, leader_epoch, high_watermark, current_voters, observers, .. } =
         &quorum.state;
     let (lag, lag_time) = largest_lag(current_voters, &quorum.leader);
-    let voters = show(&quorum, current_voters);
-    let observers = show(&quorum, observers);
     for (name, value) in [
         ("ClusterId:", cluster.id),
         ("LeaderId:", leader_id.0.to_string()),
@@ -52,8 +50,8 @@ pub(super) async fn status(client: &Client, console: &mut Console) -> Result<(),
         ("HighWatermark:", high_watermark.to_string()),
         ("MaxFollowerLag:", lag.to_string()),
         ("MaxFollowerLagTimeMs:", lag_time.to_string()),
-        ("CurrentVoters:", voters),
-        ("CurrentObservers:", observers),
+        ("CurrentVoters:", show(&quorum, current_voters)),
+        ("CurrentObservers:", show(&quorum, observers)),
     ] {
         console.line(format_args!("{name:<24}{value}"));
     }

@@ -49,7 +49,7 @@ pub(super) async fn generate(client: &Client, given: &Given, console: &mut Conso
 /// Returns the running brokers with these ids. Racks count only if all of these brokers have one.
 fn usable(nodes: &[Node], ids: &[NodeId], by_rack: bool) -> Result<Vec<UsableBroker>, Exception> {
     let usable = |node: &Node| {
-        let rack = node.rack.as_deref().filter(|_| by_rack).map(Into::into);
+        let rack = if by_rack { node.rack.as_deref().map(Into::into) } else { None };
         UsableBroker { id: node.id, rack, fenced: false }
     };
     let brokers: Vec<_> = nodes.iter().filter(|node| ids.contains(&node.id)).map(usable).collect();

@@ -138,7 +138,7 @@ pub(super) async fn alter(client: &Client, given: &Given) -> Result<(), Exceptio
             CreatePartitionsTopic::default()
                 .with_name(topic_name(&topic.name))
                 .with_count(count)
-                .with_assignments(Some(new.collect()).filter(|_| !assignments.is_empty()))
+                .with_assignments((!assignments.is_empty()).then(|| new.collect()))
         })
         .collect();
     Ok(client.create_partitions(topics, TIMEOUT).await?)

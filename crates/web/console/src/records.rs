@@ -113,14 +113,12 @@ impl<'a> Reader<'a> {
             bytes += length(record.key) + length(record.value) + headers + 16;
             if wanted.matches(record) {
                 has_dropped |= rows.len() == ROWS && rows.pop_front().is_some();
-                let key = show::Preview::of(record.key);
-                let value = show::Preview::of(record.value);
                 rows.push_back(Row {
                     partition,
                     offset: record.offset,
                     timestamp: record.timestamp,
-                    key,
-                    value,
+                    key: show::Preview::of(record.key),
+                    value: show::Preview::of(record.value),
                     fate,
                 });
             }
@@ -133,7 +131,7 @@ impl<'a> Reader<'a> {
         if !is_backward {
             self.unread.start = reached;
         } else if reached == window.end {
-            self.unread.end = rows.front().filter(|_| has_dropped).map_or(window.start, |first| first.offset);
+            self.unread.end = if has_dropped { rows[0].offset } else { window.start };
         } else {
             // Newer records of the window were not reached, so the older ones must wait.
             return self.window = ((window.end - window.start) / 8).max(1);

@@ -26,8 +26,10 @@ use crate::{
 pub(crate) const MAX_PAGES: usize = 8;
 /// Maximum number of large forms that are received at a time. Further ones wait.
 pub(crate) const MAX_UPLOADS: usize = 4;
-/// Maximum size in bytes of a form, and of one with a record. A larger one is refused.
-const MAX_FORM: (usize, usize) = (64 << 10, 4 << 20);
+/// Maximum size of a form in bytes. A larger form is refused.
+const MAX_FORM: usize = 64 << 10;
+/// The same limit for a form with a record.
+const MAX_RECORD_FORM: usize = 4 << 20;
 
 /// Longest time for the transfer of a form.
 const FORM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -147,14 +149,16 @@ async fn admit(
         true => shared.sessions.lock().user(session, shared.parts.clock.ticks()),
         false => Some(Principal::anonymous()),
     };
-    let user = user.or_else(|| remote.certified.clone().filter(|_| shared.trusts_certificates()));
+    let user = user.or_else(|| if shared.trusts_certificates() { remote.certified.clone() } else { None });
     let token = format!("{:016x}", shared.tokens.hash_one(user.as_ref().map(|user| (user, session))));
     let path = head.uri.path();
     let query = head.uri.query().unwrap_or_default();
     let is_large = is_post && user.is_some() && path == "/topics/write";
     let upload = if is_large { shared.uploads.clone().acquire_owned().await.ok() } else { None };
-    let form =
-        to_bytes(if is_post { body } else { Body::empty() }, if is_large { MAX_FORM.1 } else { MAX_FORM.0 });
+    let form = to_bytes(
+        if is_post { body } else { Body::empty() },
+        if is_large { MAX_RECORD_FORM } else { MAX_FORM },
+    );
     let form = timeout(FORM_TIMEOUT, form)
         .await
         .map_err(|_| (StatusCode::REQUEST_TIMEOUT, "The form came too slowly. Try again."))?;

@@ -12,10 +12,14 @@ use crate::Shared;
 const LIFETIME_MS: i64 = 8 * 3_600_000;
 /// Time without a request after which a session ends, in milliseconds.
 const IDLE_MS: i64 = 30 * 60_000;
-/// Maximum number of sessions of one user, and of all users. Beyond it, the oldest one ends.
-const MAX_SESSIONS: (usize, usize) = (16, 1024);
-/// Maximum number of failed logins per minute from one address, and from all. Further attempts are refused.
-const MAX_FAILURES: (usize, usize) = (10, 600);
+/// Maximum number of sessions of one user. Beyond it, the oldest session ends.
+const MAX_USER_SESSIONS: usize = 16;
+/// The same limit for all users together.
+const MAX_SESSIONS: usize = 1024;
+/// Maximum number of failed logins per minute from one address. Further attempts are refused.
+const MAX_ADDRESS_FAILURES: usize = 10;
+/// The same limit for all addresses together.
+const MAX_FAILURES: usize = 600;
 
 /// Sessions and failed logins, each oldest first.
 #[derive(Default)]
@@ -36,7 +40,7 @@ impl Sessions {
     pub(crate) fn attempt(&mut self, from: IpAddr, now: Millis) -> bool {
         self.failures.retain(|(at, _)| now < at.plus(60_000));
         let own = self.failures.iter().filter(|(_, address)| *address == from).count();
-        let is_allowed = own < MAX_FAILURES.0 && self.failures.len() < MAX_FAILURES.1;
+        let is_allowed = own < MAX_ADDRESS_FAILURES && self.failures.len() < MAX_FAILURES;
         self.failures.extend(is_allowed.then_some((now, from)));
         is_allowed
     }
@@ -53,9 +57,9 @@ impl Sessions {
             self.failures.remove(attempt);
         }
         let own: Vec<usize> = (0..self.open.len()).filter(|at| self.open[*at].user == user).collect();
-        if own.len() >= MAX_SESSIONS.0 {
+        if own.len() >= MAX_USER_SESSIONS {
             self.open.remove(own[0]);
-        } else if self.open.len() >= MAX_SESSIONS.1 {
+        } else if self.open.len() >= MAX_SESSIONS {
             self.open.remove(0);
         }
         let ends = now.plus(if lifetime_ms > 0 { lifetime_ms.min(LIFETIME_MS) } else { LIFETIME_MS });

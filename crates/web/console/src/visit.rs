@@ -123,9 +123,6 @@ impl Visit {
         is_post: bool,
     ) -> Self {
         let parse = |bytes| form_urlencoded::parse(bytes).into_owned().take(MAX_PARAMETERS).collect();
-        let query = parse(query.as_bytes());
-        let form = parse(form);
-        let client = OnceLock::new();
         Self {
             shared,
             user,
@@ -134,9 +131,9 @@ impl Visit {
             token,
             is_post,
             path: path.into(),
-            query,
-            form,
-            client,
+            query: parse(query.as_bytes()),
+            form: parse(form),
+            client: OnceLock::new(),
         }
     }
 

@@ -171,7 +171,8 @@ impl Running {
         let Move { from, to, .. } = &self.planned;
         let has_target = partition.target().eq(to.iter().copied());
         if partition.is_moving() && has_target {
-            (self.was_seen, self.since) = (true, now);
+            self.was_seen = true;
+            self.since = now;
             let must_end = stops || self.is_useless(cluster, goals, partition);
             if must_end && self.may_cancel(cluster, partition) {
                 self.cancel(cluster, partition, actions);

@@ -26,9 +26,8 @@ pub(super) struct Slots<'a> {
 impl<'a> Slots<'a> {
     pub(super) fn new(cluster: &'a Cluster, goals: &'a Goals, moves_per_broker: usize) -> Self {
         let capacity = moves_per_broker.max(1).saturating_mul(EMPTY_PER_MOVE);
-        let weights = BTreeMap::new();
         let incoming = BTreeMap::new();
-        Self { cluster, goals, capacity, weights, incoming, leader_changes: 0 }
+        Self { cluster, goals, capacity, weights: BTreeMap::new(), incoming, leader_changes: 0 }
     }
 
     /// True if the move can start now, and can finish.
@@ -71,7 +70,7 @@ impl<'a> Slots<'a> {
 
     /// Returns the brokers that send or receive a copy.
     fn busy<'m>(&self, planned: &'m Move) -> impl Iterator<Item = NodeId> + use<'m> {
-        let sends = planned.find(self.cluster).filter(|_| planned.adding().next().is_some());
+        let sends = if planned.adding().next().is_some() { planned.find(self.cluster) } else { None };
         receivers(planned).chain(sends.map(|partition| partition.leader))
     }
 

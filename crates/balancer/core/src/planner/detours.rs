@@ -127,7 +127,9 @@ fn negative_cycle(costs: &[Vec<Option<i8>>], work: &mut usize) -> Option<Vec<(us
             for (to, cost) in row.iter().enumerate().filter_map(|(to, cost)| Some((to, i64::from((*cost)?))))
             {
                 if distance[from] + cost < distance[to] {
-                    (distance[to], previous[to], last) = (distance[from] + cost, Some(from), Some(to));
+                    distance[to] = distance[from] + cost;
+                    previous[to] = Some(from);
+                    last = Some(to);
                 }
             }
         }

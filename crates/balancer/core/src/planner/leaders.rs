@@ -53,7 +53,10 @@ fn is_heir(model: &Model<'_>, slot: usize, from: usize, to: usize) -> bool {
 impl Leaders<'_, '_> {
     fn list_heirs(&mut self, part: usize) {
         let model = &*self.model;
-        let Some(lead) = model.parts[part].lead.filter(|_| model.is_free(part)) else { return };
+        let Some(lead) = model.parts[part].lead else { return };
+        if !model.is_free(part) {
+            return;
+        }
         for slot in model.parts[part].slots.clone().filter(|&slot| slot != lead) {
             self.heirs[model.slots[lead].node].entry(model.slots[slot].node).or_default().push(slot);
         }
@@ -75,7 +78,7 @@ impl Leaders<'_, '_> {
 
     /// Finds a leader that can move, and a follower that goes the other way if the totals need it.
     fn find_swap(&mut self, from: usize, to: usize) -> Option<(usize, Option<usize>)> {
-        let budget = self.budget.filter(|_| !self.blocked.contains(&(from, to)))?;
+        let budget = if self.blocked.contains(&(from, to)) { return None } else { self.budget? };
         let model = &*self.model;
         let offers = |from, to, leads| {
             let slots = model.candidates(from, to).filter(|&slot| model.leads(slot) == leads);

@@ -29,7 +29,8 @@ pub(super) fn level(units: &mut impl Units, bins: &[usize]) {
             // A near bin wins even with one unit more.
             let rank = 2 * units.count(to) + if units.is_near(from, to) { 0 } else { 3 };
             if rank < best && units.count(to) + 1 < high && units.can_shift(from, to) {
-                (lowest, best) = (Some(to), rank);
+                lowest = Some(to);
+                best = rank;
             }
         }
         if !lowest.is_some_and(|to| units.shift(from, to)) {

@@ -21,13 +21,18 @@ fn nearly_full(model: &Model<'_>, loads: &[Load]) -> Vec<NodeId> {
     let is_full = |dir| model.disk(Some(dir)).is_none_or(|disk| model.disks[disk].is_near_limit());
     let lacks =
         |node: &&usize| loads[**node].replicas + 1 < most && model.nodes[**node].dirs.clone().all(is_full);
-    model.open.iter().filter(lacks).filter(|_| model.all_goals).map(|&node| model.nodes[node].id).collect()
+    model
+        .open
+        .iter()
+        .filter(|node| model.all_goals && lacks(node))
+        .map(|&node| model.nodes[node].id)
+        .collect()
 }
 
 /// Returns the move of a partition, if it needs one.
 fn change(model: &Model<'_>, part: &Part<'_>) -> Option<Move> {
     let (topic, partition) = part.source;
-    let lead = model.slots[part.lead.filter(|_| !part.fixed)?].node;
+    let lead = if part.fixed { return None } else { model.slots[part.lead?].node };
     let copies: Vec<_> = part.slots.clone().filter(|&slot| model.is_copy(slot)).collect();
     let leader = model.nodes[lead].id;
     if copies.is_empty() && part.first_lead == Some(lead) && partition.leader == leader {

@@ -56,7 +56,7 @@ pub(super) fn spread_over_racks(model: &mut Model<'_>) {
             let steps = model.parts[part].slots.clone().filter_map(|slot| {
                 let Slot { node, movable, .. } = model.slots[slot];
                 let others = model.others_in_rack(slot, model.rack(slot));
-                let most = others.checked_sub(1).filter(|_| movable && !model.is_held(slot))?;
+                let most = (others > 0 && movable && !model.is_held(slot)).then(|| others - 1)?;
                 racks.iter().find(|&&rack| model.others_in_rack(slot, rack) <= most)?;
                 let to = best_broker(model, slot, Fill::ToLimit, most)?;
                 Some((Reverse((others, model.is_copy(slot), model.bins[node].count)), slot, to))

@@ -154,8 +154,9 @@ impl<'a> Model<'a> {
         let changes_broker = self.slots[slot].node != node;
         self.enter(slot, -1);
         // A replica in an unknown log dir stays there, if the plan takes back its move.
-        let dir = Some(dir).filter(|_| former != Some(None));
-        (self.slots[slot].node, self.slots[slot].dir) = (node, dir);
+        let dir = (former != Some(None)).then_some(dir);
+        self.slots[slot].node = node;
+        self.slots[slot].dir = dir;
         self.enter(slot, 1);
         self.steps += 1;
         self.eager = true;
@@ -176,7 +177,7 @@ impl<'a> Model<'a> {
     /// Moves a slot to a bin, and another slot from there into its place. [`Self::allows`] holds for both.
     pub(super) fn swap(&mut self, slot: usize, to: usize, back: Option<usize>, reason: Reason) {
         let Slot { node, dir, .. } = self.slots[slot];
-        let from = dir.filter(|_| to >= self.nodes.len()).unwrap_or(node);
+        let from = if to >= self.nodes.len() { dir.unwrap_or(node) } else { node };
         self.relocate(slot, to, Fill::ToMargin, reason);
         if let Some(back) = back {
             self.relocate(back, from, Fill::ToMargin, reason);

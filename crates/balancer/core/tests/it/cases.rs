@@ -18,7 +18,8 @@ fn leaving(id: i32) -> Goals {
 
 fn set_disk(cluster: &mut Cluster, id: usize, total_mib: u64, used_mib: u64) {
     for dir in &mut cluster.brokers[id].dirs {
-        (dir.total_bytes, dir.free_bytes) = (total_mib * MIB, (total_mib - used_mib) * MIB);
+        dir.total_bytes = total_mib * MIB;
+        dir.free_bytes = (total_mib - used_mib) * MIB;
     }
 }
 
@@ -80,7 +81,8 @@ fn counts_a_partition_at_its_target_when_it_moves() {
     let mut cluster = brokers(2, 1);
     add_placed(&mut cluster, [vec![0], vec![0], vec![0, 1], vec![0, 1]].map(|ids| (ids, MIB, 0)));
     for partition in &mut cluster.topics[0].partitions[2..] {
-        (partition.adding, partition.removing) = (vec![1], vec![0]);
+        partition.adding = vec![1];
+        partition.removing = vec![0];
     }
     let planned = plan(&cluster, &Goals::default());
     assert_eq!(planned.moves, []);

@@ -17,7 +17,7 @@ impl Controller {
         for replica in partitions.flat_map(|partition| &mut partition.replicas) {
             let broker = &mut cluster.brokers[replica.broker as usize];
             broker.dirs[replica.dir.unwrap()].free_bytes -= replica.bytes;
-            replica.dir = replica.dir.filter(|_| broker.running);
+            replica.dir = if broker.running { replica.dir } else { None };
         }
         cluster.brokers.iter_mut().filter(|broker| !broker.running).for_each(|broker| broker.dirs.clear());
         cluster
@@ -101,7 +101,8 @@ impl Controller {
         let running: Vec<_> = self.cluster.brokers.iter().map(|broker| broker.running).collect();
         let partition = self.partition(name);
         for replica in partition.replicas.iter_mut().filter(|replica| running[replica.broker as usize]) {
-            (replica.in_sync, replica.bytes) = (true, partition.bytes);
+            replica.in_sync = true;
+            replica.bytes = partition.bytes;
             replica.dir = replica.future.take().map(|(dir, _)| dir).or(replica.dir);
         }
         settle(partition);

@@ -20,7 +20,9 @@ fn keeps_replication_factors_when_input_is_absurd() {
         goals.leaving.insert(id(dice));
         for dir in cluster.brokers.iter_mut().flat_map(|broker| &mut broker.dirs) {
             if dice.one_in(2) {
-                (dir.total_bytes, dir.free_bytes, dir.offline) = (size(dice), size(dice), dice.one_in(5));
+                dir.total_bytes = size(dice);
+                dir.free_bytes = size(dice);
+                dir.offline = dice.one_in(5);
             }
         }
         match dice.below(10) {

@@ -81,7 +81,8 @@ impl Network {
                 if let Some((sum, _)) = best[from]
                     && best[to].is_none_or(|(known, _)| sum + cost < known)
                 {
-                    (best[to], changed) = (Some((sum + cost, edge)), true);
+                    best[to] = Some((sum + cost, edge));
+                    changed = true;
                 }
             }
         }

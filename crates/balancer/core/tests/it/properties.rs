@@ -70,7 +70,10 @@ fn moves_no_replica_between_dirs_when_its_dir_is_unknown() {
         let racks = dice.below(4);
         let mut cluster = healthy(dice, racks, unequal);
         for partition in cluster.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-            partition.replicas.iter_mut().for_each(|one| one.dir = one.dir.filter(|_| dice.one_in(2)));
+            partition
+                .replicas
+                .iter_mut()
+                .for_each(|one| one.dir = one.dir.and_then(|dir| dice.one_in(2).then_some(dir)));
         }
         for one in plan(&cluster, &Goals::default()).moves {
             let (_, partition) = cluster.partition(&one.topic, one.index).unwrap();
@@ -123,7 +126,8 @@ fn respects_and_restores_limits_when_disks_are_tight() {
     for_seeds(|dice| {
         let (mut cluster, goals) = troubled(dice, true);
         for partition in cluster.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-            (partition.adding, partition.removing) = (Vec::new(), Vec::new());
+            partition.adding = Vec::new();
+            partition.removing = Vec::new();
         }
         let planned = plan(&cluster, &goals);
         let after = apply(&cluster, &planned);

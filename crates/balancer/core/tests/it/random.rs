@@ -60,7 +60,8 @@ pub(crate) fn troubled(dice: &mut Dice, tight: bool) -> (Cluster, Goals) {
         goals.leaving.extend(dice.one_in(7).then_some(broker.id));
         broker.dirs.iter_mut().for_each(|dir| dir.cordoned = dice.one_in(10));
         if dice.one_in(10) {
-            (broker.running, broker.dirs) = (false, Vec::new());
+            broker.running = false;
+            broker.dirs = Vec::new();
         }
     }
     for topic in &mut cluster.topics {
@@ -69,7 +70,7 @@ pub(crate) fn troubled(dice: &mut Dice, tight: bool) -> (Cluster, Goals) {
             for replica in &mut partition.replicas {
                 let running = cluster.brokers[replica.broker as usize].running;
                 replica.in_sync = running && !dice.one_in(20);
-                replica.dir = replica.dir.filter(|_| running);
+                replica.dir = if running { replica.dir } else { None };
             }
             let in_sync: Vec<_> = partition.replicas.iter().filter(|one| one.in_sync).collect();
             let at = if dice.one_in(10) { in_sync.len().saturating_sub(1) } else { 0 };
@@ -77,7 +78,8 @@ pub(crate) fn troubled(dice: &mut Dice, tight: bool) -> (Cluster, Goals) {
             if let [.., added, removed] = partition.replicas[..]
                 && dice.one_in(30)
             {
-                (partition.adding, partition.removing) = (vec![added.broker], vec![removed.broker]);
+                partition.adding = vec![added.broker];
+                partition.removing = vec![removed.broker];
             }
         }
     }

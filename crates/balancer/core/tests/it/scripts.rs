@@ -108,7 +108,8 @@ impl Script {
                 // Only surveys subtract the bytes of replicas.
                 cluster.brokers = brokers;
                 let topic = cluster.topics.last_mut().ok_or("no topic")?;
-                (topic.name, topic.min_in_sync) = ((*name).into(), number("min", 1)? as usize);
+                topic.name = (*name).into();
+                topic.min_in_sync = number("min", 1)? as usize;
             }
             ("delete", [name]) => cluster.topics.retain(|topic| *topic.name != **name),
             // fill <broker> <MiB of other files>
@@ -179,7 +180,9 @@ impl Script {
         let found = self.controller.cluster.partition(&name.topic, name.partition);
         let (topic, partition) = found.ok_or("no such partition")?;
         let dirs = if let [id, path] = dir { vec![(id.parse()?, format!("/{path}"))] } else { Vec::new() };
-        let (topic, topic_id, index) = (topic.name.clone(), topic.id, partition.index);
+        let topic_id = topic.id;
+        let topic = topic.name.clone();
+        let index = partition.index;
         let from = partition.brokers().collect();
         let mut one = Move { topic, topic_id, index, from, to, dirs, bytes: 0, reason: Reason::Replicas };
         one.bytes = partition.bytes * (one.adding().count() + one.changing_dirs().count()) as u64;

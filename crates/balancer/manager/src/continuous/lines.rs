@@ -39,7 +39,7 @@ impl Lines {
             warn!("The balancer cannot reach a goal. {problem}");
         }
         self.problems = report.problems.iter().map(discriminant).collect();
-        let pause = report.progress.pause.as_ref().filter(|_| report.progress.moves_left > 0);
+        let pause = if report.progress.moves_left > 0 { report.progress.pause.as_ref() } else { None };
         match pause {
             _ if pause.map(discriminant) == self.pause => {}
             Some(pause) => warn!("The balancer pauses, because {pause}"),

@@ -86,7 +86,8 @@ pub(super) fn add_logs(topics: &mut [Topic], broker: NodeId, dirs: &[DescribeLog
             if log.is_future_key {
                 replica.future = Some((dir, bytes));
             } else {
-                (replica.dir, replica.bytes) = (Some(dir), bytes);
+                replica.dir = Some(dir);
+                replica.bytes = bytes;
             }
         }
     }

@@ -46,15 +46,17 @@ impl Chain {
         let end = segments.last().map_or(0, |last| last.offsets.end).max(log_start);
         let head = RemoteHead { log_start: end, local_start: end, ..RemoteHead::default() };
         let mut chain = Self { segments, head, absent: log_start..remote.end, ..Self::default() };
-        let Some(last) = chain.segments.last().filter(|_| log_start < end) else { return chain };
+        if log_start >= end {
+            return chain;
+        }
+        let Some(last) = chain.segments.last() else { return chain };
 
         let mut epochs = LeaderEpochs::new(epochs.iter().chain(&last.epochs).copied());
         epochs.truncate_to(end);
         let mut lineage = Lineage { epochs, log_start, local_start: end, log_end: end };
-        let partition = last.partition;
         let mut catalog = Catalog::default();
         chain.records().for_each(|record| catalog.apply(record));
-        let links: Vec<_> = catalog.of(partition).chain(&lineage, log_start).collect();
+        let links: Vec<_> = catalog.of(last.partition).chain(&lineage, log_start).collect();
 
         // Missing segments at the beginning may have expired since the backup.
         chain.absent.end = links.first().map_or(log_start, |first| first.offsets.start);

@@ -134,7 +134,7 @@ impl Plan {
         PartitionRecord {
             topic_id: partition.topic_id.0,
             partition_id: partition.old.partition,
-            directories: replicas.iter().filter(|_| level >= directory::LEVEL).map(dir).collect(),
+            directories: if level >= directory::LEVEL { replicas.iter().map(dir).collect() } else { vec![] },
             replicas,
             leader: NO_LEADER,
             leader_epoch: partition.leader_epoch,
@@ -180,10 +180,9 @@ impl Plan {
             let topic_id = if &*topic.name == REMOTE_METADATA_TOPIC { target.life } else { topic.id };
             for partition in 0..self.partition_count(topic) {
                 let old = TopicPartitionId { topic: topic.id, partition };
-                let number = placed.len();
                 // Clients choose the epochs of their commits, so those may be near the limit.
                 let leader_epoch = self.newest_epoch(old).min(LeaderEpoch::MAX / 2) + SKIPPED_EPOCHS;
-                placed.push(Placed { topic, old, topic_id, number, leader_epoch });
+                placed.push(Placed { topic, old, topic_id, number: placed.len(), leader_epoch });
             }
         }
         placed

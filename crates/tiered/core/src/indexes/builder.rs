@@ -51,7 +51,8 @@ impl IndexBuilder {
         let relative = i32::try_from(header.last_offset().saturating_sub(self.base));
         if let (Ok(offset), Ok(position)) = (relative, i32::try_from(self.position)) {
             if header.max_timestamp > self.max_timestamp {
-                (self.max_timestamp, self.unindexed_max) = (header.max_timestamp, Some(offset));
+                self.max_timestamp = header.max_timestamp;
+                self.unindexed_max = Some(offset);
             }
             if self.position - self.indexed_position >= INTERVAL_BYTES {
                 self.indexed_position = self.position;

@@ -132,7 +132,8 @@ impl Tracked {
     pub(super) fn rest(&mut self, shared: &Shared) {
         self.jobs.iter_mut().for_each(|job| job.failures = 0);
         if self.shape.take().is_some() {
-            (self.behind_since, self.has_noted) = (None, false);
+            self.behind_since = None;
+            self.has_noted = false;
             self.first_seen.clear();
             shared.progress.lock().remove(&self.replica.id());
         }
@@ -150,7 +151,9 @@ impl Tracked {
         if !is_due {
             return Vec::new();
         }
-        (self.shape, self.awaited_stable, self.empty_at) = (shape, None, None);
+        self.shape = shape;
+        self.awaited_stable = None;
+        self.empty_at = None;
         self.next_look = now.plus(TICK_MS);
         let (Some(log), Some(tiering)) = (self.replica.leader_log(), self.replica.tiering()) else {
             return Vec::new();
@@ -187,9 +190,9 @@ impl Tracked {
         }
         self.note(uncopied, log, now);
         let oldest = self.first_seen.first_key_value().map(|(base, seen)| (*base, *seen));
-        let deadline = oldest.filter(|_| max_delay_ms >= 0).map(|(_, seen)| seen.plus(max_delay_ms));
+        let deadline = if max_delay_ms >= 0 { oldest.map(|(_, seen)| seen.plus(max_delay_ms)) } else { None };
         let is_overdue = deadline.is_some_and(|deadline| deadline <= now);
-        self.next_look = deadline.filter(|_| !is_overdue).map_or(self.next_look, |at| at.min(self.next_look));
+        self.next_look = deadline.filter(|at| *at > now).map_or(self.next_look, |at| at.min(self.next_look));
         let lag = CopyLag { ms: tiering.copy_lag_ms, bytes: tiering.copy_lag_bytes };
         let lag = if is_overdue { CopyLag::default() } else { lag };
         let copy = match uncopied {

@@ -166,7 +166,9 @@ impl MetadataLog {
             }
             Read::Batches { batches, high_watermark } => {
                 let Decoded { records, end, skipped } = decode(&batches, from, index, followed.count())?;
-                if let Some(fault) = skipped.filter(|_| self.skipped.warns(self.clock.ticks())) {
+                if let Some(fault) = skipped
+                    && self.skipped.warns(self.clock.ticks())
+                {
                     warn!("Skipping unusable records of {REMOTE_METADATA_TOPIC}-{index}, first at {fault}");
                 }
                 let mut part = followed.part(index).write();

@@ -94,7 +94,9 @@ impl Caches {
             let walked = self.walk(segments, log, &mut walk, offsets.end, now);
             aborted.extend(walk.aborted.iter().filter(|one| one.first_offset < end));
             self.walks.insert(key, walk, now);
-            if let Some(id) = id.filter(|_| walked.is_pending()) {
+            if let Some(id) = id
+                && walked.is_pending()
+            {
                 self.awaited.insert(id, key, now);
             }
             ready!(walked)?;

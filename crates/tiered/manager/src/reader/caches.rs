@@ -153,7 +153,9 @@ impl Caches {
     ) -> Answer<RemoteRecords> {
         let chain = Chain::new(segments, log, read.offsets.start);
         let id = chain.found.first().map(|first| (first.segment.id, version(log), read.offsets.start));
-        if let Some(id) = id.filter(|_| read.wants_aborted) {
+        if read.wants_aborted
+            && let Some(id) = id
+        {
             ready!(self.resume_walk(segments, log, id, now));
         }
         let Poll::Ready(mut gathered) = self.gather(&chain, read, now)? else {
@@ -189,7 +191,9 @@ impl Caches {
         }
         if out.bytes == 0 && chain.end >= read.offsets.end {
             out.records.end = read.offsets.end;
-        } else if let Some(gap) = chain.gap.clone().filter(|_| out.bytes == 0) {
+        } else if let Some(gap) = chain.gap.clone()
+            && out.bytes == 0
+        {
             return Poll::Ready(Err(Unreadable::Gap(gap)));
         }
         Poll::Ready(Ok(out))

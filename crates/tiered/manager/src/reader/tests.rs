@@ -42,7 +42,8 @@ impl World {
         let log = Lineage { epochs: LeaderEpochs::new([(0, 0)]), log_start: 0, local_start, log_end: 1000 };
         let mut world = Self { log, ..Self::default() };
         let limits = Limits { bytes, spent_bytes: bytes, running: 30, queued: 10, idle_ms: IDLE_MS };
-        (world.caches.layouts.limits, world.caches.chunks.limits) = (limits, limits);
+        world.caches.layouts.limits = limits;
+        world.caches.chunks.limits = limits;
         world
     }
 

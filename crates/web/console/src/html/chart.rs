@@ -7,8 +7,10 @@ use ottla_report::{HISTORY_SECONDS, SAMPLE_SECONDS};
 
 use super::duration;
 
-/// Width and height of the drawing, in its own units.
-const SIZE: (u32, f32) = (720, 100.0);
+/// Width of the drawing, in its own units.
+const WIDTH: u32 = 720;
+/// Height of the drawing, in its own units.
+const HEIGHT: f32 = 100.0;
 /// Shortest time axis, in seconds.
 const MIN_SECONDS: u32 = 300;
 /// Time between two points from which the line has a gap, in seconds.
@@ -38,7 +40,7 @@ pub(crate) fn chart(title: &str, series: &[(&str, &Series)], now_ms: i64, show: 
                 }
             }
             span.hint { @if highest > 0.0 { (show(top)) } @else if points().next().is_none() { "No values yet" } @else { "Always 0" } }
-            svg viewBox={ "0 0 " (SIZE.0) " " (SIZE.1) } preserveAspectRatio="none" role="img"
+            svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img"
                 aria-label={ (title) " in the last " (span) ". The highest value is " (show(highest)) "." } {
                 path.grid d="M0 0H720M0 50H720M0 100H720" {}
                 @for (at, (_, points)) in series.iter().enumerate() {
@@ -60,8 +62,8 @@ fn line(points: &Series, now: u32, seconds: u32, top: f32) -> String {
     let mut path = String::new();
     let mut last = None;
     for (time, value) in points.range(now.saturating_sub(seconds)..) {
-        let x = SIZE.0 - now.saturating_sub(*time) * SIZE.0 / seconds;
-        let y = SIZE.1 * (1.0 - value / top);
+        let x = WIDTH - now.saturating_sub(*time) * WIDTH / seconds;
+        let y = HEIGHT * (1.0 - value / top);
         // A line without a length is drawn as a dot.
         let _ = match last.replace(*time).is_some_and(|last| time - last < GAP) {
             true => write!(path, "L{x} {y:.0}"),

@@ -109,7 +109,9 @@ impl Acl {
         let mut words =
             [verb, &[&who, &self.principal, &from, &self.host, "--operation", &operation, option]].concat();
         words.extend((self.kind != ResourceKind::Cluster).then_some(self.name.as_str()));
-        words.extend(["--resource-pattern-type", "prefixed"].into_iter().filter(|_| self.is_prefix));
+        if self.is_prefix {
+            words.extend(["--resource-pattern-type", "prefixed"]);
+        }
         visit.command("kafka-acls", &words)
     }
 
@@ -244,19 +246,14 @@ pub(crate) async fn check(visit: &Visit) -> Result<Reply> {
                 }
                 Rule::Default => "No ACL allows it.".into(),
                 Rule::Acl(it) => {
-                    let principal = it.principal.to_string();
-                    let name = it.resource_name.to_string();
-                    let host = it.host.to_string();
-                    let is_prefix = it.pattern_type == PREFIXED;
-                    let allows = verdict.allowed;
                     let acl = Acl {
-                        principal,
+                        principal: it.principal.to_string(),
                         kind: asked.kind,
-                        name,
-                        is_prefix,
+                        name: it.resource_name.to_string(),
+                        is_prefix: it.pattern_type == PREFIXED,
                         operation: it.operation,
-                        allows,
-                        host,
+                        allows: verdict.allowed,
+                        host: it.host.to_string(),
                     };
                     format!("The rule is: {}.", acl.words())
                 }

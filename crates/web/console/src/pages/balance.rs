@@ -54,7 +54,9 @@ impl Operator for Onlooker {
 
     fn show(&mut self, progress: &Progress, now: Millis) {
         self.with(|job| {
-            if let Some(before) = job.shown.replace(now).filter(|_| job.pause.is_none()) {
+            if let Some(before) = job.shown.replace(now)
+                && job.pause.is_none()
+            {
                 job.copied.1 += now.since(before);
             }
             job.copied.0 += job.progress.bytes_left.saturating_sub(progress.bytes_left);

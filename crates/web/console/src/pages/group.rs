@@ -79,7 +79,7 @@ pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
 impl Position {
     /// Returns the first offset that the group still has to finish, if there is one.
     fn waiting(&self) -> Option<i64> {
-        Some(self.next?.max(self.offsets.as_ref()?.start)).filter(|_| self.lag > Some(0))
+        (self.lag > Some(0)).then_some(self.next?.max(self.offsets.as_ref()?.start))
     }
 
     /// Returns the link to that record. Its page offers to skip it, which a share group cannot.
@@ -138,8 +138,8 @@ fn diagnosis(facts: &Facts, oldest: Option<(&Position, i64)>) -> Markup {
         (Tone::Warn, "The group has no members, so its records wait.".into(), "Start its consumers.")
     } else if oldest.is_some_and(|(_, age)| age < BEHIND_MS) {
         (Tone::Good, "The group keeps up.".into(), "Its waiting records are only seconds old.")
-    } else if let Some(stuck) =
-        facts.positions.first().filter(|_| facts.positions.len() > 1).filter(is_behind)
+    } else if let Some(stuck) = facts.positions.first().filter(is_behind)
+        && facts.positions.len() > 1
     {
         (
             Tone::Warn,
@@ -163,7 +163,7 @@ fn diagnosis(facts: &Facts, oldest: Option<(&Position, i64)>) -> Markup {
         tone,
         &html! {
             strong { (fact) } " " (remedy)
-            @if let Some(url) = worst.and_then(|it| it.record_url(facts)).filter(|_| tone != Tone::Good) { " " a href=(url) { "Show the oldest waiting record" } }
+            @if tone != Tone::Good && let Some(url) = worst.and_then(|it| it.record_url(facts)) { " " a href=(url) { "Show the oldest waiting record" } }
         },
     )
 }

@@ -149,7 +149,7 @@ fn command(visit: &Visit, facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -
         .into_keys()
         .map(|name| if partition.is_empty() { name.into() } else { format!("{name}:{partition}") });
     let topics: Vec<String> = topics.collect();
-    let option: _ = if facts.listed.kind == "streams" { "--input-topic" } else { "--topic" };
+    let option = if facts.listed.kind == "streams" { "--input-topic" } else { "--topic" };
     let mut words = vec!["--reset-offsets", "--group", &facts.listed.id];
     words.extend(topics.iter().flat_map(|topic| [option, topic]));
     match visit.or("to", "earliest") {

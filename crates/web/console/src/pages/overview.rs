@@ -14,8 +14,10 @@ use crate::{
     visit::{Reply, Result, Visit},
 };
 
-/// Number of groups, and of decisions, that the page shows.
-const SHOWN: (usize, usize) = (5, 8);
+/// Number of groups that the page shows.
+const SHOWN_GROUPS: usize = 5;
+/// Number of decisions that the page shows.
+const SHOWN_DECISIONS: usize = 8;
 
 pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
     let client = visit.client();
@@ -30,7 +32,7 @@ pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
     let problems = problems::find(&topics, &reports, &quorum);
     let groups = groups::all(&reports);
     let own = || topics.iter().filter(|topic| !ottla_types::is_internal_topic(&topic.name));
-    let lagging: Vec<_> = groups.iter().filter(|group| group.lag > 0).take(SHOWN.0).cloned().collect();
+    let lagging: Vec<_> = groups.iter().filter(|group| group.lag > 0).take(SHOWN_GROUPS).cloned().collect();
     let live = html! {
         @for problem in &problems {
             (html::alert(problem.tone, &html! { strong { (problem.fact) } " " (problem.remedy) }))
@@ -99,7 +101,7 @@ fn charts(reports: &Answers<Report>, now: i64) -> Markup {
 
 fn latest(report: &Report) -> Markup {
     let rows = html! {
-        @for decision in report.decisions.iter().rev().take(SHOWN.1) {
+        @for decision in report.decisions.iter().rev().take(SHOWN_DECISIONS) {
             tr {
                 td.tight { (html::moment(decision.time)) }
                 td.wide { @if decision.is_warning { (html::badge(Tone::Warn, "warning")) " " } (decision.message) }

@@ -54,17 +54,14 @@ pub(crate) async fn read(client: &Client, at: &TopicPartition, offset: i64) -> R
     let found = source.first(offset, |record, fate| {
         let headers =
             record.headers.take(MAX_HEADERS).map(|it| (it.key.to_vec(), it.value.map(<[u8]>::to_vec)));
-        let key = record.key.map(<[u8]>::to_vec);
-        let value = record.value.map(<[u8]>::to_vec);
-        let is_cut = record.headers.len() > MAX_HEADERS;
         (
             Record {
                 offset: record.offset,
                 timestamp: record.timestamp,
-                key,
-                value,
+                key: record.key.map(<[u8]>::to_vec),
+                value: record.value.map(<[u8]>::to_vec),
                 headers: headers.collect(),
-                is_cut,
+                is_cut: record.headers.len() > MAX_HEADERS,
             },
             fate,
         )
@@ -130,7 +127,7 @@ fn bytes(name: &str, bytes: Option<&[u8]>, format: &str) -> Markup {
     let Some(all) = bytes else { return html! { h2 { (name) } p.hint { "null" } } };
     let shown = &all[..all.len().min(MAX_SHOWN)];
     let is_cut = all.len() > MAX_SHOWN;
-    let json = show::as_json(shown).filter(|_| !is_cut);
+    let json = if is_cut { None } else { show::as_json(shown) };
     let text = show::as_text(shown, is_cut);
     let (kind, content) = match (format, json, text) {
         ("hex", ..) => ("hex", show::as_hex(shown)),

@@ -56,10 +56,8 @@ pub(crate) async fn resend(visit: &Visit) -> Result<Reply> {
     let at = TopicPartition::new(visit.text("topic"), visit.required("partition")?);
     let offset = visit.required("offset")?;
     let (letter, fate) = record::read(visit.client(), &at, offset).await?;
-    let (origin, first) = letter
-        .origin()
-        .filter(|_| letter.offset == offset && fate == Fate::Committed)
-        .ok_or_else(|| Fault::invalid("This record is no dead letter."))?;
+    let origin = if letter.offset == offset && fate == Fate::Committed { letter.origin() } else { None };
+    let (origin, first) = origin.ok_or_else(|| Fault::invalid("This record is no dead letter."))?;
     // A dead letter has the key and the value only if its group copies them.
     let has_copy =
         (letter.key.is_some() || letter.value.is_some()) && letter.header("__dlq.ottla.omitted").is_none();

@@ -181,7 +181,7 @@ async fn results(visit: &Visit) -> Result<Markup> {
         }
         (html::table("Records", &COLUMNS, &rows(visit, &found)))
         @if found.is_empty() { p #none .hint { "No records found." } }
-        @if let Some(next) = next.filter(|_| text.is_empty()) {
+        @if text.is_empty() && let Some(next) = next {
             nav.pages aria-label="Pages" { a.button href=(next) rel="next" { @if !can_go_on { "Try the rest again" } @else if is_backward { "Older" } @else { "Newer" } } }
         }
     })

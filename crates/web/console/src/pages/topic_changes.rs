@@ -26,7 +26,9 @@ pub(crate) async fn create(visit: &Visit) -> Result<Reply> {
         visit.text("settings").lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let mut words = vec!["--create", "--topic", visit.or("topic", "NAME").trim()];
     for (option, field) in [("--partitions", "partitions"), ("--replication-factor", "replicas")] {
-        words.extend([option, visit.text(field)].into_iter().filter(|_| !visit.text(field).is_empty()));
+        if !visit.text(field).is_empty() {
+            words.extend([option, visit.text(field)]);
+        }
     }
     words.extend(settings.iter().flat_map(|setting| ["--config", setting]));
     let change = Change {

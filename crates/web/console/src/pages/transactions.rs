@@ -157,13 +157,11 @@ pub(crate) async fn abort(visit: &Visit) -> Result<Reply> {
             let (_, it) = found.ok_or_else(|| {
                 Fault::missing("No transaction hangs at this offset. Look at the list again.")
             })?;
-            let producer_id = it.producer_id.0;
-            let producer_epoch = it.producer_epoch as i16;
             Ok(client
                 .abort(&Abort {
                     at: at.clone(),
-                    producer_id,
-                    producer_epoch,
+                    producer_id: it.producer_id.0,
+                    producer_epoch: it.producer_epoch as i16,
                     coordinator_epoch: it.coordinator_epoch.max(0),
                 })
                 .await?)

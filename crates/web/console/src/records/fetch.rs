@@ -9,8 +9,10 @@ use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use crate::visit::{Fault, Result};
 
-/// Smallest and largest size of a fetch in bytes. A larger batch still comes whole.
-const FETCH_BYTES: (i64, i64) = (16 << 10, 2 << 20);
+/// Smallest size of a fetch in bytes.
+const MIN_BYTES: i64 = 16 << 10;
+/// Largest size of a fetch in bytes. A larger batch still comes whole.
+const MAX_BYTES: i64 = 2 << 20;
 /// Longest wait for records that must come from the bucket, in milliseconds.
 const REMOTE_WAIT_MS: i32 = 2500;
 
@@ -39,8 +41,7 @@ impl Source<'_> {
     /// Passes records to `each` until it returns false. Returns the first offset that was not passed.
     pub(crate) async fn each(&self, mut offsets: Range<i64>, each: &mut Each<'_>) -> Result<i64> {
         while !offsets.is_empty() {
-            let bytes =
-                (offsets.end - offsets.start).saturating_mul(1024).clamp(FETCH_BYTES.0, FETCH_BYTES.1);
+            let bytes = (offsets.end - offsets.start).saturating_mul(1024).clamp(MIN_BYTES, MAX_BYTES);
             let data = self.records(offsets.start, bytes as i32).await?;
             let before = offsets.start;
             if before >= data.high_watermark {

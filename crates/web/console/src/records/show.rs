@@ -56,7 +56,8 @@ pub(crate) fn as_json(bytes: &[u8]) -> Option<String> {
     let new_line = |out: &mut String, depth: usize| out.extend(["\n", &"  ".repeat(depth.min(MAX_INDENT))]);
     for c in text.chars() {
         if in_string {
-            (in_string, is_escaped) = (is_escaped || c != '"', !is_escaped && c == '\\');
+            in_string = is_escaped || c != '"';
+            is_escaped = !is_escaped && c == '\\';
             out.push(c);
             continue;
         }
