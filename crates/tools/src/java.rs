@@ -11,7 +11,7 @@ pub(crate) const DEFAULT_CAPACITY: usize = 16;
 ///
 /// `capacity` is the argument of `new HashMap<>(capacity)`, and `hash` is Java's `hashCode` of the key. The
 /// elements are in the order in which they were put into the map.
-pub(crate) fn hash_order<T>(elements: Vec<T>, capacity: usize, hash: impl Fn(&T) -> i32) -> Vec<T> {
+pub(crate) fn hash_order<T>(mut elements: Vec<T>, capacity: usize, hash: impl Fn(&T) -> i32) -> Vec<T> {
     let mut buckets = capacity.max(1).next_power_of_two();
     // The map doubles its buckets when more than three quarters of them would be used.
     while elements.len() > buckets * 3 / 4 {
@@ -21,7 +21,6 @@ pub(crate) fn hash_order<T>(elements: Vec<T>, capacity: usize, hash: impl Fn(&T)
         let hash = hash(element).cast_unsigned();
         (hash ^ (hash >> 16)) as usize & (buckets - 1)
     };
-    let mut elements = elements;
     elements.shared_sort_by_key(bucket);
     elements
 }
@@ -29,6 +28,11 @@ pub(crate) fn hash_order<T>(elements: Vec<T>, capacity: usize, hash: impl Fn(&T)
 /// Sorts elements by a text as a Java `HashMap` with default capacity does.
 pub(crate) fn map_order<T>(elements: Vec<T>, key: impl Fn(&T) -> &str) -> Vec<T> {
     hash_order(elements, DEFAULT_CAPACITY, |element| java_string_hash(key(element)))
+}
+
+/// Same as [`map_order`] for a map whose keys are partitions.
+pub(crate) fn partition_order<T>(elements: Vec<T>, key: fn(&T) -> &TopicPartition) -> Vec<T> {
+    hash_order(elements, DEFAULT_CAPACITY, |element| partition_hash(key(element)))
 }
 
 /// Returns the `hashCode` of Kafka's `TopicPartition`.

@@ -59,10 +59,7 @@ static SYNTAX: Syntax = Syntax {
 };
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args).map_err(|exit| match exit {
-        Exit::Uncaught(exception) => SYNTAX.usage(exception),
-        printed => printed,
-    })?;
+    let given = SYNTAX.parse_or_usage(args)?;
     check(&given)?;
     wait(execute(&given, console)).map_err(|exit| exit.on_output("Error while executing ACL command"))
 }

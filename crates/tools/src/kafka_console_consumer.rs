@@ -63,10 +63,7 @@ const REBALANCE_TIMEOUT: i32 = 300_000;
 const PARTITION_BYTES: i32 = 1 << 20;
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args).map_err(|exit| match exit {
-        Exit::Uncaught(error) => SYNTAX.usage(error),
-        printed => printed,
-    })?;
+    let given = SYNTAX.parse_or_usage(args)?;
     check(&given)?;
     let settings = settings(&given, console)?;
     let start = start(&given)?;

@@ -63,11 +63,7 @@ static SYNTAX: Syntax = Syntax {
 const BATCH: usize = 256 << 10;
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    // Kafka's tool prints the usage for arguments that it does not understand.
-    let given = SYNTAX.parse(args).map_err(|exit| match exit {
-        Exit::Uncaught(error) => SYNTAX.usage(error),
-        printed => printed,
-    })?;
+    let given = SYNTAX.parse_or_usage(args)?;
     check(&given, console)?;
     run(&given).map_err(|exit| match exit {
         Exit::Uncaught(error) if error.class.starts_with("joptsimple.") => {

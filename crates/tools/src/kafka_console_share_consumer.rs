@@ -72,10 +72,7 @@ const UNSUPPORTED: [&str; 10] = [
 ];
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args).map_err(|exit| match exit {
-        Exit::Uncaught(error) => SYNTAX.usage(error),
-        printed => printed,
-    })?;
+    let given = SYNTAX.parse_or_usage(args)?;
     if !given.has("topic") {
         return Err(given.usage("--topic is a required argument"));
     }

@@ -31,10 +31,7 @@ static SYNTAX: Syntax = Syntax {
 const TYPES: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    let given = SYNTAX.parse(args).map_err(|exit| match exit {
-        Exit::Uncaught(error) => SYNTAX.usage(error),
-        printed => printed,
-    })?;
+    let given = SYNTAX.parse_or_usage(args)?;
     run(&given, console).map_err(Exit::with_message)
 }
 

@@ -140,9 +140,8 @@ fn report(kind: Election, results: Elected, console: &mut Console) -> Result<(),
         }
     }
     let name = if kind == Election::Preferred { "PREFERRED" } else { "UNCLEAN" };
-    let show = |partitions: Vec<TopicPartition>| {
-        java::join(&java::hash_order(partitions, java::DEFAULT_CAPACITY, java::partition_hash), ", ")
-    };
+    let show =
+        |partitions: Vec<TopicPartition>| java::join(&java::partition_order(partitions, |at| at), ", ");
     if !succeeded.is_empty() {
         let partitions = show(succeeded);
         console.line(format_args!(
@@ -153,9 +152,7 @@ fn report(kind: Election, results: Elected, console: &mut Console) -> Result<(),
         console.line(format_args!("Valid replica already elected for partitions {}", show(unneeded)));
     }
     let count = errors.len();
-    for (at, exception) in
-        java::hash_order(errors, java::DEFAULT_CAPACITY, |(at, _)| java::partition_hash(at))
-    {
+    for (at, exception) in java::partition_order(errors, |(at, _)| at) {
         let exception = exception.full();
         console
             .line(format_args!("Error completing leader election ({name}) for partition: {at}: {exception}"));

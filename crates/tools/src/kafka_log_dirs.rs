@@ -95,8 +95,7 @@ fn log_dirs(results: Vec<DescribeLogDirsResult>, topics: &[&str]) -> Vec<Json> {
             .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.name.as_str(), partition)))
             .map(|(topic, partition)| (TopicPartition::new(topic, partition.partition_index), partition))
             .collect();
-        let partitions =
-            java::hash_order(partitions, java::DEFAULT_CAPACITY, |(at, _)| java::partition_hash(at));
+        let partitions = java::partition_order(partitions, |(at, _)| at);
         let partitions =
             partitions.into_iter().map(|(at, partition)| show_partition(&at, partition)).collect();
         let error = match ErrorCode(result.error_code) {

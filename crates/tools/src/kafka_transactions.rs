@@ -169,7 +169,7 @@ async fn describe(client: &Client, id: &str, console: &mut Console) -> Result<()
         (start.to_string(), (now() - start).to_string())
     };
     let partitions = transaction_partitions(&state).collect();
-    let partitions = java::hash_order(partitions, java::DEFAULT_CAPACITY, java::partition_hash);
+    let partitions = java::partition_order(partitions, |at| at);
     let head = [
         "CoordinatorId",
         "TransactionalId",

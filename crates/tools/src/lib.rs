@@ -64,6 +64,7 @@ use std::{
     sync::OnceLock,
 };
 
+use futures::{FutureExt as _, future::LocalBoxFuture};
 use ottla_config::Jvm;
 
 pub use console::{Console, print};
@@ -150,8 +151,12 @@ impl Tool {
 
 /// Runs a future to its end on this thread.
 fn wait<T>(task: impl Future<Output = T>) -> T {
+    let mut output = None;
+    // The runtime's loop is compiled once for each type of future, so all tools pass the same type.
+    let task: LocalBoxFuture<'_, ()> = task.map(|value| output = Some(value)).boxed_local();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("the system has file descriptors left").block_on(task)
+    runtime.expect("the system has file descriptors left").block_on(task);
+    output.expect("the task has ended")
 }
 
 #[cfg(test)]

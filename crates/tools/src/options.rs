@@ -87,6 +87,14 @@ impl Syntax {
         Ok(given)
     }
 
+    /// Same as [`parse`](Self::parse), for tools that print their usage after a wrong argument.
+    pub(crate) fn parse_or_usage(&'static self, args: &[String]) -> Result<Given, Exit> {
+        self.parse(args).map_err(|exit| match exit {
+            Exit::Uncaught(error) => self.usage(error),
+            printed => printed,
+        })
+    }
+
     fn detect(&'static self, args: &[String]) -> Result<Given, Exception> {
         let mut found = Vec::new();
         let mut args = args.iter().peekable();

@@ -9,6 +9,8 @@ use crate::{exception::Exception, java};
 
 /// Class of errors in the contents of a file.
 const OPERATION: &str = "org.apache.kafka.tools.AdminOperationException";
+/// Class of errors about missing fields and wrong types.
+const MAPPING: &str = "com.fasterxml.jackson.databind.JsonMappingException";
 
 fn wrong(text: impl Into<String>) -> Exception {
     Exception::new(OPERATION, text)
@@ -58,7 +60,7 @@ fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>, Exception>
         return Ok(offsets);
     }
     let class = "org.apache.kafka.tools.AdminCommandFailedException";
-    let twice = java::join(&java::hash_order(twice, java::DEFAULT_CAPACITY, java::partition_hash), ",");
+    let twice = java::join(&java::partition_order(twice, |at| at), ",");
     Err(Exception::new(class, format!("Offset json file contains duplicate topic partitions: {twice}")))
 }
 
@@ -81,7 +83,7 @@ fn parse_elections(text: &str) -> Result<Vec<TopicPartition>, Exception> {
     if twice.is_empty() {
         return Ok(found);
     }
-    let twice = java::join(&java::hash_order(twice, java::DEFAULT_CAPACITY, java::partition_hash), ", ");
+    let twice = java::join(&java::partition_order(twice, |at| at), ", ");
     Err(wrong(format!("Replica election data contains duplicate partitions: [{twice}]")))
 }
 
@@ -138,8 +140,7 @@ fn partitions(list: &Value) -> Result<Vec<Entry<'_>>, Exception> {
 }
 
 fn malformed(value: &Value, expected: &str) -> Exception {
-    let class = "com.fasterxml.jackson.databind.JsonMappingException";
-    Exception::new(class, format!("Expected JSON {expected}, received {value}"))
+    Exception::new(MAPPING, format!("Expected JSON {expected}, received {value}"))
 }
 
 /// Converts each element of an array.
@@ -163,14 +164,12 @@ fn integer(value: &Value) -> Result<i32, Exception> {
 }
 
 fn field<'a>(entry: &'a Map<String, Value>, name: &str) -> Result<&'a Value, Exception> {
-    let class = "com.fasterxml.jackson.databind.JsonMappingException";
-    entry.get(name).ok_or_else(|| Exception::new(class, format!("No such field exists: `{name}`")))
+    entry.get(name).ok_or_else(|| Exception::new(MAPPING, format!("No such field exists: `{name}`")))
 }
 
 fn number(entry: &Map<String, Value>, name: &str) -> Result<i64, Exception> {
     let value = field(entry, name)?;
-    let class = "com.fasterxml.jackson.databind.JsonMappingException";
-    value.as_i64().ok_or_else(|| Exception::new(class, format!("Expected `Long` value, received {value}")))
+    value.as_i64().ok_or_else(|| Exception::new(MAPPING, format!("Expected `Long` value, received {value}")))
 }
 
 #[cfg(test)]

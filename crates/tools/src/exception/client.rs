@@ -71,7 +71,7 @@ fn failed(action: Action, code: ErrorCode) -> Exception {
         Action::FindTopic(id) => format!("TopicId {id} not found."),
         Action::Commit(failed) => return not_altered(&failed, code),
         Action::SetStartOffsets(failed) => {
-            let failed = java::hash_order(failed, java::DEFAULT_CAPACITY, |(at, _)| java::partition_hash(at));
+            let failed = java::partition_order(failed, |(at, _)| at);
             return not_altered(&failed, failed.first().map_or(code, |(_, code)| *code));
         }
         Action::ListTransactions(id) => {

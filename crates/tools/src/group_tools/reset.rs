@@ -73,7 +73,7 @@ pub(crate) fn is_inactive(
 /// Sorts partitions as Kafka's tool prints them.
 fn ordered(offsets: &Offsets) -> Vec<(&TopicPartition, i64)> {
     let all = offsets.iter().map(|(at, offset)| (at, *offset)).collect();
-    java::hash_order(all, java::DEFAULT_CAPACITY, |(at, _)| java::partition_hash(at))
+    java::partition_order(all, |(at, _)| at)
 }
 
 /// Returns the partitions that the values of an option select. Only `--from-file` needs none.

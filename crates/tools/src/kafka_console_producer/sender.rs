@@ -7,7 +7,7 @@ use ottla_types::{Clock as _, ErrorCode, SystemClock, TopicPartition};
 
 use super::lines::Record;
 use crate::{
-    client::{Client, Settings},
+    client::{Client, Settings, config},
     console,
     exception::Exception,
     hints,
@@ -40,8 +40,7 @@ impl<'a> Sender<'a> {
         is_sync: bool,
     ) -> Result<Self, Exception> {
         let refuse = |key: &str, value: &str, text: &str| {
-            let text = format!("Invalid value {value} for configuration {key}: {text}");
-            Err(Exception::new("org.apache.kafka.common.config.ConfigException", text))
+            Err(config(format!("Invalid value {value} for configuration {key}: {text}")))
         };
         let name = settings.get("compression.type").unwrap_or("none");
         let codecs = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];

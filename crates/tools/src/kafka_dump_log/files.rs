@@ -98,10 +98,9 @@ fn snapshot_title(name: &str) -> Result<String> {
     if name == BOOTSTRAP {
         return Ok("KRaft bootstrap snapshot".to_owned());
     }
-    let (offsets, epochs) = SNAPSHOT_DIGITS;
     let number = |from: usize, len: usize| name.get(from..from + len)?.parse::<i64>().ok();
-    let (offset, epoch) = number(0, offsets)
-        .zip(number(offsets + 1, epochs))
+    let (offset, epoch) = number(0, OFFSET_DIGITS)
+        .zip(number(OFFSET_DIGITS + 1, EPOCH_DIGITS))
         .ok_or_else(|| anyhow!("{name}: the name of a metadata snapshot has its end offset and epoch."))?;
     Ok(format!("Snapshot end offset: {offset}, epoch: {epoch}"))
 }

@@ -83,7 +83,7 @@ async fn replaced(client: &Client, wanted: &Assignment) -> Result<Assignment, Ex
     if missing.is_empty() {
         return Ok(now);
     }
-    let missing = java::join(&java::hash_order(missing, java::DEFAULT_CAPACITY, java::partition_hash), ", ");
+    let missing = java::join(&java::partition_order(missing, |at| at), ", ");
     Err(requests::unknown(&format!("Unable to find partition: {missing}")))
 }
 

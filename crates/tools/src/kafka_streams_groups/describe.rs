@@ -130,7 +130,7 @@ fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
         }
     }
     partitions.retain(|partition| seen.insert(partition.clone()));
-    java::hash_order(partitions, java::DEFAULT_CAPACITY, java::partition_hash)
+    java::partition_order(partitions, |at| at)
 }
 
 async fn offsets(client: &Client, group: &StreamsGroup, verbose: bool) -> Result<Table, Exception> {
