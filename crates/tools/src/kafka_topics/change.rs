@@ -4,7 +4,7 @@ use ottla_codec::messages::{
     create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic},
     create_topics_request::{CreatableReplicaAssignment, CreatableTopic},
 };
-use ottla_config::validate_topic_override;
+use ottla_config::{Scope, table, validate_topic_override};
 use ottla_types::{ErrorCode, NodeId};
 
 use super::{ensure_found, selected};
@@ -70,12 +70,14 @@ fn configs(values: &[&str]) -> Result<Vec<(String, String)>, Exception> {
         };
         let key = key.trim();
         let value = value.trim();
-        validate_topic_override(key, value).map_err(|text| match text.starts_with("Unknown") {
-            true => {
-                crate::hints::key(key, ottla_config::table::nearest(ottla_config::Scope::Topic, key));
-                Exception::from_code(ErrorCode::INVALID_CONFIG, Some(&text))
+        validate_topic_override(key, value).map_err(|text| {
+            match table::find(Scope::Topic, key).is_none() {
+                true => {
+                    crate::hints::key(key, table::nearest(Scope::Topic, key));
+                    Exception::from_code(ErrorCode::INVALID_CONFIG, Some(&text))
+                }
+                false => Exception::new("org.apache.kafka.common.config.ConfigException", text),
             }
-            false => Exception::new("org.apache.kafka.common.config.ConfigException", text),
         })?;
         configs.retain(|(known, _)| known != key);
         configs.push((key.into(), value.into()));
