@@ -32,18 +32,19 @@ pub(crate) struct Applier {
     cell: Arc<ImageCell>,
     /// This node's configuration according to the latest applied image.
     config: watch::Sender<Arc<BrokerConfig>>,
-    deleted_topics: Arc<DeletedTopics>,
+    pub(crate) deleted_topics: Arc<DeletedTopics>,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     /// `None` if everybody may do everything.
-    authorizer: Option<Arc<AuthorizerCell>>,
-    quotas: Arc<Quotas>,
+    pub(crate) authorizer: Option<Arc<AuthorizerCell>>,
+    pub(crate) quotas: Arc<Quotas>,
     /// Keeps images from being applied until [`open`](Self::open) is called.
     gate: Mutex<Gate>,
-    /// The latest image, applied or not.
-    newest: Arc<ImageCell>,
+    /// The latest image, applied or not. Controllers need its credentials to authenticate each other
+    /// before the broker in this process is registered.
+    pub(crate) newest: Arc<ImageCell>,
     /// Identifies this start of the process in the registration of its controller.
-    incarnation: Uuid,
+    pub(crate) incarnation: Uuid,
 }
 
 #[derive(Default)]
@@ -84,35 +85,9 @@ impl Applier {
         })
     }
 
-    /// Returns the id with which the controller of this node must register.
-    pub(crate) fn incarnation(&self) -> Uuid {
-        self.incarnation
-    }
-
     /// Watches the configuration of this node, with its dynamic values (KIP-226).
     pub(crate) fn config(&self) -> watch::Receiver<Arc<BrokerConfig>> {
         self.config.subscribe()
-    }
-
-    /// Returns the latest image, applied or not. Controllers need its credentials to authenticate each other
-    /// before the broker in this process is registered.
-    pub(crate) fn newest(&self) -> &Arc<ImageCell> {
-        &self.newest
-    }
-
-    /// Returns the names of recently deleted topics.
-    pub(crate) fn deleted_topics(&self) -> &Arc<DeletedTopics> {
-        &self.deleted_topics
-    }
-
-    /// Returns the authorizer, which this applier updates. `None` if everybody may do everything.
-    pub(crate) fn authorizer(&self) -> Option<Arc<AuthorizerCell>> {
-        self.authorizer.clone()
-    }
-
-    /// Returns the quotas of clients, which this applier updates.
-    pub(crate) fn quotas(&self) -> &Arc<Quotas> {
-        &self.quotas
     }
 
     /// Applies a new image, or keeps it until [`open`](Self::open) is called. New ACLs and quotas take effect
@@ -311,7 +286,7 @@ mod tests {
     fn allows(applier: &Applier) -> bool {
         let client = Principal::anonymous();
         let address = [127, 0, 0, 1].into();
-        let authorizer = applier.authorizer().expect("enabled").load_full();
+        let authorizer = applier.authorizer.as_ref().expect("enabled").load_full();
         authorizer.decide(&client, address, Operation::ClusterAction, Resource::CLUSTER).allowed
     }
 
@@ -332,7 +307,7 @@ mod tests {
         assert!(!allows(&applier), "the log is empty");
         applier.publish(Arc::new(image.clone()));
         assert!(!allows(&applier), "ACLs may follow");
-        for (incarnation, is_this_start) in [(Uuid::from_u128(1), false), (applier.incarnation(), true)] {
+        for (incarnation, is_this_start) in [(Uuid::from_u128(1), false), (applier.incarnation, true)] {
             let register = RegisterControllerRecord::default()
                 .with_controller_id(BrokerConfig::default().node_id)
                 .with_incarnation_id(incarnation);
@@ -399,7 +374,7 @@ mod tests {
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());
         assert!(replicas.topic("t").is_none() && cell.load().topic("t").is_none());
-        assert!(applier.newest().load().topic("t").is_some(), "controllers need the latest credentials");
+        assert!(applier.newest.load().topic("t").is_some(), "controllers need the latest credentials");
 
         let mut image = registered(before_restart(), 40);
         let partition = PartitionRecord::default()

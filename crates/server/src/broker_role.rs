@@ -7,8 +7,8 @@ use anyhow::{Context, Result};
 use ottla_backup::BackupParts;
 use ottla_balancer_manager::BalancerParts;
 use ottla_client_metrics::Telemetry;
-use ottla_config::{BrokerConfig, Settings};
-use ottla_exporter::{Broker, Exporter, Leaders};
+use ottla_config::BrokerConfig;
+use ottla_exporter::{Broker, Leaders};
 use ottla_membership::{
     Losses,
     controller::ActiveController,
@@ -17,24 +17,22 @@ use ottla_membership::{
     neighbours,
     registration::{self, Links, Registration},
 };
-use ottla_metadata::{Endpoint, ImageCell};
+use ottla_metadata::Endpoint;
 use ottla_metrics::Metrics;
-use ottla_net::{Bound, BufferPool, Server};
+use ottla_net::Bound;
 use ottla_replica_manager::{ReplicaManager, ReplicaOptions};
-use ottla_router::{Authenticator, AuthorizerCell, Controllers, DeletedTopics, Router, Services, table};
-use ottla_security_core::quotas::Quotas;
+use ottla_router::{Controllers, Router, Services, table};
 use ottla_service::Task;
 use ottla_tiered_manager::{Tiering, TieringParts};
 use ottla_types::{Clock, millis};
-use tokio::sync::watch;
 
 use crate::{
-    applier::Applier,
     coordinators::BrokerCoordinators,
     dynamic_values,
     listeners::{self, Connections, OpenListeners},
     log_dirs::{OpenDirs, absolute},
     logging,
+    node::NodeParts,
     random::{incarnation_id, random},
     replication,
     security::Security,
@@ -80,28 +78,11 @@ impl BrokerParts {
 pub(crate) struct BrokerRole {
     parts: BrokerParts,
     registration: Registration,
-    configs: watch::Receiver<Arc<BrokerConfig>>,
-    deleted_topics: Arc<DeletedTopics>,
-    authorizer: Option<Arc<AuthorizerCell>>,
-    quotas: Arc<Quotas>,
     bound: Vec<Bound>,
     /// The addresses that the controller knows.
     advertised: Vec<Endpoint>,
     /// `None` unless tiered storage is on.
     tiering: Option<Arc<Tiering>>,
-}
-
-/// Parts of the node that the broker shares.
-#[derive(Clone)]
-pub(crate) struct Shared {
-    pub(crate) config: Arc<BrokerConfig>,
-    pub(crate) settings: Arc<Settings>,
-    pub(crate) cluster_id: Arc<str>,
-    pub(crate) image: Arc<ImageCell>,
-    pub(crate) controller: ActiveController,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) exporter: Arc<Exporter>,
-    pub(crate) security: Security,
 }
 
 /// A broker that serves clients.
@@ -120,14 +101,14 @@ impl BrokerRole {
     /// unfenced.
     pub(crate) async fn join(
         parts: BrokerParts,
-        shared: &Shared,
+        node: &NodeParts,
         dirs: &OpenDirs,
         bound: Vec<Bound>,
-        applier: &Applier,
+        controller: &ActiveController,
     ) -> Result<Self> {
-        let Shared { config, cluster_id, controller, image, security, .. } = shared;
+        let NodeParts { config, cluster_id, applier, image, security, .. } = node;
         let controller = controller.clone();
-        let tiering = start_tiering(shared, &parts.replicas)?;
+        let tiering = start_tiering(node, &parts.replicas, &controller)?;
         replication::start(config, &parts.replicas, controller.clone(), security);
         let links = Links { controller, image: image.clone(), replicas: parts.replicas.clone() };
         let advertised = endpoints::of_broker(config, &endpoints::ports(&bound));
@@ -138,7 +119,7 @@ impl BrokerRole {
         let registration = registration::register(config, request, links).await?;
         parts.replicas.set_broker_epoch(registration.epoch());
         applier.registers(config.node_id, registration.epoch()).await;
-        dynamic_values::check(config, &applier.newest().get()).map_err(anyhow::Error::msg)?;
+        dynamic_values::check(config, &applier.newest.get()).map_err(anyhow::Error::msg)?;
         applier.open();
         // Clients must not see the certificates of the configuration file if dynamic values name others.
         let current = applier.config().borrow().clone();
@@ -147,33 +128,16 @@ impl BrokerRole {
         // make a replica that was offline a leader again.
         let _ = tokio::time::timeout(DIRS_ASSIGNED, parts.replicas.dirs_assigned()).await;
         registration.unfence().await;
-        let deleted_topics = applier.deleted_topics().clone();
-        let configs = applier.config();
-        let authorizer = applier.authorizer();
-        let quotas = applier.quotas().clone();
-        Ok(Self {
-            parts,
-            registration,
-            configs,
-            deleted_topics,
-            authorizer,
-            quotas,
-            bound,
-            advertised,
-            tiering,
-        })
+        Ok(Self { parts, registration, bound, advertised, tiering })
     }
 
     /// Accepts connections and sends heartbeats.
-    pub(crate) async fn serve(mut self, shared: &Shared) -> Serving {
-        let Shared { config, settings, cluster_id, image, controller, clock, exporter, security } =
-            shared.clone();
-        let dirs = DirWatch::new(
-            self.parts.replicas.clone(),
-            &config,
-            &settings,
-            absolute(&config.dirs.metadata_log_dir),
-        );
+    pub(crate) async fn serve(mut self, node: &NodeParts, controller: &ActiveController) -> Serving {
+        let NodeParts { config, settings, cluster_id, image, applier, clock, exporter, security } =
+            node.clone();
+        let BrokerParts { replicas, coordinators } = &self.parts;
+        let dirs =
+            DirWatch::new(replicas.clone(), &config, &settings, absolute(&config.dirs.metadata_log_dir));
         let losses = Arc::new(Losses::new(image.clone()));
         let between = config.listeners.to_brokers.as_str();
         let neighbours =
@@ -183,10 +147,10 @@ impl BrokerRole {
             let max_bytes = usize::try_from(config.telemetry_max_bytes).unwrap_or(0);
             Telemetry::new(max_bytes, random())
         });
-        self.parts.coordinators.dead_letters.create_topics_with(controller.clone());
-        let controllers = Controllers::new(controller, &config, settings::internal_topics(&config));
+        coordinators.dead_letters.create_topics_with(controller.clone());
+        let controllers = Controllers::new(controller.clone(), &config, settings::internal_topics(&config));
         let controllers = Arc::new(controllers);
-        controllers.create_topic_for(&self.parts.coordinators.all.state_store);
+        controllers.create_topic_for(&coordinators.all.state_store);
         let services = Services {
             node_id: config.node_id,
             cluster_id,
@@ -194,59 +158,47 @@ impl BrokerRole {
             settings,
             seed: random()(),
             image: image.clone(),
-            replicas: self.parts.replicas.clone(),
-            coordinators: self.parts.coordinators.all.groups.clone(),
-            transactions: self.parts.coordinators.all.transactions.clone(),
-            share_states: self.parts.coordinators.all.share_states.clone(),
-            state_store: self.parts.coordinators.all.state_store.clone(),
-            deliveries: self.parts.coordinators.deliveries.clone(),
-            producer_ids: self.parts.coordinators.all.producer_ids.clone(),
+            replicas: replicas.clone(),
+            coordinators: coordinators.all.groups.clone(),
+            transactions: coordinators.all.transactions.clone(),
+            share_states: coordinators.all.share_states.clone(),
+            state_store: coordinators.all.state_store.clone(),
+            deliveries: coordinators.deliveries.clone(),
+            producer_ids: coordinators.all.producer_ids.clone(),
             controllers,
-            peers: settings::peers(&config, &security.brokers),
+            peers: node.peers(),
             losses,
-            deleted_topics: self.deleted_topics.clone(),
+            deleted_topics: applier.deleted_topics.clone(),
             metrics: exporter.metrics().clone(),
             telemetry: telemetry.clone(),
-            check_files: listeners::check(&security, &self.configs),
+            check_files: listeners::check(&security, &applier.config()),
             loggers: logging::loggers(),
-            reporter: crate::console::reporter(&exporter, Some(shared.controller.clone())),
+            reporter: crate::console::reporter(&exporter, Some(controller.clone())),
         };
-        let authorizer = self.authorizer.clone();
-        let authenticator = Authenticator::new(
-            self.configs.clone(),
-            services.image.clone(),
-            security.keys.clone(),
-            clock.clone(),
-            random(),
-        );
+        let authorizer = applier.authorizer.clone();
+        let authenticator = node.authenticator(&image);
         let metrics = exporter.metrics();
-        let quotas = self.quotas.clone();
+        let quotas = applier.quotas.clone();
         let router = Router::new(table(&services), authenticator, clock, metrics, authorizer, quotas);
-        let router = Arc::new(router.advertising(&config.listeners.advertised));
+        let router = router.advertising(&config.listeners.advertised);
         drop(services);
-        let connections = Connections::follow(self.configs.clone(), &image, false).await;
+        let connections = Connections::follow(applier.config(), &image, false).await;
         let admission = connections.admission.clone();
         exporter.show_broker(Broker {
-            replicas: self.parts.replicas.clone(),
-            groups: self.parts.coordinators.all.groups.clone(),
-            transactions: self.parts.coordinators.all.transactions.clone(),
-            share_states: self.parts.coordinators.all.share_states.clone(),
-            deliveries: self.parts.coordinators.deliveries.clone(),
-            leaders: Leaders::new(
-                self.parts.replicas.clone(),
-                settings::peers(&config, &security.brokers),
-                between,
-            ),
+            replicas: replicas.clone(),
+            groups: coordinators.all.groups.clone(),
+            transactions: coordinators.all.transactions.clone(),
+            share_states: coordinators.all.share_states.clone(),
+            deliveries: coordinators.deliveries.clone(),
+            leaders: Leaders::new(replicas.clone(), node.peers(), between),
             connections: admission.clone(),
-            quotas: self.quotas.clone(),
+            quotas: applier.quotas.clone(),
             telemetry,
             tiering: self.tiering.clone(),
         });
-        let pool = BufferPool::new(KEPT_BUFFERS);
-        let server =
-            Server::new(router, listeners::limits(&config), admission, pool, metrics.responses.clone());
+        let server = node.server(router, admission, KEPT_BUFFERS);
         let links = listeners::Links {
-            configs: self.configs.clone(),
+            configs: applier.config(),
             security,
             registration: self.registration.clone(),
             advertised: std::mem::take(&mut self.advertised),
@@ -254,41 +206,45 @@ impl BrokerRole {
         let listeners = OpenListeners::serve(server, std::mem::take(&mut self.bound), links);
         let interval = millis(config.broker_heartbeat_interval_ms);
         let heartbeats = self.registration.clone().start_heartbeats(interval, dirs);
-        let mut services = vec![heartbeats, self.start_balancer(shared, between)];
-        services.extend(self.start_backups(shared));
+        let mut services = vec![heartbeats, Self::start_balancer(node, between)];
+        services.extend(self.start_backups(node));
         Serving { role: self, listeners, services, neighbours, _connections: connections }
     }
 
     /// Starts the balancer, as a client of this listener. It waits for `ottla.balance.enable`.
-    fn start_balancer(&self, shared: &Shared, listener: &str) -> Task {
+    fn start_balancer(node: &NodeParts, listener: &str) -> Task {
         ottla_balancer_manager::start(BalancerParts {
-            node_id: shared.config.node_id,
-            configs: self.configs.clone(),
-            image: shared.image.clone(),
+            node_id: node.config.node_id,
+            configs: node.applier.config(),
+            image: node.image.clone(),
             listener: listener.to_owned(),
-            peers: settings::peers(&shared.config, &shared.security.brokers),
-            counts: shared.exporter.add_source(),
-            clock: shared.clock.clone(),
+            peers: node.peers(),
+            counts: node.exporter.add_source(),
+            clock: node.clock.clone(),
         })
     }
 
     /// Starts the backups of the cluster's state, if tiered storage is on.
-    fn start_backups(&self, shared: &Shared) -> Option<Task> {
-        let counts = shared.exporter.add_source();
+    fn start_backups(&self, node: &NodeParts) -> Option<Task> {
+        let counts = node.exporter.add_source();
         Some(ottla_backup::start(BackupParts {
             bucket: self.tiering.as_ref()?.bucket().clone(),
-            cluster_id: shared.cluster_id.clone(),
+            cluster_id: node.cluster_id.clone(),
             replicas: self.parts.replicas.clone(),
             groups: self.parts.coordinators.all.groups.clone(),
             counts,
-            clock: shared.clock.clone(),
+            clock: node.clock.clone(),
         }))
     }
 }
 
 /// Starts tiered storage if it is on. The replicas must not have an image yet.
-fn start_tiering(shared: &Shared, replicas: &Arc<ReplicaManager>) -> Result<Option<Arc<Tiering>>> {
-    let Shared { config, image, controller, clock, security, .. } = shared;
+fn start_tiering(
+    node: &NodeParts,
+    replicas: &Arc<ReplicaManager>,
+    controller: &ActiveController,
+) -> Result<Option<Arc<Tiering>>> {
+    let NodeParts { config, image, clock, .. } = node;
     let Some(store) = &config.remote.store else { return Ok(None) };
     // This broker has only the credentials for the inter-broker listener. They do not fit another protocol.
     let between = config.listeners.to_brokers.as_str();
@@ -305,7 +261,7 @@ fn start_tiering(shared: &Shared, replicas: &Arc<ReplicaManager>) -> Result<Opti
         image: image.clone(),
         controller: controller.clone(),
         listener: listener.to_owned(),
-        peers: settings::peers(config, &security.brokers),
+        peers: node.peers(),
         clock: clock.clone(),
         random: random(),
     };
@@ -315,10 +271,10 @@ fn start_tiering(shared: &Shared, replicas: &Arc<ReplicaManager>) -> Result<Opti
 impl Serving {
     /// Performs a controlled shutdown while clients are served. Then answers the requests in flight, and
     /// closes coordinators and logs.
-    pub(crate) async fn stop(self, shared: &Shared) -> Result<()> {
+    pub(crate) async fn stop(self, node: &NodeParts) -> Result<()> {
         drop(self.services);
         let BrokerRole { parts, registration, tiering, .. } = self.role;
-        if shared.config.controlled_shutdown_enable {
+        if node.config.controlled_shutdown_enable {
             registration.leave().await;
         }
         drop(self.neighbours);

@@ -19,19 +19,19 @@ use ottla_net::{
     peer::{Peer, PeerError},
 };
 use ottla_report::{Decision, Report, part};
-use ottla_router::{Authenticator, Reporter};
+use ottla_router::Reporter;
 use ottla_types::ErrorCode;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::{applier::Applier, broker_role::Shared, random::random, settings};
+use crate::{node::NodeParts, random::random};
 
 /// Longest wait for the decisions of the active controller. Afterwards, the report has none.
 const DECISIONS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the parts of the console, unless it is off. `bound` are the listeners of the broker.
-pub(crate) fn parts(shared: &Shared, applier: &Applier, bound: &[Bound]) -> Option<ConsoleParts> {
-    let Shared { config, image, clock, security, exporter, cluster_id, .. } = shared;
+pub(crate) fn parts(node: &NodeParts, bound: &[Bound]) -> Option<ConsoleParts> {
+    let NodeParts { config, image, applier, clock, security, exporter, cluster_id, .. } = node;
     let counts = exporter.add_source();
     if !config.console.is_on {
         return None;
@@ -39,17 +39,16 @@ pub(crate) fn parts(shared: &Shared, applier: &Applier, bound: &[Bound]) -> Opti
     let listener = config.listeners.to_brokers.as_str();
     let own =
         bound.iter().find(|bound| **bound.name() == *listener).and_then(|bound| bound.local_addr().ok());
-    let logins =
-        Authenticator::new(applier.config(), image.clone(), security.keys.clone(), clock.clone(), random());
+    let logins = node.authenticator(image);
     let random = Mutex::new(random());
     Some(ConsoleParts {
         cluster_id: cluster_id.clone(),
         configs: applier.config(),
         image: image.clone(),
-        authorizer: applier.authorizer(),
+        authorizer: applier.authorizer.clone(),
         listener: listener.to_owned(),
         own_socket: own.map(reachable),
-        peers: settings::peers(config, &security.brokers),
+        peers: node.peers(),
         tls: config.console.has_tls.then(|| security.tls(ottla_config::ConsoleConfig::LISTENER)).flatten(),
         log_in: Box::new(move |user, password| logins.log_in(user, password)),
         counts,

@@ -16,6 +16,7 @@ pub mod listeners;
 mod log_dirs;
 pub mod logging;
 mod metadata_view;
+mod node;
 pub mod open_files;
 mod program_pages;
 mod quorum;

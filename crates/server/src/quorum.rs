@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use ottla_config::{BrokerConfig, Loaded};
+use ottla_config::BrokerConfig;
 use ottla_controller_core::{Controller, Settings, State};
 use ottla_membership::{
     endpoints::{self, Ports},
@@ -13,15 +13,14 @@ use ottla_membership::{
     },
 };
 use ottla_metadata::{Endpoint, Fact, records};
-use ottla_metrics::Metrics;
 use ottla_raft::{
     Codec, Disk, InitialVoters, MetadataLog as _, Options, Parts, Running, SegmentLog, VoterEndpoint,
 };
 use ottla_storage::LogConfig;
-use ottla_types::{Clock, METADATA_TOPIC, TopicPartition};
+use ottla_types::{METADATA_TOPIC, TopicPartition};
 use tracing::warn;
 
-use crate::{log_dirs::OpenDirs, security::Security};
+use crate::{log_dirs::OpenDirs, node::NodeParts, random::random};
 
 pub(crate) mod initial_voters;
 
@@ -30,18 +29,16 @@ pub(crate) fn open_log(config: &BrokerConfig, dirs: &OpenDirs) -> Result<Segment
     SegmentLog::open(&dirs.metadata, log_config(config)).context("Opening the metadata log")
 }
 
-/// Starts the quorum's driver. The caller must be within the runtime. `publish` gets every new committed
-/// state.
+/// Starts the quorum's driver. The caller must be within the runtime. `config` has no dynamic values.
 pub(crate) fn start(
-    loaded: &Loaded,
-    (dirs, log): (&OpenDirs, SegmentLog),
-    cluster_id: &Arc<str>,
-    (clock, metrics): (Arc<dyn Clock>, &Arc<Metrics>),
-    rng: Box<dyn FnMut() -> u64 + Send>,
-    publish: Box<dyn FnMut(&State) + Send>,
-    security: &Security,
+    node: &NodeParts,
+    config: &BrokerConfig,
+    dirs: &OpenDirs,
+    log: SegmentLog,
 ) -> Result<Running<Controller>> {
-    let config = &loaded.broker;
+    let NodeParts { cluster_id, applier, clock, exporter, security, .. } = node;
+    let applier = applier.clone();
+    let metrics = exporter.metrics();
     let stopping = log.stopping();
     let dir = dirs.metadata.path().join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
     if log.end() > 0 {
@@ -93,9 +90,9 @@ pub(crate) fn start(
         initial: State::new(Arc::new(settings)),
         disk: Disk::new(dirs.metadata.store().clone(), log, dir, stopping),
         metrics: metrics.clone(),
-        clock,
-        rng,
-        publish,
+        clock: clock.clone(),
+        rng: random(),
+        publish: Box::new(move |state: &State| applier.publish(Arc::new(state.image.clone()))),
         transport: Box::new(sender.transport()),
     };
     let running = start_member(options, parts).context("Starting the metadata quorum")?;

@@ -8,7 +8,7 @@
 use std::{pin::Pin, sync::Arc};
 
 use anyhow::{Context, Result};
-use ottla_config::{BrokerConfig, Loaded};
+use ottla_config::Loaded;
 use ottla_console::ConsoleParts;
 use ottla_exporter::{Exporter, Node, State};
 use ottla_membership::{
@@ -24,25 +24,25 @@ use ottla_raft::SegmentLog;
 use ottla_service::{abort_on_panic, halt, spawn_job};
 use ottla_types::Clock;
 use tracing::{info, warn};
-use uuid::Uuid;
 
 use crate::{
     applier::Applier,
-    broker_role::{BrokerParts, BrokerRole, Shared},
+    broker_role::{BrokerParts, BrokerRole},
     console,
-    controller_role::{ControllerParts, ControllerRole},
+    controller_role::ControllerRole,
     dynamic_values, health, listeners,
     log_dirs::{self, OpenDirs},
     metadata_view::MetadataView,
+    node::NodeParts,
     program_pages, quorum,
-    random::random,
     security::Security,
     settings, signing_keys,
 };
 
 /// A node that starts, serves, or stops.
 pub struct Server {
-    shared: Shared,
+    node: NodeParts,
+    controller: ActiveController,
     metadata: Metadata,
     broker: Option<BrokerRole>,
     /// `None` if the console is off.
@@ -128,29 +128,21 @@ impl Server {
         };
         let followers = parts.as_ref().map(|parts| (parts.replicas.clone(), parts.coordinators.clone()));
         let applier = Applier::new(followers, image.clone(), config.clone(), clock.clone(), metrics);
-        let stage = MetadataStage {
-            loaded,
-            config: &config,
-            dirs: &dirs,
-            cluster_id: &cluster_id,
-            exporter: &exporter,
-            security: &security,
-        };
         security.follow(applier.config(), exporter.metrics().clone());
         signing_keys::follow(applier.config(), security.keys.clone()).await;
         let endpoints = endpoints::of_controller(&loaded.broker, &endpoints::ports(&bound.controller));
-        let (metadata, access) =
-            stage.start(&clock, &applier, &image, bound.controller, metadata_log).await?;
-        let controller = ActiveController::new(access);
         let settings = loaded.settings.clone();
-        let shared = Shared { config, settings, cluster_id, image, controller, clock, exporter, security };
+        let node = NodeParts { config, settings, cluster_id, image, applier, clock, exporter, security };
+        let (metadata, access) = start_metadata(&node, loaded, &dirs, bound.controller, metadata_log).await?;
+        let controller = ActiveController::new(access);
         if matches!(metadata, Metadata::Quorum(_)) {
-            spawn_job(register_controller(shared.clone(), applier.incarnation(), endpoints));
+            spawn_job(register_controller(node.clone(), controller.clone(), endpoints));
         }
-        let console = console::parts(&shared, &applier, &bound.broker);
-        let mut server = Self { shared, metadata, broker: None, console, dirs };
+        let console = console::parts(&node, &bound.broker);
+        let mut server = Self { node, controller, metadata, broker: None, console, dirs };
         if let Some(parts) = parts {
-            let joining = BrokerRole::join(parts, &server.shared, &server.dirs, bound.broker, &applier);
+            let joining =
+                BrokerRole::join(parts, &server.node, &server.dirs, bound.broker, &server.controller);
             let fault = server.metadata.fault();
             let joined = tokio::select! {
                 joined = joining => joined.map(Some),
@@ -177,19 +169,19 @@ impl Server {
     /// # Errors
     /// A log could not be closed cleanly. The next start recovers it.
     async fn serve(self, stop: Stop<'_>) -> Result<()> {
-        let Self { shared, metadata, broker, console, dirs } = self;
-        let id = shared.config.node_id;
+        let Self { node, controller, metadata, broker, console, dirs } = self;
+        let id = node.config.node_id;
         let serving = match broker {
-            Some(broker) => Some(broker.serve(&shared).await),
+            Some(broker) => Some(broker.serve(&node, &controller).await),
             None => None,
         };
         let console = match console {
-            Some(parts) => console::start(parts, &shared.exporter).await,
+            Some(parts) => console::start(parts, &node.exporter).await,
             None => None,
         };
-        shared.exporter.set_state(State::Running);
+        node.exporter.set_state(State::Running);
         info!("[KafkaRaftServer nodeId={id}] Kafka Server started");
-        if shared.settings.text("zookeeper.connect").is_some() {
+        if node.settings.text("zookeeper.connect").is_some() {
             // Test containers for Kafka with ZooKeeper wait for this line.
             info!("[KafkaServer id={id}] started");
         }
@@ -199,15 +191,15 @@ impl Server {
             () = stop => {}
             fault = metadata.fault() => halt(&format!("Encountered fatal fault: {fault}")),
         }
-        shared.exporter.set_state(State::Stopping);
+        node.exporter.set_state(State::Stopping);
         drop(console);
         let mut closed = Ok(());
         if let Some(serving) = serving {
             info!("[BrokerServer id={id}] shutting down");
-            closed = serving.stop(&shared).await;
+            closed = serving.stop(&node).await;
             info!("[BrokerServer id={id}] shut down completed");
         }
-        shared.controller.close();
+        controller.close();
         metadata.stop().await?;
         drop(dirs);
         info!("[KafkaRaftServer nodeId={id}] Kafka Server stopped");
@@ -217,10 +209,16 @@ impl Server {
 
 /// Registers this controller. Its metadata is current afterwards, so a node without a broker checks its
 /// dynamic values then. A broker checks them when it joins.
-async fn register_controller(shared: Shared, incarnation: Uuid, endpoints: Vec<Endpoint>) {
-    let Shared { config, image, controller, .. } = shared;
-    controller_registration::register(config.node_id, incarnation, endpoints, controller, image.clone())
-        .await;
+async fn register_controller(node: NodeParts, controller: ActiveController, endpoints: Vec<Endpoint>) {
+    let NodeParts { config, image, applier, .. } = node;
+    controller_registration::register(
+        config.node_id,
+        applier.incarnation,
+        endpoints,
+        controller,
+        image.clone(),
+    )
+    .await;
     if !config.is_broker
         && let Err(why) = dynamic_values::check(&config, &image.get())
     {
@@ -247,90 +245,54 @@ impl Metadata {
     }
 }
 
-/// Starts the quorum or the feed.
-struct MetadataStage<'a> {
-    loaded: &'a Loaded,
-    config: &'a Arc<BrokerConfig>,
-    dirs: &'a OpenDirs,
-    cluster_id: &'a Arc<str>,
-    exporter: &'a Arc<Exporter>,
-    security: &'a Security,
-}
-
-impl MetadataStage<'_> {
-    async fn start(
-        self,
-        clock: &Arc<dyn Clock>,
-        applier: &Arc<Applier>,
-        image: &Arc<ImageCell>,
-        bound: Vec<Bound>,
-        log: SegmentLog,
-    ) -> Result<(Metadata, ControllerAccess)> {
-        let Self { loaded, config, dirs, cluster_id, exporter, security } = self;
-        let applier = applier.clone();
-        let access = |quorum, leader, kraft_version| ControllerAccess {
-            node_id: config.node_id,
-            quorum,
-            leader,
-            peers: settings::peers(config, &security.controllers),
-            image: image.clone(),
-            kraft_version,
-            metrics: exporter.metrics().clone(),
-        };
-        if !config.is_controller {
-            let feed = feed::start(
-                config,
-                dirs.metadata.meta().directory_id.unwrap_or_default(),
-                log,
-                cluster_id,
-                Box::new(move |image| applier.publish(image)),
-                exporter.metrics(),
-                security.controllers.clone(),
-            )?;
-            exporter.show_leader(feed.leader());
-            let version = feed.kraft_version();
-            let access = access(None, feed.leader(), Arc::new(move || *version.borrow()));
-            return Ok((Metadata::Feed(feed), access));
-        }
-        let configs = applier.config();
-        let authorizer = applier.authorizer();
-        let credentials = applier.newest().clone();
-        let quotas = applier.quotas().clone();
-        let receiver = applier.clone();
-        let publish = Box::new(move |state: &ottla_controller_core::State| {
-            receiver.publish(Arc::new(state.image.clone()));
-        });
-        let measured = (clock.clone(), exporter.metrics());
-        let reader = log.reader();
-        let quorum = quorum::start(loaded, (dirs, log), cluster_id, measured, random(), publish, security)?;
-        let mut status = quorum.handle.status();
-        // The active controller has all records. It must not wait for its registration, because a denied
-        // broker gives up.
-        spawn_job(async move {
-            if status.wait_for(|status| status.is_active).await.is_ok() {
-                applier.caught_up();
-            }
-        });
-        let leader = follow_leader(config.clone(), &quorum.handle, image.clone());
-        let handle: Arc<dyn Quorum> = Arc::new(quorum.handle.clone());
-        let status = handle.status();
-        let access = access(Some(handle), leader, Arc::new(move || status.borrow().kraft_version));
-        let parts = ControllerParts {
-            config: config.clone(),
-            configs,
-            settings: loaded.settings.clone(),
-            cluster_id: cluster_id.clone(),
-            image: image.clone(),
-            credentials,
-            keys: security.keys.clone(),
-            clock: clock.clone(),
-            exporter: exporter.clone(),
-            bound,
-            log: MetadataView(reader),
-            authorizer,
-            quotas,
-        };
-        let role = ControllerRole::start(quorum, parts).await;
-        Ok((Metadata::Quorum(Box::new(role)), access))
+/// Starts the quorum or the feed. `bound` are the listeners of the controller.
+async fn start_metadata(
+    node: &NodeParts,
+    loaded: &Loaded,
+    dirs: &OpenDirs,
+    bound: Vec<Bound>,
+    log: SegmentLog,
+) -> Result<(Metadata, ControllerAccess)> {
+    let NodeParts { config, cluster_id, image, exporter, security, .. } = node;
+    let applier = node.applier.clone();
+    let access = |quorum, leader, kraft_version| ControllerAccess {
+        node_id: config.node_id,
+        quorum,
+        leader,
+        peers: settings::peers(config, &security.controllers),
+        image: image.clone(),
+        kraft_version,
+        metrics: exporter.metrics().clone(),
+    };
+    if !config.is_controller {
+        let feed = feed::start(
+            config,
+            dirs.metadata.meta().directory_id.unwrap_or_default(),
+            log,
+            cluster_id,
+            Box::new(move |image| applier.publish(image)),
+            exporter.metrics(),
+            security.controllers.clone(),
+        )?;
+        exporter.show_leader(feed.leader());
+        let version = feed.kraft_version();
+        let access = access(None, feed.leader(), Arc::new(move || *version.borrow()));
+        return Ok((Metadata::Feed(feed), access));
     }
+    let view = MetadataView(log.reader());
+    let quorum = quorum::start(node, &loaded.broker, dirs, log)?;
+    let mut status = quorum.handle.status();
+    // The active controller has all records. It must not wait for its registration, because a denied
+    // broker gives up.
+    spawn_job(async move {
+        if status.wait_for(|status| status.is_active).await.is_ok() {
+            applier.caught_up();
+        }
+    });
+    let leader = follow_leader(config.clone(), &quorum.handle, image.clone());
+    let handle: Arc<dyn Quorum> = Arc::new(quorum.handle.clone());
+    let status = handle.status();
+    let access = access(Some(handle), leader, Arc::new(move || status.borrow().kraft_version));
+    let role = ControllerRole::start(node, quorum, bound, view).await;
+    Ok((Metadata::Quorum(Box::new(role)), access))
 }

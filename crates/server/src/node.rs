@@ -1,0 +1,46 @@
+//! The parts of a node that its broker, its controller and its console share.
+
+use std::sync::Arc;
+
+use ottla_config::{BrokerConfig, Settings};
+use ottla_exporter::Exporter;
+use ottla_metadata::ImageCell;
+use ottla_net::{Admission, BufferPool, Server, peer::PeerOptions};
+use ottla_router::{Authenticator, Router};
+use ottla_types::Clock;
+
+use crate::{applier::Applier, listeners, random::random, security::Security, settings};
+
+/// The parts that exist before the node has any metadata.
+#[derive(Clone)]
+pub(crate) struct NodeParts {
+    /// The configuration at the start. The applier has the current one.
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) cluster_id: Arc<str>,
+    pub(crate) image: Arc<ImageCell>,
+    pub(crate) applier: Arc<Applier>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) exporter: Arc<Exporter>,
+    pub(crate) security: Security,
+}
+
+impl NodeParts {
+    /// Returns the settings of connections to other brokers.
+    pub(crate) fn peers(&self) -> PeerOptions {
+        settings::peers(&self.config, &self.security.brokers)
+    }
+
+    /// Returns an authenticator that reads the users' credentials from `image`.
+    pub(crate) fn authenticator(&self, image: &Arc<ImageCell>) -> Authenticator {
+        let keys = self.security.keys.clone();
+        Authenticator::new(self.applier.config(), image.clone(), keys, self.clock.clone(), random())
+    }
+
+    /// Returns a server without listeners, which keeps at most `kept_bytes` of frame buffers for reuse.
+    pub(crate) fn server(&self, router: Router, admission: Arc<Admission>, kept_bytes: usize) -> Server {
+        let limits = listeners::limits(&self.config);
+        let counts = self.exporter.metrics().responses.clone();
+        Server::new(Arc::new(router), limits, admission, BufferPool::new(kept_bytes), counts)
+    }
+}
