@@ -81,7 +81,9 @@ pub(crate) fn reporter(exporter: &Arc<Exporter>, controller: Option<ActiveContro
         let controller = controller.clone();
         Box::pin(async move {
             let mut report = exporter.report(request.parts, request.name.map(|name| name.to_string())).await;
-            if let Some(controller) = controller.filter(|_| request.parts & part::DECISIONS != 0) {
+            if let Some(controller) = controller
+                && request.parts & part::DECISIONS != 0
+            {
                 let asked = controller.find_answer(Decisions(std::mem::take(&mut report.decisions)));
                 report.decisions =
                     timeout(DECISIONS_TIMEOUT, asked).await.ok().and_then(Result::ok).unwrap_or_default();

@@ -38,7 +38,7 @@ pub(crate) fn apply(fixed: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
 pub(crate) fn check(config: &Arc<BrokerConfig>, image: &Image) -> Result<(), String> {
     let current = config.reconfigure(image.configs.broker_default(), image.configs.broker(config.node_id));
     let topics = image.topics.iter().map(|topic| (&*topic.name, &**image.topic_config(&topic.name)));
-    check_inherited(&current.layers, topics.filter(|_| config.is_broker))
+    check_inherited(&current.layers, config.is_broker.then_some(topics).into_iter().flatten())
 }
 
 /// Logs the topics that became tiered since the image `before`, if this broker has no store.

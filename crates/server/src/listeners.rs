@@ -131,7 +131,7 @@ impl Connections {
         let read = move |config: &BrokerConfig, image: &Image| {
             let own = config.listeners.listeners.iter().filter(|known| known.is_controller == of_controller);
             let names: Vec<Arc<str>> = own.map(|known| known.endpoint.name.as_str().into()).collect();
-            let inter_broker = config.listeners.inter_broker.as_deref().filter(|_| names.len() > 1);
+            let inter_broker = if names.len() > 1 { config.listeners.inter_broker.as_deref() } else { None };
             let total = Some(config.connections.max_connection_creation_rate);
             Configurable {
                 limits: config.connections.clone(),
@@ -221,7 +221,7 @@ fn of_addresses(image: &Image) -> AcceptRates {
 
 /// Converts the configured limits. `process_max` always leaves enough file descriptors for the logs.
 async fn connection_limits(configured: &ConfiguredLimits) -> ConnectionLimits {
-    let limit = |n: i32| usize::try_from(n).ok().filter(|_| n != i32::MAX);
+    let limit = |n: i32| if n == i32::MAX { None } else { usize::try_from(n).ok() };
     let mut limits = ConnectionLimits {
         process_max: open_files::for_connections(),
         total: limit(configured.max_connections),

@@ -76,7 +76,8 @@ impl Awake {
     /// Returns true if the worker has become busy, and false if it has stopped being busy.
     fn sleeps(&mut self, now: Duration) -> Option<bool> {
         let Some(woke) = self.woke.take() else {
-            (self.began, self.sum) = (now, Duration::ZERO);
+            self.began = now;
+            self.sum = Duration::ZERO;
             return None;
         };
         self.sum += now.saturating_sub(woke);

@@ -333,7 +333,7 @@ fn check_name(resource: &ConfigResource) -> Result<(), ApiError> {
 }
 
 fn broker_id(name: &str) -> Result<i32, ApiError> {
-    let id = name.parse().ok().filter(|_| name.len() <= MAX_ID_LENGTH);
+    let id = if name.len() <= MAX_ID_LENGTH { name.parse().ok() } else { None };
     id.ok_or_else(|| invalid_request("Unable to parse broker name as a base 10 number."))
 }
 

@@ -143,7 +143,7 @@ impl DecisionBuilder<'_, '_> {
         if supported_features().iter().all(|known| *known.name != *name) {
             return refuse(&format!("Feature {name} not found."));
         }
-        let (needed, needed_name) = ELR_NEEDS;
+        let Release { level: needed, name: needed_name, .. } = ELR_NEEDS;
         if *name == *feature::ELIGIBLE_LEADER_REPLICAS_VERSION
             && level > 0
             && proposed.get(feature::METADATA_VERSION).is_none_or(|level| *level < needed)

@@ -181,7 +181,7 @@ impl DecisionBuilder<'_, '_> {
                 let mut change = Change::new(partition, rules, &may_lead, &new_dir);
                 change.waits_for_reports = reports.is_awaited(partition);
                 change.isr.retain(|node| Some(*node) != affected.without);
-                change.unclean = affected.without.filter(|_| (affected.unclean)(partition));
+                change.unclean = if (affected.unclean)(partition) { affected.without } else { None };
                 if let Some(record) = change.record(topic.id, index) {
                     made += 1;
                     self.facts.push(state.fact(record));

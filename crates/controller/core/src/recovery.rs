@@ -60,9 +60,9 @@ impl Recovery {
 
     /// True if `node` has crashed within `ms` of the last heartbeat of `absent`, which may have lost power.
     fn crashed_with(&self, node: NodeId, absent: NodeId, ms: i64) -> bool {
-        let times =
-            self.crashed.get(&node).zip(self.seen.get(&absent)).filter(|_| !self.ended.contains(&absent));
-        times.is_some_and(|(crashed, seen)| crashed.0.abs_diff(seen.0) <= ms.unsigned_abs())
+        let times = self.crashed.get(&node).zip(self.seen.get(&absent));
+        !self.ended.contains(&absent)
+            && times.is_some_and(|(crashed, seen)| crashed.0.abs_diff(seen.0) <= ms.unsigned_abs())
     }
 
     /// Forgets the reports of a process that has ended.
@@ -135,7 +135,8 @@ impl DecisionBuilder<'_, '_> {
                     self.soft.timers.set(Timer::Recover, now);
                 } else {
                     self.change(topic, index, |change| {
-                        (change.most_complete, change.crashed) = (leader, crashed)
+                        change.most_complete = leader;
+                        change.crashed = crashed;
                     });
                 }
                 if has_reports {

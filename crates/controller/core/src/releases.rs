@@ -38,11 +38,11 @@ pub(crate) mod levels {
     pub(crate) const CONTROLLER_UNREGISTRATION: i16 = 33;
 }
 
-/// First level of `metadata.version` that allows eligible leader replicas (KIP-966), and its name.
-pub const ELR_NEEDS: (i16, &str) = (23, "4.0-IV1");
+/// First level of `metadata.version` that allows eligible leader replicas (KIP-966).
+pub const ELR_NEEDS: Release = release(23, "4.0-IV1", true);
 
-/// First level of `metadata.version` with credentials for SCRAM (KIP-900), and its name.
-pub const SCRAM_NEEDS: (i16, &str) = (levels::SCRAM, "3.5-IV2");
+/// First level of `metadata.version` with credentials for SCRAM (KIP-900).
+pub const SCRAM_NEEDS: Release = release(levels::SCRAM, "3.5-IV2", true);
 
 const fn release(level: i16, name: &'static str, changed: bool) -> Release {
     Release { level, name, changed }

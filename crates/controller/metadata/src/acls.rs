@@ -54,7 +54,8 @@ filter_from!(DescribeAclsRequest, DeleteAclsFilter);
 impl<'a> AclFilter<'a> {
     /// Returns the resource name, principal and host of all accepted ACLs. Each is `None` if it may differ.
     pub fn exact_texts(&self) -> [Option<&'a str>; 3] {
-        [self.resource_name.filter(|_| self.pattern_type != MATCH), self.principal, self.host]
+        let name = if self.pattern_type == MATCH { None } else { self.resource_name };
+        [name, self.principal, self.host]
     }
 
     /// True if the resource type or the pattern type is not known.

@@ -165,7 +165,7 @@ impl<M: Machine> Handle<M> {
         let plain = raft_id(sender.id, Uuid::nil());
         // A node with `controller.quorum.voters` has the plain raft id, whatever its directory is.
         let is_plain = sender_raft_id.or_else(|| Some(messages.first()?.from)) == Some(plain);
-        let voter = self.other_voter(&sender).filter(|_| !is_plain);
+        let voter = if is_plain { None } else { self.other_voter(&sender) };
         let mut connections = self.shared.connections.lock();
         let rival = connections.get(sender.id).is_some_and(|other| other.directory_id != sender.directory_id);
         if rival && (is_plain || self.status.borrow().kraft_version == 0) {
@@ -279,7 +279,8 @@ impl<M: Machine> Handle<M> {
         let mut view = QuorumView::clone(&self.shared.view.lock());
         {
             let status = self.status.borrow();
-            (view.leader, view.epoch) = (status.leader, status.epoch);
+            view.leader = status.leader;
+            view.epoch = status.epoch;
             view.high_watermark = status.high_watermark;
             // The stored view may be older than the status. A single voter has no timer that would update it.
             let leader =

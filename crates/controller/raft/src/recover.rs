@@ -49,14 +49,16 @@ pub(crate) fn recover<M: Machine>(
     let old = RaftStore::open(keys)?;
     let raft_end = old.as_ref().ok().map(end_of).transpose()?.flatten();
     let raft_end = raft_end.filter(|end| !is_longer(&*log, *end));
-    let raft = old.as_ref().ok().filter(|_| raft_end.is_some());
+    let raft = if raft_end.is_some() { old.as_ref().ok() } else { None };
     let mut chosen = Chosen::read(&*files, raft_end)?;
     let mut replayed = Replayed::begin(codec, initial, options.initial_voters.membership(), &mut chosen)?;
     let raft_start = raft.map(|raft| raft.cut().offset);
     let mut damage = replayed.read_log(codec, &mut *log, &*files, &chosen, raft_start)?;
     let raft = raft.filter(|raft| !is_outdated(raft, &replayed));
     let mut progress = None;
-    if let Some(raft) = raft.filter(|_| damage.is_none()) {
+    if let Some(raft) = raft
+        && damage.is_none()
+    {
         let mut points = CompactionPoints::new(raft.cut(), options.max_entries);
         match last_applied(raft, log.end(), &replayed.headers, &mut points) {
             Ok(applied) => progress = Some((applied, points)),

@@ -300,7 +300,8 @@ impl RaftStore {
 
     /// Writes the members after the change in the entry at `index`.
     pub(crate) fn set_conf_state(&mut self, conf_state: ConfState, index: u64) -> Result<(), Fault> {
-        (self.conf_state, self.conf_index) = (conf_state, index);
+        self.conf_state = conf_state;
+        self.conf_index = index;
         // A snapshot lists the members. A new member would refuse a snapshot that does not list it.
         self.snapshot = None;
         let state = put(CONF_STATE, self.conf_state.encode_to_vec());
@@ -335,8 +336,10 @@ impl RaftStore {
             put(HARD_STATE, hard_state.encode_to_vec()),
         ];
         self.keys.write(changes, true)?;
-        (self.cut, self.last, self.conf_state, self.hard_state) =
-            (cut, cut.index, conf_state, hard_state.clone());
+        self.last = cut.index;
+        self.cut = cut;
+        self.conf_state = conf_state;
+        self.hard_state = hard_state.clone();
         self.conf_index = cut.index;
         self.cache.clear();
         self.cache_bytes = 0;

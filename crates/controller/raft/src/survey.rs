@@ -91,7 +91,7 @@ impl Survey {
     /// are missing.
     pub(crate) fn goal(&self, known: &[u64]) -> Option<Position> {
         let is_complete = self.is_observer || self.missing(known).is_empty();
-        self.reports.values().map(|report| report.position).max().filter(|_| is_complete)
+        if is_complete { self.reports.values().map(|report| report.position).max() } else { None }
     }
 }
 

@@ -218,8 +218,9 @@ impl<C: Kind> Coordinators<C> {
         let id = topic.map(|topic| topic.id);
         let same = std::mem::replace(&mut shards.topic, id) == id;
         shards.led.retain(|index, shard| {
-            let epoch = mine.get(index).filter(|_| same);
-            let stays = epoch.is_some_and(|epoch| shard.with_shard(|shard| shard.continue_in(*epoch)));
+            let epoch = mine.get(index);
+            let stays =
+                same && epoch.is_some_and(|epoch| shard.with_shard(|shard| shard.continue_in(*epoch)));
             if !stays {
                 shard.close(ErrorCode::NOT_COORDINATOR);
             }

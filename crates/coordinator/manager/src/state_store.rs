@@ -196,8 +196,8 @@ impl StateStore {
     /// Starts to create `__share_group_state`, unless it exists or an attempt is running.
     fn create_missing_topic(self: &Arc<Self>) {
         let is_missing = self.shards.world.image.load().topic(SHARE_STATE_TOPIC).is_none();
-        let Some(create) = self.create_topic.get().filter(|_| is_missing) else { return };
-        if self.is_creating.swap(true, Ordering::AcqRel) {
+        let Some(create) = self.create_topic.get() else { return };
+        if !is_missing || self.is_creating.swap(true, Ordering::AcqRel) {
             return;
         }
         let store = self.clone();

@@ -7,8 +7,11 @@ use ottla_types::{Clock, NodeId, Offset};
 
 use crate::running::Running;
 
-/// Prefixes of the quorum's metrics: in Strimzi's rules for jmx_exporter, and in jmx_exporter's own example.
-const PREFIXES: [&str; 2] = ["kafka_server_raftmetrics", "kafka_server_raft_metrics"];
+/// Writes a gauge of the quorum under the names of Strimzi's rules, and of jmx_exporter's own example.
+fn quorum_gauge(text: &mut Text, name: &str, help: &str, value: &dyn std::fmt::Display) {
+    text.gauge(&format!("kafka_server_raftmetrics_{name}"), help).value(value);
+    text.gauge(&format!("kafka_server_raft_metrics_{name}"), help).value(value);
+}
 
 /// Writes the metrics of a controller, even if it is not the active one, as in Kafka.
 pub(crate) fn write_controller(text: &mut Text, image: &Image, quorum: &Status, metrics: &Metrics) {
@@ -24,19 +27,19 @@ pub(crate) fn write_controller(text: &mut Text, image: &Image, quorum: &Status, 
         ("globalpartitioncount", "Partitions", image.topics.partition_count()),
         ("offlinepartitionscount", "Partitions without a leader", offline),
         ("preferredreplicaimbalancecount", "Partitions whose first replica does not lead", moved),
+        (
+            "newactivecontrollerscount",
+            "Active controllers since the start",
+            metrics.new_leaders.get() as usize,
+        ),
+        (
+            "metadataerrorcount",
+            "Records that this controller cannot read",
+            metrics.metadata_errors.get() as usize,
+        ),
     ] {
         text.gauge(&format!("kafka_controller_kafkacontroller_{name}"), help).value(value);
     }
-    text.gauge(
-        "kafka_controller_kafkacontroller_newactivecontrollerscount",
-        "Active controllers since the start",
-    )
-    .value(metrics.new_leaders.get());
-    text.gauge(
-        "kafka_controller_kafkacontroller_metadataerrorcount",
-        "Records that this controller cannot read",
-    )
-    .value(metrics.metadata_errors.get());
     text.counter(
         "kafka_controller_controllerstats_uncleanleaderelections_total",
         "Leaders from outside the in-sync set",
@@ -68,9 +71,7 @@ pub(crate) fn write_quorum(text: &mut Text, quorum: &Status, voter: Option<NodeI
         // Raft has a log of its own. The metadata log has only committed records, so it ends here.
         ("log_end_offset", "End of the metadata log", quorum.high_watermark),
     ] {
-        for prefix in PREFIXES {
-            text.gauge(&format!("{prefix}_{name}"), help).value(value);
-        }
+        quorum_gauge(text, name, help, &value);
     }
 }
 
@@ -131,9 +132,7 @@ impl QuorumRates {
             ("append_records_rate", "Records per second that this controller appends as leader", appended),
             ("fetch_records_rate", "Records per second that this controller gets from the leader", fetched),
         ] {
-            for prefix in PREFIXES {
-                text.gauge(&format!("{prefix}_{name}"), help).value(value);
-            }
+            quorum_gauge(text, name, help, &value);
         }
     }
 }
@@ -145,23 +144,16 @@ pub(crate) fn write_latencies(text: &mut Text, metrics: &Metrics) {
         ("election_latency", "Milliseconds until this controller finds a leader", &metrics.elections),
     ] {
         for (kind, value) in ["avg", "max"].into_iter().zip(times.average_and_maximum()) {
-            for prefix in PREFIXES {
-                text.gauge(&format!("{prefix}_{name}_{kind}"), help).value(value);
-            }
+            quorum_gauge(text, &format!("{name}_{kind}"), help, &value);
         }
     }
 }
 
 /// Writes the numbers of voters and observers.
 pub(crate) fn write_members(text: &mut Text, quorum: &QuorumView) {
-    for (name, help, count) in [
-        ("number_of_voters", "Controllers with a vote", quorum.voters.len()),
-        ("number_of_observers", "Nodes that follow the metadata without a vote", quorum.observers.len()),
-    ] {
-        for prefix in PREFIXES {
-            text.gauge(&format!("{prefix}_{name}"), help).value(count);
-        }
-    }
+    quorum_gauge(text, "number_of_voters", "Controllers with a vote", &quorum.voters.len());
+    let help = "Nodes that follow the metadata without a vote";
+    quorum_gauge(text, "number_of_observers", help, &quorum.observers.len());
 }
 
 /// Writes the finalized features. Labels have Kafka's form of the names, such as `metadataVersion`.

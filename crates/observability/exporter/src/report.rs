@@ -58,7 +58,8 @@ impl Exporter {
     pub(crate) async fn add_groups(&self, report: &mut Report, broker: &Broker, id: Option<&str>) {
         // The offsets of all groups are not kept, because that would cost memory without a browser.
         let groups = KnownGroups::default().describe(broker, id).await;
-        (report.groups, report.lacks_groups) = (groups.lags(), !groups.is_complete);
+        report.groups = groups.lags();
+        report.lacks_groups = !groups.is_complete;
         let queues = shares::describe(&broker.deliveries).await.into_iter();
         let queues = queues.filter(|queue| id.is_none_or(|id| *queue.key.group == *id)).map(|queue| Queue {
             group: queue.key.group.to_string(),

@@ -56,21 +56,22 @@ pub(crate) fn write(text: &mut Text, tiering: &Tiering, detail: Detail) {
     let counts = tiering.counts();
     let has_topics = detail >= Detail::Topic;
     let total = counts.total();
-    let topics = counts.topics();
+    let topics = if has_topics { counts.topics() } else { Default::default() };
     for (at, (name, help)) in COUNTERS.into_iter().enumerate() {
         let name = format!("kafka_server_brokertopicmetrics_{name}_total");
         let mut family = text.counter(&name, help);
         family.value(total.all()[at].get());
-        for (topic, counts) in topics.iter().filter(|_| has_topics) {
+        for (topic, counts) in &topics {
             family.sample(&Labels::new(&[("topic", topic)]), counts.all()[at].get());
         }
     }
     let topics = tiering.progress();
     let total = topics.values().copied().fold(Progress::default(), Progress::and);
+    let topics = if has_topics { topics } else { Default::default() };
     for (name, help, value) in MEASURES {
         let mut family = text.gauge(name, help);
         family.value(value(&total));
-        for (topic, progress) in topics.iter().filter(|_| has_topics) {
+        for (topic, progress) in &topics {
             family.sample(&Labels::new(&[("topic", topic)]), value(progress));
         }
     }

@@ -49,7 +49,10 @@ impl TopicRates {
             let name = format!("kafka_server_brokertopicmetrics_{flow:?}_total").to_lowercase();
             let mut family = text.counter(&name, help);
             family.value(all.get(*flow));
-            for topic in topics.iter().filter(|_| !BROKER_ONLY.contains(flow)) {
+            if BROKER_ONLY.contains(flow) {
+                continue;
+            }
+            for topic in topics.iter() {
                 family.sample(&Labels::new(&[("topic", &topic.name)]), topic.traffic.get(*flow));
             }
         }

@@ -106,7 +106,8 @@ impl ApiMetrics {
         visit(&mut |code| {
             if code != last {
                 add(last, equal);
-                (last, equal) = (code, 0);
+                last = code;
+                equal = 0;
             }
             equal += 1;
         });

@@ -32,7 +32,9 @@ pub fn check_security(
     if let Some(path) = environment::kerberos_config(environment) {
         kerberos::use_config_file(path)?;
     }
-    let mut has_kerberos = (config.sasl.to_brokers.iter().filter(|_| config.is_broker))
+    let to_brokers = if config.is_broker { &config.sasl.to_brokers } else { &None };
+    let mut has_kerberos = to_brokers
+        .iter()
         .chain(&config.sasl.to_controllers)
         .any(|login| matches!(**login, SaslLogin::Kerberos(_)));
     for (name, listener) in &config.sasl.listeners {

@@ -18,11 +18,14 @@ const LOGGERS: [&str; 5] = [
 ];
 /// A logger below these prefixes that limits itself. It names each client once, so no line may be left out.
 const SELF_LIMITED: &str = "ottla_router::unsupported";
-/// Length of a window in ms, and the bytes after which a logger writes no more lines in it.
-const WINDOW: (u128, usize) = (100, 6_000);
-/// Maximum length in bytes of a line of these loggers, and of other lines. Those can quote a client's names,
-/// too.
-const MAX_LINE: (usize, usize) = (1_500, 8_000);
+/// Length of a window in milliseconds.
+const WINDOW_MS: u128 = 100;
+/// Bytes after which a logger writes no more lines in a window.
+const WINDOW_BYTES: usize = 6_000;
+/// Length in bytes at which a line of a limited logger is cut.
+const MAX_LIMITED_LINE: usize = 1_500;
+/// Length in bytes at which other lines are cut. They can quote a client's names, too.
+const MAX_LINE: usize = 8_000;
 /// Time from the first line that is left out to the report of their number.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
 
@@ -45,7 +48,7 @@ pub(super) fn applies(line: &Metadata<'_>) -> bool {
 
 /// Cuts a line that is too long.
 pub(super) fn cut(line: &mut String, kind: &Metadata<'_>) {
-    let most = if applies(kind) { MAX_LINE.0 } else { MAX_LINE.1 };
+    let most = if applies(kind) { MAX_LIMITED_LINE } else { MAX_LINE };
     if line.len() > most && *kind.level() <= Level::INFO {
         line.truncate(line.floor_char_boundary(most));
         line.push_str("...");
@@ -56,12 +59,13 @@ impl Limits {
     /// True if the logger may write a line at `now` (monotonic). Otherwise, counts the line for a report.
     pub(super) fn admits(&self, logger: &'static str, now: Duration) -> bool {
         let mut outputs = self.0.lock();
-        let window = now.as_millis() / WINDOW.0;
+        let window = now.as_millis() / WINDOW_MS;
         let output = outputs.entry(logger).or_default();
         if output.window < window {
-            (output.window, output.bytes) = (window, 0);
+            output.window = window;
+            output.bytes = 0;
         }
-        let runtime = (output.bytes >= WINDOW.1).then(Handle::try_current);
+        let runtime = (output.bytes >= WINDOW_BYTES).then(Handle::try_current);
         let Some(Ok(runtime)) = runtime else { return true };
         // A flood gets no new window before it pauses or is reported. So a slow request writes little, too.
         output.window = window + 1;

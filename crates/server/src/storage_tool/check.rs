@@ -80,7 +80,7 @@ fn check(args: &CheckArgs, clock: Arc<dyn Clock>) -> Result<usize> {
     logs.into_iter().try_for_each(Log::close)?;
     if was_clean {
         // The epoch promises the controller that no record is missing.
-        dir.close(epoch.filter(|_| !has_loss).unwrap_or(-1))?;
+        dir.close(if has_loss { -1 } else { epoch.unwrap_or(-1) })?;
     }
     writeln!(io::stdout(), "Logs checked: {count}, with {total} bytes. Problems left: {left}")?;
     if left > problems.len() && !args.cut {

@@ -106,7 +106,9 @@ fn format(args: &FormatArgs, config: &BrokerConfig, plan: &Plan, rng: &mut dyn R
         return fail(outcome, message);
     }
     let formatted = dirs.iter().zip(&found).find(|(_, meta)| meta.is_some());
-    if let Some((dir, _)) = formatted.filter(|_| !args.ignore_formatted) {
+    if let Some((dir, _)) = formatted
+        && !args.ignore_formatted
+    {
         return fail(
             outcome,
             format!(
@@ -174,7 +176,7 @@ fn features(args: &FormatArgs, release: Release) -> Result<Vec<(String, i16)>, S
         if level < range.min.min(0) || level > range.max {
             return Err(format!("No feature:{name} with feature level {level}"));
         }
-        let (needed, _) = ELR_NEEDS;
+        let needed = ELR_NEEDS.level;
         if name == feature::ELIGIBLE_LEADER_REPLICAS_VERSION && level > 0 && release.level < needed {
             return Err(format!(
                 "{name} could not be set to {level} because it depends on metadata.version level {needed}"
@@ -216,7 +218,7 @@ fn users(
     release: Release,
     rng: &mut dyn RngCore,
 ) -> Result<Vec<UserScramCredentialRecord>, String> {
-    let (level, name) = SCRAM_NEEDS;
+    let Release { level, name, .. } = SCRAM_NEEDS;
     if !args.scram.is_empty() && release.level < level {
         return Err(format!("SCRAM is only supported in metadata.version {name} or later."));
     }

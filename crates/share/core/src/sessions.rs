@@ -194,7 +194,8 @@ fn next_request<'a>(
         return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
     }
     *requests += 1;
-    (session.epoch, session.request) = (epoch.checked_add(1).unwrap_or(1), *requests);
+    session.epoch = epoch.checked_add(1).unwrap_or(1);
+    session.request = *requests;
     Ok(session)
 }
 

@@ -77,7 +77,9 @@ impl<'a> Batches<'a> {
             while let Ok(Some(record)) = records.try_next()
                 && record.offset < keys.offsets.end
             {
-                if let Some(key) = record.key.filter(|_| record.offset >= keys.offsets.start) {
+                if let Some(key) = record.key
+                    && record.offset >= keys.offsets.start
+                {
                     let mut hasher = DefaultHasher::new();
                     hasher.write(key);
                     keys.hashes.push((record.offset, hasher.finish()));

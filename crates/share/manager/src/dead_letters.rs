@@ -117,8 +117,8 @@ impl DeadLetters {
         if let Some(target) = find()? {
             return Ok(target);
         }
-        let controller =
-            self.controller.get().filter(|_| self.replicas.config().share.creates_dead_letter_topics);
+        let may_create = self.replicas.config().share.creates_dead_letter_topics;
+        let controller = if may_create { self.controller.get() } else { None };
         let controller =
             controller.ok_or_else(|| format!("the topic does not exist. {}", target::how_to_create()))?;
         let created = controller.create_topic(new_topic(topic, -1, -1, target::CONFIGS)).await;
@@ -146,7 +146,9 @@ fn fill(mut letters: LetterBatch<'_>, source: &Replica) -> Result<Option<Built>,
     // The first batch of the log can still hold deleted records. They must not be copied.
     letters.add_missing(source.view().log_start);
     let mut searched = 0;
-    while let Some(from) = letters.wanted().filter(|_| searched < MAX_SEARCHED_BYTES) {
+    while let Some(from) = letters.wanted()
+        && searched < MAX_SEARCHED_BYTES
+    {
         let batches = match source.read_batches(from, READ_BYTES, ReadAs::Uncommitted) {
             Err(ErrorCode::OFFSET_OUT_OF_RANGE) if from > source.view().log_end => Vec::new(),
             read => read.map_err(unreadable)?,

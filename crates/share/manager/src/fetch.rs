@@ -180,7 +180,10 @@ impl Deliveries {
         self.counts.acquired.add(count.unsigned_abs());
         queue.replica.count_sent(ReadAs::Uncommitted, records.iter().map(Part::len).sum());
         // Acquired records must reach the member. The next fetch meets the error again.
-        let error = result.err().filter(|_| acquired.is_empty()).unwrap_or(ErrorCode::NONE);
+        let error = match result {
+            Err(error) if acquired.is_empty() => error,
+            _ => ErrorCode::NONE,
+        };
         Delivered { error, records, acquired }
     }
 }
@@ -198,7 +201,8 @@ fn offer_batches(
     };
     let Some((reader, mut next)) = queue.deliver(begin) else { return Ok(()) };
     let mut batches = Batches::new(&queue.replica, reader, attempt.records);
-    while let Some(wanted) = next.filter(|_| attempt.batches > 0)
+    while let Some(wanted) = next
+        && attempt.batches > 0
         && let Some(batch) = batches.next_from(wanted.from)?
     {
         let offsets = batch.header.base_offset..batch.header.next_offset();
@@ -210,7 +214,7 @@ fn offer_batches(
         // librdkafka never acknowledges a marker that comes without records. It would stay open until its
         // limit.
         let is_hidden = batch.is_aborted || (batch.header.is_control() && records.is_empty());
-        let keys = wanted.keys_of(&offsets).filter(|_| !is_hidden);
+        let keys = if is_hidden { None } else { wanted.keys_of(&offsets) };
         let keys = keys.map(|offsets| batches.keys(&batch, offsets)).transpose()?;
         let offered = OfferedBatch { offsets, is_hidden, keys };
         let step =
@@ -220,7 +224,8 @@ fn offer_batches(
         attempt.batches =
             attempt.batches.saturating_sub(1 + if is_needed { 0 } else { bytes / UNSENT_BYTES });
         if is_needed {
-            (attempt.has_records, attempt.bytes) = (true, attempt.bytes.saturating_sub(bytes));
+            attempt.has_records = true;
+            attempt.bytes = attempt.bytes.saturating_sub(bytes);
             batch.parts.into_iter().for_each(|part| push(records, part));
         }
     }

@@ -193,7 +193,8 @@ impl Queue {
             self.deliveries.with_ctx(|ctx| {
                 state.timer = None;
                 if state.next_check <= ctx.now {
-                    (state.next_check, state.wants_check) = (ctx.now.plus(CHECK_INTERVAL_MS), true);
+                    state.next_check = ctx.now.plus(CHECK_INTERVAL_MS);
+                    state.wants_check = true;
                 }
                 state.core.expire(ctx)
             })

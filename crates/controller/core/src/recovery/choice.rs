@@ -94,7 +94,7 @@ impl<'a> Ballot<'a> {
     /// that is known to lack records.
     pub(super) fn best(&self) -> Option<NodeId> {
         let (node, log) = self.most_complete()?;
-        self.nodes(Presence::Silent).next().filter(|_| self.is_short(log)).or(Some(node))
+        if self.is_short(log) { self.nodes(Presence::Silent).next().or(Some(node)) } else { Some(node) }
     }
 
     /// True if `log` lacks records that a replica had synced. A log that is gone without a trace says nothing

@@ -267,7 +267,9 @@ impl Store {
         // Without the file, the next start fetches a snapshot again.
         self.save(id, &[whole])?;
         self.log.reset(id.end_offset)?;
-        (self.applied, self.snapshot, self.since_snapshot) = (applied, Some(id), 0);
+        self.applied = applied;
+        self.snapshot = Some(id);
+        self.since_snapshot = 0;
         Ok(Ok(()))
     }
 

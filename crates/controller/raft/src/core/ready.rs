@@ -138,7 +138,8 @@ impl<M: Machine> Core<M> {
         self.log.reset(id.end_offset)?;
         self.machine.install(state);
         self.quorum = quorum;
-        (self.applied, self.last_epoch) = ((cut.index, cut.term), id.epoch);
+        self.applied = (cut.index, cut.term);
+        self.last_epoch = id.epoch;
         self.ends.clear();
         self.compaction_points = CompactionPoints::new(cut, self.options.max_entries);
         self.ends.push_back((cut.index, cut.offset));

@@ -35,7 +35,8 @@ impl SnapshotState {
     }
 
     pub(super) fn installed(&mut self, id: SnapshotId) {
-        (self.newest, self.bytes) = (Some(id), 0);
+        self.newest = Some(id);
+        self.bytes = 0;
     }
 }
 
@@ -121,7 +122,8 @@ impl<M: Machine> Core<M> {
             // The log has all records, and the next snapshot stays due.
             self.snapshots.bytes = 1;
         } else {
-            (self.snapshots.newest, self.snapshots.bytes) = (Some(id), 0);
+            self.snapshots.newest = Some(id);
+            self.snapshots.bytes = 0;
         }
         self.retain(ctx.wall)
     }

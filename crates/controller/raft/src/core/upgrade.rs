@@ -96,7 +96,7 @@ impl<M: Machine> Core<M> {
             return Some(self.options.directory_id);
         }
         let votes = self.conf().voters.contains(&plain);
-        let voter = self.quorum.voter(id).filter(|_| votes).map(|voter| voter.directory_id);
+        let voter = if votes { self.quorum.voter(id).map(|voter| voter.directory_id) } else { None };
         // A former voter that the leader has not heard gets the nil directory. So a node with the same id and
         // a known directory counts as another member.
         voter.or_else(|| Some(self.changes.peer(plain).map_or(Uuid::nil(), |seen| seen.directory_id)))

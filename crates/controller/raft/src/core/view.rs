@@ -142,7 +142,8 @@ impl<M: Machine> Core<M> {
         let caught_up = progress.matched >= self.raw.raft.raft_log.last_index();
         let contact =
             self.contacts.entry(from).or_insert(Contact { at: ctx.now, wall: None, caught_up: None });
-        (contact.at, contact.wall) = (ctx.now, Some(ctx.wall));
+        contact.at = ctx.now;
+        contact.wall = Some(ctx.wall);
         if caught_up {
             contact.caught_up = Some(ctx.wall);
         }

@@ -373,7 +373,8 @@ impl<M: Machine> Core<M> {
         if let Ok(stage) = self.propose_member(ConfChangeType::AddNode, raft_id, Some(batch))
             && let Some(pending) = &mut self.changes.pending
         {
-            (pending.stage, pending.deadline) = (stage, None);
+            pending.stage = stage;
+            pending.deadline = None;
             if !wait && let Some(token) = pending.token.take() {
                 self.changes.answers.push_back((token, Ok(())));
             }
@@ -515,7 +516,8 @@ impl<M: Machine> Core<M> {
         if self.changes.addresses_sent && !self.changes.addresses_changed {
             return None;
         }
-        (self.changes.addresses_sent, self.changes.addresses_changed) = (true, false);
+        self.changes.addresses_sent = true;
+        self.changes.addresses_changed = false;
         let mut places: HashMap<u64, Vec<VoterEndpoint>> = HashMap::new();
         let adding = self.adding().map(|(voter, _)| voter);
         let voters = self.quorum.voters.iter();

@@ -94,7 +94,8 @@ pub(super) fn for_rejoining<S>(
     let is_static = matches!(options.initial_voters, InitialVoters::Static(_));
     let guess = raft_id(options.node_id, if is_static { Uuid::nil() } else { options.directory_id });
     beginning.raft_id = before.and_then(RaftStore::raft_id).unwrap_or(guess);
-    (beginning.voters, beginning.lost_term) = (Vec::new(), lost_term);
+    beginning.voters = Vec::new();
+    beginning.lost_term = lost_term;
     // The store comes first. A shortened log without it could name this member as the only voter.
     let store = RaftStore::create(old, beginning)?;
     replayed.cut(log)?;

@@ -96,7 +96,8 @@ impl<S> Replayed<S> {
     fn apply<M: Machine<State = S>>(&mut self, codec: &Codec<M>, batch: &Batch) -> Result<(), Fault> {
         check(batch, self.end, self.headers.is_empty())?;
         let header = &batch.header;
-        (self.end, self.epoch) = (header.next_offset(), header.partition_leader_epoch);
+        self.end = header.next_offset();
+        self.epoch = header.partition_leader_epoch;
         self.timestamp = Millis(header.max_timestamp);
         self.bytes += header.size_in_bytes() as u64;
         self.headers.push((header.base_offset, self.epoch, header.crc));

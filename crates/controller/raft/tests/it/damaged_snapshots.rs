@@ -13,7 +13,8 @@ const TOPICS: usize = 30;
 /// deleted, and the metadata log begins at the newer one.
 fn world(count: NodeId, max_entries: u64, keeps_all: bool) -> World {
     let mut world = World::empty(1);
-    (world.max_entries, world.retention_bytes) = (max_entries, if keeps_all { -1 } else { 0 });
+    world.max_entries = max_entries;
+    world.retention_bytes = if keeps_all { -1 } else { 0 };
     (1..=count).for_each(|id| world.add(id, InitialVoters::Static((1..=count).map(voter).collect())));
     world.broker();
     for number in 0..TOPICS {

@@ -37,7 +37,8 @@ const TOPICS: usize = 12;
 
 fn world(seed: u64, quorum: Quorum, count: NodeId) -> World {
     let mut world = World::empty(seed);
-    (world.max_entries, world.by_address) = (6, true);
+    world.max_entries = 6;
+    world.by_address = true;
     let voters = (1..=count).map(voter).collect();
     let initial = match quorum {
         Quorum::Dynamic => InitialVoters::Dynamic(voters),
@@ -66,7 +67,8 @@ fn lose(world: &mut World, id: NodeId, loss: Loss) {
     match loss {
         Loss::Files => member.disk = MemoryDisk::default(),
         Loss::Disk => {
-            (member.disk, member.directory) = (MemoryDisk::default(), directory(100 + id));
+            member.disk = MemoryDisk::default();
+            member.directory = directory(100 + id);
             if matches!(member.initial_voters, InitialVoters::Dynamic(_)) {
                 member.initial_voters = InitialVoters::Join;
             }

@@ -143,7 +143,8 @@ prop_compose! {
         times in any::<[i64; 2]>(),
         client_version in 0i16..3,
     ) -> Transaction {
-        let partitions = partitions.into_iter().filter(|_| state != State::Empty);
+        let partitions = if state == State::Empty { Default::default() } else { partitions };
+            let partitions = partitions.into_iter();
         Transaction {
             producer_id: ids[0],
             previous_producer_id: ids[1],

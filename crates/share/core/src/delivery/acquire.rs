@@ -127,7 +127,7 @@ impl SharePartition {
     /// Returns the next batch for a fetch. `None` ends the fetch.
     #[must_use]
     pub fn wanted(&self, fetch: &Acquisition) -> Option<Wanted> {
-        let from = self.next_from(fetch.cursor).filter(|_| fetch.remaining > 0)?;
+        let from = if fetch.remaining > 0 { self.next_from(fetch.cursor)? } else { return None };
         let known_end = self.keys.as_ref().map(|keys| keys.known_end.max(from));
         Some(Wanted { from, keys_from: known_end.filter(|end| *end < self.records.end() || self.room() > 0) })
     }
@@ -211,8 +211,10 @@ impl SharePartition {
     fn learn_keys(&mut self, from: Offset, batch: &BatchKeys) {
         let Some(known_end) = self.keys.as_ref().map(|keys| keys.known_end) else { return };
         // The order holds only if keys are learned in the order of the log.
-        let follows = self.first_open(known_end).is_none_or(|open| open >= from);
-        let Some(keys) = self.keys.as_mut().filter(|_| follows) else { return };
+        if self.first_open(known_end).is_some_and(|open| open < from) {
+            return;
+        }
+        let Some(keys) = &mut self.keys else { return };
         let new = known_end..batch.offsets.end.min(self.records.end());
         keys.known_end = known_end.max(new.end);
         for &(offset, hash) in batch.hashes.iter().filter(|(offset, _)| new.contains(offset)) {
@@ -234,7 +236,8 @@ impl SharePartition {
         let neighbours = self.records.at(offset).map_or(0, |(offsets, _)| length(offsets)).max(batch_length);
         let most =
             if count >= limit - 1 { 1 } else { (neighbours >> (count - threshold + 1).min(62)).max(1) };
-        (fetch.suspects, fetch.remaining) = (suspects, fetch.remaining.min(most));
+        fetch.suspects = suspects;
+        fetch.remaining = fetch.remaining.min(most);
         true
     }
 

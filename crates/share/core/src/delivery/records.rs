@@ -161,7 +161,8 @@ impl Records {
             archiving += length(&range) * (is_archiving(&new) - is_archiving(old));
             changes.push((range, new));
         }
-        (self.open, self.archiving) = (open, archiving);
+        self.open = open;
+        self.archiving = archiving;
         let ranges = changes.iter().map(|(range, _)| range.clone()).collect();
         self.map.extend(changes);
         ranges

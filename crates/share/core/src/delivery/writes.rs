@@ -58,7 +58,8 @@ impl SharePartition {
             }
         }
         self.set_storage(Storage::Changed, Storage::Writing);
-        (self.has_changes, self.writing) = (false, Some(start));
+        self.has_changes = false;
+        self.writing = Some(start);
         let finished = i32::try_from(finished).unwrap_or(i32::MAX);
         Some(StateWrite {
             state_epoch: self.state_epoch,

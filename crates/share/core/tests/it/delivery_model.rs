@@ -48,7 +48,8 @@ impl Record {
     }
 
     pub(crate) fn change(&mut self, phase: Phase) {
-        (self.phase, self.progress) = (phase, Progress::Unsent);
+        self.phase = phase;
+        self.progress = Progress::Unsent;
     }
 
     pub(crate) fn acknowledge(&mut self, outcome: Outcome, settings: &DeliverySettings, now: i64) {

@@ -208,7 +208,8 @@ impl World {
         for it in acquired {
             for offset in it.offsets {
                 let record = self.model.at(offset);
-                (record.phase, record.count) = (Phase::Held { member, since: now, until }, record.count + 1);
+                record.phase = Phase::Held { member, since: now, until };
+                record.count += 1;
                 assert_eq!(it.delivery_count, record.count, "the delivery count of offset {offset}");
             }
         }
@@ -286,7 +287,8 @@ impl World {
 
     /// Lets a new leader take over. Its read fences the writes of the old one.
     fn reload(&mut self) {
-        (self.pending, self.late) = (None, Vec::new());
+        self.pending = None;
+        self.late = Vec::new();
         let settings = Arc::new(self.model.settings.clone());
         self.core = SharePartition::load(&self.store.read(), self.log.start, 1, settings);
         self.model.load(&self.store);

@@ -87,7 +87,7 @@ impl<'a> LetterBatch<'a> {
 
     /// Returns the offset of the next dead letter. `None` if the batch takes no more.
     pub(super) fn wanted(&self) -> Option<Offset> {
-        self.pending.first().filter(|_| !self.is_full).map(|letter| letter.offsets.start.max(self.end))
+        if self.is_full { None } else { Some(self.pending.first()?.offsets.start.max(self.end)) }
     }
 
     /// Adds the dead letters for the offsets below `end`, whose records the log no longer has.

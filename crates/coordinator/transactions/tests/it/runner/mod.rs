@@ -231,7 +231,9 @@ impl Conversation {
 
     fn carry_out(&mut self, decision: Decision<Record, Answer>) -> String {
         let mut decision = decision;
-        if let Some(error) = self.refuse.filter(|_| !decision.records.is_empty()) {
+        if let Some(error) = self.refuse
+            && !decision.records.is_empty()
+        {
             self.refuse = None;
             decision = self.with_ctx(|transactions, ctx| transactions.refused(ctx, decision, error));
         }

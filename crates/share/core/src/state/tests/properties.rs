@@ -84,7 +84,7 @@ fn perform(harness: &mut Harness, models: &mut BTreeMap<ShareKey, Model>, step: 
             }
         }
         Step::Write(partition, start, batches) => {
-            let model = models.get_mut(&key(partition)).filter(|_| harness.refusal.is_none());
+            let model = if harness.refusal.is_none() { models.get_mut(&key(partition)) } else { None };
             let mut request = write(&key(partition), start, batches.clone());
             request.write.state_epoch = model.as_ref().map_or(0, |model| model.epoch);
             assert_eq!(harness.ask(request).is_ok(), model.is_some());

@@ -167,7 +167,9 @@ fn shrinks_batch_until_nothing_is_left_to_omit() {
     let letters = [rejected(0..2)];
     let mut next = Some(ROOMY);
     let mut attempts = Vec::new();
-    while let Some(limits) = next.filter(|_| attempts.len() < 10) {
+    while let Some(limits) = next
+        && attempts.len() < 10
+    {
         let built = build(&log, &letters, true, limits);
         attempts.push(format!("{} {}", built.letters, read(&built)[0].header(OMITTED).unwrap_or("whole")));
         next = limits.below(&built);
