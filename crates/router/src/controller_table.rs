@@ -13,7 +13,7 @@ use ottla_types::{Clock, NodeId};
 
 use crate::{
     BrokerConnections, Handler, Loggers, MetadataLogView, Quorum, Served, Table,
-    api::{self as apis, controller},
+    api::{incremental_alter_configs::IncrementalAlterConfigs, *},
     controller_request::OnController,
     quorum::voters::Voters,
     quotas::Meter,
@@ -53,13 +53,13 @@ pub struct ControllerServices {
 #[must_use]
 pub fn controller_table(services: &ControllerServices) -> Table {
     let mut inner = lines();
-    inner.retain(|line| apis::envelope::is_forwarded(line.served.key));
+    inner.retain(|line| envelope::is_forwarded(line.served.key));
     let inner = Arc::new(Table::of(inner, services));
     let mut lines = lines();
     lines.push(envelope(inner));
     // Private APIs, which ApiVersions does not list.
-    lines.push(line(|s| apis::ottla_report::OttlaReport { reporter: s.reporter.clone() }));
-    lines.push(line(|s| apis::ottla_raft::OttlaRaft::new(s.quorum.clone(), s.cluster_id.clone(), s.node_id)));
+    lines.push(line(|s| ottla_report::OttlaReport { reporter: s.reporter.clone() }));
+    lines.push(line(|s| ottla_raft::OttlaRaft::new(s.quorum.clone(), s.cluster_id.clone(), s.node_id)));
     Table::of(lines, services)
 }
 
@@ -77,7 +77,7 @@ fn line<H: Handler>(handler: impl Fn(&ControllerServices) -> H + 'static) -> Lin
 
 /// Returns the line of Envelope. `inner` has the APIs that brokers forward.
 fn envelope(inner: Arc<Table>) -> Line<ControllerServices> {
-    line(move |s| apis::envelope::Envelope::new(inner.clone(), Meter::new(s.quotas.clone(), s.clock.clone())))
+    line(move |s| envelope::Envelope::new(inner.clone(), Meter::new(s.quotas.clone(), s.clock.clone())))
 }
 
 fn voters(s: &ControllerServices) -> Voters {
@@ -105,87 +105,85 @@ fn about_the_quorum() -> Vec<Line<ControllerServices>> {
         line(|s| {
             let log = s.metadata_log.clone();
             let cluster_id = s.cluster_id.clone();
-            apis::fetch_snapshot::FetchSnapshot::new(s.quorum.clone(), s.image.clone(), log, cluster_id)
+            fetch_snapshot::FetchSnapshot::new(s.quorum.clone(), s.image.clone(), log, cluster_id)
         }),
         line(|s| {
             let served = controller_served();
             let status = s.quorum.status();
             let kraft_version = Arc::new(move || status.borrow().kraft_version);
             let image = s.image.clone();
-            apis::api_versions::ApiVersions::new(&served, image, &s.cluster_id, s.node_id, kraft_version)
+            api_versions::ApiVersions::new(&served, image, &s.cluster_id, s.node_id, kraft_version)
                 .of_controller(supported_features())
         }),
         line(|s| {
             let image = s.image.clone();
             controller::describe_cluster::DescribeCluster::new(image, s.quorum.clone(), &s.cluster_id)
         }),
-        line(|s| apis::describe_quorum::DescribeQuorum::new(s.quorum.clone(), s.image.clone())),
-        line(|s| apis::add_raft_voter::AddRaftVoter(voters(s))),
-        line(|s| apis::remove_raft_voter::RemoveRaftVoter(voters(s))),
-        line(|s| apis::update_raft_voter::UpdateRaftVoter::new(voters(s), s.image.clone())),
-        line(|s| apis::controller_registration::ControllerRegistration::new(s.quorum.clone())),
+        line(|s| describe_quorum::DescribeQuorum { quorum: s.quorum.clone(), image: s.image.clone() }),
+        line(|s| add_raft_voter::AddRaftVoter(voters(s))),
+        line(|s| remove_raft_voter::RemoveRaftVoter(voters(s))),
+        line(|s| update_raft_voter::UpdateRaftVoter::new(voters(s), s.image.clone())),
+        line(|s| controller_registration::ControllerRegistration::new(s.quorum.clone())),
     ]
 }
 
 /// APIs that brokers use for themselves.
 fn from_brokers() -> Vec<Line<ControllerServices>> {
     vec![
-        line(|_| apis::sasl_handshake::SaslHandshake),
-        line(|_| apis::sasl_authenticate::SaslAuthenticate),
+        line(|_| sasl_handshake::SaslHandshake),
+        line(|_| sasl_authenticate::SaslAuthenticate),
         line(|s| {
             let connections = s.broker_connections.clone();
             let image = s.image.clone();
-            apis::broker_registration::BrokerRegistration::new(s.quorum.clone(), connections, image)
+            broker_registration::BrokerRegistration { quorum: s.quorum.clone(), connections, image }
         }),
-        line(|s| {
-            apis::broker_heartbeat::BrokerHeartbeat::new(s.quorum.clone(), s.broker_connections.clone())
-        }),
-        line(|s| apis::alter_partition::AlterPartition::new(s.quorum.clone())),
-        line(|s| apis::allocate_producer_ids::AllocateProducerIds::new(s.quorum.clone())),
-        line(|s| apis::assign_replicas_to_dirs::AssignReplicasToDirs::new(s.quorum.clone())),
+        line(|s| broker_heartbeat::BrokerHeartbeat::new(s.quorum.clone(), s.broker_connections.clone())),
+        line(|s| alter_partition::AlterPartition::new(s.quorum.clone())),
+        line(|s| allocate_producer_ids::AllocateProducerIds::new(s.quorum.clone())),
+        line(|s| assign_replicas_to_dirs::AssignReplicasToDirs::new(s.quorum.clone())),
     ]
 }
 
 /// APIs of operators and clients, who use them directly or through a broker.
 fn from_operators() -> Vec<Line<ControllerServices>> {
     vec![
-        line(|s| apis::describe_acls::DescribeAcls::new(s.image.clone())),
-        line(|s| apis::create_acls::CreateAcls::new(s.quorum.clone())),
-        line(|s| apis::delete_acls::DeleteAcls::new(s.quorum.clone())),
-        line(|s| apis::create_topics::CreateTopics::new(s.quorum.clone())),
+        line(|s| describe_acls::DescribeAcls { image: s.image.clone() }),
+        line(|s| create_acls::CreateAcls::new(s.quorum.clone())),
+        line(|s| delete_acls::DeleteAcls::new(s.quorum.clone())),
+        line(|s| create_topics::CreateTopics::new(s.quorum.clone())),
         line(|s| {
             let enabled = s.config.new_topics.delete_topic_enable;
-            apis::delete_topics::DeleteTopics::new(s.quorum.clone(), enabled, s.image.clone())
+            delete_topics::DeleteTopics::new(s.quorum.clone(), enabled, s.image.clone())
         }),
-        line(|s| apis::create_partitions::CreatePartitions::new(s.quorum.clone())),
+        line(|s| create_partitions::CreatePartitions::new(s.quorum.clone())),
         line(|s| {
             let image = s.image.clone();
             let settings = s.settings.clone();
-            apis::describe_configs::DescribeConfigs::new(image, settings, s.node_id, s.loggers.clone())
+            describe_configs::DescribeConfigs::new(image, settings, s.node_id, s.loggers.clone())
         }),
-        line(|s| apis::alter_configs::AlterConfigs::new(s.quorum.clone())),
+        line(|s| alter_configs::AlterConfigs::new(s.quorum.clone())),
         line(|s| {
             let controller = OnController::new(s.quorum.clone());
-            let id = s.node_id;
-            let loggers = s.loggers.clone();
-            apis::incremental_alter_configs::IncrementalAlterConfigs::on_controller(controller, id, loggers)
+            IncrementalAlterConfigs::on_controller(controller, s.node_id, s.loggers.clone())
         }),
-        line(|s| apis::elect_leaders::ElectLeaders::new(s.quorum.clone())),
-        line(|s| apis::alter_partition_reassignments::AlterPartitionReassignments::new(s.quorum.clone())),
-        line(|s| controller::list_partition_reassignments::ListPartitionReassignments::new(s.image.clone())),
-        line(|s| apis::update_features::UpdateFeatures::new(s.quorum.clone())),
-        line(|s| apis::unregister_broker::UnregisterBroker::new(s.quorum.clone())),
-        line(|s| apis::alter_client_quotas::AlterClientQuotas::new(s.quorum.clone())),
-        line(|s| apis::describe_user_scram_credentials::DescribeUserScramCredentials::new(s.image.clone())),
-        line(|s| apis::alter_user_scram_credentials::AlterUserScramCredentials::new(s.quorum.clone())),
+        line(|s| elect_leaders::ElectLeaders::new(s.quorum.clone())),
+        line(|s| alter_partition_reassignments::AlterPartitionReassignments::new(s.quorum.clone())),
+        line(|s| controller::list_partition_reassignments::ListPartitionReassignments {
+            image: s.image.clone(),
+        }),
+        line(|s| update_features::UpdateFeatures::new(s.quorum.clone())),
+        line(|s| unregister_broker::UnregisterBroker::new(s.quorum.clone())),
+        line(|s| alter_client_quotas::AlterClientQuotas::new(s.quorum.clone())),
+        line(|s| describe_user_scram_credentials::DescribeUserScramCredentials { image: s.image.clone() }),
+        line(|s| alter_user_scram_credentials::AlterUserScramCredentials::new(s.quorum.clone())),
         line(|s| TokensOnController::<CreateDelegationTokenRequest>::new(s.quorum.clone())),
         line(|s| TokensOnController::<RenewDelegationTokenRequest>::new(s.quorum.clone())),
         line(|s| TokensOnController::<ExpireDelegationTokenRequest>::new(s.quorum.clone())),
         line(|s| {
             let secret = s.config.tokens.secret_text();
-            apis::describe_delegation_token::DescribeDelegationToken::new(s.image.clone(), secret)
+            describe_delegation_token::DescribeDelegationToken::new(s.image.clone(), secret)
         }),
-        line(|s| apis::unregister_controller::UnregisterController::new(s.quorum.clone())),
+        line(|s| unregister_controller::UnregisterController::new(s.quorum.clone())),
     ]
 }
 

@@ -24,7 +24,7 @@ use ottla_types::NodeId;
 
 use crate::{
     Controllers, DeletedTopics, Handler, Loggers, Losses, Quorum, RawRequest, Reply, RequestContext,
-    api::{self as apis, fetch::FetchOptions},
+    api::{fetch::FetchOptions, incremental_alter_configs::IncrementalAlterConfigs, *},
     configs::own_config::{CheckFiles, OwnConfig},
     controller_request::OnController,
     controllers::Forwarded,
@@ -240,8 +240,8 @@ pub fn table(services: &Services) -> Table {
     let mut lines = lines();
     lines.retain(|line| is_on(services, line.served.key));
     // Private APIs, which ApiVersions does not list.
-    lines.push(line(|s| apis::ottla_act_as::OttlaActAs { listener: s.config.listeners.to_brokers.clone() }));
-    lines.push(line(|s| apis::ottla_report::OttlaReport { reporter: s.reporter.clone() }));
+    lines.push(line(|s| ottla_act_as::OttlaActAs { listener: s.config.listeners.to_brokers.clone() }));
+    lines.push(line(|s| ottla_report::OttlaReport { reporter: s.reporter.clone() }));
     Table::of(lines, services)
 }
 
@@ -302,173 +302,171 @@ fn own_config(s: &Services) -> OwnConfig {
 /// One line per API. Each line creates a handler, which declares request type and versions.
 fn lines() -> Vec<Line<Services>> {
     vec![
-        line(|s| apis::produce::Produce::new(s.replicas.clone(), s.transactions.clone())),
-        line(|s| apis::fetch::Fetch::new(s.replicas.clone(), &fetch_options(s))),
-        line(|s| apis::list_offsets::ListOffsets::new(s.replicas.clone(), s.image.clone())),
+        line(|s| produce::Produce::new(s.replicas.clone(), s.transactions.clone())),
+        line(|s| fetch::Fetch::new(s.replicas.clone(), &fetch_options(s))),
+        line(|s| list_offsets::ListOffsets { replicas: s.replicas.clone(), image: s.image.clone() }),
         line(|s| {
-            let auto_create = s.config.new_topics.auto_create_topics_enable;
-            apis::metadata::Metadata::new(
+            metadata::Metadata::new(
                 s.image.clone(),
                 s.controllers.clone(),
                 s.losses.clone(),
                 s.deleted_topics.clone(),
                 &s.cluster_id,
-                auto_create,
+                s.config.new_topics.auto_create_topics_enable,
             )
         }),
-        line(|s| apis::offset_commit::OffsetCommit::new(s.image.clone(), s.coordinators.clone())),
-        line(|s| apis::offset_fetch::OffsetFetch::new(s.image.clone(), s.coordinators.clone())),
-        line(|s| {
-            apis::find_coordinator::FindCoordinator::new(
-                s.image.clone(),
-                s.controllers.clone(),
-                s.losses.clone(),
-            )
+        line(|s| offset_commit::OffsetCommit {
+            image: s.image.clone(),
+            coordinators: s.coordinators.clone(),
         }),
-        line(|s| apis::join_group::JoinGroup::new(s.coordinators.clone())),
-        line(|s| apis::heartbeat::Heartbeat::new(s.coordinators.clone())),
-        line(|s| apis::leave_group::LeaveGroup::new(s.coordinators.clone())),
-        line(|s| apis::sync_group::SyncGroup::new(s.coordinators.clone())),
-        line(|s| apis::describe_groups::DescribeGroups::new(s.coordinators.clone())),
-        line(|s| apis::list_groups::ListGroups::new(s.coordinators.clone())),
-        line(|s| apis::delete_groups::DeleteGroups::new(s.coordinators.clone())),
-        line(|s| apis::offset_delete::OffsetDelete::new(s.image.clone(), s.coordinators.clone())),
-        line(|s| apis::consumer_group_heartbeat::ConsumerGroupHeartbeat(ModernGroups::consumer(s))),
-        line(|s| apis::consumer_group_describe::ConsumerGroupDescribe(ModernGroups::consumer(s))),
-        line(|s| {
-            let groups = ModernGroups::streams(s);
-            let controllers = s.controllers.clone();
-            apis::streams_group_heartbeat::StreamsGroupHeartbeat::new(groups, controllers)
+        line(|s| offset_fetch::OffsetFetch { image: s.image.clone(), coordinators: s.coordinators.clone() }),
+        line(|s| find_coordinator::FindCoordinator {
+            image: s.image.clone(),
+            controllers: s.controllers.clone(),
+            losses: s.losses.clone(),
         }),
-        line(|s| apis::streams_group_describe::StreamsGroupDescribe(ModernGroups::streams(s))),
+        line(|s| join_group::JoinGroup { coordinators: s.coordinators.clone() }),
+        line(|s| heartbeat::Heartbeat { coordinators: s.coordinators.clone() }),
+        line(|s| leave_group::LeaveGroup { coordinators: s.coordinators.clone() }),
+        line(|s| sync_group::SyncGroup { coordinators: s.coordinators.clone() }),
+        line(|s| describe_groups::DescribeGroups { coordinators: s.coordinators.clone() }),
+        line(|s| list_groups::ListGroups { coordinators: s.coordinators.clone() }),
+        line(|s| delete_groups::DeleteGroups { coordinators: s.coordinators.clone() }),
+        line(|s| offset_delete::OffsetDelete {
+            image: s.image.clone(),
+            coordinators: s.coordinators.clone(),
+        }),
+        line(|s| consumer_group_heartbeat::ConsumerGroupHeartbeat(ModernGroups::consumer(s))),
+        line(|s| consumer_group_describe::ConsumerGroupDescribe(ModernGroups::consumer(s))),
         line(|s| {
-            apis::streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdate::new(
+            streams_group_heartbeat::StreamsGroupHeartbeat::new(
                 ModernGroups::streams(s),
-                s.config.groups.streams.description_plugin.is_some(),
+                s.controllers.clone(),
             )
         }),
-        line(|s| apis::share_group_heartbeat::ShareGroupHeartbeat(ModernGroups::share(s))),
-        line(|s| apis::share_group_describe::ShareGroupDescribe(ModernGroups::share(s))),
-        line(|s| apis::share_fetch::ShareFetch {
+        line(|s| streams_group_describe::StreamsGroupDescribe(ModernGroups::streams(s))),
+        line(|s| streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdate {
+            groups: ModernGroups::streams(s),
+            has_plugin: s.config.groups.streams.description_plugin.is_some(),
+        }),
+        line(|s| share_group_heartbeat::ShareGroupHeartbeat(ModernGroups::share(s))),
+        line(|s| share_group_describe::ShareGroupDescribe(ModernGroups::share(s))),
+        line(|s| share_fetch::ShareFetch {
             parts: ShareParts::of(s),
             max_bytes: usize::try_from(s.config.fetch_max_bytes).unwrap_or(0),
         }),
-        line(|s| apis::share_acknowledge::ShareAcknowledge(ShareParts::of(s))),
-        line(|s| apis::describe_share_group_offsets::DescribeShareGroupOffsets {
+        line(|s| share_acknowledge::ShareAcknowledge(ShareParts::of(s))),
+        line(|s| describe_share_group_offsets::DescribeShareGroupOffsets {
             groups: ModernGroups::share(s),
             store: s.state_store.clone(),
             log_ends: Arc::new(LogEnds::new(s)),
         }),
-        line(|s| apis::alter_share_group_offsets::AlterShareGroupOffsets(ModernGroups::share(s))),
-        line(|s| apis::delete_share_group_offsets::DeleteShareGroupOffsets(ModernGroups::share(s))),
-        line(share_state::<apis::initialize_share_group_state::InitializeShareGroupState>),
-        line(share_state::<apis::read_share_group_state::ReadShareGroupState>),
-        line(share_state::<apis::write_share_group_state::WriteShareGroupState>),
-        line(share_state::<apis::delete_share_group_state::DeleteShareGroupState>),
-        line(share_state::<apis::read_share_group_state_summary::ReadShareGroupStateSummary>),
-        line(|_| apis::sasl_handshake::SaslHandshake),
-        line(|_| apis::sasl_authenticate::SaslAuthenticate),
+        line(|s| alter_share_group_offsets::AlterShareGroupOffsets(ModernGroups::share(s))),
+        line(|s| delete_share_group_offsets::DeleteShareGroupOffsets(ModernGroups::share(s))),
+        line(share_state::<initialize_share_group_state::InitializeShareGroupState>),
+        line(share_state::<read_share_group_state::ReadShareGroupState>),
+        line(share_state::<write_share_group_state::WriteShareGroupState>),
+        line(share_state::<delete_share_group_state::DeleteShareGroupState>),
+        line(share_state::<read_share_group_state_summary::ReadShareGroupStateSummary>),
+        line(|_| sasl_handshake::SaslHandshake),
+        line(|_| sasl_authenticate::SaslAuthenticate),
         line(|s| {
             let image = s.image.clone();
             let kraft_version = s.controllers.active.access().kraft_version.clone();
             let mut served = served();
             served.retain(|api| is_on(s, api.key));
-            apis::api_versions::ApiVersions::new(&served, image, &s.cluster_id, s.node_id, kraft_version)
+            api_versions::ApiVersions::new(&served, image, &s.cluster_id, s.node_id, kraft_version)
         }),
-        line(|s| apis::describe_acls::DescribeAcls::new(s.image.clone())),
-        line(|s| forwarded(s, apis::create_acls::CreateAcls::new)),
-        line(|s| forwarded(s, apis::delete_acls::DeleteAcls::new)),
-        line(|s| forwarded(s, apis::create_topics::CreateTopics::new)),
+        line(|s| describe_acls::DescribeAcls { image: s.image.clone() }),
+        line(|s| forwarded(s, create_acls::CreateAcls::new)),
+        line(|s| forwarded(s, delete_acls::DeleteAcls::new)),
+        line(|s| forwarded(s, create_topics::CreateTopics::new)),
         line(|s| {
             let enabled = s.config.new_topics.delete_topic_enable;
             let image = s.image.clone();
-            forwarded(s, |quorum| apis::delete_topics::DeleteTopics::new(quorum, enabled, image))
+            forwarded(s, |quorum| delete_topics::DeleteTopics::new(quorum, enabled, image))
         }),
-        line(|s| apis::delete_records::DeleteRecords::new(s.replicas.clone())),
-        line(|s| {
-            apis::add_partitions_to_txn::AddPartitionsToTxn::new(s.image.clone(), s.transactions.clone())
+        line(|s| delete_records::DeleteRecords { replicas: s.replicas.clone() }),
+        line(|s| add_partitions_to_txn::AddPartitionsToTxn {
+            image: s.image.clone(),
+            coordinators: s.transactions.clone(),
         }),
-        line(|s| {
-            apis::add_offsets_to_txn::AddOffsetsToTxn::new(s.coordinators.clone(), s.transactions.clone())
+        line(|s| add_offsets_to_txn::AddOffsetsToTxn {
+            groups: s.coordinators.clone(),
+            coordinators: s.transactions.clone(),
         }),
-        line(|s| apis::end_txn::EndTxn::new(s.transactions.clone())),
-        line(|s| apis::write_txn_markers::WriteTxnMarkers::new(s.replicas.clone(), s.coordinators.clone())),
+        line(|s| end_txn::EndTxn { coordinators: s.transactions.clone() }),
+        line(|s| write_txn_markers::WriteTxnMarkers::new(s.replicas.clone(), s.coordinators.clone())),
         line(|s| {
             let groups = s.coordinators.clone();
             let transactions = s.transactions.clone();
-            apis::txn_offset_commit::TxnOffsetCommit::new(s.replicas.clone(), groups, transactions)
+            txn_offset_commit::TxnOffsetCommit { replicas: s.replicas.clone(), groups, transactions }
         }),
-        line(|s| apis::describe_transactions::DescribeTransactions::new(s.transactions.clone())),
-        line(|s| apis::list_transactions::ListTransactions::new(s.transactions.clone())),
+        line(|s| describe_transactions::DescribeTransactions { coordinators: s.transactions.clone() }),
+        line(|s| list_transactions::ListTransactions { coordinators: s.transactions.clone() }),
         line(|s| {
             let ids = s.producer_ids.clone();
             let controller = s.controllers.active.clone();
             let blocks = ProducerIdBlocks::new(ids.clone(), controller, s.image.clone(), s.node_id);
-            apis::init_producer_id::InitProducerId::new(s.transactions.clone(), ids, blocks)
+            init_producer_id::InitProducerId { coordinators: s.transactions.clone(), ids, blocks }
         }),
         line(|s| {
             let image = s.image.clone();
             let settings = s.settings.clone();
-            apis::describe_configs::DescribeConfigs::new(image, settings, s.node_id, s.loggers.clone())
+            describe_configs::DescribeConfigs::new(image, settings, s.node_id, s.loggers.clone())
         }),
-        line(|s| apis::alter_replica_log_dirs::AlterReplicaLogDirs::new(s.replicas.clone())),
-        line(|s| {
-            let dirs = &s.config.dirs.log_dirs;
-            apis::describe_log_dirs::DescribeLogDirs::new(s.replicas.clone(), dirs)
-        }),
-        line(|s| forwarded(s, apis::create_partitions::CreatePartitions::new)),
+        line(|s| alter_replica_log_dirs::AlterReplicaLogDirs { replicas: s.replicas.clone() }),
+        line(|s| describe_log_dirs::DescribeLogDirs::new(s.replicas.clone(), &s.config.dirs.log_dirs)),
+        line(|s| forwarded(s, create_partitions::CreatePartitions::new)),
         line(|s| {
             let controller = forwarded(s, OnController::new);
-            let own = own_config(s);
-            let loggers = s.loggers.clone();
-            let id = s.node_id;
-            apis::incremental_alter_configs::IncrementalAlterConfigs::on_broker(controller, id, own, loggers)
+            IncrementalAlterConfigs::on_broker(controller, s.node_id, own_config(s), s.loggers.clone())
         }),
-        line(|s| {
-            apis::offset_for_leader_epoch::OffsetForLeaderEpoch::new(s.replicas.clone(), s.image.clone())
+        line(|s| offset_for_leader_epoch::OffsetForLeaderEpoch {
+            replicas: s.replicas.clone(),
+            image: s.image.clone(),
         }),
-        line(|s| forwarded(s, |quorum| apis::describe_quorum::DescribeQuorum::new(quorum, s.image.clone()))),
+        line(|s| forwarded(s, |quorum| describe_quorum::DescribeQuorum { quorum, image: s.image.clone() })),
         line(|s| {
-            forwarded(s, |quorum| {
-                apis::add_raft_voter::AddRaftVoter(Voters::new(quorum, &s.cluster_id, &s.config))
-            })
+            forwarded(s, |quorum| add_raft_voter::AddRaftVoter(Voters::new(quorum, &s.cluster_id, &s.config)))
         }),
         line(|s| {
             forwarded(s, |quorum| {
-                apis::remove_raft_voter::RemoveRaftVoter(Voters::new(quorum, &s.cluster_id, &s.config))
+                remove_raft_voter::RemoveRaftVoter(Voters::new(quorum, &s.cluster_id, &s.config))
             })
         }),
-        line(|s| apis::list_config_resources::ListConfigResources::new(s.image.clone())),
-        line(|s| {
-            apis::get_telemetry_subscriptions::GetTelemetrySubscriptions::new(telemetry(s), s.image.clone())
+        line(|s| list_config_resources::ListConfigResources { image: s.image.clone() }),
+        line(|s| get_telemetry_subscriptions::GetTelemetrySubscriptions {
+            telemetry: telemetry(s),
+            image: s.image.clone(),
         }),
-        line(|s| apis::push_telemetry::PushTelemetry::new(telemetry(s), s.image.clone())),
+        line(|s| push_telemetry::PushTelemetry { telemetry: telemetry(s), image: s.image.clone() }),
         line(|s| {
-            let controller = forwarded(s, apis::alter_configs::AlterConfigs::new);
-            apis::alter_configs::AlterConfigsOnBroker::new(own_config(s), controller)
+            let controller = forwarded(s, alter_configs::AlterConfigs::new);
+            alter_configs::AlterConfigsOnBroker { own: own_config(s), controller }
         }),
-        line(|s| forwarded(s, apis::elect_leaders::ElectLeaders::new)),
-        line(|s| forwarded(s, apis::alter_partition_reassignments::AlterPartitionReassignments::new)),
-        line(|s| forwarded(s, apis::list_partition_reassignments::ListPartitionReassignments::new)),
-        line(|s| forwarded(s, apis::update_features::UpdateFeatures::new)),
-        line(|s| forwarded(s, apis::unregister_broker::UnregisterBroker::new)),
-        line(|s| apis::describe_client_quotas::DescribeClientQuotas::new(s.image.clone())),
-        line(|s| forwarded(s, apis::alter_client_quotas::AlterClientQuotas::new)),
-        line(|s| apis::describe_user_scram_credentials::DescribeUserScramCredentials::new(s.image.clone())),
-        line(|s| forwarded(s, apis::alter_user_scram_credentials::AlterUserScramCredentials::new)),
+        line(|s| forwarded(s, elect_leaders::ElectLeaders::new)),
+        line(|s| forwarded(s, alter_partition_reassignments::AlterPartitionReassignments::new)),
+        line(|s| forwarded(s, list_partition_reassignments::ListPartitionReassignments::new)),
+        line(|s| forwarded(s, update_features::UpdateFeatures::new)),
+        line(|s| forwarded(s, unregister_broker::UnregisterBroker::new)),
+        line(|s| describe_client_quotas::DescribeClientQuotas { image: s.image.clone() }),
+        line(|s| forwarded(s, alter_client_quotas::AlterClientQuotas::new)),
+        line(|s| describe_user_scram_credentials::DescribeUserScramCredentials { image: s.image.clone() }),
+        line(|s| forwarded(s, alter_user_scram_credentials::AlterUserScramCredentials::new)),
         line(tokens::<CreateDelegationTokenRequest>),
         line(tokens::<RenewDelegationTokenRequest>),
         line(tokens::<ExpireDelegationTokenRequest>),
         line(|s| {
             let secret = s.config.tokens.secret_text();
-            apis::describe_delegation_token::DescribeDelegationToken::new(s.image.clone(), secret)
+            describe_delegation_token::DescribeDelegationToken::new(s.image.clone(), secret)
         }),
-        line(|s| forwarded(s, apis::unregister_controller::UnregisterController::new)),
-        line(|s| apis::describe_producers::DescribeProducers::new(s.replicas.clone())),
-        line(|s| apis::describe_cluster::DescribeCluster::new(s.image.clone(), &s.cluster_id)),
+        line(|s| forwarded(s, unregister_controller::UnregisterController::new)),
+        line(|s| describe_producers::DescribeProducers { replicas: s.replicas.clone() }),
+        line(|s| describe_cluster::DescribeCluster::new(s.image.clone(), &s.cluster_id)),
         line(|s| {
             let limit = s.config.max_request_partition_size_limit;
-            apis::describe_topic_partitions::DescribeTopicPartitions::new(s.image.clone(), limit)
+            describe_topic_partitions::DescribeTopicPartitions { image: s.image.clone(), limit }
         }),
     ]
 }
@@ -484,7 +482,7 @@ fn fetch_options(s: &Services) -> FetchOptions {
         session_slots: usize::try_from(slots).unwrap_or(0),
         seed: s.seed,
         sessions: s.metrics.fetch_sessions.clone(),
-        by_rack: s.settings.text("replica.selector.class") == Some(apis::fetch::RACK_AWARE),
+        by_rack: s.settings.text("replica.selector.class") == Some(fetch::RACK_AWARE),
     }
 }
 

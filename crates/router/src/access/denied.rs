@@ -83,7 +83,8 @@ mod tests {
             Err("no such file".to_owned())
         });
         let own = OwnConfig::new(image(), Arc::default(), 1, check);
-        let replacing = AlterConfigsOnBroker::new(own.clone(), OnController::new(FakeQuorum::new(true)));
+        let replacing =
+            AlterConfigsOnBroker { own: own.clone(), controller: OnController::new(FakeQuorum::new(true)) };
         let changing = IncrementalAlterConfigs::on_broker(
             OnController::new(FakeQuorum::new(true)),
             1,

@@ -21,14 +21,8 @@ use crate::{
 };
 
 pub(crate) struct AddOffsetsToTxn {
-    groups: Arc<Coordinators>,
-    coordinators: Arc<Coordinators<Transactions>>,
-}
-
-impl AddOffsetsToTxn {
-    pub(crate) fn new(groups: Arc<Coordinators>, coordinators: Arc<Coordinators<Transactions>>) -> Self {
-        Self { groups, coordinators }
-    }
+    pub(crate) groups: Arc<Coordinators>,
+    pub(crate) coordinators: Arc<Coordinators<Transactions>>,
 }
 
 fn knows_fenced(version: i16) -> bool {

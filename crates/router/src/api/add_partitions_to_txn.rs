@@ -31,15 +31,11 @@ use crate::{
 };
 
 pub(crate) struct AddPartitionsToTxn {
-    image: Arc<ImageCell>,
-    coordinators: Arc<Coordinators<Transactions>>,
+    pub(crate) image: Arc<ImageCell>,
+    pub(crate) coordinators: Arc<Coordinators<Transactions>>,
 }
 
 impl AddPartitionsToTxn {
-    pub(crate) fn new(image: Arc<ImageCell>, coordinators: Arc<Coordinators<Transactions>>) -> Self {
-        Self { image, coordinators }
-    }
-
     /// Returns one error per partition. If some partitions do not exist, none is added.
     fn submit(
         &self,

@@ -26,14 +26,8 @@ pub(crate) type AlterConfigs = OnController<AlterConfigsRequest>;
 
 /// Serves the API on brokers. A broker refuses changes for other brokers.
 pub(crate) struct AlterConfigsOnBroker<H = Forwarded<AlterConfigs>> {
-    own: OwnConfig,
-    controller: H,
-}
-
-impl<H> AlterConfigsOnBroker<H> {
-    pub(crate) fn new(own: OwnConfig, controller: H) -> Self {
-        Self { own, controller }
-    }
+    pub(crate) own: OwnConfig,
+    pub(crate) controller: H,
 }
 
 impl<H> Handler for AlterConfigsOnBroker<H>

@@ -19,13 +19,7 @@ use ottla_types::{ErrorCode, TopicPartition};
 use crate::{Authorization, Handler, Reply, RequestContext};
 
 pub(crate) struct AlterReplicaLogDirs {
-    replicas: Arc<ReplicaManager>,
-}
-
-impl AlterReplicaLogDirs {
-    pub(crate) fn new(replicas: Arc<ReplicaManager>) -> Self {
-        Self { replicas }
-    }
+    pub(crate) replicas: Arc<ReplicaManager>,
 }
 
 impl Handler for AlterReplicaLogDirs {
@@ -179,7 +173,7 @@ mod tests {
                 .with_path(StrBytes::from_string(path.to_owned()))
                 .with_topics(vec![topic]);
             let request = AlterReplicaLogDirsRequest::default().with_dirs(vec![dir]);
-            let answer = ask(&AlterReplicaLogDirs::new(self.replicas.clone()), 2, request).await;
+            let answer = ask(&AlterReplicaLogDirs { replicas: self.replicas.clone() }, 2, request).await;
             let each = answer.results.iter().flat_map(|topic| {
                 topic
                     .partitions

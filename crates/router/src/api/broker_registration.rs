@@ -27,20 +27,12 @@ use crate::{
 };
 
 pub(crate) struct BrokerRegistration {
-    quorum: Arc<dyn Quorum>,
-    connections: Arc<dyn BrokerConnections>,
-    image: Arc<ImageCell>,
+    pub(crate) quorum: Arc<dyn Quorum>,
+    pub(crate) connections: Arc<dyn BrokerConnections>,
+    pub(crate) image: Arc<ImageCell>,
 }
 
 impl BrokerRegistration {
-    pub(crate) fn new(
-        quorum: Arc<dyn Quorum>,
-        connections: Arc<dyn BrokerConnections>,
-        image: Arc<ImageCell>,
-    ) -> Self {
-        Self { quorum, connections, image }
-    }
-
     /// Returns the broker epoch of this broker's earlier process, if that process has certainly stopped.
     fn stopped_epoch(&self, request: &BrokerRegistrationRequest) -> Option<i64> {
         let image = self.image.load();
@@ -147,7 +139,11 @@ mod tests {
     /// True if the handler ends the session of the old process.
     fn ends_old_session(connected: bool, incarnation: u128, dir: u128, port: u16) -> bool {
         let quorum = FakeQuorum::new(true);
-        let handler = BrokerRegistration::new(quorum.clone(), Arc::new(Connected(connected)), image());
+        let handler = BrokerRegistration {
+            quorum: quorum.clone(),
+            connections: Arc::new(Connected(connected)),
+            image: image(),
+        };
         let at = Listener::default().with_name("A".into()).with_host("h".into()).with_port(port);
         let request = BrokerRegistrationRequest::default()
             .with_broker_id(BrokerId(1))

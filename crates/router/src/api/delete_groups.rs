@@ -17,13 +17,7 @@ use ottla_types::ErrorCode;
 use crate::{Authorization, Handler, Reply, RequestContext, coordinators::groups::ask_all, text::shared};
 
 pub(crate) struct DeleteGroups {
-    coordinators: Arc<Coordinators>,
-}
-
-impl DeleteGroups {
-    pub(crate) fn new(coordinators: Arc<Coordinators>) -> Self {
-        Self { coordinators }
-    }
+    pub(crate) coordinators: Arc<Coordinators>,
 }
 
 impl Handler for DeleteGroups {

@@ -27,7 +27,7 @@ use crate::{
 const NO_LOW_WATERMARK: Offset = -1;
 
 pub(crate) struct DeleteRecords {
-    replicas: Arc<ReplicaManager>,
+    pub(crate) replicas: Arc<ReplicaManager>,
 }
 
 /// A deletion on this leader, and the low watermark right after it.
@@ -37,10 +37,6 @@ type Deleted = (Arc<Replica>, Offset);
 type Outcome = (TopicKey, i32, Result<Deleted, ErrorCode>);
 
 impl DeleteRecords {
-    pub(crate) fn new(replicas: Arc<ReplicaManager>) -> Self {
-        Self { replicas }
-    }
-
     /// Deletes records, and syncs the new log starts to the disk, which blocks. Returns a ticket for each
     /// successful deletion.
     fn delete(&self, wanted: BTreeMap<(TopicKey, i32), Offset>) -> (Vec<Outcome>, Vec<Ticket>) {

@@ -16,13 +16,7 @@ use ottla_types::{ApiError, ErrorCode};
 use crate::{Authorization, Handler, Reply, RequestContext, access::denied::denied, text::message};
 
 pub(crate) struct DescribeAcls {
-    image: Arc<ImageCell>,
-}
-
-impl DescribeAcls {
-    pub(crate) fn new(image: Arc<ImageCell>) -> Self {
-        Self { image }
-    }
+    pub(crate) image: Arc<ImageCell>,
 }
 
 impl Handler for DescribeAcls {

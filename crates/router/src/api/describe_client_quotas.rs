@@ -21,7 +21,7 @@ use crate::{
 };
 
 pub(crate) struct DescribeClientQuotas {
-    image: Arc<ImageCell>,
+    pub(crate) image: Arc<ImageCell>,
 }
 
 /// The wanted name of one part of an entity.
@@ -30,12 +30,6 @@ enum Match<'a> {
     /// This name. `None` stands for the default entity.
     Name(Option<&'a str>),
     Any,
-}
-
-impl DescribeClientQuotas {
-    pub(crate) fn new(image: Arc<ImageCell>) -> Self {
-        Self { image }
-    }
 }
 
 impl Handler for DescribeClientQuotas {
@@ -193,7 +187,7 @@ mod tests {
     }
 
     async fn describe(strict: bool, components: &[(&'static str, i8, Option<&'static str>)]) -> Vec<String> {
-        let handler = DescribeClientQuotas::new(image());
+        let handler = DescribeClientQuotas { image: image() };
         let request = DescribeClientQuotasRequest::default().with_strict(strict);
         let request = request.with_components(components.iter().map(component).collect());
         let response = ask(&handler, 1, request).await;

@@ -24,13 +24,7 @@ use crate::{
 };
 
 pub(crate) struct DescribeGroups {
-    coordinators: Arc<Coordinators>,
-}
-
-impl DescribeGroups {
-    pub(crate) fn new(coordinators: Arc<Coordinators>) -> Self {
-        Self { coordinators }
-    }
+    pub(crate) coordinators: Arc<Coordinators>,
 }
 
 impl Handler for DescribeGroups {

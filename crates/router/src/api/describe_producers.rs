@@ -23,14 +23,10 @@ use crate::{
 };
 
 pub(crate) struct DescribeProducers {
-    replicas: Arc<ReplicaManager>,
+    pub(crate) replicas: Arc<ReplicaManager>,
 }
 
 impl DescribeProducers {
-    pub(crate) fn new(replicas: Arc<ReplicaManager>) -> Self {
-        Self { replicas }
-    }
-
     fn describe(&self, topic: &str, partition: i32) -> Result<Vec<WireState>, ApiError> {
         let invalid = |message| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message);
         check_topic_name(topic).map_err(invalid)?;

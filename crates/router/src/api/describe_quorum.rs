@@ -38,15 +38,11 @@ const UNKNOWN: &str = "This server does not host this topic-partition.";
 
 /// Serves the API on a controller.
 pub(crate) struct DescribeQuorum {
-    quorum: Arc<dyn Quorum>,
-    image: Arc<ImageCell>,
+    pub(crate) quorum: Arc<dyn Quorum>,
+    pub(crate) image: Arc<ImageCell>,
 }
 
 impl DescribeQuorum {
-    pub(crate) fn new(quorum: Arc<dyn Quorum>, image: Arc<ImageCell>) -> Self {
-        Self { quorum, image }
-    }
-
     /// Returns the quorum's view. The view can be slightly older than the last answered change, but the image
     /// never is. So the high watermark comes from the newer of the two.
     fn view(&self) -> QuorumView {
@@ -219,7 +215,7 @@ mod tests {
         let view =
             QuorumView { leader: Some(1), epoch: 1, high_watermark: 906, voters, ..QuorumView::default() };
         *quorum.view.lock() = view;
-        DescribeQuorum::new(quorum, image())
+        DescribeQuorum { quorum, image: image() }
     }
 
     async fn response(node: &DescribeQuorum, version: i16, request: DescribeQuorumRequest) -> String {

@@ -25,15 +25,9 @@ use super::metadata;
 use crate::{Authorization, Handler, Reply, RequestContext};
 
 pub(crate) struct DescribeTopicPartitions {
-    image: Arc<ImageCell>,
+    pub(crate) image: Arc<ImageCell>,
     /// `max.request.partition.size.limit`.
-    limit: i32,
-}
-
-impl DescribeTopicPartitions {
-    pub(crate) fn new(image: Arc<ImageCell>, limit: i32) -> Self {
-        Self { image, limit }
-    }
+    pub(crate) limit: i32,
 }
 
 impl Handler for DescribeTopicPartitions {

@@ -20,13 +20,7 @@ use crate::{
 };
 
 pub(crate) struct DescribeTransactions {
-    coordinators: Arc<Coordinators<Transactions>>,
-}
-
-impl DescribeTransactions {
-    pub(crate) fn new(coordinators: Arc<Coordinators<Transactions>>) -> Self {
-        Self { coordinators }
-    }
+    pub(crate) coordinators: Arc<Coordinators<Transactions>>,
 }
 
 impl Handler for DescribeTransactions {

@@ -18,13 +18,7 @@ use ottla_types::ErrorCode;
 use crate::{Authorization, Handler, Reply, RequestContext};
 
 pub(crate) struct DescribeUserScramCredentials {
-    image: Arc<ImageCell>,
-}
-
-impl DescribeUserScramCredentials {
-    pub(crate) fn new(image: Arc<ImageCell>) -> Self {
-        Self { image }
-    }
+    pub(crate) image: Arc<ImageCell>,
 }
 
 impl Handler for DescribeUserScramCredentials {

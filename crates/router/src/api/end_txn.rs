@@ -19,13 +19,7 @@ use crate::{
 };
 
 pub(crate) struct EndTxn {
-    coordinators: Arc<Coordinators<Transactions>>,
-}
-
-impl EndTxn {
-    pub(crate) fn new(coordinators: Arc<Coordinators<Transactions>>) -> Self {
-        Self { coordinators }
-    }
+    pub(crate) coordinators: Arc<Coordinators<Transactions>>,
 }
 
 fn knows_fenced(version: i16) -> bool {

@@ -42,15 +42,9 @@ const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
 pub(crate) struct FindCoordinator {
-    image: Arc<ImageCell>,
-    controllers: Arc<Controllers>,
-    losses: Arc<Losses>,
-}
-
-impl FindCoordinator {
-    pub(crate) fn new(image: Arc<ImageCell>, controllers: Arc<Controllers>, losses: Arc<Losses>) -> Self {
-        Self { image, controllers, losses }
-    }
+    pub(crate) image: Arc<ImageCell>,
+    pub(crate) controllers: Arc<Controllers>,
+    pub(crate) losses: Arc<Losses>,
 }
 
 impl Handler for FindCoordinator {

@@ -22,14 +22,8 @@ use crate::{
 const COMPRESSIONS: [Codec; 4] = [Codec::Zstd, Codec::Lz4, Codec::Gzip, Codec::Snappy];
 
 pub(crate) struct GetTelemetrySubscriptions {
-    telemetry: Arc<Telemetry>,
-    image: Arc<ImageCell>,
-}
-
-impl GetTelemetrySubscriptions {
-    pub(crate) fn new(telemetry: Arc<Telemetry>, image: Arc<ImageCell>) -> Self {
-        Self { telemetry, image }
-    }
+    pub(crate) telemetry: Arc<Telemetry>,
+    pub(crate) image: Arc<ImageCell>,
 }
 
 impl Handler for GetTelemetrySubscriptions {

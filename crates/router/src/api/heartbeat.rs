@@ -12,13 +12,7 @@ use ottla_types::ErrorCode;
 use crate::{Authorization, Handler, Reply, RequestContext, coordinators::groups::ask, text::shared};
 
 pub(crate) struct Heartbeat {
-    coordinators: Arc<Coordinators>,
-}
-
-impl Heartbeat {
-    pub(crate) fn new(coordinators: Arc<Coordinators>) -> Self {
-        Self { coordinators }
-    }
+    pub(crate) coordinators: Arc<Coordinators>,
 }
 
 impl Handler for Heartbeat {

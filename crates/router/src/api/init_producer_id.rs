@@ -22,19 +22,9 @@ use crate::{
 };
 
 pub(crate) struct InitProducerId {
-    coordinators: Arc<Coordinators<Transactions>>,
-    ids: Arc<ProducerIds>,
-    blocks: Arc<ProducerIdBlocks>,
-}
-
-impl InitProducerId {
-    pub(crate) fn new(
-        coordinators: Arc<Coordinators<Transactions>>,
-        ids: Arc<ProducerIds>,
-        blocks: Arc<ProducerIdBlocks>,
-    ) -> Self {
-        Self { coordinators, ids, blocks }
-    }
+    pub(crate) coordinators: Arc<Coordinators<Transactions>>,
+    pub(crate) ids: Arc<ProducerIds>,
+    pub(crate) blocks: Arc<ProducerIdBlocks>,
 }
 
 fn knows_fenced(version: i16) -> bool {

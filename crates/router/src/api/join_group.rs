@@ -26,13 +26,7 @@ use crate::{
 };
 
 pub(crate) struct JoinGroup {
-    coordinators: Arc<Coordinators>,
-}
-
-impl JoinGroup {
-    pub(crate) fn new(coordinators: Arc<Coordinators>) -> Self {
-        Self { coordinators }
-    }
+    pub(crate) coordinators: Arc<Coordinators>,
 }
 
 impl Handler for JoinGroup {

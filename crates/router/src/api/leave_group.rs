@@ -20,13 +20,7 @@ use crate::{
 };
 
 pub(crate) struct LeaveGroup {
-    coordinators: Arc<Coordinators>,
-}
-
-impl LeaveGroup {
-    pub(crate) fn new(coordinators: Arc<Coordinators>) -> Self {
-        Self { coordinators }
-    }
+    pub(crate) coordinators: Arc<Coordinators>,
 }
 
 impl Handler for LeaveGroup {

@@ -29,13 +29,7 @@ const TYPES: [ResourceType; 5] = [
 ];
 
 pub(crate) struct ListConfigResources {
-    image: Arc<ImageCell>,
-}
-
-impl ListConfigResources {
-    pub(crate) fn new(image: Arc<ImageCell>) -> Self {
-        Self { image }
-    }
+    pub(crate) image: Arc<ImageCell>,
 }
 
 impl Handler for ListConfigResources {
@@ -159,7 +153,7 @@ mod tests {
 
     #[tokio::test]
     async fn lists_resources_as_kafka_does() {
-        let handler = ListConfigResources::new(image());
+        let handler = ListConfigResources { image: image() };
         for (version, types, recorded) in [
             (0, vec![], "0000000000000203636d0000"),
             (

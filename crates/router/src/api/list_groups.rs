@@ -21,13 +21,7 @@ use crate::text::wire;
 use crate::{Authorization, Handler, Reply, RequestContext};
 
 pub(crate) struct ListGroups {
-    coordinators: Arc<Coordinators>,
-}
-
-impl ListGroups {
-    pub(crate) fn new(coordinators: Arc<Coordinators>) -> Self {
-        Self { coordinators }
-    }
+    pub(crate) coordinators: Arc<Coordinators>,
 }
 
 impl Handler for ListGroups {

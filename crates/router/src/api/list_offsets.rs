@@ -40,16 +40,9 @@ use crate::{
 
 /// Serves ListOffsets.
 pub(crate) struct ListOffsets {
-    replicas: Arc<ReplicaManager>,
-    image: Arc<ImageCell>,
-}
-
-impl ListOffsets {
-    /// `image` shows which partitions other brokers have.
-    #[must_use]
-    pub(crate) fn new(replicas: Arc<ReplicaManager>, image: Arc<ImageCell>) -> Self {
-        Self { replicas, image }
-    }
+    pub(crate) replicas: Arc<ReplicaManager>,
+    /// Shows which partitions other brokers have.
+    pub(crate) image: Arc<ImageCell>,
 }
 
 impl Handler for ListOffsets {

@@ -27,13 +27,7 @@ use crate::{
 };
 
 pub(crate) struct ListTransactions {
-    coordinators: Arc<Coordinators<Transactions>>,
-}
-
-impl ListTransactions {
-    pub(crate) fn new(coordinators: Arc<Coordinators<Transactions>>) -> Self {
-        Self { coordinators }
-    }
+    pub(crate) coordinators: Arc<Coordinators<Transactions>>,
 }
 
 impl Handler for ListTransactions {

@@ -97,7 +97,7 @@ fn broker() -> Broker {
             "cluster",
             false,
         ),
-        coordinator: FindCoordinator::new(image.clone(), controllers, losses.clone()),
+        coordinator: FindCoordinator { image: image.clone(), controllers, losses: losses.clone() },
         image,
         losses,
     }

@@ -30,14 +30,8 @@ use crate::{
 };
 
 pub(crate) struct OffsetCommit {
-    image: Arc<ImageCell>,
-    coordinators: Arc<Coordinators>,
-}
-
-impl OffsetCommit {
-    pub(crate) fn new(image: Arc<ImageCell>, coordinators: Arc<Coordinators>) -> Self {
-        Self { image, coordinators }
-    }
+    pub(crate) image: Arc<ImageCell>,
+    pub(crate) coordinators: Arc<Coordinators>,
 }
 
 impl Handler for OffsetCommit {

@@ -21,14 +21,8 @@ use ottla_types::ErrorCode;
 use crate::{Authorization, Handler, Reply, RequestContext, coordinators::groups::ask, text::shared};
 
 pub(crate) struct OffsetDelete {
-    image: Arc<ImageCell>,
-    coordinators: Arc<Coordinators>,
-}
-
-impl OffsetDelete {
-    pub(crate) fn new(image: Arc<ImageCell>, coordinators: Arc<Coordinators>) -> Self {
-        Self { image, coordinators }
-    }
+    pub(crate) image: Arc<ImageCell>,
+    pub(crate) coordinators: Arc<Coordinators>,
 }
 
 impl Handler for OffsetDelete {

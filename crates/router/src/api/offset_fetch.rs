@@ -38,14 +38,8 @@ use crate::{
 };
 
 pub(crate) struct OffsetFetch {
-    image: Arc<ImageCell>,
-    coordinators: Arc<Coordinators>,
-}
-
-impl OffsetFetch {
-    pub(crate) fn new(image: Arc<ImageCell>, coordinators: Arc<Coordinators>) -> Self {
-        Self { image, coordinators }
-    }
+    pub(crate) image: Arc<ImageCell>,
+    pub(crate) coordinators: Arc<Coordinators>,
 }
 
 /// Checks a request for one group, before version 8.

@@ -21,15 +21,11 @@ use ottla_types::ErrorCode;
 use crate::{Authorization, Handler, Reply, RequestContext, topics::topic_ref::TopicRef};
 
 pub(crate) struct OffsetForLeaderEpoch {
-    replicas: Arc<ReplicaManager>,
-    image: Arc<ImageCell>,
+    pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) image: Arc<ImageCell>,
 }
 
 impl OffsetForLeaderEpoch {
-    pub(crate) fn new(replicas: Arc<ReplicaManager>, image: Arc<ImageCell>) -> Self {
-        Self { replicas, image }
-    }
-
     fn end(
         &self,
         hosted: Option<&HostedTopic>,

@@ -15,14 +15,8 @@ use crate::{
 };
 
 pub(crate) struct PushTelemetry {
-    telemetry: Arc<Telemetry>,
-    image: Arc<ImageCell>,
-}
-
-impl PushTelemetry {
-    pub(crate) fn new(telemetry: Arc<Telemetry>, image: Arc<ImageCell>) -> Self {
-        Self { telemetry, image }
-    }
+    pub(crate) telemetry: Arc<Telemetry>,
+    pub(crate) image: Arc<ImageCell>,
 }
 
 impl Handler for PushTelemetry {

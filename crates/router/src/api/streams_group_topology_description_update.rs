@@ -40,16 +40,12 @@ const PROCESSOR: i8 = 2;
 const SINK: i8 = 3;
 
 pub(crate) struct StreamsGroupTopologyDescriptionUpdate {
-    groups: ModernGroups,
+    pub(crate) groups: ModernGroups,
     /// True if `group.streams.topology.description.plugin.class` is set.
-    has_plugin: bool,
+    pub(crate) has_plugin: bool,
 }
 
 impl StreamsGroupTopologyDescriptionUpdate {
-    pub(crate) fn new(groups: ModernGroups, has_plugin: bool) -> Self {
-        Self { groups, has_plugin }
-    }
-
     fn update(&self, ctx: &RequestContext, request: &Request) -> Result<UpdateDescription, ApiError> {
         self.groups.check(ctx, Operation::Read, &request.group_id)?;
         // This error comes before those about the description.

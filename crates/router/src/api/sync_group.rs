@@ -21,13 +21,7 @@ use crate::{
 };
 
 pub(crate) struct SyncGroup {
-    coordinators: Arc<Coordinators>,
-}
-
-impl SyncGroup {
-    pub(crate) fn new(coordinators: Arc<Coordinators>) -> Self {
-        Self { coordinators }
-    }
+    pub(crate) coordinators: Arc<Coordinators>,
 }
 
 impl Handler for SyncGroup {

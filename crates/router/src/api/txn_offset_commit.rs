@@ -35,20 +35,12 @@ use crate::{
 };
 
 pub(crate) struct TxnOffsetCommit {
-    replicas: Arc<ReplicaManager>,
-    groups: Arc<Coordinators>,
-    transactions: Arc<Coordinators<Transactions>>,
+    pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) groups: Arc<Coordinators>,
+    pub(crate) transactions: Arc<Coordinators<Transactions>>,
 }
 
 impl TxnOffsetCommit {
-    pub(crate) fn new(
-        replicas: Arc<ReplicaManager>,
-        groups: Arc<Coordinators>,
-        transactions: Arc<Coordinators<Transactions>>,
-    ) -> Self {
-        Self { replicas, groups, transactions }
-    }
-
     /// Returns `None` if the transaction has offsets in the group's partition already, or if another broker
     /// leads that partition.
     fn verify(&self, group: &str, producer: &Producer) -> Option<Verification> {

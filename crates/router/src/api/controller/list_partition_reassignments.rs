@@ -11,13 +11,7 @@ use ottla_metadata::ImageCell;
 use crate::{Authorization, Handler, Reply, RequestContext, controller_request::ControllerRequest};
 
 pub(crate) struct ListPartitionReassignments {
-    image: Arc<ImageCell>,
-}
-
-impl ListPartitionReassignments {
-    pub(crate) fn new(image: Arc<ImageCell>) -> Self {
-        Self { image }
-    }
+    pub(crate) image: Arc<ImageCell>,
 }
 
 impl Handler for ListPartitionReassignments {
@@ -51,7 +45,7 @@ mod tests {
 
     #[tokio::test]
     async fn answers_on_every_controller() {
-        let handler = ListPartitionReassignments::new(Arc::default());
+        let handler = ListPartitionReassignments { image: Arc::default() };
         let answer = ask(&handler, 0, ListPartitionReassignmentsRequest::default()).await;
         assert_eq!(body(api::LIST_PARTITION_REASSIGNMENTS, 0, answer), "000000000000000100");
     }

@@ -59,7 +59,7 @@ impl Node {
     fn new(replicas: Arc<ReplicaManager>, cell: Arc<ImageCell>, dir: tempfile::TempDir) -> Self {
         Self {
             fetch: Fetch::new(replicas.clone(), &options()),
-            epochs: OffsetForLeaderEpoch::new(replicas.clone(), cell),
+            epochs: OffsetForLeaderEpoch { replicas: replicas.clone(), image: cell },
             replicas,
             _dir: dir,
         }
