@@ -35,11 +35,7 @@ impl Handler for AddOffsetsToTxn {
     const VERSIONS: RangeInclusive<i16> = 0..=4;
     const IS_LINEAR: bool = true;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut AddOffsetsToTxnRequest,
-    ) -> Authorization<AddOffsetsToTxnResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         let code = if !ctx.allows(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
             ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
         } else if !ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
@@ -50,11 +46,7 @@ impl Handler for AddOffsetsToTxn {
         Authorization::refuse(AddOffsetsToTxnResponse::default().with_error_code(code.0))
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: AddOffsetsToTxnRequest,
-    ) -> Reply<AddOffsetsToTxnResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let producer = producer(&request.transactional_id, request.producer_id, request.producer_epoch);
         let id = producer.transactional_id.clone();

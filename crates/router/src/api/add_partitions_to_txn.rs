@@ -93,11 +93,7 @@ impl Handler for AddPartitionsToTxn {
     const VERSIONS: RangeInclusive<i16> = 0..=5;
     const IS_LINEAR: bool = true;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut AddPartitionsToTxnRequest,
-    ) -> Authorization<AddPartitionsToTxnResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         if is_for_brokers(ctx.api_version) {
             if ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
                 return Authorization::Pass;
@@ -112,11 +108,7 @@ impl Handler for AddPartitionsToTxn {
         Authorization::refuse(refuse(ctx, request, Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)))
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: AddPartitionsToTxnRequest,
-    ) -> Reply<AddPartitionsToTxnResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let image = self.image.load();
         if !is_for_brokers(version)

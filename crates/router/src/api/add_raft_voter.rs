@@ -41,15 +41,11 @@ impl Handler for AddRaftVoter {
     const VERSIONS: RangeInclusive<i16> = 0..=1;
     const HAS_QUOTAS: bool = false;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut AddRaftVoterRequest,
-    ) -> Authorization<AddRaftVoterResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         request.authorize(ctx)
     }
 
-    fn handle(&self, _: &RequestContext, request: AddRaftVoterRequest) -> Reply<AddRaftVoterResponse> {
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         self.0.change(self.change(&request)).reply(|changed| {
             let (code, message) = error_for_client(changed);
             AddRaftVoterResponse::default().with_error_code(code).with_error_message(message)

@@ -47,7 +47,7 @@ where
         Authorization::InHandler
     }
 
-    fn handle(&self, ctx: &RequestContext, mut request: AlterConfigsRequest) -> Reply<AlterConfigsResponse> {
+    fn handle(&self, ctx: &RequestContext, mut request: Self::Request) -> Reply<Self::Response> {
         let named = request.resources.iter().map(|one| (one.resource_type, one.resource_name.as_str()));
         let own = OwnResources::count(self.own.node_id, named);
         let mut refused = Vec::new();

@@ -27,11 +27,7 @@ impl Handler for AlterReplicaLogDirs {
     type Response = AlterReplicaLogDirsResponse;
     const VERSIONS: RangeInclusive<i16> = 1..=2;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut AlterReplicaLogDirsRequest,
-    ) -> Authorization<AlterReplicaLogDirsResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         if ctx.allows(Operation::Alter, Resource::CLUSTER) {
             return Authorization::Pass;
         }
@@ -49,11 +45,7 @@ impl Handler for AlterReplicaLogDirs {
         Authorization::refuse(AlterReplicaLogDirsResponse::default().with_results(results.collect()))
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: AlterReplicaLogDirsRequest,
-    ) -> Reply<AlterReplicaLogDirsResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let mut wanted: BTreeMap<StrBytes, BTreeMap<i32, StrBytes>> = BTreeMap::new();
         for dir in request.dirs {
             for topic in dir.topics {

@@ -61,7 +61,7 @@ impl Handler for ApiVersions {
         Authorization::Open
     }
 
-    fn handle(&self, ctx: &RequestContext, request: ApiVersionsRequest) -> Reply<ApiVersionsResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         if names_software(ctx.api_version)
             && !(is_software_name(&request.client_software_name)
                 && is_software_name(&request.client_software_version))

@@ -33,19 +33,11 @@ impl Handler for BrokerHeartbeat {
     const VERSIONS: RangeInclusive<i16> = BrokerHeartbeatRequest::SUPPORTED;
     const HAS_QUOTAS: bool = false;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut BrokerHeartbeatRequest,
-    ) -> Authorization<BrokerHeartbeatResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         request.authorize(ctx)
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: BrokerHeartbeatRequest,
-    ) -> Reply<BrokerHeartbeatResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let id = request.broker_id.0;
         let epoch = request.broker_epoch;
         let from = ctx.peer.ip();

@@ -52,19 +52,11 @@ impl Handler for BrokerRegistration {
     const VERSIONS: RangeInclusive<i16> = BrokerRegistrationRequest::SUPPORTED;
     const HAS_QUOTAS: bool = false;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut BrokerRegistrationRequest,
-    ) -> Authorization<BrokerRegistrationResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         request.authorize(ctx)
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: BrokerRegistrationRequest,
-    ) -> Reply<BrokerRegistrationResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         if let Some(epoch) = self.stopped_epoch(&request) {
             // The controller executes this command before the registration, so its result is not needed.
             drop(self.quorum.submit(Command::BrokerLost { id: request.broker_id.0, epoch, since: ctx.now }));

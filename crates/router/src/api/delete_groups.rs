@@ -25,11 +25,7 @@ impl Handler for DeleteGroups {
     type Response = DeleteGroupsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=3;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut DeleteGroupsRequest,
-    ) -> Authorization<DeleteGroupsResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         let groups = &mut request.groups_names;
         let denied = ctx.take_denied(Operation::Delete, groups, |id| Resource::group(id));
         Authorization::without(denied, |response: &mut DeleteGroupsResponse, denied| {
@@ -43,7 +39,7 @@ impl Handler for DeleteGroups {
         })
     }
 
-    fn handle(&self, _: &RequestContext, request: DeleteGroupsRequest) -> Reply<DeleteGroupsResponse> {
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         // As in Kafka, a group that the request names twice is deleted and answered once.
         let mut seen = HashSet::with_capacity(request.groups_names.len());
         let groups: Vec<GroupId> =

@@ -77,11 +77,7 @@ impl Handler for DeleteRecords {
     type Response = DeleteRecordsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut DeleteRecordsRequest,
-    ) -> Authorization<DeleteRecordsResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         let topics = &mut request.topics;
         let denied = ctx.take_denied(Operation::Delete, topics, |topic| Resource::topic(&topic.name));
         Authorization::without(denied, |response: &mut DeleteRecordsResponse, denied| {
@@ -98,7 +94,7 @@ impl Handler for DeleteRecords {
         })
     }
 
-    fn handle(&self, _: &RequestContext, request: DeleteRecordsRequest) -> Reply<DeleteRecordsResponse> {
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let timeout = millis(request.timeout_ms);
         // If the request names a partition twice, the last offset counts.
         let mut wanted = BTreeMap::new();

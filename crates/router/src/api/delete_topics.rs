@@ -41,11 +41,7 @@ impl Handler for DeleteTopics {
     type Response = DeleteTopicsResponse;
     const VERSIONS: RangeInclusive<i16> = DeleteTopicsRequest::SUPPORTED;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut DeleteTopicsRequest,
-    ) -> Authorization<DeleteTopicsResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         if !self.enabled || ctx.would_allow(Operation::Delete, Resource::CLUSTER) {
             return Authorization::Pass;
         }
@@ -83,7 +79,7 @@ impl Handler for DeleteTopics {
         })
     }
 
-    fn handle(&self, ctx: &RequestContext, request: DeleteTopicsRequest) -> Reply<DeleteTopicsResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         if self.enabled {
             return self.controller.handle(ctx, request);
         }

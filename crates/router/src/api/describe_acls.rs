@@ -24,18 +24,14 @@ impl Handler for DescribeAcls {
     type Response = DescribeAclsResponse;
     const VERSIONS: RangeInclusive<i16> = 1..=3;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        _: &mut DescribeAclsRequest,
-    ) -> Authorization<DescribeAclsResponse> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         match ctx.allows(Operation::Describe, Resource::CLUSTER) {
             true => Authorization::Pass,
             false => Authorization::refuse(refused(&denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))),
         }
     }
 
-    fn handle(&self, ctx: &RequestContext, request: DescribeAclsRequest) -> Reply<DescribeAclsResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let filter = AclFilter::from(&request);
         if filter.is_malformed() {
             return Reply::Close;

@@ -37,22 +37,14 @@ impl Handler for DescribeClientQuotas {
     type Response = DescribeClientQuotasResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=1;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        _: &mut DescribeClientQuotasRequest,
-    ) -> Authorization<DescribeClientQuotasResponse> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         match ctx.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
             true => Authorization::Pass,
             false => Authorization::refuse(refused(&denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))),
         }
     }
 
-    fn handle(
-        &self,
-        _: &RequestContext,
-        request: DescribeClientQuotasRequest,
-    ) -> Reply<DescribeClientQuotasResponse> {
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let wanted = match wanted(&request.components) {
             Ok(wanted) => wanted,
             Err(error) => return Reply::Now(refused(&error)),

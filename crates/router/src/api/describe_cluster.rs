@@ -44,11 +44,7 @@ impl Handler for DescribeCluster {
         Authorization::InHandler
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: DescribeClusterRequest,
-    ) -> Reply<DescribeClusterResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         if let Some(refused) = refuse(&request, BROKERS, ctx.api_version) {
             return Reply::Now(refused);
         }

@@ -121,11 +121,7 @@ impl Handler for DescribeConfigs {
     type Response = DescribeConfigsResponse;
     const VERSIONS: RangeInclusive<i16> = 1..=4;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut DescribeConfigsRequest,
-    ) -> Authorization<DescribeConfigsResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         let mut refused = Vec::new();
         request.resources.retain(|resource| {
             let kind = resource.resource_type;
@@ -145,7 +141,7 @@ impl Handler for DescribeConfigs {
         })
     }
 
-    fn handle(&self, _: &RequestContext, request: DescribeConfigsRequest) -> Reply<DescribeConfigsResponse> {
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let image = self.image.get();
         let configs = &image.configs;
         let cluster = configs.broker_default().as_ref().clone();

@@ -44,11 +44,7 @@ impl Handler for DescribeDelegationToken {
         Authorization::InHandler
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: DescribeDelegationTokenRequest,
-    ) -> Reply<DescribeDelegationTokenResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let refuse =
             |code: ErrorCode| Reply::Now(DescribeDelegationTokenResponse::default().with_error_code(code.0));
         if !may_use_tokens(ctx) {

@@ -32,11 +32,7 @@ impl Handler for DescribeGroups {
     type Response = DescribeGroupsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=6;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut DescribeGroupsRequest,
-    ) -> Authorization<DescribeGroupsResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         let denied = ctx.take_denied(Operation::Describe, &mut request.groups, |id| Resource::group(id));
         Authorization::without(denied, |response: &mut DescribeGroupsResponse, denied| {
             let refused = |id| {
@@ -48,7 +44,7 @@ impl Handler for DescribeGroups {
         })
     }
 
-    fn handle(&self, ctx: &RequestContext, request: DescribeGroupsRequest) -> Reply<DescribeGroupsResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let ctx = ctx.clone();
         let is_asked = request.include_authorized_operations;

@@ -41,11 +41,7 @@ impl Handler for DescribeLogDirs {
     type Response = DescribeLogDirsResponse;
     const VERSIONS: RangeInclusive<i16> = 1..=5;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        _: &mut DescribeLogDirsRequest,
-    ) -> Authorization<DescribeLogDirsResponse> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         if ctx.allows(Operation::Describe, Resource::CLUSTER) {
             return Authorization::Pass;
         }
@@ -53,7 +49,7 @@ impl Handler for DescribeLogDirs {
         Authorization::refuse(DescribeLogDirsResponse::default().with_error_code(code))
     }
 
-    fn handle(&self, _: &RequestContext, request: DescribeLogDirsRequest) -> Reply<DescribeLogDirsResponse> {
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let wanted = request.topics.map(|topics| {
             let mut wanted: HashMap<StrBytes, HashSet<i32>> = HashMap::new();
             for topic in topics {

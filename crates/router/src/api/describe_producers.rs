@@ -51,11 +51,7 @@ impl Handler for DescribeProducers {
     type Response = DescribeProducersResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut DescribeProducersRequest,
-    ) -> Authorization<DescribeProducersResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         let topics = &mut request.topics;
         let taken = ctx.take_denied(Operation::Read, topics, |topic| Resource::topic(&topic.name));
         Authorization::without(taken, |response: &mut DescribeProducersResponse, topics| {
@@ -73,11 +69,7 @@ impl Handler for DescribeProducers {
         })
     }
 
-    fn handle(
-        &self,
-        _: &RequestContext,
-        request: DescribeProducersRequest,
-    ) -> Reply<DescribeProducersResponse> {
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         // Describe each partition once, so that a small request cannot cause a huge response.
         let mut seen: HashMap<_, HashSet<i32>> = HashMap::new();
         let topics = request.topics.into_iter().map(|mut topic| {

@@ -95,11 +95,7 @@ impl Handler for DescribeQuorum {
     const VERSIONS: RangeInclusive<i16> = 0..=2;
     const HAS_QUOTAS: bool = false;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut DescribeQuorumRequest,
-    ) -> Authorization<DescribeQuorumResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         // Brokers wait with this request until they have a change. They may fetch the whole metadata log
         // anyway.
         match ctx.would_allow(Operation::ClusterAction, Resource::CLUSTER) {
@@ -108,7 +104,7 @@ impl Handler for DescribeQuorum {
         }
     }
 
-    fn handle(&self, ctx: &RequestContext, request: DescribeQuorumRequest) -> Reply<DescribeQuorumResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         Reply::Now(self.describe(&request, ctx.api_version))
     }
 }

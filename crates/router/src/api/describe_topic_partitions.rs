@@ -39,11 +39,7 @@ impl Handler for DescribeTopicPartitions {
         Authorization::InHandler
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: DescribeTopicPartitionsRequest,
-    ) -> Reply<DescribeTopicPartitionsResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let image = self.image.load();
         let (first, start) = match &request.cursor {
             Some(cursor) => (cursor.topic_name.as_str(), cursor.partition_index),

@@ -28,11 +28,7 @@ impl Handler for DescribeTransactions {
     type Response = DescribeTransactionsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut DescribeTransactionsRequest,
-    ) -> Authorization<DescribeTransactionsResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         let ids = &mut request.transactional_ids;
         let denied = ctx.take_denied(Operation::Describe, ids, |id| Resource::transactional_id(id));
         let ctx = ctx.clone();
@@ -49,11 +45,7 @@ impl Handler for DescribeTransactions {
         })
     }
 
-    fn handle(
-        &self,
-        _: &RequestContext,
-        request: DescribeTransactionsRequest,
-    ) -> Reply<DescribeTransactionsResponse> {
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         // Describe each transaction once, so that a small request cannot cause a huge response.
         let mut ids = request.transactional_ids;
         let mut seen = HashSet::new();

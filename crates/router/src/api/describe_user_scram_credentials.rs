@@ -30,11 +30,7 @@ impl Handler for DescribeUserScramCredentials {
         Authorization::InHandler
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: DescribeUserScramCredentialsRequest,
-    ) -> Reply<DescribeUserScramCredentialsResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         if !ctx.allows(Operation::Describe, Resource::CLUSTER) {
             let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
             return Reply::Now(DescribeUserScramCredentialsResponse::default().with_error_code(code));

@@ -37,7 +37,7 @@ impl Handler for EndTxn {
     const VERSIONS: RangeInclusive<i16> = 0..=5;
     const IS_LINEAR: bool = true;
 
-    fn authorize(&self, ctx: &RequestContext, request: &mut EndTxnRequest) -> Authorization<EndTxnResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         if ctx.allows(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
             return Authorization::Pass;
         }
@@ -45,7 +45,7 @@ impl Handler for EndTxn {
         Authorization::refuse(EndTxnResponse::default().with_error_code(code))
     }
 
-    fn handle(&self, ctx: &RequestContext, request: EndTxnRequest) -> Reply<EndTxnResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let producer = producer(&request.transactional_id, request.producer_id, request.producer_epoch);
         let id = producer.transactional_id.clone();

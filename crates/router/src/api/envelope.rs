@@ -124,14 +124,14 @@ impl Handler for Envelope {
     }
 
     /// Checks the sender. The inner request is checked for its own client.
-    fn authorize(&self, ctx: &RequestContext, _: &mut EnvelopeRequest) -> Authorization<EnvelopeResponse> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         match ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
             true => Authorization::Pass,
             false => Authorization::refuse(refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
         }
     }
 
-    fn handle(&self, ctx: &RequestContext, request: EnvelopeRequest) -> Reply<EnvelopeResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         match self.open(ctx, request) {
             // This connection carries the requests of many clients, so the next request need not wait for
             // this response. The forwarding broker keeps the order of each client's requests.

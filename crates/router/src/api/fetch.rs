@@ -153,7 +153,7 @@ impl Handler for Fetch {
         Authorization::InHandler
     }
 
-    fn handle(&self, ctx: &RequestContext, request: FetchRequest) -> Reply<FetchReply> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         // A small request can stand for a large session.
         let id = request.session_id;
         let is_large = id != 0 && self.shared.sessions().next_reads(id) > FEW_PARTITIONS as usize;

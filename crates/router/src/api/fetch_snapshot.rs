@@ -78,11 +78,7 @@ impl Handler for FetchSnapshot {
     const VERSIONS: RangeInclusive<i16> = 0..=1;
     const HAS_QUOTAS: bool = false;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        _: &mut FetchSnapshotRequest,
-    ) -> Authorization<FetchSnapshotResponse> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         if ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
             return Authorization::Pass;
         }
@@ -90,7 +86,7 @@ impl Handler for FetchSnapshot {
         Authorization::refuse(FetchSnapshotResponse::default().with_error_code(code))
     }
 
-    fn handle(&self, ctx: &RequestContext, request: FetchSnapshotRequest) -> Reply<FetchSnapshotResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let refused = |code: ErrorCode| Reply::Now(FetchSnapshotResponse::default().with_error_code(code.0));
         if request.cluster_id.as_ref().is_some_and(|id| id.as_str() != &*self.cluster_id) {
             return refused(ErrorCode::INCONSISTENT_CLUSTER_ID);

@@ -53,11 +53,7 @@ impl Handler for FindCoordinator {
     const VERSIONS: RangeInclusive<i16> = 0..=6;
     const IS_LINEAR: bool = true;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut FindCoordinatorRequest,
-    ) -> Authorization<FindCoordinatorResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         let (resource, code): (fn(&str) -> Resource<'_>, _) = match request.key_type {
             GROUP => (|id| Resource::group(id), ErrorCode::GROUP_AUTHORIZATION_FAILED),
             TRANSACTION => {
@@ -89,11 +85,7 @@ impl Handler for FindCoordinator {
         })
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: FindCoordinatorRequest,
-    ) -> Reply<FindCoordinatorResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         if has_several_keys(ctx.api_version) && request.coordinator_keys.is_empty() {
             // Without a key, nobody needs the topic of the coordinators.
             return Reply::Now(FindCoordinatorResponse::default());

@@ -40,11 +40,7 @@ impl Handler for GetTelemetrySubscriptions {
         Authorization::Open
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: GetTelemetrySubscriptionsRequest,
-    ) -> Reply<GetTelemetrySubscriptionsResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let configs = self.image.load().configs.clone();
         let found = with_client(ctx, |client| {
             self.telemetry.subscribe(request.client_instance_id, client, &configs, ctx.now)

@@ -21,18 +21,14 @@ impl Handler for Heartbeat {
     const VERSIONS: RangeInclusive<i16> = 0..=4;
     const IS_LINEAR: bool = true;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut HeartbeatRequest,
-    ) -> Authorization<HeartbeatResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         match ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
             true => Authorization::Pass,
             false => Authorization::refuse(response(Err(ErrorCode::GROUP_AUTHORIZATION_FAILED))),
         }
     }
 
-    fn handle(&self, _: &RequestContext, request: HeartbeatRequest) -> Reply<HeartbeatResponse> {
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let heartbeat = groups::Heartbeat {
             group_id: shared(&request.group_id),
             generation_id: request.generation_id,

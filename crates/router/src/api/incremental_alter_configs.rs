@@ -104,11 +104,7 @@ where
         Authorization::InHandler
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        mut request: IncrementalAlterConfigsRequest,
-    ) -> Reply<IncrementalAlterConfigsResponse> {
+    fn handle(&self, ctx: &RequestContext, mut request: Self::Request) -> Reply<Self::Response> {
         let mut answered = Vec::new();
         let validate_only = request.validate_only;
         let named = request.resources.iter().map(|one| (one.resource_type, one.resource_name.as_str()));

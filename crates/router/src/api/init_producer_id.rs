@@ -37,11 +37,7 @@ impl Handler for InitProducerId {
     const VERSIONS: RangeInclusive<i16> = 0..=5;
     const IS_LINEAR: bool = true;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut InitProducerIdRequest,
-    ) -> Authorization<InitProducerIdResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         if let Some(id) = &request.transactional_id {
             return match ctx.allows(Operation::Write, Resource::transactional_id(id)) {
                 true => Authorization::Pass,
@@ -59,7 +55,7 @@ impl Handler for InitProducerId {
         }
     }
 
-    fn handle(&self, ctx: &RequestContext, request: InitProducerIdRequest) -> Reply<InitProducerIdResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         // A new producer sends neither id nor epoch. Sending only one of them is invalid.
         let expected = match (request.producer_id.0, request.producer_epoch) {
             (-1, -1) => None,

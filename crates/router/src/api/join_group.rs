@@ -35,11 +35,7 @@ impl Handler for JoinGroup {
     const VERSIONS: RangeInclusive<i16> = 0..=9;
     const IS_LINEAR: bool = true;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut JoinGroupRequest,
-    ) -> Authorization<JoinGroupResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         match ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
             true => Authorization::Pass,
             false => Authorization::refuse(response(
@@ -50,7 +46,7 @@ impl Handler for JoinGroup {
         }
     }
 
-    fn handle(&self, ctx: &RequestContext, request: JoinGroupRequest) -> Reply<JoinGroupResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let member_id = shared(&request.member_id);
         let answer = ask(&self.coordinators, &request.group_id, join(ctx, &request));

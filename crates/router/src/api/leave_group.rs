@@ -29,11 +29,7 @@ impl Handler for LeaveGroup {
     const VERSIONS: RangeInclusive<i16> = 0..=5;
     const IS_LINEAR: bool = true;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut LeaveGroupRequest,
-    ) -> Authorization<LeaveGroupResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         match ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
             true => Authorization::Pass,
             false => {
@@ -42,7 +38,7 @@ impl Handler for LeaveGroup {
         }
     }
 
-    fn handle(&self, ctx: &RequestContext, request: LeaveGroupRequest) -> Reply<LeaveGroupResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let members = if names_several(version) {
             let members = request.members.iter();

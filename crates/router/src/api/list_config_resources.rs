@@ -37,11 +37,7 @@ impl Handler for ListConfigResources {
     type Response = ListConfigResourcesResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=1;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        _: &mut ListConfigResourcesRequest,
-    ) -> Authorization<ListConfigResourcesResponse> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         if ctx.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
             return Authorization::Pass;
         }
@@ -49,11 +45,7 @@ impl Handler for ListConfigResources {
         Authorization::refuse(ListConfigResourcesResponse::default().with_error_code(code))
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: ListConfigResourcesRequest,
-    ) -> Reply<ListConfigResourcesResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let asked = if !names_types(ctx.api_version) {
             vec![ResourceType::CLIENT_METRICS]
         } else if request.resource_types.is_empty() {

@@ -29,11 +29,7 @@ impl Handler for ListGroups {
     type Response = ListGroupsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        _: &mut ListGroupsRequest,
-    ) -> Authorization<ListGroupsResponse> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         if ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
             return Authorization::Pass;
         }
@@ -45,7 +41,7 @@ impl Handler for ListGroups {
         })
     }
 
-    fn handle(&self, _: &RequestContext, request: ListGroupsRequest) -> Reply<ListGroupsResponse> {
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let states = request.states_filter.iter().map(|name| name.as_str());
         let filter = Filter::new(states, request.types_filter.iter().map(|name| name.as_str()));
         Reply::later(self.coordinators.list(filter).map(response))

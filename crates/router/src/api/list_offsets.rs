@@ -68,11 +68,7 @@ impl Handler for ListOffsets {
         }
     }
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut ListOffsetsRequest,
-    ) -> Authorization<ListOffsetsResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         // Brokers ask for the lag of share groups. Unlike Kafka's, they need no permission for the topics.
         if ctx.is_broker() {
             return Authorization::Pass;
@@ -85,7 +81,7 @@ impl Handler for ListOffsets {
         })
     }
 
-    fn handle(&self, ctx: &RequestContext, request: ListOffsetsRequest) -> Reply<ListOffsetsResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         if !(0..=1).contains(&request.isolation_level) {
             return Reply::Now(refuse_all(request, ErrorCode::UNKNOWN_SERVER_ERROR));

@@ -39,11 +39,7 @@ impl Handler for ListTransactions {
         Authorization::InHandler
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: ListTransactionsRequest,
-    ) -> Reply<ListTransactionsResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
         let compile = |text: StrBytes| Pattern::new(&text).ok_or(());
         let Ok(pattern) = pattern.map(compile).transpose() else {

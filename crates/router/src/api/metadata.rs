@@ -95,7 +95,7 @@ impl Handler for Metadata {
         Authorization::InHandler
     }
 
-    fn handle(&self, ctx: &RequestContext, request: MetadataRequest) -> Reply<MetadataResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         if !may_leave_name_out(ctx.api_version) && request.topics.iter().flatten().any(is_by_id) {
             return Reply::Now(refuse_all(request));
         }

@@ -40,11 +40,7 @@ impl Handler for OffsetCommit {
     const VERSIONS: RangeInclusive<i16> = 2..=10;
     const IS_LINEAR: bool = true;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut OffsetCommitRequest,
-    ) -> Authorization<OffsetCommitResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         if !ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
             let topics = refused(&request.topics, ErrorCode::GROUP_AUTHORIZATION_FAILED);
             return Authorization::refuse(OffsetCommitResponse::default().with_topics(topics));
@@ -60,7 +56,7 @@ impl Handler for OffsetCommit {
         })
     }
 
-    fn handle(&self, ctx: &RequestContext, request: OffsetCommitRequest) -> Reply<OffsetCommitResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let (topics, mut response) = sort_out(&self.image.load(), has_topic_ids(version), &request.topics);
         if topics.is_empty() {

@@ -30,11 +30,7 @@ impl Handler for OffsetDelete {
     type Response = OffsetDeleteResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut OffsetDeleteRequest,
-    ) -> Authorization<OffsetDeleteResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         if !ctx.allows(Operation::Delete, Resource::group(&request.group_id)) {
             let code = ErrorCode::GROUP_AUTHORIZATION_FAILED.0;
             return Authorization::refuse(OffsetDeleteResponse::default().with_error_code(code));
@@ -58,7 +54,7 @@ impl Handler for OffsetDelete {
         })
     }
 
-    fn handle(&self, _: &RequestContext, request: OffsetDeleteRequest) -> Reply<OffsetDeleteResponse> {
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let (known, unknown) = split(&self.image.load(), &request.topics);
         let topic = |(name, partitions): &(TopicName, Vec<i32>)| OffsetDeleteTopic {
             name: shared(name),

@@ -126,11 +126,7 @@ impl Handler for OffsetFetch {
         if request.decode_if_small().is_some_and(names_topics) { Work::Quick } else { Work::Long }
     }
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut OffsetFetchRequest,
-    ) -> Authorization<OffsetFetchResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         let image = self.image.get();
         match has_several_groups(ctx.api_version) {
             true => authorize_groups(&image, ctx, request),
@@ -138,7 +134,7 @@ impl Handler for OffsetFetch {
         }
     }
 
-    fn handle(&self, ctx: &RequestContext, request: OffsetFetchRequest) -> Reply<OffsetFetchResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let image = self.image.get();
         let stable = request.require_stable;

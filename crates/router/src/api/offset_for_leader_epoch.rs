@@ -54,11 +54,7 @@ impl Handler for OffsetForLeaderEpoch {
     const VERSIONS: RangeInclusive<i16> = 2..=4;
     const IS_LINEAR: bool = true;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut OffsetForLeaderEpochRequest,
-    ) -> Authorization<OffsetForLeaderEpochResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         if ctx.would_allow(Operation::ClusterAction, Resource::CLUSTER) {
             return Authorization::Pass;
         }
@@ -77,11 +73,7 @@ impl Handler for OffsetForLeaderEpoch {
         })
     }
 
-    fn handle(
-        &self,
-        _: &RequestContext,
-        request: OffsetForLeaderEpochRequest,
-    ) -> Reply<OffsetForLeaderEpochResponse> {
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let topics = request.topics.into_iter().map(|topic| {
             let hosted = self.replicas.topic(&topic.topic);
             let partitions = topic.partitions.iter().map(|asked| {

@@ -28,11 +28,7 @@ impl Handler for OttlaActAs {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const HAS_QUOTAS: bool = false;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        _: &mut OttlaActAsRequest,
-    ) -> Authorization<OttlaConsoleResponse> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         // A sender with Alter could give itself any ACL, so it gains nothing by this request.
         if ctx.allows(Operation::Alter, Resource::CLUSTER) && ctx.is_broker() {
             return Authorization::Pass;
@@ -40,7 +36,7 @@ impl Handler for OttlaActAs {
         Authorization::refuse(answer(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
     }
 
-    fn handle(&self, ctx: &RequestContext, request: OttlaActAsRequest) -> Reply<OttlaConsoleResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let user = Principal::decode(request.principal).zip(request.address.parse().ok());
         // The holder of a delegation token must not become a user who may create further tokens.
         let may_act = *ctx.listener == *self.listener && !ctx.principal.has_token;

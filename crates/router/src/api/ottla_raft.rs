@@ -71,7 +71,7 @@ impl Handler for OttlaRaft {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const HAS_QUOTAS: bool = false;
 
-    fn authorize(&self, ctx: &RequestContext, _: &mut OttlaRaftRequest) -> Authorization<OttlaRaftResponse> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         if ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
             return Authorization::Pass;
         }
@@ -79,7 +79,7 @@ impl Handler for OttlaRaft {
         Authorization::refuse(OttlaRaftResponse { error_code: code, ..OttlaRaftResponse::default() })
     }
 
-    fn handle(&self, ctx: &RequestContext, request: OttlaRaftRequest) -> Reply<OttlaRaftResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let mut code = self.check(&request, ctx);
         if code == ErrorCode::NONE {
             let endpoints = request.endpoints.iter().take(ENDPOINTS).map(|at| VoterEndpoint {

@@ -25,15 +25,11 @@ impl Handler for OttlaReport {
     type Response = OttlaConsoleResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
-    fn authorize(
-        &self,
-        _: &RequestContext,
-        _: &mut OttlaReportRequest,
-    ) -> Authorization<OttlaConsoleResponse> {
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         Authorization::InHandler
     }
 
-    fn handle(&self, ctx: &RequestContext, mut request: OttlaReportRequest) -> Reply<OttlaConsoleResponse> {
+    fn handle(&self, ctx: &RequestContext, mut request: Self::Request) -> Reply<Self::Response> {
         // Only a console sends this request to a broker. Brokers send it to controllers.
         if ctx.client.user.get().is_none() && !ctx.is_broker() {
             return Reply::Now(answer(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));

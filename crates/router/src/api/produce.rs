@@ -122,11 +122,7 @@ impl Handler for Produce {
     const IS_LINEAR: bool = true;
     const ADVERTISED_FROM: i16 = 0;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut ProduceRequest,
-    ) -> Authorization<ProduceResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         if let Some(id) = &request.transactional_id
             && has_transactional_records(request)
             && !ctx.allows(Operation::Write, Resource::transactional_id(id))
@@ -152,7 +148,7 @@ impl Handler for Produce {
         })
     }
 
-    fn handle(&self, ctx: &RequestContext, mut request: ProduceRequest) -> Reply<ProduceResponse> {
+    fn handle(&self, ctx: &RequestContext, mut request: Self::Request) -> Reply<Self::Response> {
         let acks = request.acks;
         // As in Kafka, the response omits topics without partitions.
         request.topic_data.retain(|topic| !topic.partition_data.is_empty());

@@ -33,7 +33,7 @@ impl Handler for PushTelemetry {
         Authorization::Open
     }
 
-    fn handle(&self, ctx: &RequestContext, request: PushTelemetryRequest) -> Reply<PushTelemetryResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let configs = self.image.load().configs.clone();
         let push = Push {
             subscription_id: request.subscription_id,

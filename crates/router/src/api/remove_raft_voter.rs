@@ -31,15 +31,11 @@ impl Handler for RemoveRaftVoter {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const HAS_QUOTAS: bool = false;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut RemoveRaftVoterRequest,
-    ) -> Authorization<RemoveRaftVoterResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         request.authorize(ctx)
     }
 
-    fn handle(&self, _: &RequestContext, request: RemoveRaftVoterRequest) -> Reply<RemoveRaftVoterResponse> {
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         self.0.change(self.change(&request)).reply(|changed| {
             let (code, message) = error_for_client(changed);
             RemoveRaftVoterResponse::default().with_error_code(code).with_error_message(message)

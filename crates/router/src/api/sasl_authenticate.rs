@@ -30,7 +30,7 @@ impl Handler for SaslAuthenticate {
         Authorization::Open
     }
 
-    fn handle(&self, _: &RequestContext, _: SaslAuthenticateRequest) -> Reply<SaslAuthenticateResponse> {
+    fn handle(&self, _: &RequestContext, _: Self::Request) -> Reply<Self::Response> {
         let message = "SaslAuthenticate request received after successful authentication";
         let response = SaslAuthenticateResponse::default()
             .with_error_code(ErrorCode::ILLEGAL_SASL_STATE.0)

@@ -23,7 +23,7 @@ impl Handler for SaslHandshake {
         Authorization::Open
     }
 
-    fn handle(&self, _: &RequestContext, _: SaslHandshakeRequest) -> Reply<SaslHandshakeResponse> {
+    fn handle(&self, _: &RequestContext, _: Self::Request) -> Reply<Self::Response> {
         Reply::Now(SaslHandshakeResponse::default().with_error_code(ErrorCode::ILLEGAL_SASL_STATE.0))
     }
 }

@@ -30,18 +30,14 @@ impl Handler for SyncGroup {
     const VERSIONS: RangeInclusive<i16> = 0..=5;
     const IS_LINEAR: bool = true;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut SyncGroupRequest,
-    ) -> Authorization<SyncGroupResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         match ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
             true => Authorization::Pass,
             false => Authorization::refuse(response(Err(ErrorCode::GROUP_AUTHORIZATION_FAILED))),
         }
     }
 
-    fn handle(&self, ctx: &RequestContext, request: SyncGroupRequest) -> Reply<SyncGroupResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         if must_name_protocol(ctx.api_version)
             && (request.protocol_type.is_none() || request.protocol_name.is_none())
         {

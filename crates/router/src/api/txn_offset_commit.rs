@@ -81,11 +81,7 @@ impl Handler for TxnOffsetCommit {
     const VERSIONS: RangeInclusive<i16> = 0..=6;
     const IS_LINEAR: bool = true;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut TxnOffsetCommitRequest,
-    ) -> Authorization<TxnOffsetCommitResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         let version = ctx.api_version;
         let refuse = move |topics: &[TxnOffsetCommitRequestTopic], code| {
             let topics: Vec<_> = topics.iter().map(as_offset_commit).collect();
@@ -110,11 +106,7 @@ impl Handler for TxnOffsetCommit {
         })
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: TxnOffsetCommitRequest,
-    ) -> Reply<TxnOffsetCommitResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let topics: Vec<_> = request.topics.iter().map(as_offset_commit).collect();
         let (topics, mut response) = sort_out(&self.replicas.image(), has_topic_ids(version), &topics);

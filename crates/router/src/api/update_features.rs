@@ -35,15 +35,11 @@ impl Handler for UpdateFeatures {
     type Response = UpdateFeaturesResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut UpdateFeaturesRequest,
-    ) -> Authorization<UpdateFeaturesResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         request.authorize(ctx)
     }
 
-    fn handle(&self, ctx: &RequestContext, request: UpdateFeaturesRequest) -> Reply<UpdateFeaturesResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let status = self.quorum.status();
         let current = status.borrow().kraft_version;
         let is_active = status.borrow().is_active;

@@ -60,11 +60,7 @@ impl Handler for UpdateRaftVoter {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const HAS_QUOTAS: bool = false;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        _: &mut UpdateRaftVoterRequest,
-    ) -> Authorization<UpdateRaftVoterResponse> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         if ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
             return Authorization::Pass;
         }
@@ -72,11 +68,7 @@ impl Handler for UpdateRaftVoter {
         Authorization::refuse(UpdateRaftVoterResponse::default().with_error_code(code))
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: UpdateRaftVoterRequest,
-    ) -> Reply<UpdateRaftVoterResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let leader = self.leader.clone();
         let listener = ctx.listener.clone();
         self.voters.change(self.change(&request)).reply(move |changed| {

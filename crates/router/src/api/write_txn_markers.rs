@@ -32,11 +32,7 @@ impl Handler for WriteTxnMarkers {
     const VERSIONS: RangeInclusive<i16> = 1..=2;
     const HAS_QUOTAS: bool = false;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut WriteTxnMarkersRequest,
-    ) -> Authorization<WriteTxnMarkersResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         // Operators may end transactions, too (KIP-664).
         if ctx.would_allow(Operation::Alter, Resource::CLUSTER)
             || ctx.allows(Operation::ClusterAction, Resource::CLUSTER)
@@ -47,11 +43,7 @@ impl Handler for WriteTxnMarkers {
         Authorization::refuse(MarkerWriter::refusal(std::mem::take(request), error))
     }
 
-    fn handle(
-        &self,
-        _: &RequestContext,
-        mut request: WriteTxnMarkersRequest,
-    ) -> Reply<WriteTxnMarkersResponse> {
+    fn handle(&self, _: &RequestContext, mut request: Self::Request) -> Reply<Self::Response> {
         // Each partition gets one marker per producer, so that a small request cannot fill a log.
         let mut seen = HashSet::new();
         for marker in &mut request.markers {

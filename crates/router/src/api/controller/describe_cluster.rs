@@ -39,11 +39,7 @@ impl Handler for DescribeCluster {
     const VERSIONS: RangeInclusive<i16> = 0..=2;
 
     /// As in Kafka, only operators may see the controllers.
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        _: &mut DescribeClusterRequest,
-    ) -> Authorization<DescribeClusterResponse> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         if ctx.allows(Operation::Alter, Resource::CLUSTER) {
             return Authorization::Pass;
         }
@@ -52,11 +48,7 @@ impl Handler for DescribeCluster {
         Authorization::refuse(refused.with_error_message(message(&error)))
     }
 
-    fn handle(
-        &self,
-        ctx: &RequestContext,
-        request: DescribeClusterRequest,
-    ) -> Reply<DescribeClusterResponse> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         if let Some(refused) = describe_cluster::refuse(&request, describe_cluster::CONTROLLERS, version) {
             return Reply::Now(refused);

@@ -94,14 +94,14 @@ impl Handler for Fetch {
     const VERSIONS: RangeInclusive<i16> = 4..=18;
     const HAS_QUOTAS: bool = false;
 
-    fn authorize(&self, ctx: &RequestContext, _: &mut FetchRequest) -> Authorization<FetchReply> {
+    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         match ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
             true => Authorization::Pass,
             false => Authorization::refuse(FetchReply::refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
         }
     }
 
-    fn handle(&self, ctx: &RequestContext, request: FetchRequest) -> Reply<FetchReply> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let served = &self.served;
         if request.cluster_id.as_ref().is_some_and(|id| id.as_str() != &*served.cluster_id) {
             let theirs = request.cluster_id.as_deref().unwrap_or_default();

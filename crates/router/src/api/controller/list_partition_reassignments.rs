@@ -19,19 +19,11 @@ impl Handler for ListPartitionReassignments {
     type Response = ListPartitionReassignmentsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
-    fn authorize(
-        &self,
-        ctx: &RequestContext,
-        request: &mut ListPartitionReassignmentsRequest,
-    ) -> Authorization<ListPartitionReassignmentsResponse> {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         request.authorize(ctx)
     }
 
-    fn handle(
-        &self,
-        _: &RequestContext,
-        request: ListPartitionReassignmentsRequest,
-    ) -> Reply<ListPartitionReassignmentsResponse> {
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         Reply::Now(list_reassignments(&self.image.load(), &request))
     }
 }
