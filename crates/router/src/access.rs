@@ -9,6 +9,7 @@ use std::fmt;
 use arc_swap::ArcSwap;
 use ottla_codec::api;
 use ottla_security_core::acl::{Authorizer, Operation, Operations, Resource, ResourceKind, java_address};
+use ottla_types::ErrorCode;
 use tracing::{debug, info, trace};
 
 use crate::{Reply, RequestContext};
@@ -40,6 +41,17 @@ impl<R> Authorization<R> {
         Self::Refuse(Reply::Now(response))
     }
 
+    /// Passes if the client may do the operation on the resource. Otherwise, `refusal` gets the error code
+    /// for the kind of resource, and its response refuses the whole request.
+    pub(crate) fn require(
+        ctx: &RequestContext,
+        operation: Operation,
+        resource: Resource<'_>,
+        refusal: impl FnOnce(ErrorCode) -> R,
+    ) -> Self {
+        ctx.check(operation, resource).map_or_else(|code| Self::refuse(refusal(code)), |()| Self::Pass)
+    }
+
     /// Passes if `denied` is empty. Otherwise, `add` completes the response with the denied parts.
     pub(crate) fn without<T: Send + 'static>(
         denied: Vec<T>,
@@ -65,6 +77,17 @@ impl RequestContext {
     #[must_use]
     pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(operation, resource, true)
+    }
+
+    /// Checks like [`allows`](Self::allows). The error is Kafka's code for the kind of resource.
+    pub(crate) fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
+        match resource.kind {
+            _ if self.allows(operation, resource) => Ok(()),
+            ResourceKind::Topic => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+            ResourceKind::Group => Err(ErrorCode::GROUP_AUTHORIZATION_FAILED),
+            ResourceKind::TransactionalId => Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
+            _ => Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
+        }
     }
 
     /// Does the same as [`allows`](Self::allows), but reports a denial only at the level TRACE. For questions

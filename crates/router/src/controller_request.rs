@@ -35,11 +35,9 @@ pub trait ControllerRequest:
 
     /// Checks what the client may do. Requests about single resources check these instead of the cluster.
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<Self::Response> {
-        if ctx.allows(Self::NEEDS, Resource::CLUSTER) {
-            return Authorization::Pass;
-        }
-        let error = denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
-        Authorization::refuse(self.refuse(ctx.api_version, &error))
+        Authorization::require(ctx, Self::NEEDS, Resource::CLUSTER, |code| {
+            self.refuse(ctx.api_version, &denied(code))
+        })
     }
 
     /// True if Kafka cannot read the request, and closes the connection.

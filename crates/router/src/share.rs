@@ -50,9 +50,7 @@ impl ShareParts {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
         let group = group.ok_or(ErrorCode::INVALID_REQUEST)?.as_str();
-        if !ctx.allows(Operation::Read, Resource::group(group)) {
-            return Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
-        }
+        ctx.check(Operation::Read, Resource::group(group))?;
         if group.len() > MAX_GROUP_ID_BYTES {
             return Err(ErrorCode::INVALID_GROUP_ID);
         }

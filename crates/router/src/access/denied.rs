@@ -27,10 +27,10 @@ pub(crate) fn without_authorizer(ctx: &RequestContext) -> Option<ApiError> {
 /// check the new values, because that check reads files. As in Kafka, this error has no text.
 pub(crate) fn check_broker_change(ctx: &RequestContext, kind: i8) -> Result<(), ApiError> {
     let is_broker = matches!(ResourceType(kind), ResourceType::BROKER | ResourceType::BROKER_LOGGER);
-    match is_broker && !ctx.allows(Operation::AlterConfigs, Resource::CLUSTER) {
-        true => Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED.into()),
-        false => Ok(()),
+    if is_broker {
+        ctx.check(Operation::AlterConfigs, Resource::CLUSTER)?;
     }
+    Ok(())
 }
 
 /// Returns the error if the client may not do the operation on the configuration of a resource. Requests with
@@ -41,15 +41,15 @@ pub(crate) fn config_denial(
     kind: i8,
     name: &str,
 ) -> Option<ApiError> {
-    let (resource, code) = match ResourceType(kind) {
-        ResourceType::TOPIC => (Resource::topic(name), ErrorCode::TOPIC_AUTHORIZATION_FAILED),
-        ResourceType::GROUP => (Resource::group(name), ErrorCode::GROUP_AUTHORIZATION_FAILED),
+    let resource = match ResourceType(kind) {
+        ResourceType::TOPIC => Resource::topic(name),
+        ResourceType::GROUP => Resource::group(name),
         ResourceType::BROKER | ResourceType::BROKER_LOGGER | ResourceType::CLIENT_METRICS => {
-            (Resource::CLUSTER, ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+            Resource::CLUSTER
         }
         _ => return None,
     };
-    (!ctx.allows(operation, resource)).then(|| denied(code))
+    ctx.check(operation, resource).err().map(denied)
 }
 
 #[cfg(test)]

@@ -36,13 +36,9 @@ impl Handler for AddOffsetsToTxn {
     const IS_LINEAR: bool = true;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
-        let code = if !ctx.allows(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
-            ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-        } else if !ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
-            ErrorCode::GROUP_AUTHORIZATION_FAILED
-        } else {
-            return Authorization::Pass;
-        };
+        let allowed = ctx.check(Operation::Write, Resource::transactional_id(&request.transactional_id));
+        let allowed = allowed.and_then(|()| ctx.check(Operation::Read, Resource::group(&request.group_id)));
+        let Err(code) = allowed else { return Authorization::Pass };
         Authorization::refuse(AddOffsetsToTxnResponse::default().with_error_code(code.0))
     }
 

@@ -95,17 +95,14 @@ impl Handler for AddPartitionsToTxn {
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         if is_for_brokers(ctx.api_version) {
-            if ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
-                return Authorization::Pass;
-            }
-            let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-            return Authorization::refuse(AddPartitionsToTxnResponse::default().with_error_code(code));
+            return Authorization::require(ctx, Operation::ClusterAction, Resource::CLUSTER, |code| {
+                AddPartitionsToTxnResponse::default().with_error_code(code.0)
+            });
         }
         let id = &request.v3_and_below_transactional_id;
-        if ctx.allows(Operation::Write, Resource::transactional_id(id)) {
-            return Authorization::Pass;
-        }
-        Authorization::refuse(refuse(ctx, request, Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)))
+        Authorization::require(ctx, Operation::Write, Resource::transactional_id(id), |code| {
+            refuse(ctx, request, Err(code))
+        })
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {

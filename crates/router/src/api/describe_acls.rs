@@ -25,10 +25,7 @@ impl Handler for DescribeAcls {
     const VERSIONS: RangeInclusive<i16> = 1..=3;
 
     fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
-        match ctx.allows(Operation::Describe, Resource::CLUSTER) {
-            true => Authorization::Pass,
-            false => Authorization::refuse(refused(&denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))),
-        }
+        Authorization::require(ctx, Operation::Describe, Resource::CLUSTER, |code| refused(&denied(code)))
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {

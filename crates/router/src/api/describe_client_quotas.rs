@@ -38,10 +38,9 @@ impl Handler for DescribeClientQuotas {
     const VERSIONS: RangeInclusive<i16> = 0..=1;
 
     fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
-        match ctx.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
-            true => Authorization::Pass,
-            false => Authorization::refuse(refused(&denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))),
-        }
+        Authorization::require(ctx, Operation::DescribeConfigs, Resource::CLUSTER, |code| {
+            refused(&denied(code))
+        })
     }
 
     fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {

@@ -42,11 +42,9 @@ impl Handler for DescribeLogDirs {
     const VERSIONS: RangeInclusive<i16> = 1..=5;
 
     fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
-        if ctx.allows(Operation::Describe, Resource::CLUSTER) {
-            return Authorization::Pass;
-        }
-        let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-        Authorization::refuse(DescribeLogDirsResponse::default().with_error_code(code))
+        Authorization::require(ctx, Operation::Describe, Resource::CLUSTER, |code| {
+            DescribeLogDirsResponse::default().with_error_code(code.0)
+        })
     }
 
     fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {

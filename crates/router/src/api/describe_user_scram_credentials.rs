@@ -31,9 +31,8 @@ impl Handler for DescribeUserScramCredentials {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
-        if !ctx.allows(Operation::Describe, Resource::CLUSTER) {
-            let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-            return Reply::Now(DescribeUserScramCredentialsResponse::default().with_error_code(code));
+        if let Err(code) = ctx.check(Operation::Describe, Resource::CLUSTER) {
+            return Reply::Now(DescribeUserScramCredentialsResponse::default().with_error_code(code.0));
         }
         let image = self.image.load();
         let credentials = &image.security;

@@ -11,7 +11,6 @@ use ottla_coordinator_manager::{
     transactions::{EndTxn as End, ProducerAnswer, Transactions},
 };
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
@@ -38,11 +37,10 @@ impl Handler for EndTxn {
     const IS_LINEAR: bool = true;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
-        if ctx.allows(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
-            return Authorization::Pass;
-        }
-        let code = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.0;
-        Authorization::refuse(EndTxnResponse::default().with_error_code(code))
+        let resource = Resource::transactional_id(&request.transactional_id);
+        Authorization::require(ctx, Operation::Write, resource, |code| {
+            EndTxnResponse::default().with_error_code(code.0)
+        })
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
@@ -67,6 +65,8 @@ fn response(version: i16, outcome: Outcome<ProducerAnswer>) -> EndTxnResponse {
 
 #[cfg(test)]
 mod tests {
+    use ottla_types::ErrorCode;
+
     use super::*;
     use crate::testing::recorded;
 

@@ -125,10 +125,7 @@ impl Handler for Envelope {
 
     /// Checks the sender. The inner request is checked for its own client.
     fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
-        match ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
-            true => Authorization::Pass,
-            false => Authorization::refuse(refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
-        }
+        Authorization::require(ctx, Operation::ClusterAction, Resource::CLUSTER, refused)
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {

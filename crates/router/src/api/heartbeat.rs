@@ -22,10 +22,9 @@ impl Handler for Heartbeat {
     const IS_LINEAR: bool = true;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
-        match ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
-            true => Authorization::Pass,
-            false => Authorization::refuse(response(Err(ErrorCode::GROUP_AUTHORIZATION_FAILED))),
-        }
+        Authorization::require(ctx, Operation::Read, Resource::group(&request.group_id), |code| {
+            response(Err(code))
+        })
     }
 
     fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {

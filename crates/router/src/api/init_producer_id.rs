@@ -39,20 +39,15 @@ impl Handler for InitProducerId {
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         if let Some(id) = &request.transactional_id {
-            return match ctx.allows(Operation::Write, Resource::transactional_id(id)) {
-                true => Authorization::Pass,
-                false => Authorization::refuse(refused(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)),
-            };
+            return Authorization::require(ctx, Operation::Write, Resource::transactional_id(id), refused);
         }
         // A client that may write to any topic may also do so idempotently (KIP-679).
-        let is_allowed = ctx.would_allow(Operation::IdempotentWrite, Resource::CLUSTER)
+        if ctx.would_allow(Operation::IdempotentWrite, Resource::CLUSTER)
             || ctx.allows_any(Operation::Write, ResourceKind::Topic)
-            || ctx.allows(Operation::IdempotentWrite, Resource::CLUSTER);
-        if is_allowed {
-            Authorization::Pass
-        } else {
-            Authorization::refuse(refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
+        {
+            return Authorization::Pass;
         }
+        Authorization::require(ctx, Operation::IdempotentWrite, Resource::CLUSTER, refused)
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {

@@ -17,7 +17,6 @@ use ottla_coordinator_manager::{
     groups::{JoinAnswer, JoinGroup as Join, JoinedMember, Protocol},
 };
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
@@ -36,14 +35,9 @@ impl Handler for JoinGroup {
     const IS_LINEAR: bool = true;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
-        match ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
-            true => Authorization::Pass,
-            false => Authorization::refuse(response(
-                ctx.api_version,
-                &Arc::from(""),
-                Err(ErrorCode::GROUP_AUTHORIZATION_FAILED),
-            )),
-        }
+        Authorization::require(ctx, Operation::Read, Resource::group(&request.group_id), |code| {
+            response(ctx.api_version, &Arc::from(""), Err(code))
+        })
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {

@@ -11,7 +11,6 @@ use ottla_coordinator_manager::{
     groups::{LeaveAnswer, LeaveGroup as Leave, LeavingMember, LeftMember},
 };
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
@@ -30,12 +29,9 @@ impl Handler for LeaveGroup {
     const IS_LINEAR: bool = true;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
-        match ctx.allows(Operation::Read, Resource::group(&request.group_id)) {
-            true => Authorization::Pass,
-            false => {
-                Authorization::refuse(response(ctx.api_version, Err(ErrorCode::GROUP_AUTHORIZATION_FAILED)))
-            }
-        }
+        Authorization::require(ctx, Operation::Read, Resource::group(&request.group_id), |code| {
+            response(ctx.api_version, Err(code))
+        })
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {

@@ -38,11 +38,9 @@ impl Handler for ListConfigResources {
     const VERSIONS: RangeInclusive<i16> = 0..=1;
 
     fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
-        if ctx.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
-            return Authorization::Pass;
-        }
-        let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-        Authorization::refuse(ListConfigResourcesResponse::default().with_error_code(code))
+        Authorization::require(ctx, Operation::DescribeConfigs, Resource::CLUSTER, |code| {
+            ListConfigResourcesResponse::default().with_error_code(code.0)
+        })
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {

@@ -31,9 +31,8 @@ impl Handler for OffsetDelete {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
-        if !ctx.allows(Operation::Delete, Resource::group(&request.group_id)) {
-            let code = ErrorCode::GROUP_AUTHORIZATION_FAILED.0;
-            return Authorization::refuse(OffsetDeleteResponse::default().with_error_code(code));
+        if let Err(code) = ctx.check(Operation::Delete, Resource::group(&request.group_id)) {
+            return Authorization::refuse(OffsetDeleteResponse::default().with_error_code(code.0));
         }
         let topics = &mut request.topics;
         let denied = ctx.take_denied(Operation::Read, topics, |topic| Resource::topic(&topic.name));

@@ -72,11 +72,10 @@ impl Handler for OttlaRaft {
     const HAS_QUOTAS: bool = false;
 
     fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
-        if ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
-            return Authorization::Pass;
-        }
-        let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-        Authorization::refuse(OttlaRaftResponse { error_code: code, ..OttlaRaftResponse::default() })
+        Authorization::require(ctx, Operation::ClusterAction, Resource::CLUSTER, |code| OttlaRaftResponse {
+            error_code: code.0,
+            ..OttlaRaftResponse::default()
+        })
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {

@@ -87,8 +87,8 @@ impl Handler for TxnOffsetCommit {
             let topics: Vec<_> = topics.iter().map(as_offset_commit).collect();
             to_wire(version, OffsetCommitResponse::default().with_topics(refused(&topics, code)))
         };
-        if !ctx.allows(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
-            let code = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
+        if let Err(code) = ctx.check(Operation::Write, Resource::transactional_id(&request.transactional_id))
+        {
             return Authorization::refuse(refuse(&request.topics, code));
         }
         if !ctx.allows(Operation::Read, Resource::group(&request.group_id)) {

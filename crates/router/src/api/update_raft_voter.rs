@@ -61,11 +61,9 @@ impl Handler for UpdateRaftVoter {
     const HAS_QUOTAS: bool = false;
 
     fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
-        if ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
-            return Authorization::Pass;
-        }
-        let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-        Authorization::refuse(UpdateRaftVoterResponse::default().with_error_code(code))
+        Authorization::require(ctx, Operation::ClusterAction, Resource::CLUSTER, |code| {
+            UpdateRaftVoterResponse::default().with_error_code(code.0)
+        })
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {

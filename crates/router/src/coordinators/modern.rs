@@ -83,10 +83,7 @@ impl ModernGroups {
             }
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
-        match ctx.allows(operation, Resource::group(id)) {
-            true => Ok(()),
-            false => Err(ErrorCode::GROUP_AUTHORIZATION_FAILED),
-        }
+        ctx.check(operation, Resource::group(id))
     }
 
     /// Asks the coordinators about each distinct group. As in Kafka, refused groups come first.

@@ -48,10 +48,7 @@ impl<'a> TopicRef<'a> {
             Self::Name(name) => name,
             Self::Id(_) => &self.find(image)?.name,
         };
-        match ctx.allows(operation, Resource::topic(name)) {
-            true => Ok(()),
-            false => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
-        }
+        ctx.check(operation, Resource::topic(name))
     }
 
     /// Finds the topic among this broker's replicas.

@@ -14,7 +14,7 @@ use ottla_codec::{
 };
 use ottla_metadata::ImageCell;
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, NO_LEADER};
+use ottla_types::NO_LEADER;
 
 use crate::{
     Authorization, Handler, Quorum, Reply, RequestContext, access::OMITTED, access::denied::denied,
@@ -40,12 +40,10 @@ impl Handler for DescribeCluster {
 
     /// As in Kafka, only operators may see the controllers.
     fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
-        if ctx.allows(Operation::Alter, Resource::CLUSTER) {
-            return Authorization::Pass;
-        }
-        let error = denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
-        let refused = DescribeClusterResponse::default().with_error_code(error.code.0);
-        Authorization::refuse(refused.with_error_message(message(&error)))
+        Authorization::require(ctx, Operation::Alter, Resource::CLUSTER, |code| {
+            let refused = DescribeClusterResponse::default().with_error_code(code.0);
+            refused.with_error_message(message(&denied(code)))
+        })
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {

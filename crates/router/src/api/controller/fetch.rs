@@ -95,10 +95,7 @@ impl Handler for Fetch {
     const HAS_QUOTAS: bool = false;
 
     fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
-        match ctx.allows(Operation::ClusterAction, Resource::CLUSTER) {
-            true => Authorization::Pass,
-            false => Authorization::refuse(FetchReply::refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
-        }
+        Authorization::require(ctx, Operation::ClusterAction, Resource::CLUSTER, FetchReply::refused)
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
