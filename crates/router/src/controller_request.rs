@@ -16,7 +16,7 @@ use std::{
 use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::{ErrorCodes, Request};
 use ottla_controller_core::{Asker, Controller, Metered, Requested};
-use ottla_membership::{controller::has_not_controller, quorum};
+use ottla_membership::quorum;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_state_machine::Ask;
 use ottla_types::{ApiError, ErrorCode, millis};
@@ -47,11 +47,6 @@ pub trait ControllerRequest:
 
     /// Returns the response that refuses the whole request.
     fn refuse(&self, version: i16, error: &ApiError) -> Self::Response;
-
-    /// True if any part of a response says that its sender is not the active controller.
-    fn is_not_controller(response: &Self::Response) -> bool {
-        has_not_controller(response)
-    }
 
     /// Returns the time after which the client gets REQUEST_TIMED_OUT. The controller may still make the
     /// change.
@@ -175,10 +170,6 @@ impl<R: CommandRequest> Handler for OnController<R> {
         let client = knows_refusals.and_then(|knows| ctx.requester(knows));
         submit(&*self.quorum, ctx, Metered { question: request.clone(), client })
             .reply_to(request, ctx.api_version)
-    }
-
-    fn says_not_controller(response: &R::Response) -> bool {
-        R::is_not_controller(response)
     }
 }
 

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::{Encodable, EncodeError, ErrorCodes, Request};
+use ottla_membership::controller::has_not_controller;
 use ottla_net::{Frame, Next, Work, blocking::Computations};
 
 use crate::{Authorization, RawRequest, RequestContext, Throttled, work::FEW_ENTRIES};
@@ -121,8 +122,8 @@ pub trait Handler: Send + Sync + 'static {
 
     /// True if any part of a response is NOT_CONTROLLER. The response to an Envelope then has that error as a
     /// whole, so that the forwarding broker looks for the active controller.
-    fn says_not_controller(_: &Self::Response) -> bool {
-        false
+    fn says_not_controller(response: &Self::Response) -> bool {
+        has_not_controller(response)
     }
 }
 

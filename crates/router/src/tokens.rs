@@ -82,10 +82,6 @@ where
         PendingChange::new(answer.map_ok(move |response| R::fit(response, version)))
             .reply_to(request, version)
     }
-
-    fn says_not_controller(response: &R::Response) -> bool {
-        R::is_not_controller(response)
-    }
 }
 
 /// Serves a [`TokenRequest`] on a broker: checks the client, then forwards the request.

@@ -51,10 +51,6 @@ impl Handler for AddRaftVoter {
             AddRaftVoterResponse::default().with_error_code(code).with_error_message(message)
         })
     }
-
-    fn says_not_controller(response: &AddRaftVoterResponse) -> bool {
-        AddRaftVoterRequest::is_not_controller(response)
-    }
 }
 
 impl ControllerRequest for AddRaftVoterRequest {

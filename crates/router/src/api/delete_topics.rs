@@ -90,10 +90,6 @@ impl Handler for DeleteTopics {
         };
         Reply::Now(request.refuse(ctx.api_version, &code.into()))
     }
-
-    fn says_not_controller(response: &DeleteTopicsResponse) -> bool {
-        DeleteTopicsRequest::is_not_controller(response)
-    }
 }
 
 /// Returns an error if the client may not delete the topic. The controller never gets such a topic, even if

@@ -107,6 +107,11 @@ impl Handler for DescribeQuorum {
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         Reply::Now(self.describe(&request, ctx.api_version))
     }
+
+    /// The forwarding broker finds the error in the partition of the response.
+    fn says_not_controller(_: &Self::Response) -> bool {
+        false
+    }
 }
 
 impl ControllerRequest for DescribeQuorumRequest {

@@ -129,10 +129,6 @@ where
             response
         })
     }
-
-    fn says_not_controller(response: &IncrementalAlterConfigsResponse) -> bool {
-        IncrementalAlterConfigsRequest::is_not_controller(response)
-    }
 }
 
 impl ControllerRequest for IncrementalAlterConfigsRequest {

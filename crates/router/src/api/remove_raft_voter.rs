@@ -41,10 +41,6 @@ impl Handler for RemoveRaftVoter {
             RemoveRaftVoterResponse::default().with_error_code(code).with_error_message(message)
         })
     }
-
-    fn says_not_controller(response: &RemoveRaftVoterResponse) -> bool {
-        RemoveRaftVoterRequest::is_not_controller(response)
-    }
 }
 
 impl ControllerRequest for RemoveRaftVoterRequest {

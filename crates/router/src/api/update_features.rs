@@ -58,10 +58,6 @@ impl Handler for UpdateFeatures {
         };
         answer.reply_to(request, ctx.api_version)
     }
-
-    fn says_not_controller(response: &UpdateFeaturesResponse) -> bool {
-        UpdateFeaturesRequest::is_not_controller(response)
-    }
 }
 
 impl ControllerRequest for UpdateFeaturesRequest {

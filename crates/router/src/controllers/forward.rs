@@ -13,7 +13,7 @@ use futures::{
 use ottla_codec::{
     DecodeError, EncodeError, Request, decode_response, encode_request, header, messages::EnvelopeRequest,
 };
-use ottla_membership::controller::{Channel, Question};
+use ottla_membership::controller::{Channel, Question, has_not_controller};
 use ottla_net::peer::{Peer, PeerError};
 use ottla_types::{ApiError, ErrorCode};
 use tracing::warn;
@@ -208,7 +208,7 @@ impl Question for FromClient {
 
 /// Returns the response if its sender is the active controller.
 fn active<R: ControllerRequest>(response: R::Response) -> Answer {
-    if R::is_not_controller(&response) { Err(ErrorCode::NOT_CONTROLLER) } else { Ok(erase(response)) }
+    if has_not_controller(&response) { Err(ErrorCode::NOT_CONTROLLER) } else { Ok(erase(response)) }
 }
 
 /// Puts a client's request into an Envelope, in the version that the client used.
